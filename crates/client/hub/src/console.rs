@@ -14,7 +14,7 @@ use serde::Serialize;
 
 use crate::space::SpaceError;
 
-/// Shorter steps get no progress bar.
+/// A progress bar appears only after its step has run for this long.
 const PROGRESS_DELAY: Duration = Duration::from_millis(300);
 
 pub(crate) const NOT_ADMITTED: &str = "This account was probably removed from the shared folder, or its invite \
@@ -53,7 +53,8 @@ impl Console {
         self.member_flags.get_or_init(|| flags);
     }
 
-    /// Prints a result to standard output. This may block, so release the repository first.
+    /// Prints a result to standard output. A slow reader can block this call, so release the repository's
+    /// lock first.
     pub(crate) fn print(&self, report: &(impl Serialize + Display)) -> io::Result<()> {
         let mut out = BufWriter::new(io::stdout().lock());
         if self.json {
@@ -87,7 +88,7 @@ impl Console {
             Some(MemberError::Offline { .. } | MemberError::Deleted { .. }) => {
                 (add_hint(error), None)
             }
-            // `member`'s remedy is to leave the space, which would delete the history.
+            // The usual hint for this error is to leave the space, which would delete the folder's history.
             Some(cause) if cause.is_admission_denied() || cause.is_former_member() => {
                 (error, Some(NOT_ADMITTED))
             }
@@ -95,7 +96,7 @@ impl Console {
             _ => (add_hint(error), remedy),
         };
         let message = format_error(&error);
-        // Several of `member`'s errors do not expose their I/O error as a source.
+        // Several variants of `MemberError` do not expose their I/O error as a source, so search the text.
         let disk_full = rustix::io::Errno::NOSPC.to_string();
         let remedy = remedy.or(message
             .contains(&disk_full)
@@ -106,7 +107,8 @@ impl Console {
         })
     }
 
-    /// Rewrites the commands in `member`'s hints to select this account. Idempotent.
+    /// Rewrites the `holdfast member` commands that a message suggests into `hub` commands for this working
+    /// directory's account. Rewriting a message twice does not change it further.
     fn adapt(&self, message: &str) -> String {
         let flags = self.member_flags.get().map_or("", String::as_str);
         let qualified = format!("`hub member {flags}");
@@ -128,7 +130,8 @@ fn write_remedy(error: &WriteError) -> Option<&'static str> {
     })
 }
 
-/// A progress bar on standard error, if that is a terminal. Dropping it clears the bar.
+/// A progress bar on standard error, shown only if standard error is a terminal. Dropping the value clears
+/// the bar.
 pub(crate) struct Progress {
     template: String,
     started: Instant,

@@ -54,7 +54,7 @@ pub fn write_state<T: Serialize>(path: &Path, format: &str, value: &T) -> Result
     write_atomic(path, &bytes)
 }
 
-/// Replaces a file with `bytes`. After a crash it has either the old or the new contents.
+/// Replaces a file with `bytes`. After a crash, the file has either the old or the new contents.
 pub fn write_atomic(path: &Path, bytes: &[u8]) -> Result<(), StateError> {
     durable_fs::write_atomic(path, bytes, 0o666).map_err(io_error(path))
 }

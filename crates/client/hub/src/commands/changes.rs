@@ -11,7 +11,7 @@ use crate::console::short;
 use crate::repository::{Change, Edit, RecordOptions, Repository};
 use crate::worktree::{LocalChanges, Reason};
 
-/// Longer lists of changes are cut off, except in JSON.
+/// The maximum number of changes in the text output. The JSON output lists all changes.
 const MAX_LISTED: usize = 20;
 
 #[derive(Serialize)]

@@ -16,10 +16,10 @@ use serde::Serialize;
 use crate::console::{Console, short};
 use crate::repository::{Change, Repository};
 
-/// `cat` buffers larger content in a temporary file.
+/// The size up to which `cat` buffers a content in memory. A larger content goes to a temporary file.
 const MAX_BUFFERED_BYTES: u64 = 32 << 20;
 
-/// `log` cuts off longer lists of changes, except in JSON.
+/// The maximum number of changes that `log` prints per entry. The JSON output lists all changes.
 const MAX_LOGGED_CHANGES: usize = 10;
 
 /// Returns the state of a version argument, which defaults to the version that is checked out.
@@ -83,7 +83,8 @@ enum Buffer {
 }
 
 impl Content {
-    /// Prints the bytes. JSON has them only if they are text that was buffered in memory.
+    /// Prints the content. The JSON output includes the content only if it is UTF-8 and was buffered in
+    /// memory.
     pub(super) fn print(self, console: &Console) -> io::Result<()> {
         let mut out = io::stdout().lock();
         match self.buffer {
@@ -158,9 +159,10 @@ struct LogEntry {
     time: Option<String>,
     ops: usize,
     withdrawn: bool,
-    /// Whether one of its changes is the losing side of an open conflict.
+    /// Whether a change in this entry is the losing side of an open conflict.
     conflicted: bool,
-    /// The paths are those that the nodes had last.
+    /// The entry's changes. Each has the most recent path of its node, not the path at the time of the
+    /// change.
     changes: Vec<Change>,
     labels: Vec<String>,
 }
@@ -170,7 +172,7 @@ impl fmt::Display for Log {
         for entry in &self.entries {
             write!(f, "{}", short(&entry.version))?;
             if let Some((time, author)) = entry.time.as_ref().zip(entry.author.as_ref()) {
-                // All DIDs start alike.
+                // Show the end of the DID, because all DIDs start with the same characters.
                 let author = author
                     .get(author.len().saturating_sub(8)..)
                     .unwrap_or(author);
@@ -255,7 +257,8 @@ pub(super) fn log(repository: &mut Repository, path: Option<&Path>) -> Result<Lo
     Ok(Log { entries })
 }
 
-/// Describes the ops on the `selected` nodes, or on all, with one change for each node and kind in a batch.
+/// Returns the changes of each batch, limited to the `selected` nodes if given. Several ops of the same
+/// kind on one node count as one change.
 fn changes_by_batch(
     repository: &Repository,
     tree: &Tree,

@@ -46,10 +46,10 @@ pub(super) async fn leave(
     let folder = flags.open()?;
     let account = folder.account().clone();
     let mut member = Member::new(folder);
-    // An unknown host fails here, before any transfer.
+    // Check the URL first, so that an unknown host fails before any transfer.
     member.host(url)?;
     match Box::pin(hand_over(session, member, location, url, departure)).await {
-        // A damaged folder must not keep the account subscribed.
+        // With `--force`, only warn: a damaged folder must not prevent the account from leaving.
         Err(error) if departure == Departure::Forced => {
             let error = error.context("cannot tell what only that host has");
             session.console.warn(session.console.explain(error));
@@ -62,8 +62,8 @@ pub(super) async fn leave(
     Box::pin(sync_records(&mut Member::new(folder), session)).await
 }
 
-/// Says what only the host at `url` has of each of the account's folders, and copies it to the other hosts. Fails if
-/// something remains, unless the departure is forced.
+/// For each of the account's folders, prints what only the host at `url` has, and copies those contents to
+/// the other hosts. Fails if some contents could not be copied, unless the departure is forced.
 async fn hand_over(
     session: &Session<'_>,
     mut member: Member,

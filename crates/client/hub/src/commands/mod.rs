@@ -50,7 +50,8 @@ pub fn run(cli: &Cli) -> ExitCode {
         return ExitCode::SUCCESS;
     }
     if let Some(Incomplete(problems)) = error.downcast_ref() {
-        // The report has listed them, so JSON output remains one object.
+        // Print the problems only to standard error. The report already includes them, and the JSON output
+        // must remain one object.
         problems
             .lines()
             .for_each(|problem| session.console.notify(&format!("hub: {problem}")));
@@ -93,7 +94,8 @@ impl Session<'_> {
     }
 }
 
-/// Fails after a command's report has been printed, if the command left some paths behind.
+/// Fails with [`IncompleteError`] if there are any `problems`. Call this after printing the command's
+/// report.
 fn fail_for(problems: &[String]) -> Result<()> {
     match problems {
         [] => Ok(()),

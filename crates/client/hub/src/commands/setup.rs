@@ -18,7 +18,8 @@ use crate::console::{Console, short};
 use crate::repository::{ConflictReport, Location, Login, Repository, SyncOptions};
 use crate::worktree::STATE_DIRECTORY;
 
-/// The host can read a space's name, so all spaces have the same one.
+/// The name of every space that hub creates. The host can read a space's name, so the folder's real name is
+/// stored separately.
 pub(super) const SPACE_NAME: &str = "hub";
 
 #[derive(Serialize)]
@@ -27,7 +28,8 @@ pub(super) struct Created {
     root: String,
     space: String,
     account: String,
-    /// Set if the account is new. The text form was already printed with its warning.
+    /// The recovery code, if the account is new. Only the JSON output uses this field, because the code was
+    /// already printed with its warning.
     recovery_code: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     version: Option<String>,
@@ -127,7 +129,7 @@ pub(super) async fn clone(
     source: &str,
     directory: Option<&Path>,
 ) -> Result<Created> {
-    // A bad invite must not leave a directory or an account behind.
+    // Resolve the source first, so that a bad invite leaves no directory or account behind.
     let (space, invite) = match ContentId::parse(source) {
         Ok(space) => (space, None),
         Err(_) => match Box::pin(resolve_invite(source, &[], &[])).await {
@@ -141,7 +143,7 @@ pub(super) async fn clone(
                     None,
                 )
             }
-            // `member`'s hint for a malformed invite does not apply here.
+            // Convert the error to text, so that the console does not add the hint meant for `hub member`.
             Err(error) => bail!("{error}"),
         },
     };

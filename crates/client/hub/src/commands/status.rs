@@ -128,7 +128,7 @@ fn section(f: &mut fmt::Formatter<'_>, title: &str, lines: &[impl Display]) -> f
     lines.try_for_each(|line| writeln!(f, "  {line}"))
 }
 
-/// Reads only the index and the summary, unless the summary must be rebuilt.
+/// Runs `hub status`. Takes the lock and unlocks the account only if the cached summary must be rebuilt.
 pub(super) async fn status(session: &Session<'_>, list_ignored: bool) -> Result<Status> {
     let location = Location::discover()?;
     location.config()?;
@@ -222,7 +222,8 @@ impl Display for Warnings {
 pub(super) fn warnings(repository: &mut Repository) -> Result<Warnings> {
     let summary = repository.save_caches()?;
     let mut warnings = [summary.waiting, summary.warnings].concat();
-    // Not part of the summary, because the next command may no longer load the same batches.
+    // List the withdrawn versions here and not in the cached summary, because a later command may not load
+    // the same batches.
     let withdrawn = repository.store().batches().filter(|b| !b.is_in_head());
     let mut ids = withdrawn.map(|batch| short_id(&batch.frontier()));
     let mut listed = ids

@@ -16,7 +16,7 @@ use super::Session;
 use crate::console::short;
 use crate::repository::{self, ConflictReport, Event, Repository, SyncOptions};
 
-/// The role that [`Member::found`] defines.
+/// The name of the role with write access, which [`Member::found`] defines in every new space.
 const EDITOR: &str = "editor";
 
 const MAX_LISTED_CONFLICTS: usize = 5;
@@ -278,7 +278,8 @@ pub(super) async fn invite(
     let create = async |member: &mut Member| {
         if !long {
             match Box::pin(member.invite_link(space, role, lifetime)).await {
-                // A long invite cannot expire, so it is no substitute if that was asked for.
+                // Fall back to a long invite only if no expiry was requested, because a long invite cannot
+                // expire.
                 Err(error @ (MemberError::NoMailbox(_) | MemberError::LinkTooLarge(_)))
                     if expires.is_none() =>
                 {
@@ -300,7 +301,8 @@ pub(super) async fn invite(
     let (invite, is_link) = created?;
     let mut failure = None;
     if !is_link {
-        // The invite works once the host has the record that opens it.
+        // A long invite works only once the host has the record that authorizes it, so upload that record
+        // now.
         (repository, failure) = repository.exchange_records(&options).await?;
     }
     repository.save_caches()?;

@@ -1,4 +1,5 @@
-//! Recording and checkout. After each, the files follow the projection (hub §1.5).
+//! Records the changes in the working directory, and checks out versions. After either operation, the files
+//! match the projection of the checked-out version (hub §1.5).
 
 use std::fs::File;
 use std::time::Duration;
@@ -86,7 +87,8 @@ impl fmt::Display for Change {
     }
 }
 
-/// Decides from a path, a size in bytes and the time since the last write whether a file waits for a later record.
+/// A callback that returns whether to leave a changed file for a later recording. Its arguments are the
+/// file's path, its size in bytes, and the time since it was last written.
 pub(super) type Deferral<'a> = &'a mut dyn FnMut(&str, u64, Duration) -> bool;
 
 /// The options of recording the working directory.
@@ -94,7 +96,8 @@ pub(super) type Deferral<'a> = &'a mut dyn FnMut(&str, u64, Duration) -> bool;
 pub(crate) struct RecordOptions<'a> {
     /// Also record a mass deletion, and accept changed mounts.
     confirm_deletions: bool,
-    /// See [`Scan::mass_deletion`](worktree::Scan::mass_deletion).
+    /// The number of files whose deletion was recorded just before. They count towards a [mass
+    /// deletion](worktree::Scan::mass_deletion).
     pub(super) recent_deletions: usize,
     pub(super) deferral: Option<Deferral<'a>>,
 }
@@ -115,9 +118,9 @@ pub(crate) struct Recording {
     /// The number of files that `changes` delete, including those in deleted directories.
     pub(crate) deleted_files: usize,
     pub(crate) skipped: Vec<Skipped>,
-    /// The deletions that wait for a confirmation.
+    /// A mass deletion that was not recorded, because the user has not confirmed it.
     pub(crate) withheld: Option<MassDeletion>,
-    /// The new records.
+    /// The Minca records that the recording wrote.
     pub(super) records: Vec<Version>,
 }
 
@@ -145,8 +148,8 @@ impl Recording {
     }
 }
 
-/// Nothing was recorded, because this path is changing, for example during an editor's save (hub
-/// §1.6).
+/// The error for a recording that was abandoned because the file at this path is still changing, for
+/// example during an editor's save (hub §1.6).
 #[derive(Debug, thiserror::Error)]
 #[error("nothing was recorded, because {0:?} is being saved or moved: try again in a few seconds")]
 pub(super) struct Unstable(String);
@@ -233,7 +236,7 @@ impl Repository {
         recording.records = (self.store).commit(&mut self.replica, batch, UnixTime::now())?;
         worktree.promote_index(&recorded.index)?;
         self.index = recorded.index;
-        // The ops may have changed the suffixes of colliding names.
+        // The new ops may have changed the suffixes of colliding names, so update the files to match.
         self.apply(&self.target(), LocalChanges::Keep)?;
         recording.changes = changes.into_iter().map(Change::from).collect();
         recording.deleted_files = deleted_files;
@@ -249,7 +252,7 @@ impl Repository {
     ) -> Result<usize> {
         let resumed = self.resume_checkout()?;
         self.check_base()?;
-        // Head lacks a removed account's last changes.
+        // If the account was removed, head lacks its last changes, and a checkout of head would undo them.
         let follows_head = version.is_none() && !self.index.is_pinned();
         ensure!(!(follows_head && self.is_removed()), REMOVED);
         let history = self.store.history();
@@ -260,7 +263,8 @@ impl Repository {
         let is_shrinking = !pinned && !self.index.is_pinned() && !history.includes(head, base)?;
         let previous = short_id(base);
         if is_shrinking {
-            // Only a label keeps withdrawn changes readable when the caches are rebuilt.
+            // Add a checkpoint, because withdrawn changes survive a rebuild of the caches only if a label
+            // refers to them.
             self.add_checkpoint("before changes were withdrawn")?;
         }
         let updated = self.apply(&Target { version, pinned }, local_changes)?;
@@ -333,7 +337,8 @@ impl BlobSource for Blobs<'_> {
             .map_err(|error| match error {
                 SpaceError::NotDownloaded => {
                     let size = (self.size_of)(&blob);
-                    // The download was not attempted in that case.
+                    // A content that does not fit on the disk is never downloaded, so report the lack of
+                    // space as the cause.
                     if self.space.take(size, size) {
                         Reason::NotDownloaded
                     } else {

@@ -1,7 +1,7 @@
 //! Decides whether a folder is synced: every host has every current file, and this device has every change.
 //!
-//! Only a host's answer counts. An earlier confirmation does not, because it may come from another host, or the
-//! host may have lost the pack since.
+//! Each check asks the host which packs it has. An earlier confirmation is not enough: it may have come
+//! from another host, or the host may have lost the pack since.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::time::Duration;
@@ -24,7 +24,7 @@ use crate::worktree::Reason;
 const FILE: &str = "missing-packs";
 const FORMAT: &str = "hub/missing-packs/1";
 
-/// A message names this many files. `status` lists all.
+/// The maximum number of files that a message names. `hub status` lists all files.
 const MAX_NAMED_FILES: usize = 20;
 
 /// The packs that each host lacked when it was last asked, by node URL. A host that was never asked has no entry.
@@ -32,7 +32,7 @@ const MAX_NAMED_FILES: usize = 20;
 pub(super) struct MissingPacks(BTreeMap<String, BTreeSet<[u8; 32]>>);
 
 impl MissingPacks {
-    /// A missing or damaged file counts as empty, so every host is asked again.
+    /// Reads the saved list. A missing or damaged file counts as empty, so every host is asked again.
     pub(super) fn load(location: &Location) -> MissingPacks {
         let loaded = read_state(&location.state_path(FILE), FORMAT);
         loaded.ok().flatten().unwrap_or_default()
@@ -47,7 +47,8 @@ impl MissingPacks {
         write_state(&location.state_path(FILE), FORMAT, self)
     }
 
-    /// Returns `None` if the host was never asked.
+    /// Returns the packs that the host `node` lacked when it was last asked, or `None` if it was never
+    /// asked.
     pub(super) fn at(&self, node: &str) -> Option<HashSet<FileId>> {
         let (_, packs) = self.0.iter().find(|(known, _)| is_same_node(known, node))?;
         Some(packs.iter().copied().map(FileId::from_bytes).collect())
@@ -60,7 +61,8 @@ impl MissingPacks {
     }
 }
 
-/// The hosts for which a sync may write new packs.
+/// The hosts to repair during a sync. A repair stores the files that a host lacks again, in new packs if
+/// necessary.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub(crate) enum Repair {
     #[default]
@@ -70,12 +72,13 @@ pub(crate) enum Repair {
     AllHosts,
 }
 
-/// What the exchange before a [check](Repository::check_hosts) has established.
+/// What the preceding exchange with the hosts showed about their packs. [`Repository::check_hosts`] uses
+/// this to skip needless requests and uploads.
 pub(super) enum Exchanged {
     Nothing,
     /// Each host has confirmed these packs.
     Stored(HashSet<FileId>),
-    /// The exchange has waited in vain for some of these packs.
+    /// The exchange waited for the hosts to store these packs, and at least one pack was not stored.
     Refused(HashSet<FileId>),
 }
 
@@ -83,7 +86,7 @@ pub(super) enum Exchanged {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct UnsentFile {
     path: String,
-    /// In bytes.
+    /// The file's size in bytes.
     size: u64,
 }
 
@@ -97,7 +100,7 @@ impl std::fmt::Display for UnsentFile {
 #[derive(Default)]
 pub(super) struct Unsent {
     pub(super) all: Vec<UnsentFile>,
-    /// The files that a host has not taken, although this device offers their packs.
+    /// The files that a host has not stored, although this device offers their packs for upload.
     offered: Vec<UnsentFile>,
     /// For each host, the files whose packs this device cannot send.
     stranded: Vec<(String, Vec<UnsentFile>)>,
@@ -134,7 +137,8 @@ impl Unsent {
 }
 
 impl Repository {
-    /// Borrows the parts that supply hosts. `working_files` starts empty, because only a repair needs it.
+    /// Borrows the parts of the repository that are needed to upload packs to hosts. `working_files` is
+    /// left empty, because only a repair reads it.
     fn hosts(&mut self, timeout: Duration) -> Hosts<'_> {
         Hosts {
             member: &mut self.member,
@@ -145,7 +149,8 @@ impl Repository {
         }
     }
 
-    /// Like [`hosts`](Repository::hosts), with the working files as a further source.
+    /// Like [`hosts`](Repository::hosts), but a repair can also read contents from the files in the working
+    /// directory.
     pub(super) fn hosts_with_files(&mut self, timeout: Duration) -> Hosts<'_> {
         let root = self.location().root();
         let contents = self.index.contents();
@@ -156,8 +161,8 @@ impl Repository {
         }
     }
 
-    /// Returns the repair that adding a host calls for. Subscribing again to a host that was checked before is no
-    /// addition.
+    /// Returns the repair to run after subscribing to the host `node`. A host that was checked before is
+    /// not new, and is not repaired automatically.
     pub(super) fn repair_for_added(&self, node: String) -> Repair {
         match self.missing_packs.at(&node) {
             None => Repair::Host(node),
@@ -165,8 +170,9 @@ impl Repository {
         }
     }
 
-    /// Brings every host up to date with head as far as `repair` allows, and notes what each one still lacks. One
-    /// host's failure does not stop the others.
+    /// Uploads the packs of head that each host lacks, repairs the hosts that `repair` selects, and stores
+    /// what each host still lacks in `missing_packs`. A failure at one host does not stop the work on the
+    /// others.
     pub(super) async fn check_hosts(
         &mut self,
         exchanged: Exchanged,
@@ -225,7 +231,7 @@ impl Repository {
         result
     }
 
-    /// Asks a connected host about the packs of head, and notes what it lacks.
+    /// Asks a connected host which packs of head it lacks, and stores the answer in `missing_packs`.
     pub(super) async fn check_connected_host(
         &mut self,
         node: &str,
@@ -354,7 +360,8 @@ pub(super) fn files_where(
     files
 }
 
-/// Names the first files, and counts the others.
+/// Formats a list of files for a message: up to [`MAX_NAMED_FILES`] by name, and then the number of the
+/// rest.
 pub(super) fn list_files(files: &[UnsentFile]) -> String {
     name_files(files, MAX_NAMED_FILES)
 }

@@ -21,7 +21,8 @@ pub(crate) struct ConflictReport {
     path: String,
     description: String,
     show: Vec<Step>,
-    /// Alternatives. For a path, the first one keeps the current state.
+    /// The alternative ways to resolve the conflict. For a conflict at a path, the first keeps the current
+    /// state.
     resolve: Vec<Step>,
 }
 
@@ -40,7 +41,8 @@ fn step(description: &str, command: String) -> Step {
 }
 
 impl ConflictReport {
-    /// Whether both have the same kind and path. The commands of one conflict change with the file.
+    /// Returns whether two reports have the same kind and path. Their commands are not compared, because
+    /// the commands for one conflict change when the file changes.
     pub(super) fn is_like(&self, other: &ConflictReport) -> bool {
         (&self.kind, &self.path) == (&other.kind, &other.path)
     }
@@ -103,8 +105,8 @@ pub(super) fn describe_ref(name: &str, state: &PublishedRef) -> ConflictReport {
     }
 }
 
-/// Adds the ops that settle the conflicts at `path` and leave all paths and contents as they are.
-/// The conflicts of deleted nodes that had this path wait until its current node has none.
+/// Adds the ops that resolve the conflicts at `path` without changing any path or content. Conflicts of
+/// deleted nodes that once had this path are resolved only if the live node at the path has no conflict.
 pub(super) fn settle(tree: &Tree, path: &str, draft: &mut Draft) -> Result<(), DraftError> {
     let open = tree.conflicts().iter().filter(|conflict| !conflict.settled);
     let (live, deleted): (Vec<_>, Vec<_>) = open
@@ -117,7 +119,7 @@ pub(super) fn settle(tree: &Tree, path: &str, draft: &mut Draft) -> Result<(), D
             &conflict.kind,
             live_node(tree, conflict).and_then(|node| node.parent),
         ) {
-            // The projected name makes the suffix permanent.
+            // Resolve a name collision by renaming the node to its displayed name, including the suffix.
             (ConflictKind::NameCollision { .. }, Some(parent)) => {
                 let projected = tree.path(conflict.node).unwrap_or_default();
                 draft.move_to(conflict.node, parent, split(&projected).1)?;
@@ -128,12 +130,14 @@ pub(super) fn settle(tree: &Tree, path: &str, draft: &mut Draft) -> Result<(), D
     Ok(())
 }
 
-/// Returns the path for `hub resolve`. The root stands for paths that no argument can hold.
+/// Returns the path by which `hub resolve` selects a conflict. A command-line argument cannot contain NUL,
+/// so a conflict at such a path is selected by the root path.
 fn settling_path(path: &str) -> &str {
     if path.contains('\0') { "" } else { path }
 }
 
-/// Returns the affected node, unless it is deleted or the op was invalid.
+/// Returns the node that a conflict affects, or `None` if the node is deleted or the conflict is an invalid
+/// op.
 fn live_node<'a>(tree: &'a Tree, conflict: &Conflict) -> Option<Node<'a>> {
     let is_invalid = matches!(conflict.kind, ConflictKind::InvalidOp { .. });
     tree.node(conflict.node)
@@ -244,7 +248,8 @@ impl Describer<'_> {
         }
     }
 
-    /// Returns the path to which an op moves its node, or `None` if it ends up deleted.
+    /// Returns the path to which `op` moves its node, or `None` if `op` is not a move or its destination
+    /// has no path.
     fn destination(&self, op: OpId) -> Option<String> {
         let Payload::Move { parent, name, .. } = &self.history.get(op)?.payload else {
             return None;
@@ -253,7 +258,8 @@ impl Describer<'_> {
         Some(path.trim_start_matches('/').to_owned())
     }
 
-    /// Returns whether a file could be created at `path`. A deleted node may have had any name.
+    /// Returns whether a file could be created at `path`. The name is checked too, because the path may
+    /// come from another member's op and be unusable on this device.
     fn is_free(&self, path: &str) -> bool {
         let parent = split(path).0;
         let is_directory = directory_at(&self.paths, parent).is_some();

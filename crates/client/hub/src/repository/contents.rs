@@ -21,24 +21,26 @@ use crate::worktree::Reason;
 /// Large contents leave this much disk space free, so that the index and small changes can still be written.
 const RESERVED_BYTES: u64 = 1 << 20;
 const RESERVED_BYTES_PER_FILE: u64 = 256;
-/// A content up to this size may use the reserve.
+/// A content of up to this many bytes may be written to the disk space that is otherwise kept free.
 const SMALL_CONTENT_BYTES: u64 = 256 << 10;
 
 /// The free space on the file system of the working directory or of the data folder, whichever is less.
 #[derive(Clone, Copy)]
 pub(super) struct DiskSpace {
     free: u64,
-    /// The copies of each pack on that file system: one in `.hub`, and perhaps one in the data folder.
+    /// The number of copies of each pack on the file system: one in `.hub`, and a second if the data folder
+    /// is on the same file system.
     copies: u64,
 }
 
 impl DiskSpace {
-    /// The bytes of new packs that fit.
+    /// Returns how many bytes of new packs fit on the disk.
     pub(super) fn for_packs(self) -> u64 {
         self.free / self.copies
     }
 
-    /// Sets space aside for downloading `stored_bytes` and writing a file of `size` bytes, if they fit.
+    /// Reserves space for downloading `stored_bytes` and writing a file of `size` bytes. Returns whether
+    /// the download may go ahead, which is always true for a small file.
     pub(super) fn take(&mut self, stored_bytes: u64, size: u64) -> bool {
         let left = self.free.checked_sub(stored_bytes * self.copies + size);
         self.free = left.unwrap_or(self.free);
@@ -64,8 +66,8 @@ impl Repository {
         }
     }
 
-    /// Returns the contents that a checkout of `version` and the merge of its conflicts need, and that this device
-    /// lacks and has space for.
+    /// Returns the contents to download before checking out `version` and merging its conflicts. Contents
+    /// that do not fit on the disk are left out.
     pub(super) fn missing_contents(&mut self, version: &Frontier) -> Result<Vec<BlobId>> {
         let tree = self.tree(version)?;
         let mut wanted = HashSet::new();
@@ -91,8 +93,9 @@ impl Repository {
         Ok(missing.iter().map(|blob| blob.id).collect())
     }
 
-    /// Downloads the contents that a checkout of `version` needs, and warns if no host can be reached. With `is_forced`,
-    /// that includes the contents which the files had before their unrecorded edits.
+    /// Downloads the contents that a checkout of `version` needs, and warns if the download fails. For
+    /// [`LocalChanges::Discard`], also downloads the recorded contents of the files that have unrecorded
+    /// edits.
     pub(crate) async fn download_or_warn(
         &mut self,
         version: &Frontier,
@@ -135,7 +138,7 @@ impl Repository {
         Ok(())
     }
 
-    /// Downloads those of `blobs` that this device lacks and any host has.
+    /// Downloads each of `blobs` that this device lacks, trying the hosts in turn.
     pub(super) async fn download(
         &mut self,
         mut blobs: Vec<BlobId>,
@@ -172,7 +175,8 @@ impl Repository {
             .await?)
     }
 
-    /// Notes that the host has stopped fetching the packs that it lacks.
+    /// Marks all unconfirmed packs of this device as refused. Call this when the host has stopped fetching
+    /// them.
     pub(super) fn note_refused_packs(&mut self) {
         self.refused = self.store.unsent_packs(&self.replica);
     }
@@ -183,7 +187,8 @@ impl Repository {
         }
     }
 
-    /// Returns the refused packs that only older versions need. They are still offered, but no sync waits for them.
+    /// Returns the refused packs that head does not need. This device still offers them to the hosts, but a
+    /// sync does not wait for their upload.
     pub(super) fn dispensable_packs(&mut self) -> Result<HashSet<FileId>> {
         self.forget_confirmed_packs();
         let mut packs = self.refused.clone();
@@ -197,8 +202,9 @@ impl Repository {
 
     /// Moves the contents of head out of refused packs that mostly hold older contents. Returns the new records.
     ///
-    /// A stalled upload looks like a refusal, and the host may still take the old pack. This therefore needs the user's
-    /// request, or every host's statement that the old pack does not fit.
+    /// A stalled upload looks like a refusal, and the host may still accept the old pack, which would then
+    /// use the quota twice. A pack is therefore replaced only if the user asks, or if every host reports
+    /// too little quota for it.
     pub(super) async fn repack(&mut self, repair: &Repair) -> Result<Vec<Version>> {
         self.forget_confirmed_packs();
         let blobs = self.blobs_if_refused()?;
@@ -212,12 +218,13 @@ impl Repository {
         Ok((self.store).store_again(&mut self.replica, &blobs, &sparse, &HashMap::new())?)
     }
 
-    /// Returns this device's packs that are larger than the room which each of the space's hosts states.
+    /// Returns this device's packs that exceed the remaining quota at every host of the space. Returns no
+    /// packs if the remaining quota at any host is unknown.
     async fn oversized_packs(&mut self) -> Result<HashSet<FileId>> {
         let entry = self.member.folder().space(self.replica.space().id())?;
         let mut most_room = None;
         for node in self.nodes()? {
-            // A guest's own subscription says nothing about the room in the inviter's.
+            // A guest uses the inviter's quota, about which the guest's own subscription says nothing.
             if is_guest_at(&entry, &self.replica, &node) {
                 return Ok(HashSet::new());
             }

@@ -28,7 +28,8 @@ pub(crate) enum Edit {
 }
 
 impl Repository {
-    /// Records the working directory, so that `edit` cannot lose anything, and then the edit.
+    /// Applies `edit` and records it. Unrecorded changes are recorded first, so that the edit cannot
+    /// overwrite them.
     pub(crate) fn edit(&mut self, edit: &Edit) -> Result<Vec<Change>> {
         let mut changes = self.record_with_warnings()?;
         if let Edit::Untrack(path) = edit {
@@ -79,8 +80,8 @@ impl Repository {
         Ok(recording.changes)
     }
 
-    /// Writes ops that do not come from the files. Returns the resulting version and the new records, or `None`
-    /// if there are no ops.
+    /// Commits ops that a command or a merge has drafted. Returns the resulting version and the new
+    /// records, or `None` if there are no ops.
     pub(super) fn commit(
         &mut self,
         batch: BatchWriter,
@@ -115,8 +116,8 @@ impl Repository {
         Ok(before.diff(&after).into_iter().map(describe).collect())
     }
 
-    /// Adds a rule for a tracked path to `.hubignore`, unless one matches. Otherwise the next record would track
-    /// the path again.
+    /// Adds a rule for a tracked path to `.hubignore`, unless a rule already matches the path. Without a
+    /// rule, the next recording would track the path again.
     fn ignore(&mut self, path: &str) -> Result<()> {
         let is_directory = existing(&self.base_tree()?.projection(), path)?.kind == Kind::Directory;
         ensure!(path != IGNORE_FILE, "{IGNORE_FILE} cannot be untracked");

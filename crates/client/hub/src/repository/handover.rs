@@ -1,4 +1,5 @@
-//! Before the account leaves a host: says what only that host has of a folder, and copies it to the other hosts.
+//! Hands over a folder before the account leaves a host: reports the contents that only that host has, and
+//! copies them to the other hosts.
 
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
@@ -24,7 +25,7 @@ pub(crate) enum Handover {
     WithHistory,
 }
 
-/// The contents that only the host to be left has.
+/// The contents that exist only on the host that the account is leaving.
 struct Exclusive {
     packs: Vec<FileRef>,
     files: Vec<UnsentFile>,
@@ -49,7 +50,7 @@ impl Exclusive {
 }
 
 impl Repository {
-    /// Like [`Hosts::hand_over`], with the working files as a further source.
+    /// Like [`Hosts::hand_over`], but can also read contents from the files in the working directory.
     pub(crate) async fn hand_over(
         &mut self,
         leaving: &str,
@@ -59,7 +60,8 @@ impl Repository {
         let console = self.login.console.clone();
         let mut hosts = self.hosts_with_files(timeout);
         let remainder = Box::pin(hosts.hand_over(leaving, handover, &console)).await?;
-        // Updates what `status` shows. The host that is being left may be gone, and the others were just reached.
+        // Refresh the list of missing packs for `hub status`. Ignore a failure: the old host may be gone,
+        // and the other hosts have just answered.
         let checked = self.check_hosts(Exchanged::Nothing, &Repair::NoHost, timeout);
         Box::pin(checked).await.ok();
         self.save_caches()?;
@@ -119,7 +121,7 @@ impl Hosts<'_> {
             let description = exclusive.describe(leaving, &name);
             console.notify(&format!("{description}. Copying to the other hosts."));
         }
-        // This also stores the current files that the old host has lost.
+        // Repair the other hosts, which also gives them the current files that the old host has lost.
         for node in &exclusive.reached {
             Box::pin(self.repair(node, &blobs)).await?;
         }
@@ -140,12 +142,12 @@ impl Hosts<'_> {
         Ok((!exclusive.packs.is_empty()).then(|| exclusive.describe(leaving, &name)))
     }
 
-    /// Finds the contents that `leaving` has and no other host has. If there is no other host, finds those that this
-    /// device lacks.
+    /// Finds the contents that the host `leaving` has and no other host has. If the space has no other
+    /// host, finds the contents that this device lacks.
     async fn exclusive(&mut self, leaving: &str, tree: &Tree) -> Result<Exclusive> {
         let mut packs = self.replica.complete_files();
         packs.extend(self.replica.absent_files());
-        // A host that does not answer may have every pack.
+        // If the old host does not answer, assume that it has lost no pack.
         let lost = self.missing(leaving, &packs).await.unwrap_or_default();
         let mut only_there: HashSet<FileId> = ids(&packs);
         let mut reached = Vec::new();

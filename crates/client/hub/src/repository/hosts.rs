@@ -1,7 +1,7 @@
 //! Asks hosts which packs they lack, and supplies them. This needs no working directory.
 //!
-//! Sending a pack again is free of risk. A new pack counts towards the quota for good, so it is written only in a
-//! [repair](Hosts::repair), and only for contents that the host has reported as missing.
+//! Uploading an existing pack again is harmless. A new pack counts towards the quota permanently, so only a
+//! [repair](Hosts::repair) writes new packs, and only for contents that the host has reported as missing.
 
 use std::collections::{HashMap, HashSet};
 use std::path::PathBuf;
@@ -24,14 +24,15 @@ use crate::space::{BorrowedPack, SpaceError, Store, check_writable};
 /// Packs are copied between hosts in groups of about this many bytes, which bounds the disk space that a copy needs.
 const COPY_GROUP_BYTES: u64 = 128 << 20;
 
-/// One folder's space on this device, as a source of contents for its hosts. Hosts are given by their node URLs.
+/// Supplies the hosts of one folder with the contents that this device can obtain. The methods identify a
+/// host by its node URL.
 pub(super) struct Hosts<'a> {
     pub(super) member: &'a mut Member,
     pub(super) replica: &'a mut Replica,
     pub(super) store: &'a mut Store,
-    /// A file for each content that the working directory has.
+    /// The path of a file in the working directory, for each content that is checked out.
     pub(super) working_files: HashMap<BlobId, PathBuf>,
-    /// The time after which a host that makes no progress is given up.
+    /// How long to wait for a host that makes no progress.
     pub(super) timeout: Duration,
 }
 
@@ -44,8 +45,8 @@ impl Hosts<'_> {
         Ok(nodes)
     }
 
-    /// Exchanges records with a host, and returns those of `packs` that the host reports as missing. Fails if the
-    /// host does not answer.
+    /// Exchanges records with a host, and returns the subset of `packs` that the host reports as missing.
+    /// Fails if the host does not answer.
     pub(super) async fn missing(
         &mut self,
         node: &str,
@@ -57,8 +58,9 @@ impl Hosts<'_> {
         Ok(ids(&missing.map_err(sync_error)?))
     }
 
-    /// Uploads the packs that `blobs` need, that a host lacks and that this device has completely, except the
-    /// `refused` ones. Returns those of `packs` that the host still lacks.
+    /// Asks a host which of `packs` it lacks, and uploads the missing packs that `blobs` need. Skips the
+    /// `refused` packs, and packs of which this device has only a part. Returns the packs that the host
+    /// still lacks.
     pub(super) async fn resend(
         &mut self,
         node: &str,
@@ -98,8 +100,9 @@ impl Hosts<'_> {
         Ok(())
     }
 
-    /// Uploads packs to a host, after downloading the incomplete ones from the other hosts. Stops when the host
-    /// takes no more. Returns the packs that neither this device nor a host that answered could supply.
+    /// Uploads `packs` to the host `node`, first downloading any missing parts from the other hosts. Stops
+    /// when `node` accepts no more packs. Returns the packs that neither this device nor any reachable host
+    /// has.
     pub(super) async fn copy(&mut self, node: &str, packs: &[FileRef]) -> Result<HashSet<FileId>> {
         let mut sources = self.others(node)?;
         let mut unavailable = HashSet::new();
@@ -110,7 +113,8 @@ impl Hosts<'_> {
                 match Box::pin(self.borrow(&source, group, &mut borrowed)).await {
                     Ok(()) => reached.push(source),
                     Err(error) if is_local(&error) => return Err(error),
-                    // A move must also work when the old host is gone.
+                    // Skip an unreachable source: moving to a new host must also work when the old host is
+                    // gone.
                     Err(_) => {}
                 }
             }
@@ -128,7 +132,8 @@ impl Hosts<'_> {
         Ok(unavailable)
     }
 
-    /// Downloads those of `packs` that this device has not completely, and that `source` has.
+    /// Downloads from the host `source` the parts of `packs` that this device lacks, and adds each
+    /// completed pack to `borrowed`.
     async fn borrow(
         &mut self,
         source: &str,
@@ -159,7 +164,7 @@ impl Hosts<'_> {
         result
     }
 
-    /// Serves packs to a host, and returns whether the host has taken all of them.
+    /// Uploads packs to a host, and returns whether the host has stored all of them.
     async fn upload(&mut self, node: &str, packs: &[FileRef]) -> Result<bool> {
         if packs.is_empty() {
             return Ok(true);
@@ -177,7 +182,7 @@ impl Hosts<'_> {
         }
     }
 
-    /// Returns the `missing` packs of those `blobs` that cannot be read without them.
+    /// Returns the packs in `missing` that hold a blob of `blobs` which cannot be read from other packs.
     fn packs_to_supply(&self, blobs: &HashSet<BlobId>, missing: &HashSet<FileId>) -> Vec<FileRef> {
         let affected = (blobs.iter()).filter(|blob| self.store.depends_on(blob, missing));
         let mut packs = self.store.packs_of(affected);
@@ -189,7 +194,8 @@ impl Hosts<'_> {
         self.replica.sync().files().is_complete(pack)
     }
 
-    /// Connects, and exchanges records, because a host fetches only the packs that its records name.
+    /// Connects to a host and exchanges records with it. A host fetches a pack only once it has a record
+    /// that refers to the pack.
     async fn connect(&mut self, node: &str) -> Result<Connection> {
         let mut entry = self.member.folder().space(self.replica.space().id())?;
         let mut connection = self.member.connect(&mut entry, node, self.replica).await?;
@@ -213,13 +219,14 @@ pub(super) fn ids(packs: &[FileRef]) -> HashSet<FileId> {
     packs.iter().map(|pack| pack.id).collect()
 }
 
-/// Returns a node URL without its pin, for messages.
+/// Returns a node URL without the part after `#`, which pins the host's key. Messages show this shorter
+/// form.
 pub(super) fn address(node: &str) -> &str {
     node.split_once('#').map_or(node, |(address, _)| address)
 }
 
-/// Returns the size in bytes above which a host has no room for a pack of the account, if the host states that files
-/// wait for room.
+/// Returns the account's remaining quota at a host, in bytes. Returns `None` unless the host reports that
+/// files are waiting for more quota.
 pub(super) async fn remaining_room(member: &mut Member, node: &str) -> Option<u64> {
     let host = parse_node_url(node).ok()?.pin()?;
     Box::pin(member.remaining_room(host)).await

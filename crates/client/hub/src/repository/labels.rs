@@ -18,7 +18,8 @@ const FORMAT: &str = "hub/labels/1";
 const HEAD: &str = "head";
 const PUBLISHED: &str = "published/";
 
-/// Returns the versions that have a private label. Commands that use labels report damage.
+/// Returns the versions that have a private label. A damaged labels file counts as empty here, because the
+/// commands that use labels report the damage.
 pub(super) fn private_versions(location: &Location) -> Vec<Frontier> {
     let private = read_state::<PrivateLabels>(&location.state_path(FILE), FORMAT);
     let private = private.ok().flatten().unwrap_or_default();
@@ -105,7 +106,7 @@ impl Repository {
         self.save_labels(&labels)
     }
 
-    /// Moves a private or published ref, or deletes it for `None`.
+    /// Moves a private or published ref to `target`, or deletes the ref if `target` is `None`.
     pub(crate) fn set_ref(&mut self, name: &str, target: Option<&Frontier>) -> Result<()> {
         ensure!(name != HEAD, "`{HEAD}` cannot be the name of a ref");
         let context = || format!("cannot change the ref {name:?}");

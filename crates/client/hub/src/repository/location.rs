@@ -24,7 +24,7 @@ const CONFIG: &str = "config";
 pub(crate) struct Config {
     /// The data folder.
     pub(crate) folder: PathBuf,
-    /// The state directory that unlocks the account, unless it is the default one.
+    /// The state directory with the key that unlocks the account, or `None` for the default directory.
     pub(crate) state: Option<PathBuf>,
     /// The account's DID.
     pub(crate) account: String,
@@ -80,7 +80,7 @@ impl Location {
         matches!(Lock::try_acquire(&self.state_path("lock")), Ok(None))
     }
 
-    /// Converts a path argument to a path relative to the root, which itself is empty.
+    /// Converts a path argument to a path relative to the root. The root itself becomes the empty string.
     pub(crate) fn relative(&self, argument: &Path) -> Result<String> {
         let path = normalize(argument)?;
         let path = path.strip_prefix(self.root());
@@ -89,7 +89,8 @@ impl Location {
         text.with_context(|| format!("{argument:?} is not valid UTF-8"))
     }
 
-    /// Returns the space, even if only the summary still names it.
+    /// Returns the id of the working directory's space: from the configuration or, if that file is
+    /// unreadable, from the cached summary.
     pub(crate) fn known_space(&self) -> Option<String> {
         let config = self.read_config().ok().flatten();
         let summarized = || Some(Summary::load(self)?.space);
@@ -114,7 +115,7 @@ impl Location {
         )
     }
 
-    /// Returns `None` if the file is missing or damaged.
+    /// Reads `.hub/config`. Returns `None` if the file is missing or damaged.
     fn read_config(&self) -> Result<Option<Config>> {
         let path = self.state_path(CONFIG);
         let config = match fs::read(&path) {
@@ -126,7 +127,7 @@ impl Location {
     }
 }
 
-/// A working directory with its unlocked account. It holds no lock.
+/// A working directory together with its unlocked account. A `Login` does not hold the directory's lock.
 #[derive(Clone)]
 pub(crate) struct Login {
     pub(super) location: Location,
@@ -159,7 +160,8 @@ impl Login {
         })
     }
 
-    /// Uses an account that is already unlocked. Returns `None` if the working directory belongs to another one.
+    /// Creates a login from an account that is already unlocked. Returns `None` if the working directory
+    /// belongs to a different account.
     pub(crate) fn with_account(
         location: Location,
         account: Account,
@@ -175,15 +177,15 @@ impl Login {
         }))
     }
 
-    /// Unlocks an account for a new working directory. If `may_create` is set and the data folder has
-    /// none, creates one and also returns its recovery code.
+    /// Unlocks an account for a new working directory. If the data folder has no account and
+    /// `if_no_account` allows it, creates an account and also returns its recovery code.
     pub(crate) fn for_new_directory(
         location: Location,
         args: &AccountArgs,
         may_create: bool,
         console: &Console,
     ) -> Result<(Login, Option<String>)> {
-        // A repeated clone keeps its account.
+        // If the directory already has a configuration, as when a clone is repeated, keep its account.
         let old = location.read_config()?;
         let folder = args.folder.clone().or_else(|| Some(old.clone()?.folder));
         let folder = folder.or_else(DataFolder::default_path);
@@ -284,7 +286,8 @@ pub(crate) fn state_from_environment() -> Option<PathBuf> {
         .map(PathBuf::from)
 }
 
-/// Also makes the console's hints refer to this account.
+/// Builds the flags that select and unlock the account. Also sets the flags that the console adds to the
+/// `hub member` commands in its hints.
 fn folder_args(
     config: &Config,
     account: Option<String>,
@@ -303,7 +306,7 @@ fn unlock(flags: &FolderArgs, console: &Console) -> Result<Account> {
     with_notices(console, |out| flags.unlock_account(out))
 }
 
-/// Passes the output of `call` through the console.
+/// Runs `call` with an output buffer, and then prints the buffer through the console.
 fn with_notices<T>(console: &Console, call: impl FnOnce(&mut Vec<u8>) -> T) -> T {
     let mut notices = Vec::new();
     let result = call(&mut notices);

@@ -1,7 +1,7 @@
 //! The lock on a working directory, which `watch` hands over to other commands.
 //!
-//! A process takes `queue`, then `lock`, and then releases `queue`. The holder of `lock` can
-//! therefore tell that another process is waiting, and cannot overtake it by locking again.
+//! A process locks the file `queue`, then the file `lock`, and then unlocks `queue`. The holder of `lock`
+//! can therefore tell that another process is waiting, and cannot overtake that process by locking again.
 
 use std::fs::{File, TryLockError};
 use std::path::Path;
@@ -23,7 +23,7 @@ pub(super) struct Lock {
 }
 
 impl Lock {
-    /// Waits for the lock, and says so if that takes long.
+    /// Waits for the working directory's lock, and prints a notice if the wait is long.
     pub(super) async fn acquire(login: &Login) -> Result<Lock> {
         let mut acquired = pin!(async {
             let _queue = Lock::wait_for(&login.location.state_path("queue")).await?;
@@ -48,7 +48,7 @@ impl Lock {
         }
     }
 
-    /// Locks the file at `path`, unless another process has.
+    /// Locks the file at `path`. Returns `None` if the file is already locked.
     pub(super) fn try_acquire(path: &Path) -> Result<Option<Lock>> {
         let context = || format!("cannot lock {path:?}");
         let file = File::options().append(true).create(true).open(path);
@@ -60,7 +60,8 @@ impl Lock {
         }
     }
 
-    /// Polls, because a blocking call could not be cancelled by a signal.
+    /// Waits for the lock on the file at `path`. This polls, because a signal could not cancel a blocking
+    /// call.
     async fn wait_for(path: &Path) -> Result<Lock> {
         loop {
             if let Some(lock) = Lock::try_acquire(path)? {

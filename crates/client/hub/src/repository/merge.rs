@@ -13,10 +13,11 @@ use super::Repository;
 use crate::space::check_writable;
 use crate::worktree::IGNORE_FILE;
 
-/// Larger files are neither merged nor compared line by line.
+/// The maximum size of a file that is merged or compared line by line.
 pub(crate) const MAX_TEXT_BYTES: u64 = 16 << 20;
 
-/// The time of a diff grows with the square of the number of changed lines.
+/// The maximum number of changed lines in a comparison. The time of a diff grows with the square of this
+/// number.
 const MAX_CHANGED_LINES: usize = 20_000;
 
 /// An open conflict between two edits of a live file.
@@ -25,7 +26,8 @@ pub(super) struct Divergence {
     node: NodeId,
     winner: BlobId,
     loser: BlobId,
-    /// See [`ConflictKind::Content`].
+    /// The pairs of old and new contents whose differences a merge applies to `winner`. See
+    /// [`ConflictKind::Content`].
     patches: Vec<[BlobId; 2]>,
 }
 
@@ -115,7 +117,7 @@ impl Repository {
         ))
     }
 
-    /// Returns a content, unless it is too large to be text or cannot be read.
+    /// Reads a content into memory. Returns `None` if it exceeds [`MAX_TEXT_BYTES`] or cannot be read.
     pub(crate) fn read_small(&mut self, blob: &BlobId) -> Option<Vec<u8>> {
         self.store
             .blob_size(blob)
@@ -159,7 +161,8 @@ fn merge_contents(base: &[u8], ours: &[u8], theirs: &[u8]) -> Option<Vec<u8>> {
         .or_else(|| merge_adjacent(base, ours, theirs))
 }
 
-/// A three-way merge needs an unchanged line between two edits, so this puts a separator after every line.
+/// Merges edits of adjacent lines. A three-way merge needs an unchanged line between two edits, so this
+/// function inserts a separator line after every line, merges, and removes the separators.
 fn merge_adjacent(base: &[u8], ours: &[u8], theirs: &[u8]) -> Option<Vec<u8>> {
     const SEPARATOR: &[u8] = b"\0\n";
     let separate = |text| {
@@ -172,7 +175,8 @@ fn merge_adjacent(base: &[u8], ours: &[u8], theirs: &[u8]) -> Option<Vec<u8>> {
         .filter(|line| *line != SEPARATOR)
         .collect::<Vec<_>>()
         .concat();
-    // Separators are ambiguous, so a line that both sides have added could end up in the result twice.
+    // All separators look alike, so the merge may duplicate a line that both sides added. Reject such a
+    // result.
     let ours = count_lines(ours);
     let theirs = count_lines(theirs);
     let is_expected = |(line, count)| ours.get(line).max(theirs.get(line)) >= Some(count);
@@ -180,7 +184,8 @@ fn merge_adjacent(base: &[u8], ours: &[u8], theirs: &[u8]) -> Option<Vec<u8>> {
     is_sound.then_some(merged)
 }
 
-/// Appends the lines that only `theirs` has. Losing an ignore rule could publish private files.
+/// Merges two ignore files by appending to `ours` the lines that only `theirs` has. Losing an ignore rule
+/// could publish private files.
 fn union_of_lines(ours: &[u8], theirs: &[u8]) -> Vec<u8> {
     let known: HashSet<_> = lines(ours).map(<[u8]>::trim_ascii_end).collect();
     let added = lines(theirs).filter(|line| !known.contains(line.trim_ascii_end()));

@@ -65,11 +65,12 @@ pub(crate) struct Repository {
     trees: TreeCache,
     /// The summary as last loaded or computed.
     summary: Option<Summary>,
-    /// The packs that the host stopped fetching, usually for lack of room.
+    /// The packs that the host has stopped fetching, usually because they exceed the quota.
     refused: HashSet<FileId>,
     missing_packs: MissingPacks,
     /// Whether the host refused to admit this account at the last exchange that reached it.
     is_denied: bool,
+    /// The concurrent edits that this process has failed to merge, and does not try again.
     unmergeable: HashSet<merge::Divergence>,
     // Dropped in this order, so that the lock is released last.
     replica: Replica,
@@ -77,15 +78,15 @@ pub(crate) struct Repository {
     _lock: Lock,
 }
 
-/// Derives trees incrementally, and keeps the last one.
+/// Computes the tree of a version incrementally, and caches the most recent tree.
 struct TreeCache {
     fold: Fold,
     last: Option<Arc<Tree>>,
 }
 
 impl Repository {
-    /// Creates `.hub` for the space that `add_space` adds to the account, or completes it. The
-    /// configuration comes last, so its presence marks a usable working directory.
+    /// Creates `.hub` for the space that `add_space` adds to the account, or completes an interrupted
+    /// attempt. The configuration is written last, so its presence marks a usable working directory.
     pub(crate) async fn create(
         login: &mut Login,
         add_space: impl FnOnce(&mut Member) -> Result<ContentId>,
@@ -108,7 +109,8 @@ impl Repository {
         Ok(repository)
     }
 
-    /// Like [`open`](Repository::open), but rebuilds a damaged index, which changes no file.
+    /// Like [`open`](Repository::open), but rebuilds the index if it is damaged. The user's files are not
+    /// changed.
     pub(crate) async fn open_and_repair(login: &Login) -> Result<Repository> {
         let mut repository = Repository::open_without_index(login).await?;
         match repository.load_index() {
@@ -168,7 +170,8 @@ impl Repository {
         Ok(repository)
     }
 
-    /// Loads the index, after completing or discarding that of an interrupted record.
+    /// Loads the index. If a recording was interrupted, first adopts or discards the index that it had
+    /// prepared.
     fn load_index(&mut self) -> Result<(), worktree::Error> {
         let worktree = self.login.location.worktree();
         worktree.recover_index(|base| self.store.history().has_version(base))?;
@@ -209,7 +212,8 @@ impl Repository {
         self.tree(&self.index.base().clone())
     }
 
-    /// Without this check, a checkout would remove files that no known version has.
+    /// Fails if the history lacks the checked-out version. A checkout would then remove files that no known
+    /// version contains.
     fn check_base(&self) -> Result<()> {
         anyhow::ensure!(
             self.store.history().has_version(self.index.base()),
@@ -224,7 +228,8 @@ impl Repository {
         Ok(self.store.reader(&mut self.replica).read(blob, out)?)
     }
 
-    /// Returns the folder's name, which its founder wrote before any change.
+    /// Returns the folder's name, or `None` if it has not arrived yet. The founder sets the name before
+    /// recording any change.
     pub(crate) fn name(&self) -> Option<String> {
         folder_name(&self.replica)
     }
@@ -234,7 +239,8 @@ impl Repository {
         Ok(set_folder_name(&mut self.replica, name)?)
     }
 
-    /// Returns the names that members have given themselves, by account. They are untrusted and not unique.
+    /// Returns the display name of each member, by account DID. Members choose their own names, so the
+    /// names are untrusted and not unique.
     pub(crate) fn member_names(&self) -> HashMap<String, String> {
         let profiles = self.replica.profiles().into_iter();
         profiles
@@ -249,7 +255,8 @@ impl Repository {
     }
 }
 
-/// Returns the ops that local state refers to, which must stay readable even if they are withdrawn.
+/// Returns the ops that this working directory's state files refer to. The store must keep these ops even
+/// if they are withdrawn.
 fn retained_ops(location: &Location, summary: Option<&Summary>) -> Vec<OpId> {
     let worktree = location.worktree();
     let interrupted = worktree.interrupted_checkout().ok().flatten();

@@ -11,24 +11,29 @@ use notify::{Config, ErrorKind, Event, EventKindMask, RecommendedWatcher, Recurs
 
 use super::{Login, Repository};
 
-/// A scan is due after this long without a change, or `MAX_DEBOUNCE` after the first one.
+/// A scan is due once no file has changed for this long, and at the latest `MAX_DEBOUNCE` after the first
+/// change.
 const DEBOUNCE: Duration = Duration::from_millis(50);
 const MAX_DEBOUNCE: Duration = Duration::from_millis(500);
-/// Periodic scans catch lost events, or replace events if the system cannot provide them.
+/// The interval between periodic scans, which catch changes whose events were lost.
 const RESCAN_INTERVAL: Duration = Duration::from_secs(60);
+/// The interval between scans if the system cannot provide file system events.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
-/// More queued paths than this cause a scan without checking each of them.
+/// The capacity of the queue of changed paths. If the queue overflows, a scan runs without a check of each
+/// path.
 const MAX_PATHS: usize = 4096;
 
-/// A smaller file is recorded without delay.
+/// A file below this size is recorded without waiting for a quiet period.
 const MIN_DEFERRED_BYTES: u64 = 256 << 10;
-/// A larger one must be unchanged for this long or, if it keeps changing, for a time that grows with its size.
+/// How long a large file must stay unchanged before it is recorded. If the file is written repeatedly, the
+/// period grows with its size.
 const FIRST_QUIET_PERIOD: Duration = Duration::from_secs(1);
 const BYTES_PER_QUIET_SECOND: u64 = 1 << 20;
 const MAX_QUIET_PERIOD: Duration = Duration::from_secs(30);
-/// A file that never rests, such as a log, is recorded at this interval.
+/// The longest delay before a file that keeps changing, such as a log, is recorded anyway.
 const MAX_DEFERRAL: Duration = Duration::from_secs(300);
 
+/// Collects file system events, and decides when the working directory is scanned.
 pub(super) struct Monitor {
     _watcher: Option<RecommendedWatcher>,
     /// The reason why events are unavailable for some or all directories.
@@ -40,7 +45,7 @@ pub(super) struct Monitor {
     not_before: Instant,
     /// The number of times that the pending scan was postponed.
     deferrals: u32,
-    /// The time of the next scan that needs no event.
+    /// When the next periodic scan is due.
     rescan_at: Instant,
 }
 
@@ -127,14 +132,16 @@ impl Monitor {
         self.pending = Some((self.pending.map_or(now, |(first, _)| first), now));
     }
 
-    /// Postpones the scan that is due, by a growing multiple of the failed attempt's duration.
+    /// Postpones the pending scan after a failed attempt that took `duration`. The delay is a multiple of
+    /// `duration`, and doubles with each of the first few failures.
     pub(super) fn defer(&mut self, duration: Duration) {
         self.deferrals = (self.deferrals + 1).min(5);
         let delay = duration * (1 << self.deferrals);
         self.not_before = Instant::now() + delay.clamp(4 * DEBOUNCE, RESCAN_INTERVAL);
     }
 
-    /// Notes a completed scan. If it `has_deferred` files, another one follows soon.
+    /// Marks the pending scan as done, and schedules the next periodic scan. The next scan comes early if
+    /// this one deferred files.
     pub(super) fn scanned(&mut self, has_deferred: bool) {
         self.deferrals = 0;
         self.pending = None;
@@ -146,7 +153,8 @@ impl Monitor {
         self.rescan_at = Instant::now() + interval;
     }
 
-    /// Explains why changes are noticed late, if they are.
+    /// Returns a warning for the user if file system events are unavailable, so that changes are noticed
+    /// late.
     pub(super) fn problem(&self) -> Option<String> {
         let cause = self.failure.get()?;
         Some(format!(
@@ -156,8 +164,8 @@ impl Monitor {
     }
 }
 
-/// Decides how long a large file must stay unchanged before it is recorded. Every recorded stage of a growing file
-/// stays in the history.
+/// Decides how long a large file must stay unchanged before it is recorded. Without this delay, every
+/// intermediate state of a growing file would stay in the history.
 #[derive(Default)]
 pub(super) struct Patience {
     files: HashMap<String, ChangingFile>,
@@ -205,7 +213,7 @@ impl Patience {
         is_deferred
     }
 
-    /// Forgets the files that have come to rest.
+    /// Forgets the files that have not been written for [`MAX_QUIET_PERIOD`].
     pub(super) fn expire(&mut self, now: Instant) {
         self.files
             .retain(|_, file| now - file.written_at < MAX_QUIET_PERIOD);
@@ -216,7 +224,8 @@ impl Patience {
 mod tests {
     use super::*;
 
-    /// Returns the seconds at which a file is recorded that is written at each of `writes`, with a scan every second.
+    /// Simulates a scan every second of a file that is written at the seconds in `writes`. Returns the
+    /// seconds at which the file is recorded.
     fn records(size: u64, writes: impl Iterator<Item = u64>) -> Vec<u64> {
         let writes: Vec<_> = writes.into_iter().collect();
         let start = Instant::now();

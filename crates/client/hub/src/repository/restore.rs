@@ -72,7 +72,8 @@ impl Repository {
         let worktree = self.login.location.worktree();
         let parent = split(path).0;
         if self.index.node_at(parent).is_some() {
-            // Its other files stay deleted. If this fails, the checkout reports the path.
+            // Recreate only the parent directory, not its other deleted files. If this fails, the checkout
+            // reports the path.
             std::fs::create_dir_all(worktree.root().join(parent)).ok();
         }
         let index = worktree.scan(&self.index)?.index_without_deleted(path);
@@ -92,8 +93,8 @@ impl Repository {
     }
 }
 
-/// Returns the deleted node that last had `path`: one with an open conflict or, if the path `is_free`, the one that
-/// was changed last.
+/// Returns a deleted node whose last path was `path`. A node with an open conflict is preferred. Otherwise,
+/// if no live node has the path (`is_free`), returns the node that was changed last.
 fn deleted_node(tree: &Tree, history: &History, path: &str, is_free: bool) -> Option<NodeId> {
     let had_path = |id: &NodeId| {
         tree.node(*id)
@@ -126,8 +127,9 @@ fn make_directories(
 
 /// Gives each entry of `source` at or below `scope` its path, content and executable bit again.
 ///
-/// A node that has moved within the scope moves back, and one that has left it is copied. A deleted directory is
-/// created anew, because restoring its node would also bring back files that `source` does not have.
+/// A node that has moved within `scope` is moved back, and a node that has moved out of `scope` is copied.
+/// A deleted directory is created anew, because restoring its node would also bring back files that
+/// `source` does not have.
 fn restore_entries(
     draft: &mut Draft<'_>,
     current: &Projection,

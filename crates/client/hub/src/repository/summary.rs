@@ -17,7 +17,8 @@ use crate::worktree::Target;
 const FILE: &str = "summary";
 const FORMAT: &str = "hub/summary/1";
 
-/// Follows the summary in its file. Version 0.1.0 does not write this, and ignores it.
+/// The version of hub, which is stored after the summary in the same file. Version 0.1.0 neither writes nor
+/// reads this value.
 const WRITER: &str = env!("CARGO_PKG_VERSION");
 
 const MAX_PAST_VERSIONS: usize = 256;
@@ -42,16 +43,17 @@ pub(crate) struct Summary {
     /// The open conflicts of `target`.
     tree_conflicts: Vec<ConflictReport>,
     ref_conflicts: Vec<ConflictReport>,
-    /// Recent heads that would otherwise be lost: merges, whose ids name no op, and versions with
-    /// withdrawn changes. Oldest first.
+    /// Recent heads whose version ids could not be resolved otherwise, oldest first: merges, which have no
+    /// op of their own, and versions with withdrawn changes.
     pub(super) past_versions: Vec<Frontier>,
-    /// Whether another version of hub wrote the summary, which may have judged the space differently.
+    /// Whether a different version of hub wrote the summary. That version may have derived a different
+    /// state from the same records.
     #[serde(skip)]
     pub(crate) is_outdated: bool,
 }
 
 impl Summary {
-    /// Returns `None` if the file is missing or damaged.
+    /// Reads the cached summary. Returns `None` if the file is missing or damaged.
     pub(crate) fn load(location: &Location) -> Option<Summary> {
         let path = location.state_path(FILE);
         let (mut summary, writer): (Summary, String) = match read_state(&path, FORMAT) {
@@ -143,7 +145,8 @@ impl Repository {
         let is_shut_out = self.is_removed() || self.is_denied;
         if !is_shut_out {
             warnings.extend(unsent.describe_stranded());
-            // With unsynced records, `status` already asks for a sync.
+            // Omit this warning if there are unsynced records, because `hub status` then already asks for a
+            // sync.
             if unsynced == 0 && !head.is_empty() {
                 warnings.extend(self.describe_unchecked_hosts()?);
             }

@@ -22,7 +22,8 @@ use crate::worktree::{IGNORE_FILE, LocalChanges, Reason};
 pub(super) const REMOVED: &str = "this account was removed from the shared folder, so it no longer \
     syncs. The files and the history on this device remain readable";
 
-/// A rescue, a record or a merge needs another exchange, and one can follow from another.
+/// The maximum number of exchanges in one sync. A rescue, a recording or a merge writes records that need a
+/// further exchange, which can in turn bring more work.
 const MAX_ROUNDS: usize = 5;
 
 /// The options of an exchange with the hosts.
@@ -30,11 +31,11 @@ const MAX_ROUNDS: usize = 5;
 pub(crate) struct SyncOptions {
     /// A host to subscribe to first.
     pub(crate) host: Option<HostInfo>,
-    /// The time after which a host that makes no progress is given up.
+    /// How long to wait for a host that makes no progress.
     pub(crate) timeout: Duration,
     /// Also record a mass deletion.
     pub(crate) confirm_deletions: bool,
-    /// A host that this sync adds is repaired in any case.
+    /// The hosts to repair. A host that this sync adds is repaired even with [`Repair::NoHost`].
     pub(crate) repair: Repair,
 }
 
@@ -76,7 +77,7 @@ impl Repository {
         let mut recorded = Ok(());
         let mut updated = Ok(());
         let mut failure = None;
-        // Uploads come last, so that a refused one delays nothing else.
+        // The first exchange does not wait for uploads, so that a refused pack delays no other step.
         let mut unawaited = self.store.unsent_packs(&self.replica);
         if let Some(host) = (options.host.as_ref()).filter(|_| options.repair == Repair::NoHost) {
             options.repair = self.repair_for_added(host.node());
@@ -92,7 +93,8 @@ impl Repository {
             if refusal.is_some() {
                 self.note_refused_packs();
             }
-            // Keeps `status` current. The last save reports any error.
+            // Save the summary now, so that `hub status` is current during the sync. The final save reports
+            // any error.
             self.save_caches().ok();
             let known = self.replica.store().len();
             match self.repair() {
@@ -109,7 +111,7 @@ impl Repository {
                     .map(|recording| synced.recording = recording);
                 self.save_caches().ok();
             }
-            // A removed account's checkout would undo its own last changes.
+            // Skip the checkout if the account was removed, because head lacks the account's last changes.
             let is_behind = round == 0 || self.index.base() != self.store.head();
             if is_behind && !self.index.is_pinned() && !self.is_removed() {
                 let head = self.store.head().clone();
@@ -123,7 +125,8 @@ impl Repository {
                     Ok(())
                 });
             }
-            // The host may have taken a pack that it refused earlier, so only this round's refusal counts.
+            // Repack only after a refusal in this round, or on request: the host may since have accepted a
+            // pack that it refused earlier.
             if refusal.is_some() || options.repair == Repair::AllHosts {
                 failure = failure.or(Box::pin(self.repack(&options.repair)).await.err());
             }
@@ -152,7 +155,8 @@ impl Repository {
         synced.problems.extend(self.describe_unreceived());
         let unsent = self.unsent()?;
         match &failure {
-            // The failure explains why the host has not taken the packs that this device offers.
+            // Omit the packs that this device offers, because the failure already explains why the host
+            // lacks them.
             Some(_) => synced.problems.extend(unsent.describe_stranded()),
             None if summary.as_ref().is_ok_and(|summary| !summary.has_host) => {}
             None => synced.problems.extend(unsent.problems()),
@@ -193,8 +197,8 @@ impl Repository {
         Ok((self, synced))
     }
 
-    /// Supplies a host that `hub member host use` has added, without recording or changing files. Returns a sentence
-    /// for each reason why hosts still lack files.
+    /// Uploads the current files to a host that `hub member host use` has added, without recording or
+    /// changing files. Returns a sentence for each reason why hosts still lack files.
     pub(crate) async fn supply_added_host(&mut self, url: &str) -> Result<Vec<String>> {
         let node = self.member.host(url)?.node();
         let repair = self.repair_for_added(node.ok_or(MemberError::NoSyncEndpoint)?);
@@ -231,7 +235,8 @@ impl Repository {
             .unmaterialized()
             .any(|outdated| outdated == (IGNORE_FILE, Reason::Unrecorded))
         {
-            // Files with this prefix also supply rules, so those of both sides apply.
+            // A file named `.hubignore~SUFFIX` also supplies rules, so both the local rules and head's
+            // rules apply.
             let aside = format!("{IGNORE_FILE}~{}", UnixTime::now().seconds());
             std::fs::rename(root.join(IGNORE_FILE), root.join(&aside))?;
             (self.login.console).warn(format!(
@@ -242,8 +247,9 @@ impl Repository {
         Ok(())
     }
 
-    /// Syncs the account and the space's records, and waits until the hosts have all packs but the `unawaited` ones.
-    /// Also returns a host's failure.
+    /// Syncs the account and the space's records, and waits until the hosts have all packs except
+    /// `unawaited`. A host's failure is returned beside the repository, so that the caller can continue
+    /// offline.
     pub(crate) async fn exchange(
         mut self,
         options: &SyncOptions,
@@ -261,7 +267,7 @@ impl Repository {
             Err(MemberError::NoHost) => None,
             result => result.err().filter(|_| outcome.space == space),
         };
-        // Callers tolerate refused packs, so that error must not hide any other.
+        // Prefer any other error to a refusal of packs, because callers tolerate a refusal.
         let is_refusal = |error: &MemberError| matches!(error, MemberError::FilesNotStored);
         let mut error = outcomes.map_or_else(Some, |all| {
             all.into_iter()
@@ -276,7 +282,8 @@ impl Repository {
         }
         let is_incomplete = repository.member.notices().iter().any(Notice::is_failure);
         error.take_if(|error| is_incomplete && is_refusal(error));
-        // An unreachable host also fails the account's own sync.
+        // An unreachable host also fails the sync of the account. Skip the messages that only repeat the
+        // error.
         let cause = error.as_ref().map(ToString::to_string);
         for message in take_messages(&mut repository.member) {
             if cause.as_ref().is_none_or(|cause| !message.contains(cause)) {
@@ -296,7 +303,8 @@ impl Repository {
         Box::pin(self.exchange(options, unawaited)).await
     }
 
-    /// Closes the replica during `call`, because [`Member`] opens its own.
+    /// Runs `call` on the [`Member`], and then refreshes the store. The replica is closed during the call,
+    /// because the member opens the replica itself.
     pub(crate) async fn with_member<T>(
         mut self,
         timeout: Duration,
@@ -322,7 +330,8 @@ impl Repository {
         Ok(nodes_to_dial(&entry, &self.replica))
     }
 
-    /// Returns whether an invite from this device can name a host. Hosts that another invite named are not passed on.
+    /// Returns whether the space has a host that an invite from this device can name. A host that this
+    /// device knows only from someone else's invite does not count.
     pub(crate) fn has_own_host(&self) -> Result<bool> {
         Ok(!self
             .member

@@ -1,7 +1,8 @@
 //! Continuous sync: records on file system events, and stays connected to one host.
 //!
-//! A session holds the repository. It is cancelled at an `await` when another command wants the lock
-//! or a signal arrives, and ends on any local error, so that the next one starts from the disk.
+//! A session opens the repository and holds its lock. The session is cancelled at an `await` when another
+//! command wants the lock or a signal arrives. It also ends on any local error, so that the next session
+//! reloads the state from the disk.
 
 use std::collections::{BTreeMap, HashSet};
 use std::convert::Infallible;
@@ -35,25 +36,28 @@ const TICK: Duration = Duration::from_millis(25);
 /// The longest time for which a checkout waits for local changes to be recorded.
 const MAX_RECORD_WAIT: Duration = Duration::from_secs(6);
 const MIRROR_INTERVAL: Duration = Duration::from_millis(500);
-/// Intervals between hellos while the records are level with the host, and while they are not.
+/// The interval between hello messages while this device and the host have the same records.
 const HELLO_INTERVAL: Duration = Duration::from_secs(30);
+/// The interval between hello messages while this device and the host have different records.
 const HELLO_RETRY_INTERVAL: Duration = Duration::from_secs(3);
 /// The interval between syncs of the account, which also reach the space's other hosts.
 const EXCHANGE_INTERVAL: Duration = Duration::from_secs(3600);
 /// With several hosts, the shortest interval between the exchanges that take new records to all of them.
 const OTHER_HOSTS_INTERVAL: Duration = Duration::from_secs(20);
-/// The longest wait at a time for the host to confirm packs. The upload continues afterwards.
+/// How long one iteration of the session waits for the host to confirm packs. The upload continues
+/// afterwards.
 const CONFIRM_WAIT: Duration = Duration::from_millis(150);
 const EXCHANGE_RETRY_INTERVAL: Duration = Duration::from_secs(60);
-/// The interval at which a space without a host is checked for one.
+/// The interval between checks whether a space without a host has gained a host.
 const NO_HOST_INTERVAL: Duration = Duration::from_secs(5);
 const FETCH_TIMEOUT: Duration = Duration::from_secs(60);
-/// A checkout waits for this many attempts to download its contents, which take about 2 s.
+/// The number of download attempts, about 2 s in total, after which a checkout proceeds without the missing
+/// contents.
 const AWAITED_DOWNLOADS: u32 = 8;
-/// An upload of which the host has requested nothing for this long counts as refused. Other devices have as long to
-/// deliver the rest of a change before that is reported.
+/// An upload counts as refused once the host has requested no chunk for this long. `watch` also waits this
+/// long for the rest of another device's change before it reports the folder as partly synced.
 const REFUSAL_DELAY: Duration = Duration::from_secs(10);
-/// Deletions that follow each other within this time count as one for the guard against mass deletion.
+/// Deletions that follow each other within this time are added up when checking for a mass deletion.
 const DELETION_WINDOW: Duration = Duration::from_secs(30);
 const PROBLEMS_FILE: &str = "watch-problems";
 const PINNED: &str = "not recording while pinned: return to head with `hub checkout`";
@@ -65,11 +69,13 @@ pub(crate) enum Event {
     Ready,
     Connected,
     Disconnected(String),
-    /// This many changes were recorded, which delete this many files.
+    /// Changes were recorded. The fields are the new version, the number of changes, and the number of
+    /// deleted files.
     Recorded(Frontier, usize, usize),
-    /// This many files were written or removed.
+    /// The files were updated. The fields are the checked-out version and the number of files written,
+    /// moved or removed.
     Updated(Frontier, usize),
-    /// The number of open conflicts, and those that are new.
+    /// New conflicts have appeared. The fields are the number of all open conflicts, and the new conflicts.
     Conflicts(usize, Vec<ConflictReport>),
     /// Every host has all records and current files, and the files show them.
     Synced(Frontier),
@@ -91,7 +97,8 @@ enum Task {
     Update,
 }
 
-/// Returns what a running `watch` cannot do at present.
+/// Returns the current problems of the `hub watch` that runs in this working directory, if there is such a
+/// process.
 pub(crate) fn watch_problems(location: &Location) -> Vec<String> {
     let text = std::fs::read_to_string(location.state_path(PROBLEMS_FILE)).unwrap_or_default();
     let is_running = || matches!(Lock::try_acquire(&location.state_path("watch")), Ok(None));
@@ -113,14 +120,21 @@ pub(crate) async fn watch(login: &Login, report: &dyn Fn(Event)) -> Result<()> {
         login,
         report,
         monitor: Monitor::new(login),
+        /// The backoff for resuming an interrupted checkout.
         resuming: Retry::new(Duration::from_secs(2), Duration::from_secs(30)),
+        /// The backoff for [`Watcher::maintain`].
         repairing: Retry::new(Duration::from_secs(2), Duration::from_secs(30)),
+        /// The backoff for recording local changes.
         recording: Retry::new(Duration::from_secs(2), Duration::from_secs(30)),
+        /// The backoff for merging and checking out head.
         updating: Retry::new(Duration::from_secs(2), Duration::from_secs(30)),
         retrying: Retry::new(Duration::from_secs(2), Duration::from_secs(30)),
+        /// The backoff for downloading the missing contents.
         download: Retry::new(Duration::from_millis(50), Duration::from_secs(5)),
+        /// The backoff for waiting until the host confirms this device's packs.
         upload: Retry::new(Duration::from_millis(250), Duration::from_secs(2)),
         checking: Retry::new(Duration::from_millis(250), Duration::from_secs(30)),
+        /// The backoff for connecting to a host.
         backoff: ReconnectBackoff::default(),
         connect_at: now,
         exchange_at: now,
@@ -149,7 +163,7 @@ pub(crate) async fn watch(login: &Login, report: &dyn Fn(Event)) -> Result<()> {
     }
 }
 
-/// The state that outlasts a session.
+/// The state of `hub watch` that is kept between sessions, while the repository is closed.
 struct Watcher<'a> {
     login: &'a Login,
     report: &'a dyn Fn(Event),
@@ -158,43 +172,54 @@ struct Watcher<'a> {
     repairing: Retry,
     recording: Retry,
     updating: Retry,
-    /// Spaces out the checkouts that only retry outdated paths.
+    /// The backoff for checkouts whose only purpose is to retry paths that an earlier checkout left
+    /// outdated.
     retrying: Retry,
     download: Retry,
     upload: Retry,
-    /// Spaces out the questions about files that a host lacks.
+    /// The backoff for asking a host again which files it lacks.
     checking: Retry,
     backoff: ReconnectBackoff,
+    /// The earliest time of the next connection attempt.
     connect_at: Instant,
+    /// When the next exchange with all hosts is due.
     exchange_at: Instant,
-    /// The time of the last exchange with all hosts and the number of records after it, unless it failed.
+    /// The time of the last exchange with all hosts, and the number of records that this device then had.
+    /// `None` if that exchange failed.
     last_exchange: Option<(Instant, usize)>,
-    /// Selects the next host to try.
+    /// The number of failed connection attempts. Modulo the number of hosts, it selects the next host to
+    /// try.
     failed_connects: usize,
     patience: Patience,
     /// The number of files whose deletion was recorded lately, and the time of the last deletion.
     recent_deletions: (usize, Instant),
-    /// The version before the first of those deletions.
+    /// The version that was checked out before the first of the `recent_deletions`.
     before_deletions: Frontier,
     /// Whether a mass deletion waits for its confirmation.
     is_withholding: bool,
     /// Whether the last scan recorded every change that it did not defer.
     is_recorded: bool,
-    /// Whether the last scan left a file that is still changing for a later one.
+    /// Whether the last scan deferred a file that is still changing.
     has_deferred: bool,
     /// The contents to download.
     missing: Vec<BlobId>,
     /// Whether contents have arrived since the last checkout.
     has_new_contents: bool,
+    /// The current problems of each task, as sentences for the user.
     problems: BTreeMap<Task, Vec<String>>,
+    /// The open conflicts at the last check. Only conflicts outside this list are reported as new.
     conflicts: Vec<ConflictReport>,
+    /// Whether [`Event::Ready`] has been reported.
     is_ready: bool,
-    /// Recording waits for the first attempt to exchange, which may bring a new space key.
+    /// Whether an exchange with the hosts has been attempted. Recording waits for the first attempt, which
+    /// may bring a new space key.
     has_exchanged: bool,
-    /// The connection state that was last reported.
+    /// Whether the last connection event was `Connected` or `Disconnected`. `None` before the first such
+    /// event.
     is_connected: Option<bool>,
     /// The version that was last reported as synced or as partly synced, and whether it was complete.
     reported: Option<(Frontier, bool)>,
+    /// The error that was reported last. The same error is not reported twice in a row.
     last_error: Option<String>,
 }
 
@@ -207,14 +232,16 @@ struct Link {
     last_hello: Instant,
     /// When this device last got a new record, or connected.
     changed_at: Instant,
-    /// The problems of the hosts' copy of head, or `None` until the upload has ended and the host has been asked.
+    /// A sentence for each reason why hosts lack files of head. `None` until the upload has ended and the
+    /// host has been asked.
     host_problems: Option<Vec<String>>,
     /// The number of chunks uploaded, and when the host last asked for one or received a record.
     upload_progress: (usize, Instant),
 }
 
 impl Watcher<'_> {
-    /// Fails only if the first session cannot be opened or `.hub` is gone.
+    /// Runs one session after another. Fails only if the first session cannot open the repository, or if
+    /// `.hub` is gone.
     async fn run(&mut self) -> Result<Infallible> {
         let login = self.login;
         loop {
@@ -254,7 +281,8 @@ impl Watcher<'_> {
                 repository.store.refresh(&repository.replica)?;
                 self.find_missing(&mut repository)?;
             }
-            // These two steps may need the host, so a failure must not prevent connecting.
+            // Maintenance and resuming a checkout may need data from the host. Both back off after a
+            // failure, so that the next session gets as far as connecting.
             if (is_changed || self.repairing.has_failed()) && self.repairing.start() {
                 if repository.is_key_forked() {
                     close(&mut link, &mut repository).await;
@@ -267,7 +295,8 @@ impl Watcher<'_> {
                 repository.resume_checkout()?;
                 self.resuming.reset();
             }
-            // Both would resume too, and end the session before it can download a missing pack.
+            // Recording and updating also resume the interrupted checkout. They would fail in the same way,
+            // and end the session before it can download the missing pack.
             if !self.resuming.has_failed() {
                 records.extend(self.record(&mut repository)?);
                 records.extend(self.update(&mut repository, link.is_some())?);
@@ -326,14 +355,16 @@ impl Watcher<'_> {
         }
     }
 
-    /// Makes the writes that new records call for.
+    /// Writes the records that received records make necessary, such as a key change or a rescue, and
+    /// returns them.
     fn maintain(&mut self, repository: &mut Repository, is_online: bool) -> Result<Vec<Version>> {
         let mut records = Vec::new();
         if is_online {
             let mut entry = repository.member.folder().space(self.login.space()?)?;
             let written = (repository.member).maintain(&mut entry, &mut repository.replica)?;
             if !written.is_empty() {
-                // A new key also needs a new pass, and a fork proof changes the verdicts.
+                // Exchange now, because the hosts need a new pass after a key change. Refresh the store,
+                // because a fork proof changes which batches stand.
                 self.exchange_at = Instant::now();
                 repository.store.refresh(&repository.replica)?;
                 records.extend(written);
@@ -374,7 +405,7 @@ impl Watcher<'_> {
         repository.adopt_files()?;
         let recording = match repository.record(options) {
             Err(error) if error.is::<Unstable>() => None,
-            // A viewer stays connected, to receive updates.
+            // A read-only member keeps the session open, to receive updates.
             Err(error) if matches!(error.downcast_ref(), Some(SpaceError::ReadOnly)) => {
                 self.report_error(self.login.console.explain(error));
                 return Ok(Vec::new());
@@ -475,10 +506,11 @@ impl Watcher<'_> {
             .unmaterialized()
             .any(|(_, reason)| reason == Reason::Unrecorded)
         {
-            // The event of this edit has probably not arrived yet.
+            // The checkout found an unrecorded edit, whose file system event has probably not arrived yet.
             self.monitor.request_scan();
         }
-        // Space may have been freed, or a damaged copy removed.
+        // Recompute the missing contents: the checkout may have freed disk space, or removed a damaged
+        // pack.
         self.find_missing(repository)?;
         self.set_problems(Task::Update, repository.checkout_problems());
         Ok(records)
@@ -491,7 +523,8 @@ impl Watcher<'_> {
             let exchanged = repository.exchange_records(&SyncOptions::default()).await;
             self.has_exchanged = true;
             (repository, failure) = exchanged?;
-            // The check does not cover the files of records that arrive during it.
+            // Count the records before checking the hosts, because the check does not cover records that
+            // arrive during it.
             let records = repository.replica.store().len();
             if failure.is_none() && repository.nodes()?.len() > 1 {
                 let checked =
@@ -618,8 +651,8 @@ impl Watcher<'_> {
         }
     }
 
-    /// Waits briefly for the host to confirm the packs. Once it has, or has stopped fetching them, asks it which files
-    /// of head it lacks.
+    /// Waits briefly for the host to confirm this device's packs. Once the host has confirmed them or has
+    /// stopped fetching them, asks the host which files of head it lacks.
     async fn upload(&mut self, link: &mut Link, repository: &mut Repository) -> Result<()> {
         let node = link.connection.node();
         let dispensable = repository.dispensable_packs()?;
@@ -654,7 +687,8 @@ impl Watcher<'_> {
         }
         (repository.check_connected_host(&link.url, &mut link.connection, FETCH_TIMEOUT)).await?;
         let unsent = repository.unsent()?;
-        // Another device may supply the files, and only an exchange asks the other hosts again.
+        // Schedule an early exchange: another device may upload the missing files, and only an exchange
+        // asks the other hosts again.
         if let Some((time, _)) = self.last_exchange.filter(|_| link.has_other_hosts)
             && !unsent.describe_stranded().is_empty()
         {
@@ -667,7 +701,8 @@ impl Watcher<'_> {
         Ok(())
     }
 
-    /// Reports whether the folder is synced, once nothing is in progress and if that has changed.
+    /// Reports the folder as synced or partly synced, if no work is in progress and the outcome differs
+    /// from the last report.
     fn report_outcome(&mut self, link: &Link, repository: &Repository) {
         let Some(host_problems) = &link.host_problems else {
             return;
@@ -715,10 +750,12 @@ impl Watcher<'_> {
         new.map(Event::Problem).for_each(self.report);
     }
 
-    /// Replaces the problems of a task for `status`, and returns the previous ones.
+    /// Replaces the problems of a task without reporting them, and returns the previous problems. Updates
+    /// the file that `hub status` reads.
     fn store_problems(&mut self, task: Task, problems: Vec<String>) -> Vec<String> {
         let old = self.problems.insert(task, problems).unwrap_or_default();
-        // `status` finds the problems of the other tasks itself.
+        // Only these two tasks' problems go into the file, because `hub status` detects the other problems
+        // itself.
         if old != self.problems[&task] && matches!(task, Task::Monitor | Task::Connect) {
             let lines = [Task::Monitor, Task::Connect]
                 .into_iter()
@@ -727,7 +764,7 @@ impl Watcher<'_> {
                 .flatten()
                 .map(|problem| format!("`hub watch`: {problem}\n"))
                 .collect();
-            // The problem is also printed, so a full disk loses nothing here.
+            // Ignore a failed write, for example on a full disk: `watch` also prints the problem.
             crate::fs::write_atomic(
                 &self.login.location.state_path(PROBLEMS_FILE),
                 text.as_bytes(),
@@ -765,7 +802,8 @@ fn connection_error(error: anyhow::Error) -> Result<ConnectionError> {
     }
 }
 
-/// Spaces out the attempts of a task, until it is reset after a success.
+/// Exponential backoff for one task. The delay grows with each attempt, until the caller resets it after a
+/// success.
 struct Retry {
     min_delay: Duration,
     max_delay: Duration,
@@ -783,7 +821,7 @@ impl Retry {
         }
     }
 
-    /// Returns whether an attempt is due, and counts it.
+    /// Returns whether an attempt is due. If so, counts the attempt and schedules the next.
     fn start(&mut self) -> bool {
         let is_due = self.is_due();
         if is_due {

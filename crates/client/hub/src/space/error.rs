@@ -25,7 +25,8 @@ pub enum SpaceError {
     /// A blob cannot be decoded or does not match its id.
     #[error("stored content does not match its hash")]
     InvalidBlob,
-    /// The local copy of a pack is unreadable. It has been removed, unless it may be the only copy.
+    /// The local copy of a pack is unreadable. The copy has been removed, unless no host may have the pack
+    /// yet.
     #[error("the local copy of the pack {0} is damaged; repeat the command to download it again")]
     DamagedPack(FileId),
     /// The base of a new batch has an op that the history lacks.
@@ -82,7 +83,8 @@ pub enum Defect {
     /// The record cannot be decoded.
     #[error("it is malformed")]
     Malformed,
-    /// The record has an unknown format version, op or field. Its batch waits, and is not excluded.
+    /// The record has an unknown format version, op or field. Its batch is not excluded, but waits for an
+    /// upgrade of hub.
     #[error("it has an unknown format, which may need a newer version of hub")]
     UnknownFormat,
     /// The record lacks `retain`, so an edit could erase it.
@@ -126,8 +128,8 @@ pub enum Warning {
         /// The reason.
         defect: Defect,
     },
-    /// A batch cannot be applied, and its author has lost access. Nobody may be able to supply what it
-    /// lacks, so a sync does not wait for it.
+    /// A batch cannot be applied, and its author has lost access. The missing input may never arrive, so a
+    /// sync does not wait for the batch.
     Abandoned(Waiting),
     /// An account's batches are withdrawn, and head no longer includes them.
     Withdrawn {
@@ -183,9 +185,9 @@ pub enum Missing {
     Key,
     /// Another record of a split batch.
     Part,
-    /// A batch that it depends on.
+    /// Another batch on which the waiting batch depends.
     Dependency,
-    /// A version of hub that knows its format.
+    /// A newer version of hub that can read the batch's format.
     Upgrade,
 }
 

@@ -26,10 +26,11 @@ pub struct MissingBlob {
     pub missing_bytes: u64,
 }
 
-/// A borrowed pack stays complete if this device already had more chunks of it than this.
+/// The maximum number of chunks that [`BorrowedPack::release`] holds in memory and writes back. If this
+/// device already had more chunks of the pack, the whole pack is kept.
 const MAX_RESTORED_CHUNKS: usize = 64;
 
-/// A pack that this device completes only to upload it to another host.
+/// A pack that this device downloads completely only in order to upload it to another host.
 pub struct BorrowedPack {
     pack: FileRef,
     /// The chunks that this device already had.
@@ -88,7 +89,7 @@ impl BorrowedPack {
 }
 
 impl Store {
-    /// Returns those of `blobs` that must be downloaded, smallest first.
+    /// Returns the subset of `blobs` that must be downloaded, smallest first.
     ///
     /// # Errors
     /// [`SpaceError::Io`].
@@ -116,7 +117,8 @@ impl Store {
                 }
                 missing_bytes += u64::from(!is_local) * u64::from(block.stored_length);
             }
-            // Of several locations, only a read tells whether the local one is genuine.
+            // A blob with several locations may be complete in one of them. Only reading and hashing it
+            // shows whether that copy is valid.
             let has_several = index.locations(&id).nth(1).is_some();
             if missing_bytes > 0 && !(has_several && reader.intact_location(&id).is_ok()) {
                 let size = self.blob_size(&id).unwrap_or_default();
@@ -132,7 +134,7 @@ impl Store {
         Ok(missing)
     }
 
-    /// Downloads blobs. One that the host lacks is skipped. `on_progress` receives the completed and
+    /// Downloads blobs, and skips any blob that the host lacks. `on_progress` receives the completed and
     /// the total number of bytes.
     ///
     /// # Errors
@@ -159,7 +161,8 @@ impl Store {
             for (pack, chunks) in ranges {
                 let report = |bytes| on_progress(done + bytes, total);
                 match fetch_chunks(connection, replica, pack, &chunks, timeout, report).await {
-                    // An author can cause either, the latter by stating a wrong size.
+                    // Skip the pack, because another member can cause both errors: by not uploading the
+                    // pack, or by stating a wrong size.
                     Err(FetchError::Transfer(TransferError::Missing | TransferError::Corrupt)) => {}
                     result => result?,
                 }
@@ -193,7 +196,8 @@ impl Store {
         let mut ranges = Vec::new();
         for ((size, _), (file, chunks)) in wanted {
             let count = size.div_ceil(CHUNK_SIZE) as u32;
-            // A complete pack is also kept in the data folder, and can be uploaded to a host that lost it.
+            // If most of a pack is needed, fetch all of it. A complete pack is also kept in the data
+            // folder, and can be uploaded to a host that has lost it.
             if chunks.len() as u32 > count / 4 * 3 && count >= 4 {
                 ranges.push((file.reference(), 0..count));
                 continue;
@@ -209,7 +213,7 @@ impl Store {
     }
 }
 
-/// Fetches chunks of one pack, for as long as each period of `timeout` brings a new chunk.
+/// Fetches chunks of one pack. Times out only if no new chunk arrives during a whole period of `timeout`.
 async fn fetch_chunks(
     connection: &mut Connection,
     replica: &mut Replica,

@@ -24,7 +24,8 @@ use super::pack::{Block, MAX_BLOCK_SIZE, MIN_BLOCK_SIZE, PackFile};
 /// The collection of all of hub's records.
 pub(super) const COLLECTION: &str = "hub.batch";
 
-/// An inline pack is smaller than this many bytes. The replica keeps every record in memory.
+/// The size limit, in bytes and exclusive, of a pack that is stored inside a record. The limit is small
+/// because the replica keeps every record in memory.
 pub(super) const INLINE_LIMIT: usize = 2 << 10;
 
 const FORMAT_VERSION: u8 = 1;
@@ -72,7 +73,8 @@ pub(super) fn derive_replica_id(
     )
 }
 
-/// Returns the author of an account's checkpoints. Other replica ids last for one batch only.
+/// Returns the stable id that identifies an account as the author of checkpoints. An ordinary replica id
+/// would not do, because it changes with every batch.
 pub fn checkpoint_author(account: &str) -> ReplicaId {
     truncate(Sha256::new_with_prefix(account))
 }
@@ -86,10 +88,10 @@ fn truncate(hasher: Sha256) -> ReplicaId {
 #[derive(Serialize, Deserialize)]
 pub(super) struct Record {
     pub(super) salt: [u8; 16],
-    /// In the last record, the earlier ones in order. `None` in the others.
+    /// In a batch's last record, the ids of its earlier records in order. `None` in the earlier records.
     pub(super) parts: Option<Vec<RecordId>>,
     pub(super) data: Vec<u8>,
-    /// In the last record, the inline pack.
+    /// The batch's inline pack. Empty except in the last record.
     pub(super) inline: Vec<u8>,
 }
 
@@ -150,7 +152,7 @@ pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Defect> {
 /// each of the others on its predecessor.
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Manifest {
-    /// The last records of the batches that this one depends on.
+    /// The batches that this batch depends on, each identified by its last record.
     pub(super) deps: Vec<RecordId>,
     pub(super) base: Frontier,
     pub(super) first_counter: u64,
@@ -171,7 +173,8 @@ pub(super) enum Label {
 }
 
 impl Label {
-    /// Returns the labelled version. The label's batch must depend on it, which keeps it in head.
+    /// Returns the labelled version. The label's batch must depend on this version, so that the version
+    /// stays in head.
     pub(super) fn target(&self) -> &[OpId] {
         match self {
             Label::Checkpoint(checkpoint) => &checkpoint.frontier,
@@ -300,7 +303,8 @@ impl Manifest {
 
     /// Checks the sizes of the blocks, and that they lie within their packs.
     pub(super) fn check_blocks(&self, inline_length: usize) -> Result<(), Defect> {
-        // Tiny blocks that alternate between chunks would each cost a decryption.
+        // Require a minimum size for all but a blob's last block. Otherwise a hostile member could list
+        // tiny blocks that alternate between chunks, and each block would cost a decryption.
         let mut leading = (self.blobs.iter()).flat_map(|(_, blocks)| blocks.iter().rev().skip(1));
         if leading.any(|block| (block.length as usize) < MIN_BLOCK_SIZE) {
             return Err(Defect::InvalidBlob);

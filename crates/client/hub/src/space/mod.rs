@@ -40,14 +40,15 @@ pub use write::{BatchWriter, SealedBatch};
 use format::Label;
 use pack::{BlobIndex, ChunkCache, PackFile};
 
-/// The decoded contents of a space. Every method must be given the same replica.
+/// The decoded contents of a space. Every method call on one store must be given the same [`Replica`].
 pub struct Store {
     snapshot_path: PathBuf,
     is_snapshot_ignored: bool,
-    /// The work that the snapshot does not cover, in units of replaying one op.
+    /// The cost of decoding the records that the snapshot does not cover, in units of replaying one op.
     unsaved_work: u64,
     limits: write::Limits,
-    /// The batches to apply even if they are withdrawn.
+    /// The replica ids of the batches that local state refers to. These batches are applied even if they
+    /// are withdrawn.
     retained: Vec<ReplicaId>,
     state: State,
     history: History,
@@ -66,21 +67,24 @@ pub struct Store {
 struct State {
     /// The applied batches.
     batches: BTreeMap<RecordId, Batch>,
-    /// The invalid batches. They are judged again after loading the snapshot, which another version of
-    /// hub may have written.
+    /// The invalid batches. They are validated again after the snapshot is loaded, because another version
+    /// of hub may have written the snapshot.
     excluded: BTreeMap<RecordId, Defect>,
-    /// The withdrawn batches that nothing needs, and whether each has ops or a label.
+    /// The withdrawn batches that were not applied because nothing depends on them. The value says whether
+    /// the batch has ops or a label.
     skipped: BTreeMap<RecordId, bool>,
     /// The records that are not the last of their batch.
     parts: HashSet<RecordId>,
-    /// An applied or else a skipped batch for each replica id. Batches that share one are identical.
+    /// The batch for each replica id, preferring an applied batch to a skipped batch. Batches with the same
+    /// replica id are identical.
     by_replica: HashMap<ReplicaId, RecordId>,
     index: BlobIndex,
-    /// The access changes and the number of keys, on which the verdicts are based.
+    /// The ids of the access changes and the number of space keys when the batches' verdicts were last
+    /// checked. If either changes, the verdicts are checked again.
     access: (Vec<RecordId>, usize),
 }
 
-/// An applied batch: the ops of one `record`, a published label, or a rescue.
+/// An applied batch: the ops of one recording, a published label, or a rescue.
 #[derive(Serialize, Deserialize)]
 pub struct Batch {
     id: RecordId,
@@ -189,7 +193,8 @@ impl Store {
         &self.labels
     }
 
-    /// Returns the applied batches that have ops. Each comes before its dependencies.
+    /// Returns the applied batches that have ops, newest first: each batch precedes the batches that it
+    /// depends on.
     pub fn batches(&self) -> impl Iterator<Item = &Batch> {
         let batches = self.state.batches.values();
         let mut batches: Vec<_> = batches.filter(|batch| batch.op_count > 0).collect();
@@ -203,14 +208,14 @@ impl Store {
         self.state.batches.get(self.state.by_replica.get(&replica)?)
     }
 
-    /// Returns the current warnings. Those about ref moves are in the [labels](Store::labels).
+    /// Returns the current warnings. Warnings about ref moves are in the [labels](Store::labels) instead.
     pub fn warnings(&self) -> Vec<Warning> {
         let snapshot = self.is_snapshot_ignored.then_some(Warning::SnapshotIgnored);
         snapshot.into_iter().chain(self.warnings.clone()).collect()
     }
 
-    /// Returns the batches that belong in head, but cannot be applied yet. Those that only former
-    /// members wait for are [warnings](Store::warnings) instead.
+    /// Returns the batches that belong in head, but cannot be applied yet. A batch that is needed only by
+    /// authors who have lost access is reported in the [warnings](Store::warnings) instead.
     pub fn waiting(&self) -> Vec<Waiting> {
         self.waiting.clone()
     }

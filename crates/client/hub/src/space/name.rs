@@ -1,4 +1,5 @@
-//! The folder's name. The host can read the name of a space, so this one is in an encrypted record.
+//! The folder's name. It is stored in an encrypted record, because the host can read the name of the space
+//! itself.
 
 use clock::UnixTime;
 use minca_client::replica::{Replica, Write};

@@ -99,7 +99,8 @@ impl PackFile {
             Ok(()) => Ok(plaintext),
             Err(OpenError::Io(error)) => Err(error.into()),
             Err(OpenError::Missing(_)) => Err(self.discard_damaged(replica)?),
-            // A wrong key is the author's fault, but a damaged copy is not.
+            // If the chunk matches its hash, the author has stated a wrong key. Otherwise the local copy is
+            // damaged.
             Err(OpenError::Decrypt(index)) => {
                 let files = replica.sync_mut().files_mut();
                 match files.chunk_list(&id)?.zip(files.chunk(&id, index)?) {
@@ -133,15 +134,18 @@ pub(super) enum Pack {
     Inline(RecordId),
 }
 
-/// A part of a blob. It is raw if both lengths are equal, and deflated otherwise.
+/// A part of a blob. The block is stored uncompressed if `stored_length` equals `length`, and deflated
+/// otherwise.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub(super) struct Block {
-    /// An index into the accompanying list of packs.
+    /// The position of the block's pack in the list of packs of the manifest, index or packer that holds
+    /// the block.
     pub(super) pack: u32,
     pub(super) offset: u32,
     pub(super) stored_length: u32,
     pub(super) length: u32,
-    /// A short hash that finds blocks which may be equal, or 0 if this is a blob's only block.
+    /// A short hash of the content, used to find candidates for deduplication. 0 if the block is its blob's
+    /// only block.
     pub(super) fingerprint: u64,
 }
 
@@ -236,7 +240,8 @@ impl<'a> BlobReader<'a> {
         for blocks in self.index.locations(id) {
             match self.read_blocks(id, blocks, &mut io::sink()) {
                 Ok(_) => return Ok(blocks),
-                // Another location may still arrive.
+                // Keep `NotDownloaded` as the error, because downloading that location may still yield the
+                // blob.
                 Err(_) if matches!(failure, SpaceError::NotDownloaded) => {}
                 Err(error) => failure = error,
             }

@@ -1,7 +1,8 @@
 //! Turns contents into blocks and packs, and stores only the blocks that this device does not have.
 //!
-//! Block boundaries depend on the content, so an edit changes only the blocks around it. They also depend
-//! on a secret, so the amount that a known edit of a known file uploads cannot be predicted.
+//! Block boundaries depend on the content, so an edit changes only the blocks around it. The boundaries
+//! also depend on a secret, so that a host cannot recognize a known edit of a known file by the size of the
+//! upload.
 
 use std::collections::{HashMap, HashSet};
 use std::io::{self, Read};
@@ -19,15 +20,16 @@ use super::pack::{BlobIndex, BlobReader, Block, MAX_BLOCK_SIZE, MIN_BLOCK_SIZE, 
 
 const AVERAGE_BLOCK_SIZE: usize = 128 << 10;
 
-/// A host stores or refuses a pack as a whole. A content of this size gets its own packs, so that it
-/// holds back no other content, unless it is small beside the rest of the batch.
+/// The minimum size of a content that gets packs of its own, unless it is small relative to the rest of the
+/// batch. A host stores or refuses a pack as a whole, so a large content in a shared pack could hold back
+/// the other contents.
 const OWN_PACK_SIZE: u64 = 1 << 20;
 const OWN_PACK_BATCH_RATIO: u64 = 8;
 
 /// The fastest deflate level.
 const COMPRESSION_LEVEL: u8 = 1;
 
-/// Smaller blocks are stored raw, because they would barely shrink.
+/// The minimum size of a block that is compressed. A smaller block would barely shrink.
 const MIN_COMPRESSED_SIZE: usize = 64;
 
 /// The size of the sample that decides whether a large block is worth compressing.
@@ -36,7 +38,7 @@ const SAMPLE_SIZE: usize = 8 << 10;
 /// A pack that is being filled.
 #[derive(Default)]
 struct OpenPack {
-    /// Its position in [`Packer::packs`], once it has a block.
+    /// The pack's position in [`Packer::packs`], or `None` while the pack is empty.
     number: Option<u32>,
     bytes: Vec<u8>,
 }
@@ -49,14 +51,15 @@ pub(super) struct Packer {
     packs: Vec<Option<PackFile>>,
     shared: OpenPack,
     blobs: HashMap<BlobId, Vec<Block>>,
-    /// This batch's blocks of blobs that have several, by their SHA-256.
+    /// The blocks that this batch has stored for multi-block blobs, by their SHA-256. A repeated block is
+    /// stored once.
     new_blocks: HashMap<BlobId, Block>,
     /// The newest indexed block for each fingerprint. Built on first use.
     known_blocks: Option<HashMap<u64, Block>>,
     /// The packs whose blocks are copied instead of reused.
     pub(super) avoided: HashSet<FileId>,
     stored_bytes: u64,
-    /// The most that `stored_bytes` may reach through blobs with several blocks.
+    /// The limit on `stored_bytes`. Only the blocks of multi-block blobs are checked against the limit.
     pub(super) max_stored_bytes: u64,
 }
 
@@ -80,7 +83,7 @@ impl Packer {
         }
     }
 
-    /// Adds a content of about `size` bytes. After an error, the batch is as before.
+    /// Adds a content of about `size` bytes, and returns its id. After an error, the batch remains usable.
     pub(super) fn add(
         &mut self,
         reader: &mut BlobReader<'_>,
@@ -107,8 +110,9 @@ impl Packer {
         Ok(id)
     }
 
-    /// Adds an indexed blob that this device has, unless the batch has it. Its packs are attached again, so
-    /// the blob stays available even if the batch that first stored it is withdrawn.
+    /// Adds a blob that this device has already stored or downloaded, unless the batch has it. The blob's
+    /// packs are attached again, so that the blob stays available even if the batch that first stored it is
+    /// withdrawn.
     pub(super) fn add_known(
         &mut self,
         reader: &mut BlobReader<'_>,
@@ -197,7 +201,7 @@ impl Packer {
             }
             Err(error) => error,
         };
-        // The disk may be full, so the space is released for the other contents.
+        // The disk may be full, so remove this content's own packs to make space for the other contents.
         if own.is_some() {
             self.new_blocks.retain(|_, block| block.pack < first_pack);
             self.stored_bytes = stored_before;
@@ -231,7 +235,8 @@ impl Packer {
                 .map(|block| (block.fingerprint, *block))
                 .collect::<HashMap<_, _>>()
         });
-        // The comparison shows that this device has the block, and that its author did not lie.
+        // Compare the bytes before reusing a block. This shows that this device has the block, and that the
+        // block's author stated its true fingerprint.
         let known = known.get(&fingerprint).copied();
         let known = known.filter(|block| reader.read_block(block).is_ok_and(|content| content == bytes));
         if let Some(block) = known.and_then(|block| self.reuse(index, &block)) {
@@ -245,7 +250,8 @@ impl Packer {
         Ok(block)
     }
 
-    /// Refers to an indexed block from this batch, if its pack can be attached.
+    /// Returns a copy of an indexed block for use in this batch, or `None` if the block's pack is inline or
+    /// avoided.
     fn reuse(&mut self, index: &BlobIndex, block: &Block) -> Option<Block> {
         let file = index.file(block);
         let file = file.filter(|file| !self.avoided.contains(&file.reference().id))?;

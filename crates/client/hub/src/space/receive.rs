@@ -1,7 +1,8 @@
 //! Decodes, checks and applies new records, and derives head from the verdicts.
 //!
-//! Whether a batch is valid depends only on the set of records, so all members agree on it.
-//! A withdrawn batch is applied only if it is needed, so removing a member ends the load it causes.
+//! Whether a batch is valid depends only on the set of records, so all members agree on it. A withdrawn
+//! batch is applied only if something depends on it, so that a removed member's batches stop costing memory
+//! and time.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
@@ -20,7 +21,8 @@ use super::format::{
 use super::pack::{BlobIndex, Pack};
 use super::{Batch, Changes, Defect, Missing, RecordId, SpaceError, Store, Waiting, Warning};
 
-/// The rough cost of a record, in units of replaying one op. It only decides when a snapshot is due.
+/// The rough cost of decoding a record, in units of replaying one op. The value only affects when a
+/// snapshot is due.
 const WORK_PER_RECORD: u64 = 32;
 
 /// A complete batch that has passed the checks that need no other batch.
@@ -46,7 +48,7 @@ impl Store {
         self.decode_new_records(replica, &mut blocked);
         self.load_needed(replica);
         let applied = self.apply_pending(replica, &mut blocked);
-        // Head must match the history even after an error.
+        // Update head even after an error, so that head matches the history.
         let changes = self.update_head();
         self.update_reports(replica, &blocked);
         applied.map(|()| changes)
@@ -107,7 +109,8 @@ impl Store {
         retained.chain(deps).copied().collect()
     }
 
-    /// Makes the skipped batches that are now needed pending.
+    /// Decodes the skipped batches that are now retained or depended on, and adds them to the pending
+    /// batches.
     fn load_needed(&mut self, replica: &Replica) {
         let mut queue = self.required_batches();
         while let Some(id) = queue.pop() {
@@ -153,7 +156,8 @@ impl Store {
     }
 
     fn recheck_verdicts(&mut self, replica: &Replica) {
-        // The heads would not do: they omit revocations and fork proofs.
+        // Compare all access changes. The heads of the access history are not enough, because they omit
+        // revocations and fork proofs.
         let changes = replica.gatekeeper().history().ids();
         let changes = changes.into_iter().map(RecordId::from).collect();
         let access = (changes, replica.space().space_keys().count());
@@ -171,7 +175,8 @@ impl Store {
         }
     }
 
-    /// Settles the pending batches in dependency order, as far as possible.
+    /// Applies or excludes the pending batches in dependency order. Batches that still lack a dependency
+    /// are added to `blocked`.
     fn apply_pending(
         &mut self,
         replica: &Replica,
@@ -201,7 +206,8 @@ impl Store {
         Ok(())
     }
 
-    /// Checks a batch whose dependencies are all settled.
+    /// Checks that no dependency of a batch is excluded, and that the batch refers only to ops of its
+    /// declared dependencies. Every dependency must already be applied or excluded.
     fn check_deps(&self, manifest: &Manifest) -> Result<(), Defect> {
         let deps = &manifest.deps;
         if deps.iter().any(|dep| self.state.excluded.contains_key(dep)) {
@@ -274,7 +280,8 @@ impl Store {
             bases.extend(batch.base.iter());
             match batch.label.clone() {
                 Some(Label::Checkpoint(mut checkpoint)) => {
-                    // The publisher could name any author.
+                    // Overwrite the stated author with the batch's author, because the publisher could name
+                    // anyone.
                     checkpoint.author = checkpoint_author(&batch.author);
                     self.labels.receive_checkpoint(checkpoint);
                 }
@@ -282,7 +289,8 @@ impl Store {
                 None => {}
             }
         }
-        // Only the first op of a batch can depend on the last op of another.
+        // Head consists of the last ops that no other batch builds on. Checking the bases is enough,
+        // because only a batch's first op can depend on another batch.
         last_ops.retain(|op| !bases.contains(op));
         let previous = std::mem::replace(&mut self.head, last_ops.into());
         let is_kept = |op: &OpId| replicas.contains(&op.replica);
@@ -311,8 +319,9 @@ impl Store {
         let withdrawn = withdrawn.map(|(author, batches)| Warning::Withdrawn { author, batches });
         self.warnings = excluded.chain(withdrawn).collect();
 
-        // A removal leaves the batches standing that the remover had seen. If a sync waited for them,
-        // a hostile member could make it fail for good.
+        // Wait only for batches whose authors still have access. Removing a member does not withdraw the
+        // batches that the remover had seen, so a hostile member's incomplete batch could otherwise make
+        // every later sync fail.
         let standing = blocked.keys().filter(|id| is_standing(replica, **id));
         let awaited = standing.filter(|id| has_access(replica, **id));
         let needed = closure(awaited.copied().collect(), |id| {
@@ -428,7 +437,8 @@ fn has_access(replica: &Replica, id: RecordId) -> bool {
         })
 }
 
-/// Returns a test for the records of this device and its copies, which share a key.
+/// Returns a predicate that tells whether a record was signed by this device or by a copy of it, which has
+/// the same key.
 pub(super) fn signed_with_own_key(replica: &Replica) -> impl Fn(RecordId) -> bool {
     let store = replica.store();
     let own = (store.versions_in(COLLECTION)).filter(|version| store.is_own(&version.id()));

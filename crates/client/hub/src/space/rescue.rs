@@ -63,8 +63,9 @@ impl Store {
             let version = replica.store().get(&batch.id.version())?;
             let key = Did::parse(version.author().as_str()?).ok()?;
             let cause = cause(&key, version.log().n).unwrap_or(Cause::Removal);
-            // A fork also withdraws the other copy's batches, and that copy may be a lost disk. The
-            // other user of a revoked key may be a thief.
+            // After a fork, also rescue the other copy's batches, because that copy may be a lost disk.
+            // After a revocation or a removal, rescue only this device's own batches, because the key's
+            // other user may be a thief.
             let is_wanted = cause == Cause::Fork || replica.store().is_own(&version.id());
             is_wanted.then_some((batch.id, batch.op_count, cause))
         };
@@ -78,7 +79,7 @@ impl Store {
         }
     }
 
-    /// Returns the plan's batches to head, with an empty batch that depends on them, and
+    /// Brings the plan's batches back into head by writing an empty batch that depends on them, and
     /// [adopts](Store::adopt) their packs. Returns the new records.
     ///
     /// # Errors

@@ -12,7 +12,8 @@ use crate::fs::{StateError, read_state, write_state};
 
 const FORMAT: &str = "hub/snapshot/1";
 
-/// A snapshot is due after this much work, or 1/16 of the number of ops if that is more.
+/// The minimum unsaved work, in units of replaying one op, at which a snapshot is due. For a large history,
+/// the threshold is 1/16 of the number of ops.
 const MIN_UNSAVED_WORK: u64 = 4096;
 
 impl Store {
@@ -90,9 +91,11 @@ impl Store {
     }
 }
 
-/// Returns `None` unless the replica has every record that the snapshot refers to.
+/// Rebuilds the state and the history from a snapshot. Returns `None` if the replica lacks a record that
+/// the snapshot refers to, or if an op is invalid.
 fn restore(mut state: State, ops: Vec<Op>, replica: &Replica) -> Option<(State, History)> {
-    // Version 0.1.0 also excluded the batches of an unknown format, and all that depend on them.
+    // Validate the excluded batches again: version 0.1.0 also excluded batches of an unknown format, and
+    // every batch that depends on them.
     state.excluded.clear();
     let mut records = (state.batches.keys())
         .chain(state.skipped.keys())

@@ -29,7 +29,8 @@ impl Store {
             .collect()
     }
 
-    /// Returns those of `packs` that hold a part of the blob, in the location that has the fewest of them.
+    /// Returns the members of `packs` that are needed to read the blob. If the blob has several locations,
+    /// uses the location with the fewest blocks in `packs`.
     pub fn packs_needed(&self, blob: &BlobId, packs: &HashSet<FileId>) -> Vec<FileId> {
         let blocks = self.blocks_in(blob, packs).into_iter();
         blocks.map(|(file, _)| file.reference().id).collect()
@@ -54,8 +55,8 @@ impl Store {
         packs.into_values().collect()
     }
 
-    /// Returns those of the `refused` packs that `blobs` need, but fill to less than three quarters. A pack
-    /// with only these blobs may fit where the old one did not.
+    /// Returns the `refused` packs that `blobs` need but use less than three quarters of. A new pack with
+    /// only these blobs may fit into the quota although the old pack did not.
     pub fn sparse_packs(
         &self,
         blobs: &HashSet<BlobId>,
@@ -71,7 +72,7 @@ impl Store {
         used_bytes.keys().map(|file| file.reference().id).collect()
     }
 
-    /// Writes a batch that stores those of `blobs` again which [depend on](Store::depends_on) the `avoided`
+    /// Writes a batch with new copies of the `blobs` that [depend on](Store::depends_on) the `avoided`
     /// packs. A blob that this device has not downloaded is read from its path in `working_files`, or else
     /// left out. Returns the new records: none if no blob could be stored.
     ///
@@ -89,7 +90,7 @@ impl Store {
         let mut manifest = Manifest::default();
         let mut wanted: Vec<&BlobId> = blobs.iter().collect();
         wanted.retain(|blob| self.depends_on(blob, avoided));
-        // In the order of their packs, so that each chunk is decrypted only once.
+        // Read the blobs in the order of their packs, so that each chunk is decrypted only once.
         wanted.sort_by_cached_key(|blob| {
             let first = self.state.index.locations(blob).flatten().next();
             first.map(|block| (block.pack, block.offset))

@@ -22,7 +22,8 @@ use super::{Batch, Defect, RecordId, SpaceError, Store};
 #[derive(Clone, Copy)]
 pub(super) struct Limits {
     pub(super) pack_size: usize,
-    /// A version is limited to 1 MiB after two base64 passes.
+    /// The amount of manifest data per record. A Minca version is limited to 1 MiB, and the data is
+    /// base64-encoded twice.
     pub(super) record_size: usize,
 }
 
@@ -35,7 +36,8 @@ impl Limits {
 
 /// A batch that is being written. It has no effect until it is [committed](Store::commit).
 ///
-/// The replica must stay open meanwhile, because opening it removes the unattached packs.
+/// The replica must stay open until the commit, because reopening the replica removes the packs that no
+/// record refers to.
 pub struct BatchWriter {
     signer: Did,
     salt: [u8; 16],
@@ -137,7 +139,8 @@ impl Store {
             ..Manifest::default()
         };
         let blobs = manifest.set_ops(&ops);
-        // The format cannot express other ids or dependencies.
+        // Check that the ops survive encoding: the format can express only consecutive ops with the batch's
+        // own replica id.
         manifest.blobs = blobs.iter().map(|id| (*id, Vec::new())).collect::<Vec<_>>();
         if manifest.decode_ops(batch.provisional_id())? != ops {
             return Err(Defect::Malformed.into());
@@ -209,7 +212,8 @@ impl Store {
         let mut labels = self.labels.clone();
         let record =
             labels.move_published_ref(&self.history, name, target, batch.provisional_id())?;
-        // The move stays valid if its target or the moves that it supersedes are withdrawn.
+        // Depend on the target and on the superseded moves, so that this move stays valid even if they are
+        // withdrawn.
         let mut deps = self.batches_of(&record.supersedes)?;
         deps.extend(self.batches_of(record.target.as_deref().unwrap_or_default())?);
         let manifest = Manifest {
@@ -255,7 +259,8 @@ impl Store {
         let inline = batch.inline;
         let mut chunks = data.chunks(self.limits.record_size);
         let mut packs = batch.packs.chunks(MAX_FILES);
-        // The last record also holds the inline pack and the ids of the others.
+        // Leave space in the last record, which also holds the inline pack and the ids of the earlier
+        // records.
         let size = data.len() + inline.len();
         let parts = (size / self.limits.record_size).max(packs.len().saturating_sub(1));
         let mut versions: Vec<Version> = Vec::new();

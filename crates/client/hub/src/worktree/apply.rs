@@ -1,7 +1,7 @@
 //! Applies a checkout plan. A step that fails leaves its path as it was, and affects no other path.
 //!
-//! The order makes it crash-safe: stage all contents, flush, write the marker, change the tree by atomic renames,
-//! flush, save the index, remove the marker.
+//! This order makes a checkout crash-safe: stage all contents, flush, write the marker, change the tree by
+//! atomic renames, flush, save the index, remove the marker.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fs::{self, DirBuilder, File, Metadata, Permissions};
@@ -31,8 +31,8 @@ const CREATE: OFlags = OFlags::WRONLY
     .union(OFlags::EXCL)
     .union(OFlags::CLOEXEC);
 
-/// Applies `plan` to a tree whose saved index is `saved`. `before_change` runs before each change of the tree or the
-/// index, and must write the marker before the first change of the tree. Its argument tells which it is.
+/// Applies `plan` to a tree whose saved index is `saved`. `before_change` runs before each change of the
+/// tree or of the state files, and must write the checkout marker before the first change of the tree.
 pub(super) fn apply(
     worktree: &Worktree,
     saved: &Index,
@@ -107,7 +107,8 @@ fn keep_old_entries(checkout: &mut Checkout, old: &Index, outdated: &[String]) {
     index.unmaterialized.dedup_by(|a, b| a.0 == b.0);
 }
 
-/// A private directory of files to be renamed into the tree, named by their entries' positions.
+/// A private directory for files that will be renamed into the tree. Each file's name is the position of
+/// its entry in the new index.
 struct Staging {
     path: std::path::PathBuf,
     directory: File,
@@ -163,7 +164,7 @@ impl Applier<'_> {
             blobs.progress(done, total);
             let result = self.stage_file(entry, blobs);
             if let Err(reason) = result {
-                // The other files may need the space.
+                // Remove the partial file, because the other files may need the disk space.
                 unlinkat(self.staging, entry.to_string(), AtFlags::empty()).ok();
                 self.failed
                     .insert(step.path(&self.checkout.index).to_owned(), reason);
@@ -217,7 +218,8 @@ impl Applier<'_> {
                 let entry = &mut self.checkout.index.entries[*position];
                 let file = self.cursor.open(&entry.path)?;
                 let mode = with_executable(file.metadata()?.mode(), entry.executable);
-                // A file system without permissions refuses, as does a file of another user.
+                // Ignore a failure: the file system may not support permissions, or another user may own
+                // the file.
                 file.set_permissions(Permissions::from_mode(mode)).ok();
                 entry.stat = Stat::of(&file.metadata()?).untrusted();
                 self.checkout.written += 1;
@@ -231,7 +233,8 @@ impl Applier<'_> {
         Ok(())
     }
 
-    /// Moves a staged file into the tree. It gets the permissions of the file that it replaces.
+    /// Moves a staged file into the tree. If the file replaces another, it inherits the old file's
+    /// permissions.
     fn write(&mut self, position: usize, replaces: Option<&Entry>) -> Result<(), Reason> {
         let entry = &self.checkout.index.entries[position];
         let path = entry.path.clone();
@@ -307,7 +310,8 @@ impl Applier<'_> {
         }
     }
 
-    /// Removes a file that had `stat`. It is moved out of the tree first, so that a last write can be noticed.
+    /// Removes a file, provided that it still has `stat`. The file is first moved out of the tree and
+    /// checked there, so that a last-moment write is noticed and the file can be put back.
     fn remove_file(&mut self, path: &str, stat: Stat) -> Result<(), Reason> {
         let (directory, name) = self.cursor.parent(path)?;
         match renameat(directory, name, self.staging, REMOVED) {
@@ -378,7 +382,8 @@ impl Applier<'_> {
         };
     }
 
-    /// Makes the failed paths and the entries below them unmaterialized. Returns those paths.
+    /// Removes the entries at and below the failed paths from the new index, and marks their paths as
+    /// unmaterialized. Returns those paths.
     fn remove_failed_entries(&mut self) -> Vec<String> {
         let index = &mut self.checkout.index;
         let failed = &mut self.failed;
@@ -416,7 +421,8 @@ fn is_staged_as(staging: &File, name: &str, stat: Stat) -> bool {
     metadata.is_some_and(|metadata| Stat::of(&metadata).untrusted() == stat.untrusted())
 }
 
-/// Lets everyone who may read a file execute it, or nobody.
+/// Returns `mode` with the execute bit set for everyone who may read the file if `executable` is true, and
+/// for nobody otherwise.
 fn with_executable(mode: u32, executable: bool) -> u32 {
     mode & 0o666 | if executable { (mode & 0o444) >> 2 } else { 0 }
 }
@@ -429,7 +435,8 @@ fn inherit_permissions(file: &File, old: &Metadata, executable: Option<bool>) ->
         && fchown(file, Some(old.uid()), Some(old.gid())).is_err()
         && fchown(file, None, Some(old.gid())).is_err()
     {
-        // The group's permissions would apply to other users than before.
+        // The group could not be preserved, so give the new group no more permissions than other users
+        // have.
         mode &= !0o070 | (mode & 0o007) << 3;
     }
     if new.mode() & 0o777 != mode {

@@ -15,7 +15,7 @@ use super::names::split;
 
 /// Up to this many paths are flushed individually, because `syncfs` also waits for other programs' writes.
 pub(super) const MAX_FSYNCS: usize = 16;
-/// `NONBLOCK` keeps a FIFO from blocking the open.
+/// The flags for opening a file to read it. `NONBLOCK` keeps a FIFO from blocking the call.
 pub(super) const READ: OFlags = OFlags::RDONLY
     .union(OFlags::NOFOLLOW)
     .union(OFlags::NONBLOCK)
@@ -74,13 +74,13 @@ impl Cursor {
         std::fs::symlink_metadata(self.root_path.join(path))
     }
 
-    /// Renames without replacing anything.
+    /// Renames `from` to `to`. Fails with `EEXIST` if `to` exists.
     pub(super) fn rename(&mut self, from: &str, to: &str) -> Result<(), Errno> {
         let (source, from_name) = self.parent(from)?;
         let source = rustix::io::fcntl_dupfd_cloexec(source, 0)?;
         let (destination, to_name) = self.parent(to)?;
         let result = rename_new(source.as_fd(), from_name, destination, to_name);
-        // The open directory may no longer have its path.
+        // The rename may have moved the cached directory, so close it.
         self.current = None;
         result
     }
@@ -91,7 +91,7 @@ impl Cursor {
         Ok(openat(parent, name, READ, Mode::empty())?.into())
     }
 
-    /// Makes `paths` and their directory entries durable. Missing and unreadable ones are skipped.
+    /// Makes `paths` and their directory entries durable. Missing and unreadable paths are skipped.
     pub(super) fn flush(&mut self, paths: &[&str]) -> io::Result<()> {
         if paths.len() > MAX_FSYNCS {
             return flush_file_system(&self.root);
@@ -132,7 +132,7 @@ pub(super) fn is_mount_point(path: &Path) -> bool {
     matches!((device(path), device(&path.join(".."))), (Ok(own), Ok(parent)) if own != parent)
 }
 
-/// Opens a regular file for reading, unless its last name is a symlink.
+/// Opens a regular file for reading. Fails if the last component of `path` is a symlink.
 pub(super) fn open_regular(path: &Path) -> io::Result<File> {
     let file = File::from(rustix::fs::open(path, READ, Mode::empty())?);
     if file.metadata()?.is_file() {
@@ -152,7 +152,8 @@ pub(super) fn is_bad_name(error: Errno) -> bool {
     matches!(error, Errno::NAMETOOLONG | Errno::ILSEQ | Errno::INVAL)
 }
 
-/// Renames without replacing anything.
+/// Renames `from_name` in the directory `from` to `to_name` in the directory `to`. Fails with `EEXIST` if
+/// the destination exists.
 pub(super) fn rename_new(
     from: BorrowedFd<'_>,
     from_name: &str,
@@ -160,7 +161,7 @@ pub(super) fn rename_new(
     to_name: &str,
 ) -> Result<(), Errno> {
     match renameat_with(from, from_name, to, to_name, RenameFlags::NOREPLACE) {
-        // Some file systems, such as NFS, lack the flag.
+        // Some file systems, such as NFS, do not support `NOREPLACE`.
         Err(Errno::INVAL | Errno::NOSYS | Errno::NOTSUP) => {
             match statat(to, to_name, AtFlags::SYMLINK_NOFOLLOW) {
                 Ok(_) => Err(Errno::EXIST),

@@ -31,7 +31,8 @@ const DEFAULTS: [&str; 14] = [
     // Downloads in progress. Not in hub §1.6.
     "*.part",
     "*.crdownload",
-    // Not in hub §1.6. The name is reserved; this keeps it out of the skipped paths in `status`.
+    // Not in hub §1.6. `.git` is a reserved name and never synced. Ignoring it keeps `hub status` from
+    // listing it as skipped.
     ".git",
 ];
 const MAX_EMACS_LOCK: u64 = 256;
@@ -45,7 +46,7 @@ const MAX_SAVE_SECONDS: u64 = 2;
 pub(super) enum Rule {
     Default,
     User,
-    /// See [`Index::withheld`].
+    /// No rule matches the path any more, but it stays ignored. See [`Index::withheld`].
     Former,
 }
 
@@ -77,7 +78,8 @@ impl<'a> IgnoreRules<'a> {
         }
     }
 
-    /// Unusable rules ignore every path but their own file. An error instead would also block the corrected file.
+    /// Returns whether `.hubignore` could be read and compiled. If not, every path except `.hubignore` is
+    /// ignored. Failing the scan instead would also prevent recording the corrected file.
     pub(super) fn are_usable(&self) -> bool {
         self.patterns.is_some()
     }
@@ -106,7 +108,8 @@ impl<'a> IgnoreRules<'a> {
         ancestors(path).any(|at| self.rule(at, at != path || is_directory).is_some())
     }
 
-    /// The conditional defaults: editors use these names, but so may real files.
+    /// Returns whether `path` is an editor's temporary file. Real files may have the same names, so this
+    /// also checks the file's size or content, or that the edited file exists.
     fn is_editor_file(&self, path: &str) -> bool {
         let (parent, name) = split(path);
         let metadata = |path: &str| fs::symlink_metadata(self.root.join(path));
@@ -141,7 +144,8 @@ pub(super) fn is_being_saved(root: &Path, path: &str) -> bool {
             .any(|copy| copy.ctime().abs_diff(now) <= MAX_SAVE_SECONDS)
 }
 
-/// The rules in the files that lost a name collision with `.hubignore`, without their exceptions.
+/// Returns the rules in the files named `.hubignore~SUFFIX`, which lost a name collision with `.hubignore`.
+/// Negated rules (`!`) are left out.
 fn colliding_rules(root: &Path) -> String {
     let prefix = format!("{FILE_NAME}~");
     let names = fs::read_dir(root)
@@ -150,7 +154,7 @@ fn colliding_rules(root: &Path) -> String {
         .flatten()
         .map(|entry| entry.file_name());
     let mut rules = String::new();
-    // The name without a suffix is an editor's backup.
+    // Skip `.hubignore~` itself, which is an editor's backup.
     for name in names.filter(|name| {
         name.len() > prefix.len() && name.as_encoded_bytes().starts_with(prefix.as_bytes())
     }) {

@@ -20,15 +20,15 @@ pub(super) const MOUNT_CHANGED: &str = "a file system was mounted or unmounted h
 /// Why the disk differs from the base version at a path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reason {
-    /// It differs only in case from another path, on a case-insensitive file system.
+    /// The path differs only in case from another path, and the file system is case-insensitive.
     CaseClash,
-    /// A name in it is `.hub`, or is not allowed by the file system.
+    /// A component of the path is reserved, such as `.hub`, or is not allowed by the file system.
     ReservedName,
-    /// It is too long or too deep, or a name in it is too long.
+    /// The path is too long or too deep, or one of its components is too long.
     TooLong,
     /// An ignored file, symlink or other untracked file is in the way.
     Obstructed,
-    /// It was missing when the index was rebuilt.
+    /// The path was missing on disk when the index was rebuilt.
     Missing,
     /// The checkout would have overwritten or removed an unrecorded change.
     Unrecorded,
@@ -40,7 +40,7 @@ pub enum Reason {
     NoSpace,
     /// The operating system refused the change, with this error number.
     Unwritable(i32),
-    /// It is at or below a directory whose mount has changed.
+    /// The path is at or below a directory where a file system was mounted or unmounted.
     MountChanged,
 }
 
@@ -104,7 +104,7 @@ impl fmt::Display for Reason {
     }
 }
 
-/// The most permissions that are remembered.
+/// The maximum number of removed files and directories whose permissions the index remembers.
 const MAX_MODES: usize = 10_000;
 
 /// A tracked file or directory.
@@ -114,7 +114,8 @@ pub(super) struct Entry {
     pub(super) node: NodeId,
     /// `None` for a directory.
     pub(super) blob: Option<BlobId>,
-    /// The synced bit. It differs from that in `stat` on a file system without permissions.
+    /// The recorded executable bit. On a file system without permissions, it can differ from the bit in
+    /// `stat`.
     pub(super) executable: bool,
     pub(super) stat: Stat,
 }
@@ -124,7 +125,7 @@ impl Entry {
         self.blob.is_none()
     }
 
-    /// Whether both have the same content and executable bit.
+    /// Whether this entry and `other` have the same content and executable bit.
     pub(super) fn shows_same(&self, other: &Entry) -> bool {
         (self.blob, self.executable) == (other.blob, other.executable)
     }
@@ -140,16 +141,19 @@ pub struct Index {
     /// Sorted by path, so a directory precedes its contents.
     pub(super) entries: Vec<Entry>,
     pub(super) unmaterialized: Vec<(String, Reason)>,
-    /// Sorted.
+    /// The deleted directories that a checkout could not remove because they were not empty. Sorted.
     pub(super) kept: Vec<String>,
-    /// The untracked paths that `.hubignore` has ignored since its last local edit. They stay ignored until the next
-    /// one, so that losing the file or receiving other rules never publishes them. Sorted.
+    /// The untracked paths that `.hubignore` has ignored since it was last edited on this device, sorted.
+    /// These paths stay ignored until the next local edit, so that losing the file or receiving other rules
+    /// never publishes them.
     pub(super) withheld: Vec<String>,
     /// The directories that were mount points when recorded.
     pub(super) mounts: Vec<String>,
-    /// Whether deletions wait for a confirmation. They keep waiting even if they are no longer most of the files.
+    /// Whether a mass deletion awaits the user's confirmation. The confirmation is still required if the
+    /// deleted files later stop being the majority.
     pub(super) is_deletion_pending: bool,
-    /// The permissions of the private files and directories that have left the tree, oldest first.
+    /// The permissions of removed files and directories that were not readable by everyone, oldest first. A
+    /// node that is restored gets its permissions back.
     pub(super) modes: Vec<(NodeId, u32)>,
 }
 
@@ -159,7 +163,8 @@ impl Index {
         &self.target.version
     }
 
-    /// Keeps the permissions of the private entries of `old` that this index lacks, in case their nodes return.
+    /// Remembers the permissions of the entries that `old` has and this index lacks, if they were not
+    /// readable by everyone. A node that is restored later then gets its permissions back.
     pub(super) fn remember_modes(&mut self, old: &Index) {
         let is_private = |entry: &&Entry| entry.stat.mode.is_some_and(|mode| mode & 0o044 != 0o044);
         let private = old.entries.iter().filter(is_private);
@@ -228,7 +233,8 @@ impl Index {
         }
     }
 
-    /// Replaces the replica id that a record was drafted with by the one that it is committed with.
+    /// Replaces the provisional replica id `from` with the committed id `to` in all node ids and in the
+    /// base version.
     pub fn replace_replica(&mut self, from: ReplicaId, to: ReplicaId) {
         let mut base = self.base().to_vec();
         let nodes = self.entries.iter_mut().map(|entry| &mut entry.node);
@@ -280,8 +286,8 @@ impl Index {
         })
     }
 
-    /// Whether a mount or an unmount has replaced the tracked directory `entry`, so that its contents are hidden
-    /// rather than deleted. The directory that is at `path` now has `stat`.
+    /// Whether a mount or an unmount has replaced the tracked directory `entry`, so that its contents are
+    /// hidden rather than deleted. `stat` describes the directory that is now at `path`.
     pub(super) fn is_mount_changed(
         &self,
         root: &Path,

@@ -52,15 +52,15 @@ impl Matching {
                 != Some(split(&index.entries[entry].path))
     }
 
-    /// Whether the item and its directory are paired with the entries at their own paths. This common case needs no
-    /// comparison of paths.
+    /// Whether the item and its directory are both paired with the entries at their current paths. This is
+    /// the common case, and needs no comparison of paths.
     fn is_in_place(&self, items: &[Item], item: usize) -> bool {
         let has_own_entry =
             |at: usize| items[at].tracked.is_some() && self.entry_of[at] == items[at].tracked;
         has_own_entry(item) && items[item].parent.is_none_or(has_own_entry)
     }
 
-    /// The indexed path of the item's directory, unless that is new.
+    /// The path that the item's directory has in the index, or `None` if the directory is new.
     fn old_parent<'a>(&self, index: &'a Index, item: &Item) -> Option<&'a str> {
         match item.parent {
             None => Some(""),
@@ -68,7 +68,7 @@ impl Matching {
         }
     }
 
-    /// Pairs the two, and returns the item that the entry had before.
+    /// Pairs `item` with `entry`, and returns the item that was paired with `entry` before.
     fn pair(&mut self, item: usize, entry: usize) -> Option<usize> {
         if let Some(previous) = self.entry_of[item].replace(entry) {
             self.item_of[previous] = None;
@@ -115,7 +115,8 @@ impl Matching {
                     (None, None) => true,
                     (None, Some(moved)) => !item.is_directory && is_backup(&items[moved], item),
                     (Some(_), None) => !item.is_directory,
-                    // The files were swapped or rotated, and keep their inodes' nodes.
+                    // The files were swapped or rotated, so each file keeps the node that its inode
+                    // identifies.
                     (Some(_), Some(_)) => false,
                 };
                 if is_same {
@@ -147,7 +148,8 @@ impl Matching {
             .collect();
         let blobs = parallel::map(&candidates, |&item| hash(&items[item]));
 
-        // Among identical files, prefer the one with the same directory name and name, then the same name.
+        // Among identical files, prefer a match of both the directory's name and the file's name, then of
+        // the file's name alone.
         for names in [2, 1, 0] {
             let mut by_content: HashMap<_, Vec<_>> = HashMap::new();
             for &position in missing
@@ -172,7 +174,8 @@ impl Matching {
         }
     }
 
-    /// Pairs a new directory with a missing one if a child kept its name while moving between them.
+    /// Treats a new directory as a renamed missing directory if a child has moved from the missing
+    /// directory to the new one under the same name.
     fn pair_by_children(&mut self, index: &Index, items: &[Item]) {
         for (position, item) in items.iter().enumerate().rev() {
             if let (Some(entry), Some(parent)) = (self.entry_of[position], item.parent)

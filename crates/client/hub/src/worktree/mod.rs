@@ -71,7 +71,7 @@ pub struct Target {
 /// How a checkout treats the unrecorded changes that it would overwrite or remove.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LocalChanges {
-    /// Their paths stay as they are, and become unmaterialized.
+    /// The changed paths stay as they are on disk, and are marked as unmaterialized.
     Keep,
     /// Nothing changes, and the error is [`Error::UnrecordedChanges`].
     Refuse,
@@ -120,7 +120,8 @@ impl Worktree {
         &self.root
     }
 
-    /// Reads the index. A missing or invalid one is [`Error::DamagedIndex`]; see [`Self::rebuild_index`].
+    /// Reads the index. Fails with [`Error::DamagedIndex`] if the index is missing or invalid; see
+    /// [`Self::rebuild_index`].
     pub fn load_index(&self) -> Result<Index, Error> {
         self.interrupted_checkout()?;
         match fs::read_state(&self.state_path(INDEX), INDEX_FORMAT) {
@@ -230,7 +231,8 @@ impl Worktree {
         IgnoreRules::load(&self.root, index).ignores(path, is_directory)
     }
 
-    /// Why this tree cannot hold `path`. Only its last name is checked.
+    /// Returns the reason why this tree cannot hold `path`, if there is one. Of the path's names, only the
+    /// last is checked.
     pub fn unusable(&self, path: &str) -> Option<Reason> {
         names::unusable(&self.root, path)
     }
@@ -239,13 +241,14 @@ impl Worktree {
     /// checking out another version.
     pub fn interrupted_checkout(&self) -> Result<Option<Target>, Error> {
         match fs::read_state(&self.state_path(MARKER), MARKER_FORMAT) {
-            // The tree is between the index and an unknown version.
+            // With a damaged marker, the files are somewhere between the index and an unknown version.
             Err(StateError::Damaged { .. }) => Err(Error::DamagedIndex),
             result => Ok(result?),
         }
     }
 
-    /// Makes the tree show `projection`, which is that of `target`, and saves the new index.
+    /// Updates the files to match `projection`, which must be the projection of `target`, and saves the new
+    /// index.
     ///
     /// Unrelated unrecorded changes are kept. After an interrupted checkout, those that are in the way are set aside.
     /// Ignored files, symlinks and special files are never changed, but they move with their directory. A path that

@@ -17,21 +17,22 @@ use super::names::{MAX_NAME, ancestors, join, split};
 use super::stat::Stat;
 use super::{Error, Index, Reason, Worktree};
 
-/// The tree after the renames.
+/// The state of the tree after the first phase of a checkout, which renames files and directories.
 pub(super) struct Moved {
-    /// Still has the old target.
+    /// The index with the renames applied. Its target is still the old version.
     pub(super) index: Index,
     /// The paths at and below which the checkout must change nothing.
     pub(super) blocked: HashMap<String, Reason>,
-    /// The permissions of the nodes that return, or that must be copied because their destination is on another file
-    /// system.
+    /// The permissions for nodes that the checkout must create again: restored nodes, and nodes that cannot
+    /// be renamed because their destination is on another file system.
     pub(super) modes: HashMap<NodeId, u32>,
     /// The number of renames.
     pub(super) count: usize,
 }
 
 impl Moved {
-    /// The tree before any rename. The files that `projection` no longer tracks are left out of the index.
+    /// Returns the state before any rename. The files that `projection` no longer tracks are left out of
+    /// the index.
     pub(super) fn none(index: &Index, projection: &Projection) -> Moved {
         let mut index = index.clone();
         index
@@ -100,8 +101,9 @@ impl Moved {
     }
 }
 
-/// The directories above `changed` paths whose mounts have changed. An update there would land on the wrong file
-/// system, and the first record after the old one returns would revert it.
+/// Returns the directories at or above the `changed` paths where a file system was mounted or unmounted. A
+/// checkout must skip them: it would write to the wrong file system, and once the original file system is
+/// back, the next recording would revert the update.
 fn changed_mounts(
     worktree: &Worktree,
     index: &Index,
@@ -150,7 +152,8 @@ impl Mover<'_> {
             .or(from.and_then(|path| self.blocked(path)))
             .map_or(Ok(()), Err);
         let occupant = self.entries.get(to);
-        // A new node takes over the file of a deleted one, like an edit.
+        // A new node needs no rename if a deleted node has its path: the second phase overwrites the file,
+        // as for an edit.
         let is_needed =
             from.is_some() || occupant.is_some_and(|entry| self.wanted_nodes.contains(&entry.node));
         if !is_needed {
@@ -176,7 +179,8 @@ impl Mover<'_> {
         ancestors(path).find_map(|path| self.moved.blocked.get(path).copied())
     }
 
-    /// Gives the tracked occupant of `path` another name, until it is moved or removed in its turn.
+    /// Frees `path` by giving the tracked file or directory there a temporary name. A later step moves or
+    /// removes it.
     fn vacate(&mut self, path: &str) -> Result<Result<(), Reason>, Error> {
         let Some(occupant) = self.entries.get(path) else {
             return Ok(Ok(()));
@@ -234,7 +238,8 @@ impl Mover<'_> {
         let is_kept = target.is_directory() && self.moved.index.kept.contains(&target.path);
         match self.rename(&from, &target.path)? {
             Ok(()) => self.moved.count += 1,
-            // A directory's contents then move one by one, and a file is written again.
+            // The rename is impossible, so a directory's contents are moved one by one, and a file is
+            // written again.
             Err(error) if error == Errno::XDEV || (error == Errno::EXIST && is_kept) => {
                 let mode = self
                     .cursor
@@ -247,7 +252,8 @@ impl Mover<'_> {
         Ok(Ok(()))
     }
 
-    /// Renames a tracked path on disk and in the index. One that is missing on disk is renamed only in the index.
+    /// Renames a tracked path on disk and in the index. A path that is missing on disk is renamed only in
+    /// the index.
     fn rename(&mut self, from: &str, to: &str) -> Result<Result<(), Errno>, Error> {
         let entry = &self.entries[from];
         let found = self.cursor.metadata(from);

@@ -34,7 +34,8 @@ pub(super) fn ancestors(path: &str) -> impl Iterator<Item = &str> {
         .take_while(|path| !path.is_empty())
 }
 
-/// Why `path` can be neither scanned nor written below `root`. Only its last name is checked.
+/// Returns the reason why `path` can be neither scanned nor written below `root`, if there is one. Of the
+/// path's names, only the last is checked.
 pub(super) fn unusable(root: &Path, path: &str) -> Option<Reason> {
     let name = split(path).1;
     if is_reserved(name) || matches!(name, "" | "." | "..") || name.contains('\0') {

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::{panic, thread};
 
 const MAX_THREADS: usize = 8;
-/// Fewer items than this are not worth starting threads.
+/// The minimum number of items for which starting threads is worthwhile.
 const MIN_ITEMS: usize = 4;
 
 /// Applies `function` to every item, and returns the results in order.

@@ -55,11 +55,11 @@ pub(super) struct Plan {
     /// Removals, children first; then additions, parents first.
     pub(super) steps: Vec<Step>,
     pub(super) resumed: bool,
-    /// The index before the steps, from which a path that is not updated keeps its entry.
+    /// The index before the steps. A path that cannot be updated keeps its entry from this index.
     pub(super) old: Index,
-    /// The paths that keep their old entries, if they have any.
+    /// The paths that the plan does not update. Each keeps its entry from `old`, if it has an entry there.
     pub(super) outdated: Vec<String>,
-    /// See [`Moved::modes`].
+    /// The permissions for nodes that must be created again. See [`Moved::modes`].
     pub(super) modes: HashMap<NodeId, u32>,
 }
 
@@ -170,7 +170,8 @@ pub(super) fn wanted_index(
     index
 }
 
-/// An index in which every change to a tracked path counts as recorded, so that a checkout from it discards them.
+/// Returns an index that treats the current contents of all tracked paths as recorded. A checkout that
+/// starts from this index overwrites unrecorded changes.
 fn index_of_disk(worktree: &Worktree, index: &Index) -> Result<Index, Error> {
     let scan = worktree.scan(index)?;
     let mut entries = Vec::new();
@@ -222,7 +223,7 @@ pub(super) fn rebuild_index(
     Ok(index)
 }
 
-/// The occupant of a path.
+/// What is on disk at a path.
 pub(super) enum Occupant {
     Missing,
     Directory(Stat),
@@ -281,7 +282,8 @@ struct Planner<'a> {
     /// The paths that the last checkout found obstructed.
     obstructed: HashSet<&'a str>,
     blocked: &'a HashMap<String, Reason>,
-    /// The files to be removed. By inode, because a case-insensitive file system also finds them under other names.
+    /// The inodes of the files and directories that the plan removes. Paths would not do, because a
+    /// case-insensitive file system also finds a file under other spellings.
     removed: HashSet<Identity>,
     local_changes: LocalChanges,
     plan: Plan,
@@ -365,7 +367,8 @@ impl Planner<'_> {
             let mut entry = entry.clone();
             match action {
                 Action::Keep(stat) => {
-                    // The stat of a tracked file keeps an unrecorded change of its executable bit visible.
+                    // If the user has changed the executable bit, keep the old stat, so that the next scan
+                    // still sees the change.
                     entry.stat = tracked
                         .filter(|old| old.stat.executable != stat.executable)
                         .map_or(stat, |old| old.stat);
@@ -411,7 +414,8 @@ impl Planner<'_> {
             .push((path.to_owned(), reason));
     }
 
-    /// Whether an interrupted checkout may have removed `entry`. A forced one also rewrites unchanged entries.
+    /// Whether an interrupted checkout may have removed `entry` from the disk. This can affect an entry
+    /// that is the same in both versions, because a forced checkout also rewrites such entries.
     fn was_removed(&mut self, entry: &Entry) -> bool {
         self.plan.resumed
             && self
@@ -425,7 +429,7 @@ impl Planner<'_> {
         let path = entry.path.as_str();
         let obstructed = Action::Skip(Reason::Obstructed);
         let (stat, blob) = match Occupant::of(&mut self.cursor, path, old) {
-            // The user may have moved it, and writing it again would duplicate it.
+            // The user may have moved the file, and writing it again would create a duplicate.
             Ok(Occupant::Missing)
                 if old.is_some()
                     && self.local_changes == LocalChanges::Keep
@@ -458,8 +462,9 @@ impl Planner<'_> {
         }
     }
 
-    /// Moves unrecorded work at `path` out of the way, if the checkout is forced. An interrupted one does too, because
-    /// it cannot tell which content the user has edited.
+    /// Plans to rename the unrecorded file at `path` out of the way, and returns whether that is allowed.
+    /// It is allowed for a forced checkout, and for a resumed checkout, which cannot tell which content the
+    /// user has edited.
     fn set_aside(&mut self, path: &str) -> bool {
         let is_allowed = self.local_changes == LocalChanges::Discard || self.plan.resumed;
         self.plan

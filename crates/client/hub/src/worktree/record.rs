@@ -17,7 +17,8 @@ use super::{BoxError, Error, Index, Scan, SkipReason, Skipped, Target};
 /// The result of [`Scan::record`].
 #[derive(Debug)]
 pub struct Recorded {
-    /// The index to use once the draft's ops are committed. Without ops, it may still have fresher metadata.
+    /// The index to use once the draft's ops are committed. Even if there are no ops, its cached metadata
+    /// may be newer than the old index's.
     ///
     /// The ops may change collision suffixes, so follow with a checkout of its base (hub §1.5).
     pub index: Index,
@@ -115,7 +116,8 @@ impl Scan<'_> {
             draft.delete(entry.node).map_err(rejected(&entry.path))?;
         }
 
-        // After a power loss, a file that is older than the index would be recorded as a change.
+        // Flush the changed files before the index is saved. Otherwise a power loss could revert a file,
+        // and its old content would be recorded as a new change.
         let changed: Vec<_> = changes.iter().map(|change| change.path.as_str()).collect();
         cursor.flush(&changed).map_err(Error::io("."))?;
 
@@ -184,8 +186,9 @@ impl Scan<'_> {
         })
     }
 
-    /// The items that need new nodes, because a checkout could not remove them after their nodes were deleted, and the
-    /// user has changed them or something below them. Ops on the deleted nodes would have no visible effect.
+    /// Returns the positions of the items that need new nodes. Such an item's node was deleted, a checkout
+    /// could not remove the item, and the user has since changed the item or something below it. Ops on the
+    /// deleted node would have no visible effect.
     fn recreated_items(&self, base: &Tree) -> HashSet<usize> {
         let mut recreated = HashSet::new();
         let mut has_new_child = HashSet::new();
@@ -208,8 +211,8 @@ impl Scan<'_> {
         recreated
     }
 
-    /// The entries whose nodes are to be deleted. The user has not seen the changes that are pending at unmaterialized
-    /// paths, so those nodes and their directories remain.
+    /// Returns the entries whose nodes are to be deleted. Unmaterialized paths and their directories are
+    /// spared, because they have pending changes that the user has not seen.
     fn deletions(&self) -> Vec<&Entry> {
         let pending = self
             .index
@@ -243,7 +246,8 @@ fn write_file(
     let Some(blob) = blob else { return Ok(()) };
     let seen = old.and_then(|old| old.blob).unwrap_or(BlobId::EMPTY);
     if blob != seen {
-        // The edit of an outdated file does not supersede the content that never reached the disk.
+        // If the file on disk was outdated, the edit replaces only the content that the user saw, not the
+        // newer content that never reached the disk.
         let is_outdated = draft
             .base()
             .node(node)

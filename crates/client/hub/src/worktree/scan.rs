@@ -14,7 +14,7 @@ use super::names::{ancestors, fold_case, join, split};
 use super::walk::{Ignored, Item, Listing, SkipReason, Skipped, walk};
 use super::{Error, Index, Reason, Worktree, parallel, stat};
 
-/// Fewer deleted files than this never need a confirmation.
+/// The minimum number of deleted files that can count as a mass deletion.
 const MIN_MASS_DELETION: usize = 10;
 
 /// An unrecorded change.
@@ -46,7 +46,8 @@ pub enum ChangeKind {
     },
 }
 
-/// A path on disk that folds onto a case clash, and cannot be recorded (hub §1.5).
+/// A path on disk that cannot be recorded, because it differs only in case from paths that already clash
+/// with each other (hub §1.5).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Blocked {
     /// The path on disk.
@@ -61,7 +62,7 @@ pub(super) enum Content {
     Same,
     /// Modified or new.
     Different,
-    /// Unreadable or deferred, so the last recorded state is kept.
+    /// The file is unreadable or deferred, so its last recorded state is kept.
     Skipped,
 }
 
@@ -92,11 +93,12 @@ pub struct Scan<'a> {
     pub(super) started: SystemTime,
     pub(super) listing: Listing,
     pub(super) matching: Matching,
-    /// One per item.
+    /// The result of the content comparison for each item of `listing`.
     pub(super) contents: Vec<Content>,
     /// The top-most deleted entries.
     pub(super) deleted: Vec<&'a Entry>,
-    /// Entries that may still exist at or below skipped paths, at their current paths.
+    /// The entries that the scan did not find but does not treat as deleted, for example below an
+    /// unreadable directory. Their paths reflect any renamed parents.
     pub(super) unseen: Vec<Entry>,
     /// Whether missing entries count as unseen instead of deleted.
     pub(super) withholds_deletions: bool,
@@ -162,8 +164,9 @@ impl<'a> Scan<'a> {
         files.count() - self.unseen.iter().filter(|entry| !entry.is_directory()).count()
     }
 
-    /// Whether most files are deleted, a mount point is, or earlier deletions still wait. `recent` is the number of files whose deletion was
-    /// recorded just before, and probably belongs to the same command.
+    /// Returns the deletions if they need the user's confirmation: most files are deleted, a mount point is
+    /// deleted, or earlier deletions are still unconfirmed. `recent` is the number of files whose deletion
+    /// was recorded just before, and probably belongs to the same command.
     pub fn mass_deletion(&self, recent: usize) -> Option<MassDeletion> {
         let deleted = self.deleted_files();
         let total = self.index.files().count();
@@ -185,8 +188,8 @@ impl<'a> Scan<'a> {
         self.classify_missing_entries();
     }
 
-    /// Leaves the new and modified files unrecorded for which `is_deferred` holds. It receives the path, the size in
-    /// bytes and the time since the last write.
+    /// Leaves a new or modified file unrecorded if `is_deferred` returns true for its path, its size in
+    /// bytes and the time since its last write.
     pub fn defer(&mut self, mut is_deferred: impl FnMut(&str, u64, Duration) -> bool) {
         for (item, content) in self.listing.items.iter().zip(&mut self.contents) {
             if *content == Content::Different
@@ -197,7 +200,8 @@ impl<'a> Scan<'a> {
         }
     }
 
-    /// The index without the entries at or below `path` that are gone from the disk. A checkout writes them again.
+    /// Returns the index without the entries at or below `path` that are gone from the disk. A checkout
+    /// from the returned index writes those files again.
     pub fn index_without_deleted(&self, path: &str) -> Index {
         let unseen: HashSet<_> = self.unseen.iter().map(|entry| entry.node).collect();
         let is_inside =
@@ -216,8 +220,8 @@ impl<'a> Scan<'a> {
         index
     }
 
-    /// The files on disk that are tracked or would be recorded, each with its node unless it is new, and with its
-    /// content unless that has changed.
+    /// Returns the path, node and content of each file on disk that is tracked or would be recorded. The
+    /// node is `None` for a new file, and the content is `None` for a new or modified file.
     pub fn files(&self) -> impl Iterator<Item = (&str, Option<NodeId>, Option<BlobId>)> {
         let items = self.listing.items.iter().enumerate();
         let present = items

@@ -23,12 +23,13 @@ pub(super) struct Identity {
 pub(super) struct Stat {
     pub(super) identity: Identity,
     pub(super) size: u64,
-    /// Whether the owner may execute it.
+    /// Whether the owner may execute the file.
     pub(super) executable: bool,
     /// The permission bits, if they are known.
     pub(super) mode: Option<u32>,
     mtime: i64,
-    /// `None` in an untrusted stat, which therefore never equals that of a file on disk.
+    /// The time of the last status change. `None` marks the stat as untrusted: it then equals the stat of
+    /// no file on disk, so the next scan hashes the file.
     ctime: Option<i64>,
 }
 
@@ -85,7 +86,9 @@ impl Stat {
         }
     }
 
-    /// The stat to cache after a rename at `time`, which changes only the ctime unless another process wrote.
+    /// Returns the stat to cache for a file that was renamed at `time`, and then had the stat `after`. A
+    /// rename changes only the ctime, so any other difference means that another process wrote, and makes
+    /// the result untrusted.
     pub(super) fn renamed(self, after: Self, time: SystemTime) -> Self {
         let expected = Self {
             ctime: after.ctime,

@@ -17,9 +17,10 @@ use super::{Error, Index, Reason, STATE_DIRECTORY, parallel};
 pub struct Ignored {
     /// The path.
     pub path: String,
-    /// Whether a default rule ignores it, rather than `.hubignore`.
+    /// Whether a default rule ignores the path, rather than a rule in `.hubignore`.
     pub by_default: bool,
-    /// Whether the rule is gone, or no longer matches because a directory was renamed.
+    /// Whether the path is ignored only because it was ignored before: its rule is gone, or no longer
+    /// matches because a directory was renamed.
     pub is_former: bool,
 }
 
@@ -35,23 +36,23 @@ pub struct Skipped {
 /// Why a path cannot be recorded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SkipReason {
-    /// It is a symlink.
+    /// The path is a symlink.
     Symlink,
-    /// It is a socket, FIFO or device.
+    /// The path is a socket, FIFO or device.
     SpecialFile,
-    /// Its name is not UTF-8.
+    /// The file's name is not UTF-8.
     NotUtf8,
-    /// A checkout could not write it.
+    /// The path is reserved or too long, so a checkout could not write it.
     Unusable(Reason),
-    /// Reading failed. Its last recorded state is kept.
+    /// The path could not be read. Its last recorded state is kept.
     Unreadable(io::ErrorKind),
-    /// It changed while being read. Its last recorded state is kept.
+    /// The file changed while it was being read. Its last recorded state is kept.
     Unstable,
-    /// A file system was mounted or unmounted there. Its last recorded state is kept.
+    /// A file system was mounted or unmounted at the path. The last recorded state is kept.
     MountChanged,
-    /// The disk has no space for a copy of it. Its last recorded state is kept.
+    /// The disk has no space for a copy of the file. Its last recorded state is kept.
     NoSpace,
-    /// It is `.hubignore` and cannot be used, so all untracked paths are ignored.
+    /// The path is `.hubignore`, and its rules cannot be used, so all untracked paths are ignored.
     UnusableRules,
 }
 
@@ -80,20 +81,21 @@ pub(super) struct Item {
     pub(super) path: String,
     pub(super) is_directory: bool,
     pub(super) stat: Stat,
-    /// The position of its directory, or `None` in the root.
+    /// The position of the item's directory in the listing, or `None` for an item in the root.
     pub(super) parent: Option<usize>,
     /// The position of the index entry with the same path and kind.
     pub(super) tracked: Option<usize>,
-    /// Set if it is tracked although ignored.
+    /// The ignore rule that matches the item, if the item is tracked although it is ignored.
     pub(super) rule: Option<Rule>,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Listing {
-    /// A directory precedes its contents.
+    /// The files and directories found. A directory precedes its contents.
     pub(super) items: Vec<Item>,
     pub(super) ignored: Vec<Ignored>,
-    /// A tracked path that is missing at or below one of these is not deleted.
+    /// The paths that cannot be recorded. A tracked path at or below a skipped path does not count as
+    /// deleted.
     pub(super) skipped: Vec<Skipped>,
     /// The next value of [`Index::withheld`].
     pub(super) withheld: Vec<String>,
@@ -198,7 +200,8 @@ impl Walker<'_> {
         Ok(())
     }
 
-    /// `entries` are the index's entries below the directory.
+    /// Adds one child of `directory` to `listing`. `entries` is the range of index entries below
+    /// `directory`.
     fn visit(
         &self,
         directory: Option<(usize, &Item)>,
