@@ -108,7 +108,11 @@ impl<'a> Draft<'a> {
     ) -> Result<(), DraftError> {
         self.check_file(node)?;
         // Otherwise the equal files would reappear once this one differs from them.
-        for other in self.merged_nodes(node).into_iter().filter(|&merged| merged != node) {
+        for other in self
+            .merged_nodes(node)
+            .into_iter()
+            .filter(|&merged| merged != node)
+        {
             self.remove(other, Payload::Delete { node: other })?;
         }
         self.anchor(node);
@@ -175,7 +179,9 @@ impl<'a> Draft<'a> {
     /// Returns `node` and the nodes merged with it, except those that the draft has removed.
     fn merged_nodes(&self, node: NodeId) -> Vec<NodeId> {
         let mut nodes = self.base.merged_nodes(node);
-        nodes.retain(|&merged| merged == node || self.get(merged).is_some_and(|(_, parent)| parent != TRASH));
+        nodes.retain(|&merged| {
+            merged == node || self.get(merged).is_some_and(|(_, parent)| parent != TRASH)
+        });
         nodes
     }
 

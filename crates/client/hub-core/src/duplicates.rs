@@ -46,7 +46,9 @@ impl Duplicates {
                 let mut groups: Vec<Vec<usize>> = Vec::new();
                 for &slot in named {
                     let mut compared = groups.iter_mut().take(MAX_COMPARED);
-                    match compared.find(|group| includes(group[0], slot) || includes(slot, group[0])) {
+                    match compared
+                        .find(|group| includes(group[0], slot) || includes(slot, group[0]))
+                    {
                         Some(group) if includes(group[0], slot) => group.push(slot),
                         Some(group) => group.insert(0, slot),
                         None => groups.push(vec![slot]),

@@ -128,7 +128,10 @@ pub(crate) fn report_unseen(
             let arrival = placement_steps(steps, &slots[slot]).find(|at| !stays(at));
             let placed = arrival.map_or(slots[slot].id, |at| steps[at].op);
             let below = children.get(&slot);
-            if deletes.iter().any(|&delete| history.precedes(placed, delete)) {
+            if deletes
+                .iter()
+                .any(|&delete| history.precedes(placed, delete))
+            {
                 queue.extend(below.into_iter().flatten());
             } else if slots[slot].kind == Kind::File || below.is_some() {
                 let kind = ConflictKind::DeletedUnseen { placed, delete };

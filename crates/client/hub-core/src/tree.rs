@@ -67,7 +67,9 @@ impl Tree {
         let mut all: Vec<_> = (1..slots.len()).filter(|&slot| live[slot]).collect();
         all.sort_by_key(|&slot| (slots[slot].parent, &slots[slot].name));
         let duplicates = Duplicates::find(history, steps, &slots, &all);
-        let shown = all.into_iter().filter(|&slot| duplicates.shown(slot) == slot);
+        let shown = all
+            .into_iter()
+            .filter(|&slot| duplicates.shown(slot) == slot);
         let mut siblings: Vec<_> = shown
             .map(|slot| (duplicates.shown(slots[slot].parent), slot))
             .collect();
@@ -181,7 +183,9 @@ impl Tree {
         let mut too_long = Vec::new();
         let mut directories = vec![(ROOT_SLOT, String::new())];
         while let Some((directory, prefix)) = directories.pop() {
-            let first = self.siblings.partition_point(|sibling| sibling.0 < directory);
+            let first = self
+                .siblings
+                .partition_point(|sibling| sibling.0 < directory);
             let children = self.siblings[first..].iter();
             for &(_, slot) in children.take_while(|sibling| sibling.0 == directory) {
                 let Slot {

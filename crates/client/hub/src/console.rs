@@ -158,7 +158,9 @@ impl Progress {
     pub(crate) fn set(&mut self, done: u64, total: u64) {
         if self.bar.is_none() && self.started.elapsed() >= PROGRESS_DELAY {
             let style = ProgressStyle::with_template(&self.template);
-            self.bar = style.ok().map(|s| ProgressBar::new(total).with_style(s));
+            self.bar = style
+                .ok()
+                .map(|style| ProgressBar::new(total).with_style(style));
         }
         if let Some(bar) = &self.bar {
             bar.set_length(total);

@@ -278,7 +278,11 @@ impl Model {
                     .find(|m| self.before[&m.0][&node].parent != parent)
                     .map_or(node, |m| m.0)
             };
-            let is_seen = |node: &NodeId| deletes.iter().any(|&delete| self.saw(delete, arrival(*node)));
+            let is_seen = |node: &NodeId| {
+                deletes
+                    .iter()
+                    .any(|&delete| self.saw(delete, arrival(*node)))
+            };
             let has_content = self.state[&node].kind == Kind::File
                 || self.state.values().any(|other| other.parent == Some(node));
             if let (Some(&delete), [_, above @ ..]) = (deletes.first(), below)
@@ -307,11 +311,15 @@ impl Model {
     fn project(&mut self, directories: &[NodeId], prefix: &str) {
         let mut groups: Vec<Vec<NodeId>> = Vec::new();
         for (&node, record) in &self.state {
-            if !record.parent.is_some_and(|parent| directories.contains(&parent)) {
+            if !record
+                .parent
+                .is_some_and(|parent| directories.contains(&parent))
+            {
                 continue;
             }
-            let is_related =
-                |group: &&mut Vec<_>| self.includes(group[0], node) || self.includes(node, group[0]);
+            let is_related = |group: &&mut Vec<_>| {
+                self.includes(group[0], node) || self.includes(node, group[0])
+            };
             match groups.iter_mut().find(is_related) {
                 Some(group) => group.insert(usize::from(self.includes(group[0], node)), node),
                 None => groups.push(vec![node]),

@@ -430,7 +430,9 @@ fn directories_created_with_one_name_merge_and_change_together() {
         peers[0].draft(|draft| draft.move_to(year, id(2, 2), "y")),
         Err(DraftError::Cycle)
     );
-    peers[0].draft(|draft| draft.move_to(month, ROOT, "m")).unwrap();
+    peers[0]
+        .draft(|draft| draft.move_to(month, ROOT, "m"))
+        .unwrap();
     expect(&peers, &["2026", "m", "m/a", "m/b"], &[]);
     peers[0].draft(|draft| draft.delete(month)).unwrap();
     expect(&peers, &["2026"], &[]);

@@ -15,7 +15,7 @@ use crate::worktree::{LocalChanges, Reason};
 const MAX_LISTED: usize = 20;
 
 #[derive(Serialize)]
-pub(super) struct Recorded {
+pub(super) struct RecordReport {
     version: String,
     changes: Vec<Change>,
     checkpoint: Option<String>,
@@ -24,7 +24,7 @@ pub(super) struct Recorded {
     pub(super) problems: Vec<String>,
 }
 
-impl fmt::Display for Recorded {
+impl fmt::Display for RecordReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let version = short(&self.version);
         match self.changes.len() {
@@ -54,17 +54,17 @@ impl fmt::Display for Recorded {
 pub(super) fn record(
     repository: &mut Repository,
     message: Option<&str>,
-    confirm_deletions: bool,
-) -> Result<Recorded> {
+    options: RecordOptions<'_>,
+) -> Result<RecordReport> {
     ensure!(
         message != Some(""),
         "a checkpoint's message must not be empty"
     );
-    let recording = repository.record(RecordOptions::new(confirm_deletions))?;
+    let recording = repository.record(options)?;
     if let Some(message) = message {
         repository.add_checkpoint(message)?;
     }
-    Ok(Recorded {
+    Ok(RecordReport {
         version: repository.index().base().id().to_string(),
         checkpoint: message.map(str::to_owned),
         skipped: recording.skipped.len(),
@@ -73,7 +73,7 @@ pub(super) fn record(
     })
 }
 
-pub(super) fn edit(repository: &mut Repository, edit: &Edit) -> Result<Recorded> {
+pub(super) fn edit(repository: &mut Repository, edit: &Edit) -> Result<RecordReport> {
     let changes = repository.edit(edit)?;
     Ok(edited(repository, changes))
 }
@@ -82,7 +82,7 @@ pub(super) async fn restore(
     repository: &mut Repository,
     path: &str,
     version: Option<&str>,
-) -> Result<Recorded> {
+) -> Result<RecordReport> {
     let version = version.map(|name| repository.resolve(name)).transpose()?;
     let changes = repository.restore(path, version).await?;
     let mut report = edited(repository, changes);
@@ -90,8 +90,8 @@ pub(super) async fn restore(
     Ok(report)
 }
 
-fn edited(repository: &Repository, changes: Vec<Change>) -> Recorded {
-    Recorded {
+fn edited(repository: &Repository, changes: Vec<Change>) -> RecordReport {
+    RecordReport {
         changes,
         version: repository.index().base().id().to_string(),
         checkpoint: None,
@@ -103,22 +103,23 @@ fn edited(repository: &Repository, changes: Vec<Change>) -> Recorded {
 /// Names the first file at or below `scope` that still waits for its content.
 fn not_downloaded(repository: &Repository, scope: &str) -> Option<String> {
     let mut paths = repository.index().unmaterialized();
-    let (path, reason) = paths
-        .find(|(path, reason)| *reason == Reason::NotDownloaded && Path::new(path).starts_with(scope))?;
+    let (path, reason) = paths.find(|(path, reason)| {
+        *reason == Reason::NotDownloaded && Path::new(path).starts_with(scope)
+    })?;
     Some(format!(
         "{path:?} is not updated: {reason}. `hub status` lists all such files"
     ))
 }
 
 #[derive(Serialize)]
-pub(super) struct CheckedOut {
+pub(super) struct CheckoutReport {
     version: String,
     pinned: bool,
     updated: usize,
     pub(super) problems: Vec<String>,
 }
 
-impl fmt::Display for CheckedOut {
+impl fmt::Display for CheckoutReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let version = short(&self.version);
         let files = plural(self.updated, "file");
@@ -137,19 +138,19 @@ pub(super) async fn checkout(
     repository: &mut Repository,
     version: Option<&str>,
     force: bool,
-) -> Result<CheckedOut> {
+) -> Result<CheckoutReport> {
     let version = version.map(|name| repository.resolve(name)).transpose()?;
     let wanted = version
         .clone()
         .unwrap_or_else(|| repository.store().head().clone());
-    repository.download_or_warn(&wanted, force).await?;
     let local_changes = if force {
         LocalChanges::Discard
     } else {
         LocalChanges::Refuse
     };
+    repository.download_or_warn(&wanted, local_changes).await?;
     let updated = repository.checkout(version, local_changes)?;
-    Ok(CheckedOut {
+    Ok(CheckoutReport {
         updated,
         problems: repository
             .checkout_problems()

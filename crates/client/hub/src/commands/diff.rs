@@ -182,7 +182,8 @@ fn pair(old: Vec<Side>, new: Vec<Side>) -> Vec<[Option<Side>; 2]> {
         }
     }
     replaced.extend(by_path.into_values());
-    replaced.sort_by_cached_key(|sides| sides.iter().flatten().last().map(|side| side.path.clone()));
+    replaced
+        .sort_by_cached_key(|sides| sides.iter().flatten().last().map(|side| side.path.clone()));
     replaced
 }
 

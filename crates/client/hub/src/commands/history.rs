@@ -299,7 +299,7 @@ fn nodes_at(repository: &Repository, tree: &Tree, path: &Path) -> Result<HashSet
 }
 
 #[derive(Serialize)]
-pub(super) struct Shown {
+pub(super) struct VersionReport {
     version: String,
     /// The version to which the changes are relative.
     parent: String,
@@ -309,7 +309,7 @@ pub(super) struct Shown {
     changes: Vec<Change>,
 }
 
-impl fmt::Display for Shown {
+impl fmt::Display for VersionReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(
             f,
@@ -321,11 +321,13 @@ impl fmt::Display for Shown {
         if let Some((author, time)) = self.author.as_ref().zip(self.time.as_ref()) {
             writeln!(f, "author   {author}\ntime     {time}")?;
         }
-        self.changes.iter().try_for_each(|c| writeln!(f, "  {c}"))
+        self.changes
+            .iter()
+            .try_for_each(|change| writeln!(f, "  {change}"))
     }
 }
 
-pub(super) fn show(repository: &mut Repository, name: &str) -> Result<Shown> {
+pub(super) fn show(repository: &mut Repository, name: &str) -> Result<VersionReport> {
     let version = repository.resolve(name)?;
     let store = repository.store();
     let batch = match &version[..] {
@@ -342,7 +344,7 @@ pub(super) fn show(repository: &mut Repository, name: &str) -> Result<Shown> {
     let time = batch.map(|batch| batch.time().to_string());
     let before = repository.tree(&parent)?.projection();
     let after = repository.tree(&version)?.projection();
-    Ok(Shown {
+    Ok(VersionReport {
         version: version.id().to_string(),
         parent: parent.id().to_string(),
         author,

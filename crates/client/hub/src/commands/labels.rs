@@ -55,13 +55,13 @@ pub(super) fn refs(
 }
 
 #[derive(Serialize)]
-pub(super) struct Published {
+pub(super) struct PublishReport {
     name: String,
     kind: &'static str,
     version: String,
 }
 
-impl fmt::Display for Published {
+impl fmt::Display for PublishReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let kind = self.kind;
         let name = &self.name;
@@ -73,9 +73,9 @@ impl fmt::Display for Published {
     }
 }
 
-pub(super) fn publish(repository: &mut Repository, name: &str) -> Result<Published> {
+pub(super) fn publish(repository: &mut Repository, name: &str) -> Result<PublishReport> {
     let (kind, version) = repository.publish(name)?;
-    Ok(Published {
+    Ok(PublishReport {
         name: name.to_owned(),
         kind,
         version: version.id().to_string(),

@@ -24,7 +24,10 @@ struct MemberCli {
 pub(super) async fn run(session: &Session<'_>, arguments: &[OsString]) -> Result<()> {
     let mut arguments = arguments.to_vec();
     if session.console.is_json() && !arguments.contains(&"--json".into()) {
-        let end_of_flags = arguments.iter().take_while(|argument| *argument != "--").count();
+        let end_of_flags = arguments
+            .iter()
+            .take_while(|argument| *argument != "--")
+            .count();
         arguments.insert(end_of_flags, "--json".into());
     }
     let flags = session.account;

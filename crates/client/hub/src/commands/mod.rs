@@ -24,7 +24,7 @@ pub(crate) use args::AccountArgs;
 pub use args::Cli;
 
 use crate::console::Console;
-use crate::repository::{Edit, Location, Login, Repair, Repository, SyncOptions};
+use crate::repository::{Edit, Location, Login, RecordOptions, Repair, Repository, SyncOptions};
 use args::Command;
 
 /// Runs a command and prints its result or its error. `-C` changes the process's directory.
@@ -49,7 +49,7 @@ pub fn run(cli: &Cli) -> ExitCode {
     if error.downcast_ref::<io::Error>().map(io::Error::kind) == Some(ErrorKind::BrokenPipe) {
         return ExitCode::SUCCESS;
     }
-    if let Some(Incomplete(problems)) = error.downcast_ref() {
+    if let Some(IncompleteError(problems)) = error.downcast_ref() {
         // Print the problems only to standard error. The report already includes them, and the JSON output
         // must remain one object.
         problems
@@ -99,13 +99,13 @@ impl Session<'_> {
 fn fail_for(problems: &[String]) -> Result<()> {
     match problems {
         [] => Ok(()),
-        _ => Err(Incomplete(problems.join("\n")).into()),
+        _ => Err(IncompleteError(problems.join("\n")).into()),
     }
 }
 
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-struct Incomplete(String);
+struct IncompleteError(String);
 
 /// Runs `command`, updates the caches even if it failed, and releases the lock.
 async fn finish<T>(
@@ -120,16 +120,21 @@ async fn finish<T>(
 async fn dispatch(command: &Command, session: &Session<'_>) -> Result<()> {
     let console = &session.console;
     let relative = |path: &Path| Location::discover()?.relative(path);
-    let finish_with = |report: changes::Recorded| {
+    let finish_with = |report: changes::RecordReport| {
         console.print(&report).context("cannot write the output")?;
         fail_for(&report.problems)
     };
-    let edit =
-        async |edit: Edit| finish_with(session.with_repository(|r| changes::edit(r, &edit)).await?);
-    let record = async |message: Option<&str>, confirm: bool| {
+    let edit = async |edit: Edit| {
         finish_with(
             session
-                .with_repository(|r| changes::record(r, message, confirm))
+                .with_repository(|repository| changes::edit(repository, &edit))
+                .await?,
+        )
+    };
+    let record = async |message: Option<&str>, options: RecordOptions<'static>| {
+        finish_with(
+            session
+                .with_repository(|repository| changes::record(repository, message, options))
                 .await?,
         )
     };
@@ -185,17 +190,23 @@ async fn dispatch(command: &Command, session: &Session<'_>) -> Result<()> {
             std::fs::create_dir_all(to).and_then(|()| clap_mangen::generate_to(Cli::command(), to))
         }
         Command::Watch => return sync::watch(session).await,
-        Command::Reid { rescue, dry_run } => print_locked!(|r| sync::reid(r, *rescue, *dry_run)),
+        Command::Reid { rescue, dry_run } => {
+            print_locked!(|repository| sync::reid(repository, *rescue, *dry_run))
+        }
         Command::Status { ignored } => console.print(&status::status(session, *ignored).await?),
         Command::Warnings => print_locked!(status::warnings),
         Command::Record {
             message,
             confirm_deletions,
-        } => return record(message.as_deref(), *confirm_deletions).await,
-        Command::Commit { message } => return record(Some(message), false).await,
+        } => return record(message.as_deref(), RecordOptions::new(*confirm_deletions)).await,
+        Command::Commit { message } => {
+            return record(Some(message), RecordOptions::default()).await;
+        }
         Command::Checkout { version, force } => {
             let repository = Repository::open_and_repair(&session.login()?).await?;
-            let checkout = async |r: &mut _| changes::checkout(r, version.as_deref(), *force).await;
+            let checkout = async |repository: &mut _| {
+                changes::checkout(repository, version.as_deref(), *force).await
+            };
             let report = Box::pin(finish(repository, checkout)).await?;
             console.print(&report)?;
             return fail_for(&report.problems);
@@ -219,29 +230,39 @@ async fn dispatch(command: &Command, session: &Session<'_>) -> Result<()> {
                 .map(relative)
                 .transpose()?
                 .unwrap_or_default();
-            let restore = async |r: &mut _| changes::restore(r, &path, at.as_deref()).await;
+            let restore =
+                async |repository: &mut _| changes::restore(repository, &path, at.as_deref()).await;
             return finish_with(session.with_hosts(restore).await?);
         }
         Command::Diff { arguments, paths } => console.print(
             &session
-                .with_hosts(async |r| diff::diff(r, arguments, paths).await)
+                .with_hosts(async |repository| diff::diff(repository, arguments, paths).await)
                 .await?,
         ),
-        Command::Ls { version } => print_locked!(|r| history::list(r, version.as_deref())),
+        Command::Ls { version } => {
+            print_locked!(|repository| history::list(repository, version.as_deref()))
+        }
         Command::Cat { path, at, blob } => {
-            let read = async |r: &mut _| {
-                history::cat(r, path.as_deref(), at.as_deref(), blob.as_deref()).await
+            let read = async |repository: &mut _| {
+                history::cat(repository, path.as_deref(), at.as_deref(), blob.as_deref()).await
             };
             session.with_hosts(read).await?.print(console)
         }
-        Command::Log { path } => print_locked!(|r| history::log(r, path.as_deref())),
-        Command::Show { version } => print_locked!(|r| history::show(r, version)),
-        Command::Publish { name } => print_locked!(|r| labels::publish(r, name)),
+        Command::Log { path } => {
+            print_locked!(|repository| history::log(repository, path.as_deref()))
+        }
+        Command::Show { version } => print_locked!(|repository| history::show(repository, version)),
+        Command::Publish { name } => print_locked!(|repository| labels::publish(repository, name)),
         Command::Ref {
             name,
             version,
             delete,
-        } => print_locked!(|r| labels::refs(r, name.as_deref(), version.as_deref(), *delete)),
+        } => print_locked!(|repository| labels::refs(
+            repository,
+            name.as_deref(),
+            version.as_deref(),
+            *delete
+        )),
     };
     printed.context("cannot write the output")
 }

@@ -15,7 +15,7 @@ use units::plural;
 use super::Session;
 use super::sync::list_conflicts;
 use crate::console::{Console, short};
-use crate::repository::{ConflictReport, Location, Login, Repository, SyncOptions};
+use crate::repository::{ConflictReport, IfNoAccount, Location, Login, Repository, SyncOptions};
 use crate::worktree::STATE_DIRECTORY;
 
 /// The name of every space that hub creates. The host can read a space's name, so the folder's real name is
@@ -24,7 +24,7 @@ pub(super) const SPACE_NAME: &str = "hub";
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Created {
+pub(super) struct SetupReport {
     root: String,
     space: String,
     account: String,
@@ -42,9 +42,9 @@ pub(super) struct Created {
     pub(super) problems: Vec<String>,
 }
 
-impl Created {
+impl SetupReport {
     fn new(login: &Login, recovery_code: Option<String>, version: Option<String>) -> Result<Self> {
-        Ok(Created {
+        Ok(SetupReport {
             root: login.location().root().to_string_lossy().into_owned(),
             space: login.space()?.to_string(),
             account: login.account().to_owned(),
@@ -57,7 +57,7 @@ impl Created {
     }
 }
 
-impl fmt::Display for Created {
+impl fmt::Display for SetupReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.version {
             Some(version) if !self.problems.is_empty() => {
@@ -85,7 +85,7 @@ pub(super) async fn init(
     directory: Option<&Path>,
     host: Option<&str>,
     name: Option<&str>,
-) -> Result<Created> {
+) -> Result<SetupReport> {
     let host = super::sync::fetch_host(host).await?;
     let location = Location::new(create_directory(directory)?);
     if location.known_space().is_some() {
@@ -94,8 +94,12 @@ pub(super) async fn init(
         bail!("{root:?} is already a working directory; `hub sync --host URL` adds a host");
     }
     warn_if_nested(&location, &session.console);
-    let (mut login, recovery_code) =
-        Login::for_new_directory(location, session.account, true, &session.console)?;
+    let (mut login, recovery_code) = Login::for_new_directory(
+        location,
+        session.account,
+        IfNoAccount::Create,
+        &session.console,
+    )?;
     Repository::create(&mut login, |member| {
         Ok(member.found(SPACE_NAME, Visibility::Private)?)
     })
@@ -118,9 +122,9 @@ pub(super) async fn init(
             return Err(failure.context(context));
         }
     }
-    Ok(Created {
+    Ok(SetupReport {
         hosts: repository.account_hosts()?,
-        ..Created::new(&login, recovery_code, None)?
+        ..SetupReport::new(&login, recovery_code, None)?
     })
 }
 
@@ -128,7 +132,7 @@ pub(super) async fn clone(
     session: &Session<'_>,
     source: &str,
     directory: Option<&Path>,
-) -> Result<Created> {
+) -> Result<SetupReport> {
     // Resolve the source first, so that a bad invite leaves no directory or account behind.
     let (space, invite) = match ContentId::parse(source) {
         Ok(space) => (space, None),
@@ -163,12 +167,13 @@ pub(super) async fn clone(
         ),
     }
     warn_if_nested(&location, &session.console);
-    let (mut login, recovery_code) = Login::for_new_directory(
-        location,
-        session.account,
-        invite.is_some(),
-        &session.console,
-    )?;
+    let if_no_account = if invite.is_some() {
+        IfNoAccount::Create
+    } else {
+        IfNoAccount::Fail
+    };
+    let (mut login, recovery_code) =
+        Login::for_new_directory(location, session.account, if_no_account, &session.console)?;
     Repository::create(&mut login, |member| {
         match invite {
             Some(entry) => _ = member.add_space(entry)?,
@@ -201,10 +206,10 @@ pub(super) async fn clone(
         );
     }
     let version = synced.summary.target.version.id().to_string();
-    Ok(Created {
+    Ok(SetupReport {
         conflicts: synced.summary.conflicts().cloned().collect(),
         problems: synced.problems,
-        ..Created::new(&login, recovery_code, Some(version))?
+        ..SetupReport::new(&login, recovery_code, Some(version))?
     })
 }
 
@@ -214,14 +219,18 @@ async fn folder_named(session: &Session<'_>, name: &str) -> Result<Option<Conten
         .await
         .map(|listing| listing.folders)
         .unwrap_or_default();
-    let mut named = folders.iter().filter(|folder| folder.name.as_deref() == Some(name));
+    let mut named = folders
+        .iter()
+        .filter(|folder| folder.name.as_deref() == Some(name));
     let first = named.next();
     let second = named.next();
     ensure!(
         second.is_none(),
         "several folders are named {name:?}: use an id from `hub folders`"
     );
-    Ok(first.map(|folder| ContentId::parse(&folder.space)).transpose()?)
+    Ok(first
+        .map(|folder| ContentId::parse(&folder.space))
+        .transpose()?)
 }
 
 fn warn_if_nested(location: &Location, console: &Console) {

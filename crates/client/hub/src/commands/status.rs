@@ -116,7 +116,9 @@ impl Display for Status {
         if !self.conflicts.is_empty() {
             writeln!(f, "\nConflicts (run the commands in the top directory):")?;
         }
-        self.conflicts.iter().try_for_each(|c| write!(f, "  {c}"))
+        self.conflicts
+            .iter()
+            .try_for_each(|conflict| write!(f, "  {conflict}"))
     }
 }
 
@@ -144,7 +146,9 @@ pub(super) async fn status(session: &Session<'_>, list_ignored: bool) -> Result<
             summary
         }
         _ => {
-            let rebuild = |r: &mut Repository| Ok((r.save_caches()?, r.index().clone()));
+            let rebuild = |repository: &mut Repository| {
+                Ok((repository.save_caches()?, repository.index().clone()))
+            };
             let summary;
             (summary, index) = session.with_repository(rebuild).await?;
             summary
@@ -183,12 +187,12 @@ pub(super) async fn status(session: &Session<'_>, list_ignored: bool) -> Result<
             .map(|(path, why)| PathProblem::new(path, why))
             .collect::<Vec<_>>(),
         skipped: skipped
-            .map(|s| PathProblem::new(&s.path, s.reason))
+            .map(|skipped| PathProblem::new(&skipped.path, skipped.reason))
             .collect::<Vec<_>>(),
         hidden_by_defaults: ignored.clone().filter(|path| path.by_default).count(),
         ignored: ignored
             .filter(|_| list_ignored)
-            .map(|i| i.path.clone())
+            .map(|ignored| ignored.path.clone())
             .collect::<Vec<_>>(),
         tracked_but_ignored: scan
             .tracked_but_ignored()
@@ -224,7 +228,10 @@ pub(super) fn warnings(repository: &mut Repository) -> Result<Warnings> {
     let mut warnings = [summary.waiting, summary.warnings].concat();
     // List the withdrawn versions here and not in the cached summary, because a later command may not load
     // the same batches.
-    let withdrawn = repository.store().batches().filter(|b| !b.is_in_head());
+    let withdrawn = repository
+        .store()
+        .batches()
+        .filter(|batch| !batch.is_in_head());
     let mut ids = withdrawn.map(|batch| short_id(&batch.frontier()));
     let mut listed = ids
         .by_ref()

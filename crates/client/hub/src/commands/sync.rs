@@ -327,13 +327,13 @@ pub(super) async fn invite(
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Reid {
+pub(super) struct ReidReport {
     device: String,
     rescued: usize,
     dry_run: bool,
 }
 
-impl fmt::Display for Reid {
+impl fmt::Display for ReidReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let device = &self.device;
         let changes = plural(self.rescued, "withdrawn change");
@@ -351,9 +351,9 @@ impl fmt::Display for Reid {
     }
 }
 
-pub(super) fn reid(repository: &mut Repository, rescue: bool, dry_run: bool) -> Result<Reid> {
+pub(super) fn reid(repository: &mut Repository, rescue: bool, dry_run: bool) -> Result<ReidReport> {
     let (device, rescued) = repository.reid(rescue, dry_run)?;
-    Ok(Reid {
+    Ok(ReidReport {
         device,
         rescued,
         dry_run,

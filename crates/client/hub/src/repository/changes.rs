@@ -18,7 +18,8 @@ use super::sync::REMOVED;
 use crate::console::{Progress, short_id};
 use crate::space::{BlobReader, SpaceError, check_writable};
 use crate::worktree::{
-    self, BlobSource, ChangeKind, LocalChanges, MassDeletion, Reason, SkipReason, Skipped, Target,
+    self, BlobSource, ChangeKind, LocalChanges, MassDeletion, Reason, SkipReason, SkippedPath,
+    Target,
 };
 
 /// A change to one path, as shown to the user.
@@ -117,7 +118,7 @@ pub(crate) struct Recording {
     pub(crate) changes: Vec<Change>,
     /// The number of files that `changes` delete, including those in deleted directories.
     pub(crate) deleted_files: usize,
-    pub(crate) skipped: Vec<Skipped>,
+    pub(crate) skipped: Vec<SkippedPath>,
     /// A mass deletion that was not recorded, because the user has not confirmed it.
     pub(crate) withheld: Option<MassDeletion>,
     /// The Minca records that the recording wrote.
@@ -139,7 +140,8 @@ impl Recording {
             .skipped
             .iter()
             .filter(|skipped| skipped.reason == SkipReason::NoSpace);
-        let failed = failed.map(|skipped| format!("{:?} is not recorded: {}", skipped.path, skipped.reason));
+        let failed =
+            failed.map(|skipped| format!("{:?} is not recorded: {}", skipped.path, skipped.reason));
         self.withheld
             .iter()
             .map(ToString::to_string)
@@ -152,7 +154,7 @@ impl Recording {
 /// example during an editor's save (hub §1.6).
 #[derive(Debug, thiserror::Error)]
 #[error("nothing was recorded, because {0:?} is being saved or moved: try again in a few seconds")]
-pub(super) struct Unstable(String);
+pub(super) struct UnstablePathError(String);
 
 impl Repository {
     /// Records the changes in the working directory.
@@ -209,7 +211,7 @@ impl Repository {
         for skipped in &recorded.skipped {
             if ops.is_empty() && skipped.reason == SkipReason::Unstable {
                 self.replica.remove_unreferenced_files()?;
-                return Err(Unstable(skipped.path.clone()).into());
+                return Err(UnstablePathError(skipped.path.clone()).into());
             }
             if let SkipReason::Unreadable(_) | SkipReason::Unstable | SkipReason::NoSpace =
                 skipped.reason
@@ -231,9 +233,13 @@ impl Repository {
         }
         let provisional = batch.provisional_id();
         let batch = self.store.seal(&mut self.replica, batch, ops)?;
-        (recorded.index).replace_replica(provisional, batch.replica_id());
+        recorded
+            .index
+            .replace_replica(provisional, batch.replica_id());
         worktree.prepare_index(&recorded.index)?;
-        recording.records = (self.store).commit(&mut self.replica, batch, UnixTime::now())?;
+        recording.records = self
+            .store
+            .commit(&mut self.replica, batch, UnixTime::now())?;
         worktree.promote_index(&recorded.index)?;
         self.index = recorded.index;
         // The new ops may have changed the suffixes of colliding names, so update the files to match.

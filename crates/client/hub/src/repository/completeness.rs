@@ -15,10 +15,10 @@ use minca_record::files::{FileId, FileRef};
 use serde::{Deserialize, Serialize};
 use units::{describe_size, plural};
 
-use super::hosts::{Hosts, address, contents_of, ids};
+use super::hosts::{HostUploader, address, contents_of, ids};
 use super::{Location, Repository};
 use crate::fs::{StateError, read_state, write_state};
-use crate::space::{Missing, Store};
+use crate::space::{MissingInput, Store};
 use crate::worktree::Reason;
 
 const FILE: &str = "missing-packs";
@@ -40,7 +40,8 @@ impl MissingPacks {
 
     /// Forgets the hosts other than `nodes`, and writes the file if it differs.
     pub(super) fn save(&mut self, location: &Location, nodes: &[String]) -> Result<(), StateError> {
-        (self.0).retain(|known, _| nodes.iter().any(|node| is_same_node(known, node)));
+        self.0
+            .retain(|known, _| nodes.iter().any(|node| is_same_node(known, node)));
         if MissingPacks::load(location) == *self {
             return Ok(());
         }
@@ -74,7 +75,7 @@ pub(crate) enum Repair {
 
 /// What the preceding exchange with the hosts showed about their packs. [`Repository::check_hosts`] uses
 /// this to skip needless requests and uploads.
-pub(super) enum Exchanged {
+pub(super) enum ExchangeOutcome {
     Nothing,
     /// Each host has confirmed these packs.
     Stored(HashSet<FileId>),
@@ -98,18 +99,18 @@ impl std::fmt::Display for UnsentFile {
 
 /// The files of head that the hosts lack. Each list has the largest file first.
 #[derive(Default)]
-pub(super) struct Unsent {
+pub(super) struct UnsentReport {
     pub(super) all: Vec<UnsentFile>,
     /// The files that a host has not stored, although this device offers their packs for upload.
     offered: Vec<UnsentFile>,
     /// For each host, the files whose packs this device cannot send.
-    stranded: Vec<(String, Vec<UnsentFile>)>,
+    unsendable: Vec<(String, Vec<UnsentFile>)>,
 }
 
-impl Unsent {
+impl UnsentReport {
     /// Returns a sentence for each reason why hosts lack files.
     pub(super) fn problems(&self) -> Vec<String> {
-        let mut problems = self.describe_stranded();
+        let mut problems = self.describe_unsendable();
         if !self.offered.is_empty() {
             problems.push(format!(
                 "the host has not stored {}: the subscription is over its quota, or its uploads are slowed. Other \
@@ -122,7 +123,7 @@ impl Unsent {
     }
 
     /// Returns a sentence for each host that needs a repair.
-    pub(super) fn describe_stranded(&self) -> Vec<String> {
+    pub(super) fn describe_unsendable(&self) -> Vec<String> {
         let describe = |(node, files): &(String, Vec<UnsentFile>)| {
             format!(
                 "the host {} lacks {}: {}. If the host is restoring its data or another device is still uploading, \
@@ -132,15 +133,15 @@ impl Unsent {
                 list_files(files)
             )
         };
-        self.stranded.iter().map(describe).collect()
+        self.unsendable.iter().map(describe).collect()
     }
 }
 
 impl Repository {
     /// Borrows the parts of the repository that are needed to upload packs to hosts. `working_files` is
     /// left empty, because only a repair reads it.
-    fn hosts(&mut self, timeout: Duration) -> Hosts<'_> {
-        Hosts {
+    fn hosts(&mut self, timeout: Duration) -> HostUploader<'_> {
+        HostUploader {
             member: &mut self.member,
             replica: &mut self.replica,
             store: &mut self.store,
@@ -151,11 +152,11 @@ impl Repository {
 
     /// Like [`hosts`](Repository::hosts), but a repair can also read contents from the files in the working
     /// directory.
-    pub(super) fn hosts_with_files(&mut self, timeout: Duration) -> Hosts<'_> {
+    pub(super) fn hosts_with_files(&mut self, timeout: Duration) -> HostUploader<'_> {
         let root = self.location().root();
         let contents = self.index.contents();
         let working_files = contents.map(|(path, blob)| (blob, root.join(path)));
-        Hosts {
+        HostUploader {
             working_files: working_files.collect(),
             ..self.hosts(timeout)
         }
@@ -175,7 +176,7 @@ impl Repository {
     /// others.
     pub(super) async fn check_hosts(
         &mut self,
-        exchanged: Exchanged,
+        exchanged: ExchangeOutcome,
         repair: &Repair,
         timeout: Duration,
     ) -> Result<()> {
@@ -206,14 +207,16 @@ impl Repository {
         let mut is_level = nodes.len() == 1 && self.replica.store().len() == known;
         let mut refused = HashSet::new();
         match exchanged {
-            Exchanged::Nothing => is_level = false,
-            Exchanged::Stored(stored) => {
+            ExchangeOutcome::Nothing => is_level = false,
+            ExchangeOutcome::Stored(stored) => {
                 let unverified = &ids(&packs) - &stored;
-                let open = (blobs.iter()).filter(|blob| self.store.depends_on(blob, &unverified));
+                let open = blobs
+                    .iter()
+                    .filter(|blob| self.store.depends_on(blob, &unverified));
                 packs = self.store.packs_of(open);
                 packs.retain(|pack| unverified.contains(&pack.id));
             }
-            Exchanged::Refused(packs) => refused = packs,
+            ExchangeOutcome::Refused(packs) => refused = packs,
         }
         for node in &nodes {
             let missing = if is_level && packs.is_empty() {
@@ -262,34 +265,42 @@ impl Repository {
     }
 
     /// Returns the files of head that a host lacked when it was last asked, or that no host has confirmed.
-    pub(super) fn unsent(&mut self) -> Result<Unsent> {
+    pub(super) fn unsent(&mut self) -> Result<UnsentReport> {
         let unconfirmed = self.store.unsent_packs(&self.replica);
         let mut missing_sets = Vec::new();
-        let mut stranded_sets = Vec::new();
+        let mut unsendable_sets = Vec::new();
         for node in self.nodes()? {
             let mut missing = self.missing_packs.at(&node).unwrap_or_default();
             missing_sets.push(&missing | &unconfirmed);
             missing.retain(|pack| !self.replica.sync().files().is_complete(pack));
-            stranded_sets.push((node, missing));
+            unsendable_sets.push((node, missing));
         }
         missing_sets.push(unconfirmed);
         if missing_sets.iter().all(HashSet::is_empty) {
-            return Ok(Unsent::default());
+            return Ok(UnsentReport::default());
         }
         let tree = self.tree(&self.store.head().clone())?;
         let store = &self.store;
-        let is_missing =
-            |blob: &BlobId| (missing_sets.iter()).any(|packs| store.depends_on(blob, packs));
-        let is_stranded =
-            |blob: &BlobId| (stranded_sets.iter()).any(|(_, packs)| store.depends_on(blob, packs));
-        let stranded = stranded_sets.iter().map(|(node, packs)| {
+        let is_missing = |blob: &BlobId| {
+            missing_sets
+                .iter()
+                .any(|packs| store.depends_on(blob, packs))
+        };
+        let is_unsendable = |blob: &BlobId| {
+            unsendable_sets
+                .iter()
+                .any(|(_, packs)| store.depends_on(blob, packs))
+        };
+        let unsendable = unsendable_sets.iter().map(|(node, packs)| {
             let files = files_where(&tree, store, |blob| store.depends_on(blob, packs));
             (node.clone(), files)
         });
-        Ok(Unsent {
+        Ok(UnsentReport {
             all: files_where(&tree, store, is_missing),
-            offered: files_where(&tree, store, |blob| is_missing(blob) && !is_stranded(blob)),
-            stranded: stranded.filter(|(_, files)| !files.is_empty()).collect(),
+            offered: files_where(&tree, store, |blob| {
+                is_missing(blob) && !is_unsendable(blob)
+            }),
+            unsendable: unsendable.filter(|(_, files)| !files.is_empty()).collect(),
         })
     }
 
@@ -307,14 +318,18 @@ impl Repository {
     /// Returns whether a change needs a newer version of hub.
     pub(super) fn needs_upgrade(&self) -> bool {
         let waiting = self.store.waiting();
-        (waiting.iter()).any(|batch| batch.missing == Missing::Upgrade)
+        waiting
+            .iter()
+            .any(|batch| batch.missing == MissingInput::Upgrade)
     }
 
     /// Returns a sentence for each reason why this device lacks changes or contents of other devices.
     pub(super) fn describe_unreceived(&self) -> Vec<String> {
         let mut problems = Vec::new();
         let waiting = self.store.waiting();
-        let unknown = (waiting.iter()).find(|batch| batch.missing == Missing::Upgrade);
+        let unknown = waiting
+            .iter()
+            .find(|batch| batch.missing == MissingInput::Upgrade);
         if let Some(unknown) = unknown {
             problems.push(format!(
                 "a change by {} has an unknown format: upgrade hub, and sync again. Changes that do not build on it \

@@ -66,7 +66,11 @@ pub(super) fn describe_tree(
     worktree: &Worktree,
     index: &Index,
 ) -> Vec<ConflictReport> {
-    let mut open = tree.conflicts().iter().filter(|c| !c.settled).peekable();
+    let mut open = tree
+        .conflicts()
+        .iter()
+        .filter(|conflict| !conflict.settled)
+        .peekable();
     if open.peek().is_none() {
         return Vec::new();
     }

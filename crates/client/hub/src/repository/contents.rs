@@ -11,12 +11,12 @@ use minca_client::client::Connection;
 use minca_record::files::FileId;
 use minca_record::version::Version;
 
-use super::hosts::remaining_room;
-use super::merge::{MAX_TEXT_BYTES, divergences};
+use super::hosts::remaining_quota;
+use super::merge::{MAX_TEXT_BYTES, content_conflicts};
 use super::{Repair, Repository, SyncOptions};
 use crate::console::Progress;
 use crate::space::SpaceError;
-use crate::worktree::Reason;
+use crate::worktree::{LocalChanges, Reason};
 
 /// Large contents leave this much disk space free, so that the index and small changes can still be written.
 const RESERVED_BYTES: u64 = 1 << 20;
@@ -55,8 +55,12 @@ impl Repository {
         let device = |path: &std::path::Path| path.metadata().map(|metadata| metadata.dev()).ok();
         let free = |path: &std::path::Path| {
             // Some network file systems report no blocks at all.
-            let status = rustix::fs::statvfs(path).ok().filter(|status| status.f_blocks > 0);
-            status.map_or(u64::MAX, |status| status.f_bavail.saturating_mul(status.f_frsize))
+            let status = rustix::fs::statvfs(path)
+                .ok()
+                .filter(|status| status.f_blocks > 0);
+            status.map_or(u64::MAX, |status| {
+                status.f_bavail.saturating_mul(status.f_frsize)
+            })
         };
         let free = free(&own).min(free(folder));
         let reserved = RESERVED_BYTES + RESERVED_BYTES_PER_FILE * self.index.files().count() as u64;
@@ -71,8 +75,8 @@ impl Repository {
     pub(super) fn missing_contents(&mut self, version: &Frontier) -> Result<Vec<BlobId>> {
         let tree = self.tree(version)?;
         let mut wanted = HashSet::new();
-        for divergence in divergences(&tree) {
-            let blobs = divergence.blobs();
+        for conflict in content_conflicts(&tree) {
+            let blobs = conflict.blobs();
             if blobs
                 .iter()
                 .all(|blob| self.store.blob_size(blob) <= Some(MAX_TEXT_BYTES))
@@ -82,7 +86,9 @@ impl Repository {
         }
         if version != self.index.base() || self.index.unmaterialized().len() > 0 {
             let on_disk: HashSet<_> = self.index.files().collect();
-            let files = tree.nodes().filter(|node| node.live && node.kind == Kind::File);
+            let files = tree
+                .nodes()
+                .filter(|node| node.live && node.kind == Kind::File);
             let changed = files.filter(|node| !on_disk.contains(&(node.id, node.blob)));
             let shown = changed.filter(|node| tree.merged_nodes(node.id)[0] == node.id);
             wanted.extend(shown.map(|node| node.blob));
@@ -99,10 +105,10 @@ impl Repository {
     pub(crate) async fn download_or_warn(
         &mut self,
         version: &Frontier,
-        is_forced: bool,
+        local_changes: LocalChanges,
     ) -> Result<()> {
         let mut missing = self.missing_contents(version)?;
-        if is_forced {
+        if local_changes == LocalChanges::Discard {
             let scan = self.login.location.worktree().scan(&self.index)?;
             let intact: HashSet<_> = scan
                 .files()
@@ -170,7 +176,8 @@ impl Repository {
     ) -> Result<()> {
         let mut progress = Progress::bytes("Downloading");
         let report = |done, total| progress.set(done, total);
-        Ok((self.store)
+        Ok(self
+            .store
             .fetch_blobs(connection, &mut self.replica, blobs, timeout, report)
             .await?)
     }
@@ -215,26 +222,28 @@ impl Repository {
         if sparse.is_empty() {
             return Ok(Vec::new());
         }
-        Ok((self.store).store_again(&mut self.replica, &blobs, &sparse, &HashMap::new())?)
+        Ok(self
+            .store
+            .store_again(&mut self.replica, &blobs, &sparse, &HashMap::new())?)
     }
 
     /// Returns this device's packs that exceed the remaining quota at every host of the space. Returns no
     /// packs if the remaining quota at any host is unknown.
     async fn oversized_packs(&mut self) -> Result<HashSet<FileId>> {
         let entry = self.member.folder().space(self.replica.space().id())?;
-        let mut most_room = None;
+        let mut largest_quota = None;
         for node in self.nodes()? {
             // A guest uses the inviter's quota, about which the guest's own subscription says nothing.
             if is_guest_at(&entry, &self.replica, &node) {
                 return Ok(HashSet::new());
             }
-            let Some(room) = remaining_room(&mut self.member, &node).await else {
+            let Some(quota) = remaining_quota(&mut self.member, &node).await else {
                 return Ok(HashSet::new());
             };
-            most_room = most_room.max(Some(room));
+            largest_quota = largest_quota.max(Some(quota));
         }
         let packs = self.replica.complete_files().into_iter();
-        let oversized = packs.filter(|pack| most_room.is_some_and(|room| pack.size > room));
+        let oversized = packs.filter(|pack| largest_quota.is_some_and(|quota| pack.size > quota));
         Ok(oversized.map(|pack| pack.id).collect())
     }
 

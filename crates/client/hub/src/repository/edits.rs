@@ -43,11 +43,11 @@ impl Repository {
         match edit {
             Edit::Touch(path) if path.is_empty() || before.get(path).is_some() => {}
             Edit::Touch(path) => {
-                let (parent, name) = self.free_place(&before, path)?;
+                let (parent, name) = self.parent_and_name_for_new_node(&before, path)?;
                 draft.create(parent, name, Kind::File)?;
             }
             Edit::MakeDirectory(path) => {
-                let (parent, name) = self.free_place(&before, path)?;
+                let (parent, name) = self.parent_and_name_for_new_node(&before, path)?;
                 draft.create(parent, name, Kind::Directory)?;
             }
             Edit::Move { from, to } => {
@@ -57,7 +57,7 @@ impl Repository {
                     Some(_) => format!("{to}/{}", split(from).1),
                     None => to.clone(),
                 };
-                let (parent, name) = self.free_place(&before, &to)?;
+                let (parent, name) = self.parent_and_name_for_new_node(&before, &to)?;
                 draft.move_to(node, parent, name)?;
             }
             Edit::Remove(path) => draft.delete(existing(&before, path)?.node)?,
@@ -92,7 +92,9 @@ impl Repository {
         };
         let batch = self.store.seal(&mut self.replica, batch, ops)?;
         let version = OpId::new(counter, batch.replica_id()).into();
-        let records = (self.store).commit(&mut self.replica, batch, UnixTime::now())?;
+        let records = self
+            .store
+            .commit(&mut self.replica, batch, UnixTime::now())?;
         Ok(Some((version, records)))
     }
 
@@ -141,7 +143,11 @@ impl Repository {
     }
 
     /// Returns the parent and the name for a new node at `path`.
-    fn free_place<'a>(&self, paths: &Projection, path: &'a str) -> Result<(NodeId, &'a str)> {
+    fn parent_and_name_for_new_node<'a>(
+        &self,
+        paths: &Projection,
+        path: &'a str,
+    ) -> Result<(NodeId, &'a str)> {
         let (parent, name) = split(path);
         let node = directory_at(paths, parent);
         let node = node.with_context(|| format!("{parent:?} is not a tracked directory"))?;
@@ -163,6 +169,10 @@ fn existing(paths: &Projection, path: &str) -> Result<hub_core::Entry> {
 }
 
 pub(super) fn directory_at(paths: &Projection, path: &str) -> Option<NodeId> {
-    let entry = paths.get(path).filter(|e| e.kind == Kind::Directory);
-    entry.map(|e| e.node).or(path.is_empty().then_some(ROOT))
+    let entry = paths
+        .get(path)
+        .filter(|entry| entry.kind == Kind::Directory);
+    entry
+        .map(|entry| entry.node)
+        .or(path.is_empty().then_some(ROOT))
 }

@@ -12,8 +12,8 @@ use minca_client::folder::entry::SpaceEntry;
 use minca_record::files::{FileId, FileRef};
 use units::{describe_size, plural};
 
-use super::completeness::{Exchanged, files_where, list_files};
-use super::hosts::{Hosts, address, contents_of, ids};
+use super::completeness::{ExchangeOutcome, files_where, list_files};
+use super::hosts::{HostUploader, address, contents_of, ids};
 use super::{Repair, Repository, UnsentFile};
 use crate::console::Console;
 use crate::space::{Store, folder_name};
@@ -26,14 +26,14 @@ pub(crate) enum Handover {
 }
 
 /// The contents that exist only on the host that the account is leaving.
-struct Exclusive {
+struct ExclusiveContents {
     packs: Vec<FileRef>,
     files: Vec<UnsentFile>,
     /// The other hosts that answered.
     reached: Vec<String>,
 }
 
-impl Exclusive {
+impl ExclusiveContents {
     fn describe(&self, host: &str, folder: &str) -> String {
         let host = address(host);
         let size = describe_size(self.packs.iter().map(|pack| pack.size).sum());
@@ -50,7 +50,7 @@ impl Exclusive {
 }
 
 impl Repository {
-    /// Like [`Hosts::hand_over`], but can also read contents from the files in the working directory.
+    /// Like [`HostUploader::hand_over`], but can also read contents from the files in the working directory.
     pub(crate) async fn hand_over(
         &mut self,
         leaving: &str,
@@ -62,7 +62,7 @@ impl Repository {
         let remainder = Box::pin(hosts.hand_over(leaving, handover, &console)).await?;
         // Refresh the list of missing packs for `hub status`. Ignore a failure: the old host may be gone,
         // and the other hosts have just answered.
-        let checked = self.check_hosts(Exchanged::Nothing, &Repair::NoHost, timeout);
+        let checked = self.check_hosts(ExchangeOutcome::Nothing, &Repair::NoHost, timeout);
         Box::pin(checked).await.ok();
         self.save_caches()?;
         self.replica.sync_mirrors()?;
@@ -70,7 +70,7 @@ impl Repository {
     }
 }
 
-/// Like [`Hosts::hand_over`], for a folder whose working directory is unknown.
+/// Like [`HostUploader::hand_over`], for a folder whose working directory is unknown.
 pub(crate) async fn hand_over_space(
     member: &mut Member,
     entry: &SpaceEntry,
@@ -81,7 +81,7 @@ pub(crate) async fn hand_over_space(
 ) -> Result<Option<String>> {
     let mut replica = member.replica(entry.space.id())?;
     let mut store = Store::without_snapshot(&replica)?;
-    let mut hosts = Hosts {
+    let mut hosts = HostUploader {
         member,
         replica: &mut replica,
         store: &mut store,
@@ -93,7 +93,7 @@ pub(crate) async fn hand_over_space(
     Ok(remainder)
 }
 
-impl Hosts<'_> {
+impl HostUploader<'_> {
     /// Prints what only the host `leaving` has, and copies it to the other hosts. Returns a sentence about the
     /// contents that still exist only there, if there are any.
     async fn hand_over(
@@ -144,7 +144,7 @@ impl Hosts<'_> {
 
     /// Finds the contents that the host `leaving` has and no other host has. If the space has no other
     /// host, finds the contents that this device lacks.
-    async fn exclusive(&mut self, leaving: &str, tree: &Tree) -> Result<Exclusive> {
+    async fn exclusive(&mut self, leaving: &str, tree: &Tree) -> Result<ExclusiveContents> {
         let mut packs = self.replica.complete_files();
         packs.extend(self.replica.absent_files());
         // If the old host does not answer, assume that it has lost no pack.
@@ -180,7 +180,7 @@ impl Hosts<'_> {
                 && !on_device.contains(blob)
         });
         packs.retain(|pack| only_there.contains(&pack.id) && !lost.contains(&pack.id));
-        Ok(Exclusive {
+        Ok(ExclusiveContents {
             packs,
             files,
             reached,

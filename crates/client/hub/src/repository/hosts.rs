@@ -1,7 +1,7 @@
 //! Asks hosts which packs they lack, and supplies them. This needs no working directory.
 //!
 //! Uploading an existing pack again is harmless. A new pack counts towards the quota permanently, so only a
-//! [repair](Hosts::repair) writes new packs, and only for contents that the host has reported as missing.
+//! [repair](HostUploader::repair) writes new packs, and only for contents that the host has reported as missing.
 
 use std::collections::{HashMap, HashSet};
 use std::path::PathBuf;
@@ -26,7 +26,7 @@ const COPY_GROUP_BYTES: u64 = 128 << 20;
 
 /// Supplies the hosts of one folder with the contents that this device can obtain. The methods identify a
 /// host by its node URL.
-pub(super) struct Hosts<'a> {
+pub(super) struct HostUploader<'a> {
     pub(super) member: &'a mut Member,
     pub(super) replica: &'a mut Replica,
     pub(super) store: &'a mut Store,
@@ -36,7 +36,7 @@ pub(super) struct Hosts<'a> {
     pub(super) timeout: Duration,
 }
 
-impl Hosts<'_> {
+impl HostUploader<'_> {
     /// Returns the space's hosts, except `node`.
     pub(super) fn others(&self, node: &str) -> Result<Vec<String>> {
         let entry = self.member.folder().space(self.replica.space().id())?;
@@ -79,7 +79,7 @@ impl Hosts<'_> {
     }
 
     /// Makes `blobs` available from a host, as far as possible. Copies the packs that other hosts have, and writes
-    /// new packs for the remaining contents. The caller must then [resend](Hosts::resend) to every host.
+    /// new packs for the remaining contents. The caller must then [resend](HostUploader::resend) to every host.
     pub(super) async fn repair(&mut self, node: &str, blobs: &HashSet<BlobId>) -> Result<()> {
         let packs = self.store.packs_of(blobs);
         let missing = self.missing(node, &packs).await?;
@@ -91,11 +91,12 @@ impl Hosts<'_> {
         // A copy can take long, and a host that is restoring may have found the packs meanwhile.
         let missing = self.missing(node, &packs).await?;
         let mut avoided = &missing & &unavailable;
-        if remaining_room(self.member, node).await.is_some() {
+        if remaining_quota(self.member, node).await.is_some() {
             avoided.extend(self.store.sparse_packs(blobs, &missing));
         }
         if check_writable(self.replica).is_ok() {
-            (self.store).store_again(self.replica, blobs, &avoided, &self.working_files)?;
+            self.store
+                .store_again(self.replica, blobs, &avoided, &self.working_files)?;
         }
         Ok(())
     }
@@ -184,7 +185,9 @@ impl Hosts<'_> {
 
     /// Returns the packs in `missing` that hold a blob of `blobs` which cannot be read from other packs.
     fn packs_to_supply(&self, blobs: &HashSet<BlobId>, missing: &HashSet<FileId>) -> Vec<FileRef> {
-        let affected = (blobs.iter()).filter(|blob| self.store.depends_on(blob, missing));
+        let affected = blobs
+            .iter()
+            .filter(|blob| self.store.depends_on(blob, missing));
         let mut packs = self.store.packs_of(affected);
         packs.retain(|pack| missing.contains(&pack.id));
         packs
@@ -227,7 +230,7 @@ pub(super) fn address(node: &str) -> &str {
 
 /// Returns the account's remaining quota at a host, in bytes. Returns `None` unless the host reports that
 /// files are waiting for more quota.
-pub(super) async fn remaining_room(member: &mut Member, node: &str) -> Option<u64> {
+pub(super) async fn remaining_quota(member: &mut Member, node: &str) -> Option<u64> {
     let host = parse_node_url(node).ok()?.pin()?;
     Box::pin(member.remaining_room(host)).await
 }

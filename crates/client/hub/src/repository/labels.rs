@@ -111,7 +111,9 @@ impl Repository {
         ensure!(name != HEAD, "`{HEAD}` cannot be the name of a ref");
         let context = || format!("cannot change the ref {name:?}");
         if let Some(name) = name.strip_prefix(PUBLISHED) {
-            let moved = (self.store).publish_ref(&mut self.replica, name, target, UnixTime::now());
+            let moved = self
+                .store
+                .publish_ref(&mut self.replica, name, target, UnixTime::now());
             return moved.map(drop).with_context(context);
         }
         let mut labels = self.labels()?;
@@ -142,7 +144,8 @@ impl Repository {
             (None, []) => bail!("{name:?} has no checkpoint: create one with `hub commit -m`"),
             _ => bail!("{name:?} has several checkpoints: name one by its message"),
         };
-        (self.store).publish_checkpoint(&mut self.replica, checkpoint, UnixTime::now())?;
+        self.store
+            .publish_checkpoint(&mut self.replica, checkpoint, UnixTime::now())?;
         Ok(("checkpoint", version))
     }
 

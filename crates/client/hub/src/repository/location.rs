@@ -54,7 +54,9 @@ impl Location {
 
     /// Finds the innermost working directory at or above `path`.
     pub(crate) fn containing(path: &Path) -> Option<Location> {
-        let root = (path.ancestors()).find(|path| path.join(STATE_DIRECTORY).is_dir())?;
+        let root = path
+            .ancestors()
+            .find(|path| path.join(STATE_DIRECTORY).is_dir())?;
         Some(Location::new(root.to_owned()))
     }
 
@@ -127,6 +129,13 @@ impl Location {
     }
 }
 
+/// What [`Login::for_new_directory`] does if the data folder has no account.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum IfNoAccount {
+    Create,
+    Fail,
+}
+
 /// A working directory together with its unlocked account. A `Login` does not hold the directory's lock.
 #[derive(Clone)]
 pub(crate) struct Login {
@@ -182,7 +191,7 @@ impl Login {
     pub(crate) fn for_new_directory(
         location: Location,
         args: &AccountArgs,
-        may_create: bool,
+        if_no_account: IfNoAccount,
         console: &Console,
     ) -> Result<(Login, Option<String>)> {
         // If the directory already has a configuration, as when a clone is repeated, keep its account.
@@ -221,7 +230,7 @@ impl Login {
             );
         }
         let flags = folder_args(&config, account, args, console);
-        let is_new = may_create && data.accounts()?.is_empty();
+        let is_new = if_no_account == IfNoAccount::Create && data.accounts()?.is_empty();
         let account = if is_new {
             with_notices(console, |out| flags.open_or_create(None, false, out))?
                 .account()

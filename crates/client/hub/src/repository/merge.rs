@@ -22,7 +22,7 @@ const MAX_CHANGED_LINES: usize = 20_000;
 
 /// An open conflict between two edits of a live file.
 #[derive(Clone, PartialEq, Eq, Hash)]
-pub(super) struct Divergence {
+pub(super) struct ContentConflict {
     node: NodeId,
     winner: BlobId,
     loser: BlobId,
@@ -31,7 +31,7 @@ pub(super) struct Divergence {
     patches: Vec<[BlobId; 2]>,
 }
 
-impl Divergence {
+impl ContentConflict {
     /// The contents that a merge reads.
     pub(super) fn blobs(&self) -> Vec<BlobId> {
         [self.patches.as_flattened(), &[self.winner, self.loser]].concat()
@@ -39,7 +39,7 @@ impl Divergence {
 }
 
 /// Returns the divergences of a tree, sorted by node.
-pub(super) fn divergences(tree: &Tree) -> impl Iterator<Item = Divergence> {
+pub(super) fn content_conflicts(tree: &Tree) -> impl Iterator<Item = ContentConflict> {
     tree.conflicts()
         .iter()
         .filter_map(|conflict| match conflict.kind {
@@ -51,7 +51,7 @@ pub(super) fn divergences(tree: &Tree) -> impl Iterator<Item = Divergence> {
             } if !conflict.settled => {
                 let node = conflict.node;
                 let is_shown = tree.node(node)?.live && tree.merged_nodes(node)[0] == node;
-                is_shown.then(|| Divergence {
+                is_shown.then(|| ContentConflict {
                     node,
                     patches: patches.clone(),
                     winner,
@@ -67,8 +67,8 @@ impl Repository {
     /// number of merged files and the new records. Does nothing without write access.
     pub(super) fn merge(&mut self) -> Result<(usize, Vec<Version>)> {
         let tree = self.tree(&self.store.head().clone())?;
-        let open: Vec<_> = divergences(&tree)
-            .filter(|divergence| !self.unmergeable.contains(divergence))
+        let open: Vec<_> = content_conflicts(&tree)
+            .filter(|conflict| !self.unmergeable.contains(conflict))
             .collect();
         if open.is_empty() || check_writable(&mut self.replica).is_err() {
             return Ok((0, Vec::new()));
@@ -77,14 +77,14 @@ impl Repository {
         let mut draft = Draft::new(&tree, batch.provisional_id(), batch.counter_floor());
         let mut count = 0;
         for of_file in open.chunk_by(|a, b| a.node == b.node) {
-            let Divergence { node, winner, .. } = of_file[0];
+            let ContentConflict { node, winner, .. } = of_file[0];
             let is_ignore_file = tree.path(node).is_some_and(|path| path == IGNORE_FILE);
             let Some(mut merged) = self.read_small(&winner) else {
                 continue;
             };
             let mut replaces = vec![winner];
-            for divergence in of_file {
-                let blobs = divergence.blobs().into_iter();
+            for conflict in of_file {
+                let blobs = conflict.blobs().into_iter();
                 let contents = blobs.map(|blob| Some((blob, self.read_small(&blob)?)));
                 let Some(contents) = contents.collect::<Option<HashMap<_, _>>>() else {
                     continue;
@@ -92,20 +92,21 @@ impl Repository {
                 let apply = |ours: Vec<u8>, [base, theirs]: &[BlobId; 2]| {
                     merge_contents(&contents[base], &ours, &contents[theirs])
                 };
-                let loser = &contents[&divergence.loser];
+                let loser = &contents[&conflict.loser];
                 let union = || is_ignore_file.then(|| union_of_lines(&merged, loser));
-                match (divergence.patches.iter().try_fold(merged.clone(), apply)).or_else(union) {
+                match (conflict.patches.iter().try_fold(merged.clone(), apply)).or_else(union) {
                     Some(content) => {
                         merged = content;
-                        replaces.push(divergence.loser);
+                        replaces.push(conflict.loser);
                     }
-                    None => _ = self.unmergeable.insert(divergence.clone()),
+                    None => _ = self.unmergeable.insert(conflict.clone()),
                 }
             }
             if replaces.len() > 1 {
                 let size = merged.len() as u64;
                 let blob =
-                    (self.store).add_blob(&mut self.replica, &mut batch, &mut &merged[..], size)?;
+                    self.store
+                        .add_blob(&mut self.replica, &mut batch, &mut &merged[..], size)?;
                 draft.derive_content(node, blob, replaces)?;
                 count += 1;
             }
@@ -166,8 +167,16 @@ fn merge_contents(base: &[u8], ours: &[u8], theirs: &[u8]) -> Option<Vec<u8>> {
 fn merge_adjacent(base: &[u8], ours: &[u8], theirs: &[u8]) -> Option<Vec<u8>> {
     const SEPARATOR: &[u8] = b"\0\n";
     let separate = |text| {
-        let separated =
-            lines(text).flat_map(|line| [line, if line.ends_with(b"\n") { SEPARATOR } else { b"" }]);
+        let separated = lines(text).flat_map(|line| {
+            [
+                line,
+                if line.ends_with(b"\n") {
+                    SEPARATOR
+                } else {
+                    b""
+                },
+            ]
+        });
         separated.collect::<Vec<_>>().concat()
     };
     let merged = diffy::merge_bytes(&separate(base), &separate(ours), &separate(theirs)).ok()?;

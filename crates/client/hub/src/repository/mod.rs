@@ -46,7 +46,7 @@ pub(crate) use completeness::{Repair, UnsentFile};
 pub(crate) use conflicts::ConflictReport;
 pub(crate) use edits::Edit;
 pub(crate) use handover::{Handover, hand_over_space};
-pub(crate) use location::{Location, Login, state_from_environment};
+pub(crate) use location::{IfNoAccount, Location, Login, state_from_environment};
 pub(crate) use merge::{MAX_TEXT_BYTES, is_comparable};
 pub(crate) use summary::Summary;
 pub(crate) use sync::SyncOptions;
@@ -71,7 +71,7 @@ pub(crate) struct Repository {
     /// Whether the host refused to admit this account at the last exchange that reached it.
     is_denied: bool,
     /// The concurrent edits that this process has failed to merge, and does not try again.
-    unmergeable: HashSet<merge::Divergence>,
+    unmergeable: HashSet<merge::ContentConflict>,
     // Dropped in this order, so that the lock is released last.
     replica: Replica,
     member: Member,

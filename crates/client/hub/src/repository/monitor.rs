@@ -105,7 +105,8 @@ impl Monitor {
     pub(super) fn is_due(&mut self, repository: &Repository) -> bool {
         let paths: HashSet<PathBuf> = self.paths.try_iter().take(MAX_PATHS).collect();
         let worktree = repository.location().worktree();
-        let paths: Vec<_> = (paths.iter())
+        let paths: Vec<_> = paths
+            .iter()
             .filter_map(|path| path.strip_prefix(worktree.root()).ok()?.to_str())
             .filter(|path| !path.is_empty())
             .collect();
@@ -167,7 +168,7 @@ impl Monitor {
 /// Decides how long a large file must stay unchanged before it is recorded. Without this delay, every
 /// intermediate state of a growing file would stay in the history.
 #[derive(Default)]
-pub(super) struct Patience {
+pub(super) struct QuietPeriods {
     files: HashMap<String, ChangingFile>,
 }
 
@@ -178,7 +179,7 @@ struct ChangingFile {
     waiting_since: Option<Instant>,
 }
 
-impl Patience {
+impl QuietPeriods {
     /// Returns whether a changed file of `size` bytes, last written `age` before `now`, waits for a later scan.
     pub(super) fn is_deferred(
         &mut self,
@@ -229,16 +230,16 @@ mod tests {
     fn records(size: u64, writes: impl Iterator<Item = u64>) -> Vec<u64> {
         let writes: Vec<_> = writes.into_iter().collect();
         let start = Instant::now();
-        let mut patience = Patience::default();
+        let mut quiet_periods = QuietPeriods::default();
         let mut changed_at = None;
         let mut records = Vec::new();
         for second in 0..1000 {
             changed_at = writes.contains(&second).then_some(second).or(changed_at);
             let now = start + Duration::from_secs(second);
-            patience.expire(now);
+            quiet_periods.expire(now);
             let age = |at| Duration::from_secs(second - at);
             if changed_at
-                .take_if(|at| !patience.is_deferred("file", size, age(*at), now))
+                .take_if(|at| !quiet_periods.is_deferred("file", size, age(*at), now))
                 .is_some()
             {
                 records.push(second);

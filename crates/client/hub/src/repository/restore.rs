@@ -61,7 +61,7 @@ impl Repository {
         });
         self.require(blobs.collect()).await?;
         if let Some((version, _)) = self.commit(batch, ops)? {
-            self.download_or_warn(&version, false).await?;
+            self.download_or_warn(&version, LocalChanges::Keep).await?;
             changes.extend(self.show(version, &before)?);
         }
         Ok(changes)
@@ -86,7 +86,8 @@ impl Repository {
         if !changes.is_empty() {
             worktree.save_index(&index)?;
             self.index = index;
-            self.download_or_warn(&self.target().version, false).await?;
+            self.download_or_warn(&self.target().version, LocalChanges::Keep)
+                .await?;
             self.apply(&self.target(), LocalChanges::Keep)?;
         }
         Ok(changes)

@@ -7,7 +7,7 @@ use hub_core::Frontier;
 use minca_record::files::FileId;
 use serde::{Deserialize, Serialize};
 
-use super::completeness::Unsent;
+use super::completeness::UnsentReport;
 use super::{ConflictReport, Location, Repository, UnsentFile, conflicts};
 use crate::console::NOT_ADMITTED;
 use crate::fs::{read_state, write_state};
@@ -140,11 +140,11 @@ impl Repository {
         let unsent = if has_host {
             self.unsent()?
         } else {
-            Unsent::default()
+            UnsentReport::default()
         };
         let is_shut_out = self.is_removed() || self.is_denied;
         if !is_shut_out {
-            warnings.extend(unsent.describe_stranded());
+            warnings.extend(unsent.describe_unsendable());
             // Omit this warning if there are unsynced records, because `hub status` then already asks for a
             // sync.
             if unsynced == 0 && !head.is_empty() {

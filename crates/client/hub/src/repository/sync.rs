@@ -13,7 +13,7 @@ use minca_record::files::FileId;
 use minca_record::version::Version;
 use units::plural;
 
-use super::completeness::Exchanged;
+use super::completeness::ExchangeOutcome;
 use super::hosts::{ids, with_upload_progress};
 use super::{RecordOptions, Recording, Repair, Repository, Summary};
 use crate::space::Warning;
@@ -52,7 +52,7 @@ impl Default for SyncOptions {
 
 /// The result of a sync that reached the hosts.
 #[derive(Default)]
-pub(crate) struct Synced {
+pub(crate) struct SyncResult {
     pub(crate) recording: Recording,
     /// The number of files written, moved or removed.
     pub(crate) updated: usize,
@@ -71,18 +71,22 @@ pub(crate) struct Synced {
 impl Repository {
     /// Exchanges with the hosts, records, checks out head and uploads the result. A pinned tree only
     /// exchanges. Each step runs even if an earlier one failed.
-    pub(crate) async fn sync(mut self, options: &SyncOptions) -> Result<(Repository, Synced)> {
+    pub(crate) async fn sync(mut self, options: &SyncOptions) -> Result<(Repository, SyncResult)> {
         let mut options = options.clone();
-        let mut synced = Synced::default();
+        let mut synced = SyncResult::default();
         let mut recorded = Ok(());
         let mut updated = Ok(());
         let mut failure = None;
         // The first exchange does not wait for uploads, so that a refused pack delays no other step.
         let mut unawaited = self.store.unsent_packs(&self.replica);
-        if let Some(host) = (options.host.as_ref()).filter(|_| options.repair == Repair::NoHost) {
+        if let Some(host) = options
+            .host
+            .as_ref()
+            .filter(|_| options.repair == Repair::NoHost)
+        {
             options.repair = self.repair_for_added(host.node());
         }
-        let mut exchanged = Exchanged::Nothing;
+        let mut exchanged = ExchangeOutcome::Nothing;
         for round in 0..MAX_ROUNDS {
             let awaited = &ids(&self.replica.complete_files()) - &unawaited;
             // Exchange first, so that nothing is encrypted with a key that a removed member has.
@@ -97,7 +101,7 @@ impl Repository {
             // any error.
             self.save_caches().ok();
             let known = self.replica.store().len();
-            match self.repair() {
+            match self.recover_withdrawn() {
                 Ok((batches, _)) => synced.rescued += batches,
                 Err(error) => failure = failure.or(Some(error)),
             }
@@ -134,9 +138,9 @@ impl Repository {
             let must_upload = round == 0 && !unawaited.is_subset(&dispensable);
             if self.replica.store().len() == known && !must_upload {
                 exchanged = match (&failure, refusal) {
-                    (Some(_), _) => Exchanged::Nothing,
-                    (None, Some(_)) => Exchanged::Refused(awaited),
-                    (None, None) => Exchanged::Stored(awaited),
+                    (Some(_), _) => ExchangeOutcome::Nothing,
+                    (None, Some(_)) => ExchangeOutcome::Refused(awaited),
+                    (None, None) => ExchangeOutcome::Stored(awaited),
                 };
                 break;
             }
@@ -157,7 +161,7 @@ impl Repository {
         match &failure {
             // Omit the packs that this device offers, because the failure already explains why the host
             // lacks them.
-            Some(_) => synced.problems.extend(unsent.describe_stranded()),
+            Some(_) => synced.problems.extend(unsent.describe_unsendable()),
             None if summary.as_ref().is_ok_and(|summary| !summary.has_host) => {}
             None => synced.problems.extend(unsent.problems()),
         }
@@ -170,7 +174,10 @@ impl Repository {
         }
         let warn = |error| console.warn(console.explain(error));
         if failure.is_some() || recorded.is_err() || updated.is_err() {
-            synced.problems.iter().for_each(|problem| console.warn(problem));
+            synced
+                .problems
+                .iter()
+                .for_each(|problem| console.warn(problem));
         }
         if let Some(failure) = failure {
             let context = match synced.recording.changes.len() {
@@ -203,7 +210,7 @@ impl Repository {
         let node = self.member.host(url)?.node();
         let repair = self.repair_for_added(node.ok_or(MemberError::NoSyncEndpoint)?);
         let timeout = SyncOptions::default().timeout;
-        let checked = Box::pin(self.check_hosts(Exchanged::Nothing, &repair, timeout)).await;
+        let checked = Box::pin(self.check_hosts(ExchangeOutcome::Nothing, &repair, timeout)).await;
         self.save_caches()?;
         self.replica.sync_mirrors()?;
         checked?;
@@ -239,7 +246,7 @@ impl Repository {
             // rules apply.
             let aside = format!("{IGNORE_FILE}~{}", UnixTime::now().seconds());
             std::fs::rename(root.join(IGNORE_FILE), root.join(&aside))?;
-            (self.login.console).warn(format!(
+            self.login.console.warn(format!(
                 "kept this directory's own ignore rules as {aside:?}, where they still apply"
             ));
             self.checkout(None, LocalChanges::Keep)?;
@@ -365,13 +372,15 @@ impl Repository {
 
     /// Replaces a forked key, rescues the batches that the fork withdrew, and adopts packs. Returns
     /// the number of rescued batches and the new records. Disconnect first if the key is forked.
-    pub(super) fn repair(&mut self) -> Result<(usize, Vec<Version>)> {
+    pub(super) fn recover_withdrawn(&mut self) -> Result<(usize, Vec<Version>)> {
         if self.is_removed() {
             return Ok((0, Vec::new()));
         }
         if self.is_key_forked() {
             self.member.replace_device_key(&mut self.replica)?;
-            (self.login.console).notify(&Notice::DeviceKeyReplaced.to_string());
+            self.login
+                .console
+                .notify(&Notice::DeviceKeyReplaced.to_string());
         }
         let plan = self.store.rescue_plan(&self.replica);
         let now = UnixTime::now();
@@ -393,7 +402,8 @@ impl Repository {
         plan.batches.retain(|_| rescue);
         if !dry_run {
             self.member.replace_device_key(&mut self.replica)?;
-            (self.store).rescue(&mut self.replica, &plan, UnixTime::now())?;
+            self.store
+                .rescue(&mut self.replica, &plan, UnixTime::now())?;
         }
         Ok((self.replica.device().did().to_string(), plan.batches.len()))
     }

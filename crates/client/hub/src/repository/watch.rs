@@ -21,10 +21,10 @@ use minca_client::sync::SyncStatus;
 use minca_record::version::Version;
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::changes::Unstable;
-use super::completeness::Exchanged;
+use super::changes::UnstablePathError;
+use super::completeness::ExchangeOutcome;
 use super::lock::Lock;
-use super::monitor::{Monitor, Patience};
+use super::monitor::{Monitor, QuietPeriods};
 use super::sync::REMOVED;
 use super::{ConflictReport, Location, Login, RecordOptions, Repair, Repository, SyncOptions};
 use crate::console::short_id;
@@ -121,39 +121,39 @@ pub(crate) async fn watch(login: &Login, report: &dyn Fn(Event)) -> Result<()> {
         report,
         monitor: Monitor::new(login),
         /// The backoff for resuming an interrupted checkout.
-        resuming: Retry::new(Duration::from_secs(2), Duration::from_secs(30)),
+        resume_backoff: Backoff::new(Duration::from_secs(2), Duration::from_secs(30)),
         /// The backoff for [`Watcher::maintain`].
-        repairing: Retry::new(Duration::from_secs(2), Duration::from_secs(30)),
+        maintenance_backoff: Backoff::new(Duration::from_secs(2), Duration::from_secs(30)),
         /// The backoff for recording local changes.
-        recording: Retry::new(Duration::from_secs(2), Duration::from_secs(30)),
+        record_backoff: Backoff::new(Duration::from_secs(2), Duration::from_secs(30)),
         /// The backoff for merging and checking out head.
-        updating: Retry::new(Duration::from_secs(2), Duration::from_secs(30)),
-        retrying: Retry::new(Duration::from_secs(2), Duration::from_secs(30)),
+        update_backoff: Backoff::new(Duration::from_secs(2), Duration::from_secs(30)),
+        outdated_paths_backoff: Backoff::new(Duration::from_secs(2), Duration::from_secs(30)),
         /// The backoff for downloading the missing contents.
-        download: Retry::new(Duration::from_millis(50), Duration::from_secs(5)),
+        download_backoff: Backoff::new(Duration::from_millis(50), Duration::from_secs(5)),
         /// The backoff for waiting until the host confirms this device's packs.
-        upload: Retry::new(Duration::from_millis(250), Duration::from_secs(2)),
-        checking: Retry::new(Duration::from_millis(250), Duration::from_secs(30)),
+        upload_backoff: Backoff::new(Duration::from_millis(250), Duration::from_secs(2)),
+        host_check_backoff: Backoff::new(Duration::from_millis(250), Duration::from_secs(30)),
         /// The backoff for connecting to a host.
-        backoff: ReconnectBackoff::default(),
-        connect_at: now,
-        exchange_at: now,
+        connect_backoff: ReconnectBackoff::default(),
+        next_connect_at: now,
+        next_exchange_at: now,
         last_exchange: None,
         failed_connects: 0,
-        patience: Patience::default(),
+        quiet_periods: QuietPeriods::default(),
         recent_deletions: (0, now),
-        before_deletions: Frontier::default(),
-        is_withholding: false,
-        is_recorded: false,
+        version_before_deletions: Frontier::default(),
+        is_deletion_pending: false,
+        is_fully_recorded: false,
         has_deferred: false,
-        missing: Vec::new(),
+        missing_blobs: Vec::new(),
         has_new_contents: false,
         problems: BTreeMap::new(),
         conflicts: Vec::new(),
         is_ready: false,
         has_exchanged: false,
         is_connected: None,
-        reported: None,
+        reported_outcome: None,
         last_error: None,
     };
     tokio::select! {
@@ -168,41 +168,41 @@ struct Watcher<'a> {
     login: &'a Login,
     report: &'a dyn Fn(Event),
     monitor: Monitor,
-    resuming: Retry,
-    repairing: Retry,
-    recording: Retry,
-    updating: Retry,
+    resume_backoff: Backoff,
+    maintenance_backoff: Backoff,
+    record_backoff: Backoff,
+    update_backoff: Backoff,
     /// The backoff for checkouts whose only purpose is to retry paths that an earlier checkout left
     /// outdated.
-    retrying: Retry,
-    download: Retry,
-    upload: Retry,
+    outdated_paths_backoff: Backoff,
+    download_backoff: Backoff,
+    upload_backoff: Backoff,
     /// The backoff for asking a host again which files it lacks.
-    checking: Retry,
-    backoff: ReconnectBackoff,
+    host_check_backoff: Backoff,
+    connect_backoff: ReconnectBackoff,
     /// The earliest time of the next connection attempt.
-    connect_at: Instant,
+    next_connect_at: Instant,
     /// When the next exchange with all hosts is due.
-    exchange_at: Instant,
+    next_exchange_at: Instant,
     /// The time of the last exchange with all hosts, and the number of records that this device then had.
     /// `None` if that exchange failed.
     last_exchange: Option<(Instant, usize)>,
     /// The number of failed connection attempts. Modulo the number of hosts, it selects the next host to
     /// try.
     failed_connects: usize,
-    patience: Patience,
+    quiet_periods: QuietPeriods,
     /// The number of files whose deletion was recorded lately, and the time of the last deletion.
     recent_deletions: (usize, Instant),
     /// The version that was checked out before the first of the `recent_deletions`.
-    before_deletions: Frontier,
+    version_before_deletions: Frontier,
     /// Whether a mass deletion waits for its confirmation.
-    is_withholding: bool,
+    is_deletion_pending: bool,
     /// Whether the last scan recorded every change that it did not defer.
-    is_recorded: bool,
+    is_fully_recorded: bool,
     /// Whether the last scan deferred a file that is still changing.
     has_deferred: bool,
     /// The contents to download.
-    missing: Vec<BlobId>,
+    missing_blobs: Vec<BlobId>,
     /// Whether contents have arrived since the last checkout.
     has_new_contents: bool,
     /// The current problems of each task, as sentences for the user.
@@ -218,13 +218,13 @@ struct Watcher<'a> {
     /// event.
     is_connected: Option<bool>,
     /// The version that was last reported as synced or as partly synced, and whether it was complete.
-    reported: Option<(Frontier, bool)>,
+    reported_outcome: Option<(Frontier, bool)>,
     /// The error that was reported last. The same error is not reported twice in a row.
     last_error: Option<String>,
 }
 
 /// A connection to a host.
-struct Link {
+struct HostConnection {
     connection: Connection,
     /// The host's node URL.
     url: String,
@@ -260,7 +260,7 @@ impl Watcher<'_> {
     }
 
     async fn session(&mut self, mut repository: Repository) -> Result<Infallible> {
-        let mut link: Option<Link> = None;
+        let mut link: Option<HostConnection> = None;
         let mut known = None;
         let mut mirrored_at = Instant::now();
         if !replace(&mut self.is_ready, true) {
@@ -275,7 +275,12 @@ impl Watcher<'_> {
                 }
                 mirrored_at = Instant::now();
             }
-            let state = |r: &Repository| (r.replica.store().len(), r.store.waiting().len());
+            let state = |repository: &Repository| {
+                (
+                    repository.replica.store().len(),
+                    repository.store.waiting().len(),
+                )
+            };
             let is_changed = known != Some(state(&repository));
             if is_changed {
                 repository.store.refresh(&repository.replica)?;
@@ -283,21 +288,24 @@ impl Watcher<'_> {
             }
             // Maintenance and resuming a checkout may need data from the host. Both back off after a
             // failure, so that the next session gets as far as connecting.
-            if (is_changed || self.repairing.has_failed()) && self.repairing.start() {
+            if (is_changed || self.maintenance_backoff.has_failed())
+                && self.maintenance_backoff.start()
+            {
                 if repository.is_key_forked() {
                     close(&mut link, &mut repository).await;
                 }
                 records.extend(self.maintain(&mut repository, link.is_some())?);
-                self.repairing.reset();
+                self.maintenance_backoff.reset();
             }
             let base = repository.target();
-            if (known.is_none() || self.resuming.has_failed()) && self.resuming.start() {
+            if (known.is_none() || self.resume_backoff.has_failed()) && self.resume_backoff.start()
+            {
                 repository.resume_checkout()?;
-                self.resuming.reset();
+                self.resume_backoff.reset();
             }
             // Recording and updating also resume the interrupted checkout. They would fail in the same way,
             // and end the session before it can download the missing pack.
-            if !self.resuming.has_failed() {
+            if !self.resume_backoff.has_failed() {
                 records.extend(self.record(&mut repository)?);
                 records.extend(self.update(&mut repository, link.is_some())?);
             }
@@ -324,7 +332,7 @@ impl Watcher<'_> {
             if let Some(link) = link.as_mut().filter(|_| is_changed || !records.is_empty()) {
                 link.changed_at = Instant::now();
                 link.host_problems = None;
-                self.checking.reset();
+                self.host_check_backoff.reset();
             }
             if is_changed && repository.needs_upgrade() {
                 self.set_problems(Task::Receive, repository.describe_unreceived());
@@ -333,7 +341,7 @@ impl Watcher<'_> {
                 self.report_outcome(link, &repository);
             }
 
-            if Instant::now() >= self.exchange_at {
+            if Instant::now() >= self.next_exchange_at {
                 close(&mut link, &mut repository).await;
             }
             match &mut link {
@@ -349,7 +357,7 @@ impl Watcher<'_> {
                         self.disconnected(error, &mut repository);
                     }
                 }
-                None if Instant::now() < self.connect_at => tokio::time::sleep(TICK).await,
+                None if Instant::now() < self.next_connect_at => tokio::time::sleep(TICK).await,
                 None => (repository, link) = Box::pin(self.connect(repository)).await?,
             }
         }
@@ -361,16 +369,18 @@ impl Watcher<'_> {
         let mut records = Vec::new();
         if is_online {
             let mut entry = repository.member.folder().space(self.login.space()?)?;
-            let written = (repository.member).maintain(&mut entry, &mut repository.replica)?;
+            let written = repository
+                .member
+                .maintain(&mut entry, &mut repository.replica)?;
             if !written.is_empty() {
                 // Exchange now, because the hosts need a new pass after a key change. Refresh the store,
                 // because a fork proof changes which batches stand.
-                self.exchange_at = Instant::now();
+                self.next_exchange_at = Instant::now();
                 repository.store.refresh(&repository.replica)?;
                 records.extend(written);
             }
         }
-        records.extend(repository.repair()?.1);
+        records.extend(repository.recover_withdrawn()?.1);
         Ok(records)
     }
 
@@ -382,20 +392,22 @@ impl Watcher<'_> {
             self.report_error(PINNED.to_owned());
             return Ok(Vec::new());
         }
-        if !self.recording.start() {
+        if !self.record_backoff.start() {
             return Ok(Vec::new());
         }
         let started = Instant::now();
         let mut has_deferred = false;
-        self.patience.expire(started);
-        if self.recent_deletions.1.elapsed() > DELETION_WINDOW && !self.is_withholding {
+        self.quiet_periods.expire(started);
+        if self.recent_deletions.1.elapsed() > DELETION_WINDOW && !self.is_deletion_pending {
             self.recent_deletions.0 = 0;
         }
         if self.recent_deletions.0 == 0 {
-            self.before_deletions = repository.index.base().clone();
+            self.version_before_deletions = repository.index.base().clone();
         }
         let mut deferral = |path: &str, size, age| {
-            let is_deferred = self.patience.is_deferred(path, size, age, Instant::now());
+            let is_deferred = self
+                .quiet_periods
+                .is_deferred(path, size, age, Instant::now());
             has_deferred |= is_deferred;
             is_deferred
         };
@@ -404,7 +416,7 @@ impl Watcher<'_> {
         options.deferral = Some(&mut deferral);
         repository.adopt_files()?;
         let recording = match repository.record(options) {
-            Err(error) if error.is::<Unstable>() => None,
+            Err(error) if error.is::<UnstablePathError>() => None,
             // A read-only member keeps the session open, to receive updates.
             Err(error) if matches!(error.downcast_ref(), Some(SpaceError::ReadOnly)) => {
                 self.report_error(self.login.console.explain(error));
@@ -412,13 +424,13 @@ impl Watcher<'_> {
             }
             recording => Some(recording?),
         };
-        self.recording.reset();
+        self.record_backoff.reset();
         let Some(recording) = recording else {
             self.monitor.defer(started.elapsed());
             return Ok(Vec::new());
         };
         self.monitor.scanned(has_deferred);
-        self.is_recorded = recording.is_complete();
+        self.is_fully_recorded = recording.is_complete();
         self.has_deferred = has_deferred;
         let lasting = recording.skipped.iter().filter(|skipped| {
             matches!(
@@ -426,15 +438,16 @@ impl Watcher<'_> {
                 SkipReason::Unreadable(_) | SkipReason::MountChanged | SkipReason::UnusableRules
             )
         });
-        let lasting = lasting.map(|skipped| format!("{:?} is not recorded: {}", skipped.path, skipped.reason));
+        let lasting = lasting
+            .map(|skipped| format!("{:?} is not recorded: {}", skipped.path, skipped.reason));
         let count = self.recent_deletions.0;
-        let version = short_id(&self.before_deletions);
+        let version = short_id(&self.version_before_deletions);
         let synced = recording.withheld.filter(|_| count > 0).map(|_| {
             format!("the deletion of {count} more files was synced just before. `hub restore --at {version} .` brings back all of them")
         });
         let problems = recording.problems().into_iter().chain(synced);
         self.set_problems(Task::Record, problems.chain(lasting).collect());
-        self.is_withholding = recording.withheld.is_some();
+        self.is_deletion_pending = recording.withheld.is_some();
         if recording.deleted_files > 0 {
             self.recent_deletions = (
                 self.recent_deletions.0 + recording.deleted_files,
@@ -460,10 +473,13 @@ impl Watcher<'_> {
         } else {
             repository.store.head().clone()
         };
-        let old = replace(&mut self.missing, repository.missing_contents(&version)?);
+        let old = replace(
+            &mut self.missing_blobs,
+            repository.missing_contents(&version)?,
+        );
         let old: HashSet<_> = old.into_iter().collect();
-        if !self.missing.iter().all(|blob| old.contains(blob)) {
-            self.download.reset();
+        if !self.missing_blobs.iter().all(|blob| old.contains(blob)) {
+            self.download_backoff.reset();
         }
         Ok(())
     }
@@ -483,24 +499,27 @@ impl Watcher<'_> {
             .pending_time()
             .is_some_and(|time| time < MAX_RECORD_WAIT);
         if index.is_pinned()
-            || (is_recording && !self.recording.has_failed())
-            || (is_online && !self.missing.is_empty() && self.download.attempts < AWAITED_DOWNLOADS)
-            || !(is_behind || (self.retrying.is_due() && is_outdated()))
+            || (is_recording && !self.record_backoff.has_failed())
+            || (is_online
+                && !self.missing_blobs.is_empty()
+                && self.download_backoff.attempts < AWAITED_DOWNLOADS)
+            || !(is_behind || (self.outdated_paths_backoff.is_due() && is_outdated()))
             || repository.is_removed()
-            || !self.updating.start()
+            || !self.update_backoff.start()
         {
             return Ok(Vec::new());
         }
         let (_, records) = repository.merge()?;
         let updated = repository.checkout(None, LocalChanges::Keep)?;
-        self.updating.reset();
+        self.update_backoff.reset();
         self.has_new_contents = false;
         if is_behind || updated > 0 {
-            self.retrying.reset();
-            self.last_error.take_if(|_| !self.recording.has_failed());
+            self.outdated_paths_backoff.reset();
+            self.last_error
+                .take_if(|_| !self.record_backoff.has_failed());
             (self.report)(Event::Updated(repository.index.base().clone(), updated));
         }
-        self.retrying.start();
+        self.outdated_paths_backoff.start();
         if repository
             .index
             .unmaterialized()
@@ -517,9 +536,12 @@ impl Watcher<'_> {
     }
 
     /// Syncs the account if that is due, and connects to a host if there is one.
-    async fn connect(&mut self, mut repository: Repository) -> Result<(Repository, Option<Link>)> {
+    async fn connect(
+        &mut self,
+        mut repository: Repository,
+    ) -> Result<(Repository, Option<HostConnection>)> {
         let mut failure = None;
-        if Instant::now() >= self.exchange_at {
+        if Instant::now() >= self.next_exchange_at {
             let exchanged = repository.exchange_records(&SyncOptions::default()).await;
             self.has_exchanged = true;
             (repository, failure) = exchanged?;
@@ -527,14 +549,17 @@ impl Watcher<'_> {
             // arrive during it.
             let records = repository.replica.store().len();
             if failure.is_none() && repository.nodes()?.len() > 1 {
-                let checked =
-                    repository.check_hosts(Exchanged::Nothing, &Repair::NoHost, FETCH_TIMEOUT);
+                let checked = repository.check_hosts(
+                    ExchangeOutcome::Nothing,
+                    &Repair::NoHost,
+                    FETCH_TIMEOUT,
+                );
                 failure = Box::pin(checked).await.err();
             }
             self.last_exchange = None;
             if failure.is_none() {
                 self.last_exchange = Some((Instant::now(), records));
-                self.exchange_at = Instant::now() + EXCHANGE_INTERVAL;
+                self.next_exchange_at = Instant::now() + EXCHANGE_INTERVAL;
             }
         }
         let nodes = repository.nodes()?;
@@ -551,19 +576,19 @@ impl Watcher<'_> {
             }
         };
         if let Some(failure) = failure {
-            self.exchange_at = Instant::now() + EXCHANGE_RETRY_INTERVAL;
+            self.next_exchange_at = Instant::now() + EXCHANGE_RETRY_INTERVAL;
             self.report_error(self.login.console.explain(failure));
         }
         let Some((url, connection)) = connection else {
-            self.connect_at = Instant::now() + NO_HOST_INTERVAL;
+            self.next_connect_at = Instant::now() + NO_HOST_INTERVAL;
             return Ok((repository, None));
         };
         if self.is_connected.replace(true) != Some(true) {
             self.store_problems(Task::Connect, Vec::new());
             (self.report)(Event::Connected);
         }
-        self.download.reset();
-        let link = Link {
+        self.download_backoff.reset();
+        let link = HostConnection {
             connection,
             url: url.clone(),
             has_other_hosts: nodes.len() > 1,
@@ -582,11 +607,11 @@ impl Watcher<'_> {
         }
         if error.is_admission_denied() {
             // The host may lack the pass for a new key.
-            self.exchange_at = Instant::now();
+            self.next_exchange_at = Instant::now();
         }
-        self.connect_at = Instant::now() + self.backoff.next_delay(reason);
+        self.next_connect_at = Instant::now() + self.connect_backoff.next_delay(reason);
         if self.is_connected.replace(false) != Some(false) {
-            self.reported = None;
+            self.reported_outcome = None;
             let cause = if repository.is_removed() {
                 REMOVED.to_owned()
             } else {
@@ -603,7 +628,7 @@ impl Watcher<'_> {
     /// Pushes `records`, transfers packs, and handles messages for one tick.
     async fn drive(
         &mut self,
-        link: &mut Link,
+        link: &mut HostConnection,
         repository: &mut Repository,
         records: &[Version],
     ) -> Result<()> {
@@ -613,24 +638,27 @@ impl Watcher<'_> {
             connection.push(&mut repository.replica, record).await?;
             link.upload_progress.1 = Instant::now();
         }
-        if !self.missing.is_empty() && self.download.start() {
-            let before = self.missing.len();
+        if !self.missing_blobs.is_empty() && self.download_backoff.start() {
+            let before = self.missing_blobs.len();
             repository
-                .fetch(connection, &self.missing, FETCH_TIMEOUT)
+                .fetch(connection, &self.missing_blobs, FETCH_TIMEOUT)
                 .await?;
             let left = repository
                 .store
-                .missing_blobs(&mut repository.replica, self.missing.drain(..))?;
-            self.missing.extend(left.iter().map(|blob| blob.id));
-            self.has_new_contents |= self.missing.len() < before;
+                .missing_blobs(&mut repository.replica, self.missing_blobs.drain(..))?;
+            self.missing_blobs.extend(left.iter().map(|blob| blob.id));
+            self.has_new_contents |= self.missing_blobs.len() < before;
             return Ok(());
         }
         let is_level = repository.replica.sync().status(&node) == SyncStatus::Level;
-        let has_problems = (link.host_problems.as_ref()).is_some_and(|all| !all.is_empty());
-        if has_problems && self.checking.start() {
+        let has_problems = link
+            .host_problems
+            .as_ref()
+            .is_some_and(|all| !all.is_empty());
+        if has_problems && self.host_check_backoff.start() {
             link.host_problems = None;
         }
-        if is_level && link.host_problems.is_none() && self.upload.start() {
+        if is_level && link.host_problems.is_none() && self.upload_backoff.start() {
             return self.upload(link, repository).await;
         }
         let replica = &mut repository.replica;
@@ -653,14 +681,20 @@ impl Watcher<'_> {
 
     /// Waits briefly for the host to confirm this device's packs. Once the host has confirmed them or has
     /// stopped fetching them, asks the host which files of head it lacks.
-    async fn upload(&mut self, link: &mut Link, repository: &mut Repository) -> Result<()> {
+    async fn upload(
+        &mut self,
+        link: &mut HostConnection,
+        repository: &mut Repository,
+    ) -> Result<()> {
         let node = link.connection.node();
         let dispensable = repository.dispensable_packs()?;
         let mut packs = repository.replica.unconfirmed_files(&node);
         packs.extend(repository.resendable_packs(&link.url));
         packs.retain(|pack| !dispensable.contains(&pack.id));
         let replica = &mut repository.replica;
-        let stored = (link.connection).serve_until_stored(replica, &packs, FETCH_TIMEOUT, |_| {});
+        let stored = link
+            .connection
+            .serve_until_stored(replica, &packs, FETCH_TIMEOUT, |_| {});
         if let Ok(stored) = tokio::time::timeout(CONFIRM_WAIT, stored).await {
             stored?;
         } else {
@@ -690,39 +724,39 @@ impl Watcher<'_> {
         // Schedule an early exchange: another device may upload the missing files, and only an exchange
         // asks the other hosts again.
         if let Some((time, _)) = self.last_exchange.filter(|_| link.has_other_hosts)
-            && !unsent.describe_stranded().is_empty()
+            && !unsent.describe_unsendable().is_empty()
         {
-            self.exchange_at = self.exchange_at.min(time + EXCHANGE_RETRY_INTERVAL);
+            self.next_exchange_at = self.next_exchange_at.min(time + EXCHANGE_RETRY_INTERVAL);
         }
         link.host_problems = Some(unsent.problems());
-        self.upload.reset();
-        self.backoff.reset();
+        self.upload_backoff.reset();
+        self.connect_backoff.reset();
         repository.save_caches()?;
         Ok(())
     }
 
     /// Reports the folder as synced or partly synced, if no work is in progress and the outcome differs
     /// from the last report.
-    fn report_outcome(&mut self, link: &Link, repository: &Repository) {
+    fn report_outcome(&mut self, link: &HostConnection, repository: &Repository) {
         let Some(host_problems) = &link.host_problems else {
             return;
         };
         let head = repository.store.head();
         let is_pinned = repository.index.is_pinned();
-        let can_record = !is_pinned && !self.recording.has_failed();
+        let can_record = !is_pinned && !self.record_backoff.has_failed();
         let is_scan_due = self.monitor.pending_time().is_some() || self.has_deferred;
         let has_reached_all_hosts = match self.last_exchange {
             _ if !link.has_other_hosts => true,
             None => false,
             Some((_, records)) if records == repository.replica.store().len() => true,
             Some((time, _)) => {
-                self.exchange_at = self.exchange_at.min(time + OTHER_HOSTS_INTERVAL);
+                self.next_exchange_at = self.next_exchange_at.min(time + OTHER_HOSTS_INTERVAL);
                 return;
             }
         };
         let is_complete = host_problems.is_empty()
             && has_reached_all_hosts
-            && (is_pinned || (can_record && self.is_recorded && !is_scan_due))
+            && (is_pinned || (can_record && self.is_fully_recorded && !is_scan_due))
             && repository.is_checked_out()
             && repository.store.waiting().is_empty();
         if !is_complete && link.changed_at.elapsed() < REFUSAL_DELAY {
@@ -734,7 +768,7 @@ impl Watcher<'_> {
         }
         self.set_problems(Task::Receive, repository.describe_unreceived());
         let outcome = Some((head.clone(), is_complete));
-        if replace(&mut self.reported, outcome.clone()) != outcome {
+        if replace(&mut self.reported_outcome, outcome.clone()) != outcome {
             (self.report)(if is_complete {
                 Event::Synced(head.clone())
             } else {
@@ -746,7 +780,9 @@ impl Watcher<'_> {
     /// Replaces the problems of a task, and reports the new ones.
     fn set_problems(&mut self, task: Task, problems: Vec<String>) {
         let old = self.store_problems(task, problems.clone());
-        let new = problems.into_iter().filter(|problem| !old.contains(problem));
+        let new = problems
+            .into_iter()
+            .filter(|problem| !old.contains(problem));
         new.map(Event::Problem).for_each(self.report);
     }
 
@@ -783,7 +819,7 @@ impl Watcher<'_> {
     }
 }
 
-async fn close(link: &mut Option<Link>, repository: &mut Repository) {
+async fn close(link: &mut Option<HostConnection>, repository: &mut Repository) {
     if let Some(link) = link.take() {
         link.connection.close(&mut repository.replica).await;
     }
@@ -804,16 +840,16 @@ fn connection_error(error: anyhow::Error) -> Result<ConnectionError> {
 
 /// Exponential backoff for one task. The delay grows with each attempt, until the caller resets it after a
 /// success.
-struct Retry {
+struct Backoff {
     min_delay: Duration,
     max_delay: Duration,
     attempts: u32,
     next_at: Instant,
 }
 
-impl Retry {
-    fn new(min_delay: Duration, max_delay: Duration) -> Retry {
-        Retry {
+impl Backoff {
+    fn new(min_delay: Duration, max_delay: Duration) -> Backoff {
+        Backoff {
             min_delay,
             max_delay,
             attempts: 0,
@@ -843,6 +879,6 @@ impl Retry {
     }
 
     fn reset(&mut self) {
-        *self = Retry::new(self.min_delay, self.max_delay);
+        *self = Backoff::new(self.min_delay, self.max_delay);
     }
 }

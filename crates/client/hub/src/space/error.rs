@@ -130,7 +130,7 @@ pub enum Warning {
     },
     /// A batch cannot be applied, and its author has lost access. The missing input may never arrive, so a
     /// sync does not wait for the batch.
-    Abandoned(Waiting),
+    Abandoned(WaitingBatch),
     /// An account's batches are withdrawn, and head no longer includes them.
     Withdrawn {
         /// The account.
@@ -168,19 +168,19 @@ impl fmt::Display for Warning {
 
 /// A standing batch, or a dependency of one, that cannot be applied yet.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Waiting {
+pub struct WaitingBatch {
     /// The batch's last record.
     pub record: RecordId,
     /// The author's account.
     pub author: String,
     /// The missing input.
-    pub missing: Missing,
+    pub missing: MissingInput,
 }
 
 /// An input that a batch waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Missing {
+pub enum MissingInput {
     /// The key that decrypts the record.
     Key,
     /// Another record of a split batch.
@@ -191,15 +191,15 @@ pub enum Missing {
     Upgrade,
 }
 
-impl fmt::Display for Waiting {
+impl fmt::Display for WaitingBatch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let missing = match self.missing {
-            Missing::Key => "its decryption key",
-            Missing::Part => "its remaining records",
-            Missing::Dependency => "an earlier change",
-            Missing::Upgrade => "an upgrade of hub, because it has an unknown format",
+            MissingInput::Key => "its decryption key",
+            MissingInput::Part => "its remaining records",
+            MissingInput::Dependency => "an earlier change",
+            MissingInput::Upgrade => "an upgrade of hub, because it has an unknown format",
         };
-        let Waiting { record, author, .. } = self;
+        let WaitingBatch { record, author, .. } = self;
         write!(
             f,
             "the change {record} by {author} is waiting for {missing}"

@@ -188,7 +188,8 @@ impl Store {
         blocks: impl Iterator<Item = &'a Block>,
     ) -> io::Result<Vec<(FileRef, Range<u32>)>> {
         let mut wanted: BTreeMap<_, (_, BTreeSet<u32>)> = BTreeMap::new();
-        for (file, block) in blocks.filter_map(|block| Some((self.state.index.file(block)?, block))) {
+        for (file, block) in blocks.filter_map(|block| Some((self.state.index.file(block)?, block)))
+        {
             let FileRef { id, size } = file.reference();
             let (_, chunks) = wanted.entry((size, id)).or_insert((file, BTreeSet::new()));
             chunks.extend(file.chunks_of(block));

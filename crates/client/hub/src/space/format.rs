@@ -305,7 +305,10 @@ impl Manifest {
     pub(super) fn check_blocks(&self, inline_length: usize) -> Result<(), Defect> {
         // Require a minimum size for all but a blob's last block. Otherwise a hostile member could list
         // tiny blocks that alternate between chunks, and each block would cost a decryption.
-        let mut leading = (self.blobs.iter()).flat_map(|(_, blocks)| blocks.iter().rev().skip(1));
+        let mut leading = self
+            .blobs
+            .iter()
+            .flat_map(|(_, blocks)| blocks.iter().rev().skip(1));
         if leading.any(|block| (block.length as usize) < MIN_BLOCK_SIZE) {
             return Err(Defect::InvalidBlob);
         }

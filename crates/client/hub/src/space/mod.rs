@@ -29,12 +29,12 @@ use hub_core::{BlobId, Frontier, History, Labels, OpId, ReplicaId};
 use minca_client::replica::{Replica, Write};
 use serde::{Deserialize, Serialize};
 
-pub use error::{Defect, Missing, SpaceError, Waiting, Warning};
+pub use error::{Defect, MissingInput, SpaceError, WaitingBatch, Warning};
 pub use fetch::{BorrowedPack, MissingBlob};
 pub use format::{RecordId, checkpoint_author};
 pub use name::{folder_name, set_folder_name};
 pub use pack::BlobReader;
-pub use rescue::{Cause, RescuePlan};
+pub use rescue::{RescuePlan, WithdrawalCause};
 pub use write::{BatchWriter, SealedBatch};
 
 use format::Label;
@@ -53,13 +53,13 @@ pub struct Store {
     state: State,
     history: History,
     /// Decoded batches that wait for a dependency.
-    pending: BTreeMap<RecordId, receive::Candidate>,
+    pending: BTreeMap<RecordId, receive::PendingBatch>,
     /// The records of an unknown format. They are not in the snapshot, so an upgrade decodes them again.
     unknown: HashSet<RecordId>,
     head: Frontier,
     labels: Labels,
     warnings: Vec<Warning>,
-    waiting: Vec<Waiting>,
+    waiting: Vec<WaitingBatch>,
 }
 
 /// The part of a [`Store`] that the snapshot holds, besides the history.
@@ -170,7 +170,7 @@ pub fn check_writable(replica: &mut Replica) -> Result<(), SpaceError> {
 
 /// The effect of a [`refresh`](Store::refresh) on head.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Changes {
+pub struct HeadChanges {
     /// Head is a different version.
     pub head_changed: bool,
     /// Head has lost ops, for a reason that the [warnings](Store::warnings) give.
@@ -216,7 +216,7 @@ impl Store {
 
     /// Returns the batches that belong in head, but cannot be applied yet. A batch that is needed only by
     /// authors who have lost access is reported in the [warnings](Store::warnings) instead.
-    pub fn waiting(&self) -> Vec<Waiting> {
+    pub fn waiting(&self) -> Vec<WaitingBatch> {
         self.waiting.clone()
     }
 

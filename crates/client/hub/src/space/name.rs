@@ -14,7 +14,10 @@ const COLLECTION: &str = "hub.name";
 pub fn folder_name(replica: &Replica) -> Option<String> {
     let versions = replica.store().versions_in(COLLECTION);
     let standing = versions.filter(|version| is_standing(replica, version.id().into()));
-    match replica.space().open(standing.max_by_key(|version| version.item())?) {
+    match replica
+        .space()
+        .open(standing.max_by_key(|version| version.item())?)
+    {
         OpenedBody::Body(body) => body.as_str().map(str::to_owned),
         _ => None,
     }

@@ -190,7 +190,14 @@ impl BlobIndex {
         self.packs.extend(packs);
         for (id, mut blocks) in blobs {
             blocks.iter_mut().for_each(|block| block.pack += first);
-            let place = |block: &Block| (self.pack(block), block.offset, block.stored_length, block.length);
+            let place = |block: &Block| {
+                (
+                    self.pack(block),
+                    block.offset,
+                    block.stored_length,
+                    block.length,
+                )
+            };
             let is_same = |known: &[Block]| known.iter().map(place).eq(blocks.iter().map(place));
             if self.locations(&id).any(is_same) {
                 continue;

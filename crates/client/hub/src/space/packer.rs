@@ -228,7 +228,10 @@ impl Packer {
         let fingerprint = first_bytes(hash.as_bytes());
         let index = reader.index;
         let known = self.known_blocks.get_or_insert_with(|| {
-            let mut blocks: Vec<_> = index.blocks().filter(|block| block.fingerprint != 0).collect();
+            let mut blocks: Vec<_> = index
+                .blocks()
+                .filter(|block| block.fingerprint != 0)
+                .collect();
             blocks.sort_unstable_by_key(|block| block.pack);
             blocks
                 .into_iter()
@@ -238,7 +241,11 @@ impl Packer {
         // Compare the bytes before reusing a block. This shows that this device has the block, and that the
         // block's author stated its true fingerprint.
         let known = known.get(&fingerprint).copied();
-        let known = known.filter(|block| reader.read_block(block).is_ok_and(|content| content == bytes));
+        let known = known.filter(|block| {
+            reader
+                .read_block(block)
+                .is_ok_and(|content| content == bytes)
+        });
         if let Some(block) = known.and_then(|block| self.reuse(index, &block)) {
             return Ok(block);
         }

@@ -19,14 +19,16 @@ use super::format::{
     provisional_id,
 };
 use super::pack::{BlobIndex, Pack};
-use super::{Batch, Changes, Defect, Missing, RecordId, SpaceError, Store, Waiting, Warning};
+use super::{
+    Batch, Defect, HeadChanges, MissingInput, RecordId, SpaceError, Store, WaitingBatch, Warning,
+};
 
 /// The rough cost of decoding a record, in units of replaying one op. The value only affects when a
 /// snapshot is due.
 const WORK_PER_RECORD: u64 = 32;
 
 /// A complete batch that has passed the checks that need no other batch.
-pub(super) struct Candidate {
+pub(super) struct PendingBatch {
     replica: ReplicaId,
     parts: Vec<RecordId>,
     manifest: Manifest,
@@ -35,16 +37,16 @@ pub(super) struct Candidate {
 }
 
 /// The batches that cannot be applied yet.
-type Blocked = BTreeMap<RecordId, Missing>;
+type BlockedBatches = BTreeMap<RecordId, MissingInput>;
 
 impl Store {
     /// Applies the records that have arrived, and updates head, labels and warnings. Needs no packs.
     ///
     /// # Errors
     /// [`SpaceError::InvalidBatch`] if the history refuses a checked op. Invalid records only cause warnings.
-    pub fn refresh(&mut self, replica: &Replica) -> Result<Changes, SpaceError> {
+    pub fn refresh(&mut self, replica: &Replica) -> Result<HeadChanges, SpaceError> {
         self.recheck_verdicts(replica);
-        let mut blocked = Blocked::new();
+        let mut blocked = BlockedBatches::new();
         self.decode_new_records(replica, &mut blocked);
         self.load_needed(replica);
         let applied = self.apply_pending(replica, &mut blocked);
@@ -54,7 +56,7 @@ impl Store {
         applied.map(|()| changes)
     }
 
-    fn decode_new_records(&mut self, replica: &Replica, blocked: &mut Blocked) {
+    fn decode_new_records(&mut self, replica: &Replica, blocked: &mut BlockedBatches) {
         let has_own_key = signed_with_own_key(replica);
         for version in replica.store().versions_in(COLLECTION) {
             let id = RecordId::from(version.id());
@@ -66,12 +68,12 @@ impl Store {
                 continue;
             }
             if self.unknown.contains(&id) {
-                blocked.insert(id, Missing::Upgrade);
+                blocked.insert(id, MissingInput::Upgrade);
                 continue;
             }
             let result = match Record::load(replica, id) {
                 Ok(None) => {
-                    blocked.insert(id, Missing::Key);
+                    blocked.insert(id, MissingInput::Key);
                     continue;
                 }
                 Ok(Some(Record { parts: None, .. })) => {
@@ -92,10 +94,10 @@ impl Store {
                     self.state.by_replica.entry(batch.replica).or_insert(id);
                     self.add_unsaved_work(WORK_PER_RECORD + batch.ops.len() as u64);
                 }
-                Ok(None) => drop(blocked.insert(id, Missing::Part)),
+                Ok(None) => drop(blocked.insert(id, MissingInput::Part)),
                 Err(Defect::UnknownFormat) => {
                     self.unknown.insert(id);
-                    blocked.insert(id, Missing::Upgrade);
+                    blocked.insert(id, MissingInput::Upgrade);
                 }
                 Err(defect) => self.exclude(id, defect),
             }
@@ -104,7 +106,10 @@ impl Store {
 
     /// Returns the retained batches and the direct dependencies of the pending ones.
     fn required_batches(&self) -> Vec<RecordId> {
-        let retained = (self.retained.iter()).filter_map(|id| self.state.by_replica.get(id));
+        let retained = self
+            .retained
+            .iter()
+            .filter_map(|id| self.state.by_replica.get(id));
         let deps = self.pending.values().flat_map(|batch| &batch.manifest.deps);
         retained.chain(deps).copied().collect()
     }
@@ -180,7 +185,7 @@ impl Store {
     fn apply_pending(
         &mut self,
         replica: &Replica,
-        blocked: &mut Blocked,
+        blocked: &mut BlockedBatches,
     ) -> Result<(), SpaceError> {
         // Each batch is queued with the number of its dependencies that are known to be settled.
         let mut queue: Vec<(RecordId, usize)> = self.pending.keys().map(|id| (*id, 0)).collect();
@@ -190,7 +195,7 @@ impl Store {
             let mut deps = candidate.manifest.deps.iter().enumerate().skip(settled);
             if let Some((settled, dep)) = deps.find(|(_, dep)| !self.is_settled(dep)) {
                 dependents.entry(*dep).or_default().push((id, settled));
-                blocked.insert(id, Missing::Dependency);
+                blocked.insert(id, MissingInput::Dependency);
                 continue;
             }
             match self.check_deps(&candidate.manifest) {
@@ -228,7 +233,7 @@ impl Store {
         let Some(candidate) = self.pending.remove(&id) else {
             return Ok(());
         };
-        let Candidate { manifest, ops, .. } = candidate;
+        let PendingBatch { manifest, ops, .. } = candidate;
         let packs = packs_of(id, &manifest);
         let version = replica.store().get(&id.version());
         let blocks = manifest.blobs.iter().map(|(_, blocks)| blocks.len() as u64);
@@ -260,7 +265,7 @@ impl Store {
         Ok(())
     }
 
-    fn update_head(&mut self) -> Changes {
+    fn update_head(&mut self) -> HeadChanges {
         let batches = &mut self.state.batches;
         let standing = batches.values().filter(|batch| batch.is_standing);
         let in_head = closure(standing.map(Batch::id).collect(), |id| {
@@ -294,14 +299,18 @@ impl Store {
         last_ops.retain(|op| !bases.contains(op));
         let previous = std::mem::replace(&mut self.head, last_ops.into());
         let is_kept = |op: &OpId| replicas.contains(&op.replica);
-        Changes {
+        HeadChanges {
             head_changed: previous != self.head,
             head_shrank: !previous.iter().all(is_kept),
         }
     }
 
-    fn update_reports(&mut self, replica: &Replica, blocked: &Blocked) {
-        let excluded = (self.state.excluded.iter()).filter(|(id, _)| is_standing(replica, **id));
+    fn update_reports(&mut self, replica: &Replica, blocked: &BlockedBatches) {
+        let excluded = self
+            .state
+            .excluded
+            .iter()
+            .filter(|(id, _)| is_standing(replica, **id));
         let excluded = excluded.map(|(&record, &defect)| Warning::Excluded {
             record,
             author: author(replica, record),
@@ -330,7 +339,7 @@ impl Store {
         });
         self.waiting.clear();
         for (&record, &missing) in blocked {
-            let waiting = || Waiting {
+            let waiting = || WaitingBatch {
                 record,
                 author: author(replica, record),
                 missing,
@@ -349,7 +358,7 @@ fn assemble(
     replica: &Replica,
     last: &Version,
     record: Record,
-) -> Result<Option<Candidate>, Defect> {
+) -> Result<Option<PendingBatch>, Defect> {
     let parts = record.parts.unwrap_or_default();
     let mut chunks = vec![record.data];
     let mut attached: BTreeSet<_> = file_refs(last).into_iter().collect();
@@ -386,7 +395,7 @@ fn assemble(
     if matches!(&manifest.label, Some(Label::Move(record)) if record.stamp.replica != replica_id) {
         return Err(Defect::ForeignReplicaId);
     }
-    Ok(Some(Candidate {
+    Ok(Some(PendingBatch {
         replica: replica_id,
         parts,
         manifest,

@@ -16,7 +16,7 @@ use super::{Batch, RecordId, SpaceError, Store};
 
 /// The reason that a batch was withdrawn.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Cause {
+pub enum WithdrawalCause {
     /// A copy of the device wrote with the same key (03 §6.5).
     Fork,
     /// The device key was revoked.
@@ -29,7 +29,7 @@ pub enum Cause {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RescuePlan {
     /// Each batch with its number of ops, and the cause.
-    pub batches: Vec<(RecordId, usize, Cause)>,
+    pub batches: Vec<(RecordId, usize, WithdrawalCause)>,
     /// The device key can no longer write, and must be replaced before the rescue.
     pub needs_new_key: bool,
 }
@@ -38,7 +38,8 @@ impl RescuePlan {
     /// Keeps the batches that a fork withdrew. The others were withdrawn deliberately, so they are
     /// rescued only on request.
     pub fn only_forks(mut self) -> RescuePlan {
-        self.batches.retain(|(_, _, cause)| *cause == Cause::Fork);
+        self.batches
+            .retain(|(_, _, cause)| *cause == WithdrawalCause::Fork);
         self
     }
 }
@@ -54,23 +55,26 @@ impl Store {
                 *writer == *key.to_string() && *collection == *COLLECTION && *from <= position
             });
             match (revocations.is_empty(), is_forked) {
-                (false, _) => Some(Cause::Revocation),
-                (true, true) => Some(Cause::Fork),
+                (false, _) => Some(WithdrawalCause::Revocation),
+                (true, true) => Some(WithdrawalCause::Fork),
                 (true, false) => None,
             }
         };
         let plan = |batch: &Batch| {
             let version = replica.store().get(&batch.id.version())?;
             let key = Did::parse(version.author().as_str()?).ok()?;
-            let cause = cause(&key, version.log().n).unwrap_or(Cause::Removal);
+            let cause = cause(&key, version.log().n).unwrap_or(WithdrawalCause::Removal);
             // After a fork, also rescue the other copy's batches, because that copy may be a lost disk.
             // After a revocation or a removal, rescue only this device's own batches, because the key's
             // other user may be a thief.
-            let is_wanted = cause == Cause::Fork || replica.store().is_own(&version.id());
+            let is_wanted = cause == WithdrawalCause::Fork || replica.store().is_own(&version.id());
             is_wanted.then_some((batch.id, batch.op_count, cause))
         };
         let has_own_key = signed_with_own_key(replica);
-        let withdrawn = (self.state.batches.values())
+        let withdrawn = self
+            .state
+            .batches
+            .values()
             .filter(|batch| !batch.is_in_head && batch.has_content() && has_own_key(batch.id));
         RescuePlan {
             batches: withdrawn.filter_map(plan).collect(),
@@ -119,7 +123,9 @@ impl Store {
             let batches = batches.filter(move |batch| filter(batch));
             batches.flat_map(|batch| batch.packs.iter().copied())
         };
-        let mut attached: HashSet<_> = packs(Batch::is_standing).map(|p| p.reference()).collect();
+        let mut attached: HashSet<_> = packs(Batch::is_standing)
+            .map(|pack| pack.reference())
+            .collect();
         let is_new = |pack: &PackFile| attached.insert(pack.reference());
         let manifest = Manifest {
             packs: packs(Batch::is_in_head).filter(is_new).collect(),

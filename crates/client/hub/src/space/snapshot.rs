@@ -97,7 +97,9 @@ fn restore(mut state: State, ops: Vec<Op>, replica: &Replica) -> Option<(State, 
     // Validate the excluded batches again: version 0.1.0 also excluded batches of an unknown format, and
     // every batch that depends on them.
     state.excluded.clear();
-    let mut records = (state.batches.keys())
+    let mut records = state
+        .batches
+        .keys()
         .chain(state.skipped.keys())
         .chain(&state.parts);
     if !records.all(|id| replica.store().contains(&id.version())) {

@@ -108,7 +108,7 @@ impl Peer {
         }
     }
 
-    fn pull_versions(&mut self, from: &Peer) -> Changes {
+    fn pull_versions(&mut self, from: &Peer) -> HeadChanges {
         for version in from.replica.store().versions() {
             self.receive(version);
         }
@@ -129,12 +129,12 @@ impl Peer {
         }
     }
 
-    fn pull(&mut self, from: &mut Peer) -> Changes {
+    fn pull(&mut self, from: &mut Peer) -> HeadChanges {
         self.pull_packs(from);
         self.pull_versions(from)
     }
 
-    fn refresh(&mut self) -> Changes {
+    fn refresh(&mut self) -> HeadChanges {
         self.store.refresh(&self.replica).unwrap()
     }
 
@@ -202,7 +202,7 @@ impl Peer {
         self.store.state.excluded.clone()
     }
 
-    fn missing(&self) -> Vec<Missing> {
+    fn missing(&self) -> Vec<MissingInput> {
         let waiting = self.store.waiting();
         waiting.iter().map(|waiting| waiting.missing).collect()
     }
@@ -313,11 +313,11 @@ fn a_batch_beyond_every_limit_applies_only_when_complete() {
     // This is also the state after a crash before the last record.
     let (last, parts) = versions.split_last().unwrap();
     parts[1..].iter().for_each(|part| b.receive(part));
-    assert_eq!(b.refresh(), Changes::default());
+    assert_eq!(b.refresh(), HeadChanges::default());
     assert_eq!((b.missing(), b.store.warnings()), (vec![], vec![]));
     b.receive(last);
     b.refresh();
-    assert_eq!(b.missing(), [Missing::Part]);
+    assert_eq!(b.missing(), [MissingInput::Part]);
     b.receive(&parts[0]);
     assert!(b.refresh().head_changed);
     assert_eq!(
@@ -470,7 +470,10 @@ fn removal_shrinks_head_except_for_dependencies_whose_packs_are_adopted() {
 
     removed.pull(&mut founder);
     let plan = removed.store.rescue_plan(&removed.replica);
-    assert!(matches!(plan.batches[..], [(_, 2, Cause::Removal)]));
+    assert!(matches!(
+        plan.batches[..],
+        [(_, 2, WithdrawalCause::Removal)]
+    ));
     assert!(
         removed
             .store
@@ -661,7 +664,7 @@ fn a_record_waits_for_its_key() {
         }
     }
     editor.refresh();
-    assert_eq!(editor.missing(), [Missing::Key]);
+    assert_eq!(editor.missing(), [MissingInput::Key]);
     editor.pull(&mut founder);
     assert_eq!(editor.summary(), founder.summary());
 }
@@ -731,7 +734,9 @@ fn a_revoked_device_is_rescued_only_on_request() {
     lost.pull(&mut kept);
     assert_eq!(lost.names(), ["before"]);
     let plan = lost.store.rescue_plan(&lost.replica);
-    assert!(matches!(plan.batches[..], [(_, 2, Cause::Revocation)]) && plan.needs_new_key);
+    assert!(
+        matches!(plan.batches[..], [(_, 2, WithdrawalCause::Revocation)]) && plan.needs_new_key
+    );
     assert_eq!(plan.clone().only_forks().batches, []);
     lost.replica.rotate_device_key().unwrap();
     lost.store.rescue(&mut lost.replica, &plan, now()).unwrap();
@@ -888,7 +893,11 @@ fn hostile_batches_are_excluded_without_blocking_others() {
     assert_eq!((honest.store.head().len(), honest.names().len()), (3, 2));
     let warnings = honest.store.warnings();
     assert_eq!(warnings.len(), expected.len());
-    assert!((warnings.iter()).all(|warning| warning.to_string().contains(&hostile.account())));
+    assert!(
+        warnings
+            .iter()
+            .all(|warning| warning.to_string().contains(&hostile.account()))
+    );
 }
 
 /// Returns records with a later format version, an unknown op, and an added field in the manifest
@@ -925,7 +934,9 @@ fn a_batch_of_an_unknown_format_and_its_dependents_wait_for_an_upgrade() {
         old.save();
         old.reopen();
         let missing = old.missing();
-        assert!(missing.contains(&Missing::Upgrade) && missing.contains(&Missing::Dependency));
+        assert!(
+            missing.contains(&MissingInput::Upgrade) && missing.contains(&MissingInput::Dependency)
+        );
         assert!(old.defects().is_empty());
         assert_eq!(old.names(), ["own"]);
     }
@@ -969,7 +980,11 @@ fn nothing_waits_for_the_batches_of_a_removed_member() {
     assert_eq!(founder.missing(), []);
     let warnings = founder.store.warnings();
     assert_eq!(warnings.len(), 5);
-    assert!((warnings.iter()).all(|warning| matches!(warning, Warning::Abandoned(_))));
+    assert!(
+        warnings
+            .iter()
+            .all(|warning| matches!(warning, Warning::Abandoned(_)))
+    );
 }
 
 #[test]

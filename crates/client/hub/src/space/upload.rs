@@ -20,7 +20,8 @@ impl Store {
     /// Returns the packs that this device has attached and must upload, because no host has confirmed them.
     pub fn unsent_packs(&self, replica: &Replica) -> HashSet<FileId> {
         let batches = self.state.batches.values();
-        let own = batches.filter(|batch| batch.is_standing && replica.store().is_own(&batch.id.version()));
+        let own = batches
+            .filter(|batch| batch.is_standing && replica.store().is_own(&batch.id.version()));
         let unconfirmed = own
             .flat_map(|batch| &batch.packs)
             .filter(|pack| !pack.is_confirmed(replica));
@@ -122,7 +123,9 @@ impl Store {
     fn blocks_in(&self, blob: &BlobId, packs: &HashSet<FileId>) -> Vec<(PackFile, &Block)> {
         let index = &self.state.index;
         let locations = index.locations(blob).map(|blocks| {
-            let files = blocks.iter().filter_map(|block| Some((index.file(block)?, block)));
+            let files = blocks
+                .iter()
+                .filter_map(|block| Some((index.file(block)?, block)));
             files
                 .filter(|(file, _)| packs.contains(&file.reference().id))
                 .collect::<Vec<_>>()

@@ -31,6 +31,15 @@ const CREATE: OFlags = OFlags::WRONLY
     .union(OFlags::EXCL)
     .union(OFlags::CLOEXEC);
 
+/// What a checkout is about to change.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum NextChange {
+    /// One of the user's files or directories.
+    Tree,
+    /// The index or the checkout marker.
+    StateFile,
+}
+
 /// Applies `plan` to a tree whose saved index is `saved`. `before_change` runs before each change of the
 /// tree or of the state files, and must write the checkout marker before the first change of the tree.
 pub(super) fn apply(
@@ -38,7 +47,7 @@ pub(super) fn apply(
     saved: &Index,
     plan: Plan,
     blobs: &mut impl BlobSource,
-    before_change: &mut dyn FnMut(bool) -> Result<(), Error>,
+    before_change: &mut dyn FnMut(NextChange) -> Result<(), Error>,
 ) -> Result<Checkout, Error> {
     let Plan {
         index,
@@ -67,7 +76,7 @@ pub(super) fn apply(
         };
         applier.stage(&mut steps, blobs)?;
         for step in &steps {
-            before_change(true)?;
+            before_change(NextChange::Tree)?;
             if let Err(reason) = applier.run(step) {
                 let path = step.path(&applier.checkout.index).to_owned();
                 applier.failed.entry(path).or_insert(reason);
@@ -78,11 +87,11 @@ pub(super) fn apply(
     }
     keep_old_entries(&mut checkout, &old, &outdated);
     checkout.index.remember_modes(&old);
-    before_change(false)?;
+    before_change(NextChange::StateFile)?;
     if checkout.index != *saved || !worktree.state_path(INDEX).exists() {
         worktree.save_index(&checkout.index)?;
     }
-    before_change(false)?;
+    before_change(NextChange::StateFile)?;
     crate::fs::remove(&worktree.state_path(MARKER))?;
     Ok(checkout)
 }
@@ -93,7 +102,7 @@ fn keep_old_entries(checkout: &mut Checkout, old: &Index, outdated: &[String]) {
     let mut kept = BTreeMap::new();
     for path in outdated.iter().filter(|path| old.node_at(path).is_some()) {
         for path in ancestors(path).take_while(|path| index.node_at(path).is_none()) {
-            let position = old.find(path, false).or_else(|| old.find(path, true));
+            let position = old.find_any(path);
             kept.extend(position.map(|at| (path, old.entries[at].clone())));
         }
     }
@@ -429,7 +438,9 @@ fn with_executable(mode: u32, executable: bool) -> u32 {
 
 /// Gives `file` the owner, group and permissions of `old`, and the executable bit if one is given.
 fn inherit_permissions(file: &File, old: &Metadata, executable: Option<bool>) -> io::Result<()> {
-    let mut mode = executable.map_or(old.mode() & 0o777, |executable| with_executable(old.mode(), executable));
+    let mut mode = executable.map_or(old.mode() & 0o777, |executable| {
+        with_executable(old.mode(), executable)
+    });
     let new = file.metadata()?;
     if (new.uid(), new.gid()) != (old.uid(), old.gid())
         && fchown(file, Some(old.uid()), Some(old.gid())).is_err()

@@ -32,7 +32,7 @@ pub enum Error {
         list(.0)
     )]
     UnrecordedChanges(Vec<String>),
-    /// These paths cannot be recorded; see [`Blocked`](super::Blocked).
+    /// These paths cannot be recorded; see [`BlockedPath`](super::BlockedPath).
     #[error("unmaterialized paths collide with {}; rename or remove the local files", list(.0))]
     Blocked(Vec<String>),
     /// The tree is between two versions.

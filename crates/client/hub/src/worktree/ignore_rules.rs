@@ -100,7 +100,9 @@ impl<'a> IgnoreRules<'a> {
 
     /// Whether `path` has been ignored since the last local edit of the rules.
     pub(super) fn is_withheld(&self, path: &str) -> bool {
-        (self.withheld.binary_search_by(|withheld| withheld.as_str().cmp(path))).is_ok()
+        self.withheld
+            .binary_search_by(|withheld| withheld.as_str().cmp(path))
+            .is_ok()
     }
 
     /// Whether a rule ignores `path` or one of its ancestors.

@@ -169,7 +169,8 @@ impl Index {
         let is_private = |entry: &&Entry| entry.stat.mode.is_some_and(|mode| mode & 0o044 != 0o044);
         let private = old.entries.iter().filter(is_private);
         self.modes.clone_from(&old.modes);
-        (self.modes).extend(private.filter_map(|entry| Some((entry.node, entry.stat.mode?))));
+        self.modes
+            .extend(private.filter_map(|entry| Some((entry.node, entry.stat.mode?))));
         if !self.modes.is_empty() {
             let present: HashSet<_> = self.entries.iter().map(|entry| entry.node).collect();
             self.modes.retain(|(node, _)| !present.contains(node));
@@ -199,24 +200,26 @@ impl Index {
 
     /// The node that is on disk at `path`.
     pub fn node_at(&self, path: &str) -> Option<NodeId> {
-        [false, true]
-            .into_iter()
-            .find_map(|is_directory| Some(self.entries[self.find(path, is_directory)?].node))
+        Some(self.entries[self.find_any(path)?].node)
     }
 
     /// The content that the file at `path` had when it was recorded or written.
     pub fn blob_at(&self, path: &str) -> Option<BlobId> {
-        self.entries[self.find(path, false)?].blob
+        self.entries[self.find_any(path)?].blob
     }
 
     /// The nodes and contents of the files on disk.
     pub fn files(&self) -> impl Iterator<Item = (NodeId, BlobId)> {
-        (self.entries.iter()).filter_map(|entry| Some((entry.node, entry.blob?)))
+        self.entries
+            .iter()
+            .filter_map(|entry| Some((entry.node, entry.blob?)))
     }
 
     /// The paths of the files on disk, and the contents that they had when they were recorded or written.
     pub fn contents(&self) -> impl Iterator<Item = (&str, BlobId)> {
-        (self.entries.iter()).filter_map(|entry| Some((&*entry.path, entry.blob?)))
+        self.entries
+            .iter()
+            .filter_map(|entry| Some((&*entry.path, entry.blob?)))
     }
 
     /// Accepts the present mounts, so that the next scan reports the files that they hide as deleted.
@@ -241,6 +244,19 @@ impl Index {
         let ids = nodes.chain(&mut base).filter(|id| id.replica == from);
         ids.for_each(|id| id.replica = to);
         self.target.version = base.into();
+    }
+
+    /// The position of the file or directory entry with this path.
+    pub(super) fn find_any(&self, path: &str) -> Option<usize> {
+        self.entries
+            .binary_search_by(|entry| entry.path.as_str().cmp(path))
+            .ok()
+    }
+
+    /// The position of the directory entry with this path.
+    pub(super) fn find_directory(&self, path: &str) -> Option<usize> {
+        self.find_any(path)
+            .filter(|&position| self.entries[position].is_directory())
     }
 
     /// The position of the entry with this path and kind.

@@ -182,7 +182,7 @@ impl Matching {
                 && self.entry_of[parent].is_none()
                 && let (old_parent, name) = split(&index.entries[entry].path)
                 && name == split(&item.path).1
-                && let Some(directory) = index.find(old_parent, true)
+                && let Some(directory) = index.find_directory(old_parent)
                 && self.item_of[directory].is_none()
             {
                 self.pair(parent, directory);

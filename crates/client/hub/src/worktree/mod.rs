@@ -35,16 +35,17 @@ use std::path::{Path, PathBuf};
 use hub_core::{BlobId, Frontier, Projection};
 use serde::{Deserialize, Serialize};
 
+use self::apply::NextChange;
 use self::directory::Cursor;
 pub use self::error::{BoxError, Error};
 pub use self::ignore_rules::FILE_NAME as IGNORE_FILE;
 use self::ignore_rules::IgnoreRules;
 pub use self::index::{Index, Reason};
-use self::moves::Moved;
+use self::moves::RenamedTree;
 use self::plan::{Occupant, Plan};
-pub use self::record::Recorded;
-pub use self::scan::{Blocked, Change, ChangeKind, MassDeletion, Scan};
-pub use self::walk::{Ignored, SkipReason, Skipped};
+pub use self::record::RecordOutcome;
+pub use self::scan::{BlockedPath, Change, ChangeKind, MassDeletion, Scan};
+pub use self::walk::{IgnoredPath, SkipReason, SkippedPath};
 use crate::fs::{self, StateError};
 
 /// The name of the directory, in the root, that holds hub's own files.
@@ -206,7 +207,7 @@ impl Worktree {
             return false;
         };
         paths.iter().all(|&path| {
-            let position = index.find(path, false).or_else(|| index.find(path, true));
+            let position = index.find_any(path);
             let Some(entry) = position.map(|position| &index.entries[position]) else {
                 return match std::fs::symlink_metadata(self.root.join(path)) {
                     Ok(metadata) => {
@@ -288,22 +289,24 @@ impl Worktree {
             return Err(Error::CheckoutInterrupted);
         }
         if local_changes == LocalChanges::Refuse && !is_resumed {
-            let unmoved = Moved::none(index, projection);
-            let refused = Plan::new(self, unmoved, wanted, local_changes, false)?.refused();
+            let unmoved = RenamedTree::none(index, projection);
+            let refused = Plan::new(self, unmoved, wanted, local_changes, is_resumed)?.refused();
             if !refused.is_empty() {
                 return Err(Error::UnrecordedChanges(refused));
             }
         }
         let mut has_marker = is_resumed;
-        let mut before_change = |changes_tree: bool| {
-            if changes_tree && !std::mem::replace(&mut has_marker, true) {
+        let mut before_change = |change: NextChange| {
+            if change == NextChange::Tree && !std::mem::replace(&mut has_marker, true) {
                 between_steps()?;
                 fs::write_state(&self.state_path(MARKER), MARKER_FORMAT, &wanted.target)?;
             }
             between_steps()
         };
-        let moved = Moved::none(index, projection)
-            .apply(self, wanted, is_resumed, &mut || before_change(true))?;
+        let moved =
+            RenamedTree::none(index, projection).apply(self, wanted, is_resumed, &mut || {
+                before_change(NextChange::Tree)
+            })?;
         let renames = moved.count;
         let plan = Plan::new(self, moved, wanted, local_changes, is_resumed)?;
         let checkout = apply::apply(self, index, plan, blobs, &mut before_change)?;

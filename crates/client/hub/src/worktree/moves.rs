@@ -18,7 +18,7 @@ use super::stat::Stat;
 use super::{Error, Index, Reason, Worktree};
 
 /// The state of the tree after the first phase of a checkout, which renames files and directories.
-pub(super) struct Moved {
+pub(super) struct RenamedTree {
     /// The index with the renames applied. Its target is still the old version.
     pub(super) index: Index,
     /// The paths at and below which the checkout must change nothing.
@@ -30,15 +30,15 @@ pub(super) struct Moved {
     pub(super) count: usize,
 }
 
-impl Moved {
+impl RenamedTree {
     /// Returns the state before any rename. The files that `projection` no longer tracks are left out of
     /// the index.
-    pub(super) fn none(index: &Index, projection: &Projection) -> Moved {
+    pub(super) fn none(index: &Index, projection: &Projection) -> RenamedTree {
         let mut index = index.clone();
         index
             .entries
             .retain(|entry| !projection.is_untracked(entry.node));
-        Moved {
+        RenamedTree {
             modes: index.modes.iter().copied().collect::<HashMap<_, _>>(),
             index,
             blocked: HashMap::new(),
@@ -53,7 +53,7 @@ impl Moved {
         wanted: &Index,
         is_resumed: bool,
         before_change: &mut dyn FnMut() -> Result<(), Error>,
-    ) -> Result<Moved, Error> {
+    ) -> Result<RenamedTree, Error> {
         let mut cursor = Cursor::new(worktree.root()).map_err(Error::io("."))?;
         let mut changed_paths = HashSet::new();
         let mut arriving = HashSet::new();
@@ -112,14 +112,17 @@ fn changed_mounts(
 ) -> HashMap<String, Reason> {
     let directories: HashSet<_> = changed.into_iter().flat_map(ancestors).collect();
     let mut is_changed = |entry: &Entry| {
-        let metadata = cursor.metadata(&entry.path).ok().filter(|metadata| metadata.is_dir());
+        let metadata = cursor
+            .metadata(&entry.path)
+            .ok()
+            .filter(|metadata| metadata.is_dir());
         metadata.is_some_and(|metadata| {
             index.is_mount_changed(worktree.root(), entry, &entry.path, &Stat::of(&metadata))
         })
     };
     let entries = directories
         .into_iter()
-        .filter_map(|path| Some(&index.entries[index.find(path, true)?]));
+        .filter_map(|path| Some(&index.entries[index.find_directory(path)?]));
     let changed = entries.filter(|entry| is_changed(entry));
     changed
         .map(|entry| (entry.path.clone(), Reason::MountChanged))
@@ -137,7 +140,7 @@ struct Mover<'a> {
     before_change: &'a mut dyn FnMut() -> Result<(), Error>,
     /// The paths to flush.
     changed: Vec<String>,
-    moved: Moved,
+    moved: RenamedTree,
 }
 
 impl Mover<'_> {
@@ -170,7 +173,9 @@ impl Mover<'_> {
         }
         if let Err(reason) = result {
             let paths = self.paths.get(&target.node).into_iter().chain([to]);
-            (self.moved.blocked).extend(paths.map(|path| (path.clone(), reason)));
+            self.moved
+                .blocked
+                .extend(paths.map(|path| (path.clone(), reason)));
         }
         Ok(())
     }
@@ -195,7 +200,12 @@ impl Mover<'_> {
     fn make_directories(&mut self, path: &str) -> Result<Result<(), Reason>, Error> {
         for path in ancestors(path).collect::<Vec<_>>().into_iter().rev() {
             let is_tracked = self.entries.get(path).is_some_and(Entry::is_directory);
-            if is_tracked && self.cursor.metadata(path).is_ok_and(|metadata| metadata.is_dir()) {
+            if is_tracked
+                && self
+                    .cursor
+                    .metadata(path)
+                    .is_ok_and(|metadata| metadata.is_dir())
+            {
                 continue;
             }
             if !is_tracked && let Err(reason) = self.vacate(path)? {
@@ -203,20 +213,28 @@ impl Mover<'_> {
             }
             let Some(wanted) = self
                 .wanted
-                .find(path, true)
+                .find_directory(path)
                 .map(|at| &self.wanted.entries[at])
             else {
                 continue;
             };
             (self.before_change)()?;
             let mode = Mode::from_raw_mode(
-                self.moved.modes.get(&wanted.node).map_or(0o777, |&mode| mode) as _,
+                self.moved
+                    .modes
+                    .get(&wanted.node)
+                    .map_or(0o777, |&mode| mode) as _,
             );
             let made = self
                 .cursor
                 .parent(path)
                 .and_then(|(parent, name)| mkdirat(parent, name, mode));
-            let Some(metadata) = self.cursor.metadata(path).ok().filter(|metadata| metadata.is_dir()) else {
+            let Some(metadata) = self
+                .cursor
+                .metadata(path)
+                .ok()
+                .filter(|metadata| metadata.is_dir())
+            else {
                 return Ok(Err(made.map_or_else(Reason::from, |()| Reason::Obstructed)));
             };
             let stat = Stat::of(&metadata);

@@ -14,7 +14,7 @@ use rustix::fs::FileType;
 use super::directory::Cursor;
 use super::ignore_rules::{FILE_NAME, IgnoreRules};
 use super::index::Entry;
-use super::moves::Moved;
+use super::moves::RenamedTree;
 use super::names::{self, ancestors, fold_case, split};
 use super::scan::{self, Content};
 use super::stat::{self, Identity, Stat};
@@ -59,7 +59,7 @@ pub(super) struct Plan {
     pub(super) old: Index,
     /// The paths that the plan does not update. Each keeps its entry from `old`, if it has an entry there.
     pub(super) outdated: Vec<String>,
-    /// The permissions for nodes that must be created again. See [`Moved::modes`].
+    /// The permissions for nodes that must be created again. See [`RenamedTree::modes`].
     pub(super) modes: HashMap<NodeId, u32>,
 }
 
@@ -67,7 +67,7 @@ impl Plan {
     /// Plans the steps from `moved` to `wanted`, the result of [`wanted_index`].
     pub(super) fn new(
         worktree: &Worktree,
-        moved: Moved,
+        moved: RenamedTree,
         wanted: &Index,
         local_changes: LocalChanges,
         resumed: bool,
@@ -296,7 +296,7 @@ impl Planner<'_> {
         let kept = old
             .kept
             .iter()
-            .filter(|path| wanted.find(path, true).is_none());
+            .filter(|path| wanted.find_directory(path).is_none());
         let mut unwanted: Vec<_> = removed
             .map(|(entry, _)| (&entry.path, (!entry.is_directory()).then_some(entry)))
             .chain(kept.map(|path| (path, None)))

@@ -12,18 +12,18 @@ use super::index::Entry;
 use super::names::{ancestors, split};
 use super::scan::Content;
 use super::stat::Stat;
-use super::{BoxError, Error, Index, Scan, SkipReason, Skipped, Target};
+use super::{BoxError, Error, Index, Scan, SkipReason, SkippedPath, Target};
 
 /// The result of [`Scan::record`].
 #[derive(Debug)]
-pub struct Recorded {
+pub struct RecordOutcome {
     /// The index to use once the draft's ops are committed. Even if there are no ops, its cached metadata
     /// may be newer than the old index's.
     ///
     /// The ops may change collision suffixes, so follow with a checkout of its base (hub §1.5).
     pub index: Index,
     /// The paths that could not be recorded, including the scan's.
-    pub skipped: Vec<Skipped>,
+    pub skipped: Vec<SkippedPath>,
 }
 
 impl Scan<'_> {
@@ -38,7 +38,7 @@ impl Scan<'_> {
         &self,
         draft: &mut Draft<'_>,
         mut store: impl FnMut(&mut File, u64) -> Result<BlobId, BoxError>,
-    ) -> Result<Recorded, Error> {
+    ) -> Result<RecordOutcome, Error> {
         if self.worktree.interrupted_checkout()?.is_some() {
             return Err(Error::CheckoutInterrupted);
         }
@@ -53,9 +53,13 @@ impl Scan<'_> {
         let unconfirmed = self.unconfirmed(&changes)?;
         if !unconfirmed.is_empty() {
             let reason = SkipReason::Unstable;
-            skipped.extend(unconfirmed.into_iter().map(|path| Skipped { path, reason }));
+            skipped.extend(
+                unconfirmed
+                    .into_iter()
+                    .map(|path| SkippedPath { path, reason }),
+            );
             let index = self.index.clone();
-            return Ok(Recorded { index, skipped });
+            return Ok(RecordOutcome { index, skipped });
         }
         let root = self.worktree.root();
         let mut cursor = Cursor::new(root).map_err(Error::io("."))?;
@@ -80,7 +84,7 @@ impl Scan<'_> {
                 Content::Different => match read(&mut cursor, &item.path, &mut store)? {
                     Ok((blob, stat)) => Some((Some(blob), stat)),
                     Err(reason) => {
-                        skipped.push(Skipped {
+                        skipped.push(SkippedPath {
                             path: item.path.clone(),
                             reason,
                         });
@@ -125,8 +129,11 @@ impl Scan<'_> {
             .iter()
             .filter(|item| item.is_directory && is_mount_point(&root.join(&item.path)));
         let unseen: HashSet<_> = self.unseen.iter().map(|entry| entry.node).collect();
-        let hidden = (self.index.mounts.iter()).filter_map(|mount| {
-            let node = self.index.node_at(mount).filter(|node| unseen.contains(node))?;
+        let hidden = self.index.mounts.iter().filter_map(|mount| {
+            let node = self
+                .index
+                .node_at(mount)
+                .filter(|node| unseen.contains(node))?;
             Some(&self.unseen.iter().find(|entry| entry.node == node)?.path)
         });
         let mounts = mounted
@@ -155,7 +162,7 @@ impl Scan<'_> {
             modes: Vec::new(),
         };
         index.remember_modes(self.index);
-        Ok(Recorded { index, skipped })
+        Ok(RecordOutcome { index, skipped })
     }
 
     /// Creates or moves the node of an item, if necessary. `old` is the entry whose node the item keeps.

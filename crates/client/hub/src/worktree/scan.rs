@@ -11,7 +11,7 @@ use super::ignore_rules::is_being_saved;
 use super::index::Entry;
 use super::matching::Matching;
 use super::names::{ancestors, fold_case, join, split};
-use super::walk::{Ignored, Item, Listing, SkipReason, Skipped, walk};
+use super::walk::{IgnoredPath, Item, Listing, SkipReason, SkippedPath, walk};
 use super::{Error, Index, Reason, Worktree, parallel, stat};
 
 /// The minimum number of deleted files that can count as a mass deletion.
@@ -49,7 +49,7 @@ pub enum ChangeKind {
 /// A path on disk that cannot be recorded, because it differs only in case from paths that already clash
 /// with each other (hub §1.5).
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Blocked {
+pub struct BlockedPath {
     /// The path on disk.
     pub path: String,
     /// The clashing paths.
@@ -161,7 +161,12 @@ impl<'a> Scan<'a> {
     /// The number of deleted files, including those in deleted directories.
     pub fn deleted_files(&self) -> usize {
         let files = self.missing_entries().filter(|entry| !entry.is_directory());
-        files.count() - self.unseen.iter().filter(|entry| !entry.is_directory()).count()
+        files.count()
+            - self
+                .unseen
+                .iter()
+                .filter(|entry| !entry.is_directory())
+                .count()
     }
 
     /// Returns the deletions if they need the user's confirmation: most files are deleted, a mount point is
@@ -173,7 +178,10 @@ impl<'a> Scan<'a> {
         let is_most =
             deleted + recent >= MIN_MASS_DELETION && 2 * (deleted + recent) > total + recent;
         let has_mount = |entry: &&Entry| {
-            (self.index.mounts.iter()).any(|mount| ancestors(mount).any(|path| path == entry.path))
+            self.index
+                .mounts
+                .iter()
+                .any(|mount| ancestors(mount).any(|path| path == entry.path))
         };
         (deleted > 0
             && (is_most || self.index.is_deletion_pending || self.deleted.iter().any(has_mount)))
@@ -215,7 +223,9 @@ impl<'a> Scan<'a> {
         let removed = index
             .entries
             .extract_if(.., |entry| gone.contains(&entry.node));
-        (index.unmaterialized).extend(removed.map(|entry| (entry.path, Reason::Missing)));
+        index
+            .unmaterialized
+            .extend(removed.map(|entry| (entry.path, Reason::Missing)));
         index.remember_modes(self.index);
         index
     }
@@ -240,7 +250,7 @@ impl<'a> Scan<'a> {
     }
 
     /// The untracked ignored paths, sorted.
-    pub fn ignored(&self) -> &[Ignored] {
+    pub fn ignored(&self) -> &[IgnoredPath] {
         &self.listing.ignored
     }
 
@@ -259,12 +269,12 @@ impl<'a> Scan<'a> {
     }
 
     /// The paths that cannot be recorded, sorted.
-    pub fn skipped(&self) -> &[Skipped] {
+    pub fn skipped(&self) -> &[SkippedPath] {
         &self.listing.skipped
     }
 
     /// The paths that make [`Self::record`] fail, sorted.
-    pub fn blocked(&self) -> Vec<Blocked> {
+    pub fn blocked(&self) -> Vec<BlockedPath> {
         let mut clashes: HashMap<_, Vec<_>> = HashMap::new();
         for (path, _) in self
             .index
@@ -284,7 +294,7 @@ impl<'a> Scan<'a> {
         let mut blocked: Vec<_> = untracked
             .filter_map(|item| {
                 let unmaterialized = clashes.get(&fold_case(&item.path))?.clone();
-                Some(Blocked {
+                Some(BlockedPath {
                     path: item.path.clone(),
                     unmaterialized,
                 })
@@ -394,7 +404,7 @@ impl<'a> Scan<'a> {
             .filter(|(_, item)| item.is_none())
         {
             let (parent, name) = split(&entry.path);
-            let parent_on_disk = match index.find(parent, true) {
+            let parent_on_disk = match index.find_directory(parent) {
                 None => Some(""),
                 Some(parent) => {
                     self.matching.item_of[parent].map(|item| self.listing.items[item].path.as_str())

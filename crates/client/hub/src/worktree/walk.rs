@@ -14,7 +14,7 @@ use super::{Error, Index, Reason, STATE_DIRECTORY, parallel};
 
 /// The top-most path of an ignored subtree.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Ignored {
+pub struct IgnoredPath {
     /// The path.
     pub path: String,
     /// Whether a default rule ignores the path, rather than a rule in `.hubignore`.
@@ -26,7 +26,7 @@ pub struct Ignored {
 
 /// A path on disk that cannot be recorded.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Skipped {
+pub struct SkippedPath {
     /// The path, with invalid UTF-8 replaced.
     pub path: String,
     /// The cause.
@@ -93,10 +93,10 @@ pub(super) struct Item {
 pub(super) struct Listing {
     /// The files and directories found. A directory precedes its contents.
     pub(super) items: Vec<Item>,
-    pub(super) ignored: Vec<Ignored>,
+    pub(super) ignored: Vec<IgnoredPath>,
     /// The paths that cannot be recorded. A tracked path at or below a skipped path does not count as
     /// deleted.
-    pub(super) skipped: Vec<Skipped>,
+    pub(super) skipped: Vec<SkippedPath>,
     /// The next value of [`Index::withheld`].
     pub(super) withheld: Vec<String>,
     /// The index's kept directories that still contain nothing to record. They are not in `items`.
@@ -151,7 +151,7 @@ pub(super) fn walk(root: &Path, index: &Index) -> Result<Listing, Error> {
 
 impl Listing {
     pub(super) fn skip(&mut self, path: String, reason: SkipReason) {
-        self.skipped.push(Skipped { path, reason });
+        self.skipped.push(SkippedPath { path, reason });
     }
 
     fn hide_kept_directories(&mut self, index: &Index) {
@@ -232,7 +232,7 @@ impl Walker<'_> {
             .or_else(|| self.rules.rule(&path, is_directory))
             .or_else(|| was_ignored().then_some(Rule::Former));
         if rule.is_some() && tracked.or_else(was_tracked).is_none() {
-            listing.ignored.push(Ignored {
+            listing.ignored.push(IgnoredPath {
                 path,
                 by_default: rule == Some(Rule::Default),
                 is_former: rule == Some(Rule::Former),
@@ -249,7 +249,8 @@ impl Walker<'_> {
             let stat = Stat::of(&child.metadata()?);
             let directory = is_directory.then(|| tracked.or_else(was_tracked)).flatten();
             if directory.is_some_and(|at| {
-                (self.index).is_mount_changed(self.root, &self.index.entries[at], &path, &stat)
+                self.index
+                    .is_mount_changed(self.root, &self.index.entries[at], &path, &stat)
             }) {
                 listing.skip(path, SkipReason::MountChanged);
                 return Ok(());

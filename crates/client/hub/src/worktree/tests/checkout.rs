@@ -267,7 +267,9 @@ fn changes_to_an_outdated_path_do_not_undo_what_never_reached_the_disk() {
         files("d/edited=mine d/removed=new e/pending=new")
     );
     let head = tree.history.tree(tree.index().base()).unwrap();
-    assert!(matches!(head.conflicts(), [conflict] if conflict.node == nodes[0] && !conflict.settled));
+    assert!(
+        matches!(head.conflicts(), [conflict] if conflict.node == nodes[0] && !conflict.settled)
+    );
 }
 
 #[test]

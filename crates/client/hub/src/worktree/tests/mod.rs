@@ -192,7 +192,7 @@ impl Fixture {
     fn record_with(
         &mut self,
         mut after_read: impl FnMut(&str),
-    ) -> Result<(Vec<Op>, Vec<Skipped>), Error> {
+    ) -> Result<(Vec<Op>, Vec<SkippedPath>), Error> {
         let worktree = self.worktree.clone();
         let index = self.index();
         let (ops, recorded) = self.author(index.base(), |draft, blobs| {
@@ -251,7 +251,7 @@ impl Fixture {
         let projection = self.projection(version);
         let wanted =
             plan::wanted_index(self.worktree.root(), &target, &projection, self.folds_case);
-        (self.worktree).update(
+        self.worktree.update(
             &index,
             &wanted,
             &projection,

@@ -360,7 +360,7 @@ fn a_deletion_or_rename_is_recorded_only_if_a_second_scan_confirms_it() {
         assert_eq!((ops, &recorded.index), (vec![], &index));
         assert_eq!(
             recorded.skipped,
-            [Skipped {
+            [SkippedPath {
                 path: from.into(),
                 reason: SkipReason::Unstable
             }]
@@ -377,7 +377,7 @@ fn a_symlink_or_an_unmounted_directory_hides_paths_without_deleting_them() {
     let mut tree = Fixture::new("photos/a=1 disk/b=2 gone=3");
     let mut index = tree.index();
     index.mounts.push("disk".into());
-    let mounted = index.find("disk", true).unwrap();
+    let mounted = index.find_directory("disk").unwrap();
     index.entries[mounted].stat = Default::default();
     tree.worktree.save_index(&index).unwrap();
     for path in ["photos", "disk/b", "gone"] {

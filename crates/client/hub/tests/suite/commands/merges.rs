@@ -3,7 +3,9 @@
 use super::fixture::{Directory, assert_contains, column};
 
 fn sync(directories: &[&Directory]) {
-    directories.iter().for_each(|directory| drop(directory.sync()));
+    directories
+        .iter()
+        .for_each(|directory| drop(directory.sync()));
 }
 
 fn conflicts(directory: &Directory) -> Vec<String> {

@@ -46,7 +46,9 @@ fn lines_below(path: &Path) -> Vec<String> {
     let texts = files
         .iter()
         .filter(|path| !path.to_str().unwrap().contains("/.hub/"));
-    let texts: Vec<_> = texts.map(|path| fs::read_to_string(path).unwrap()).collect();
+    let texts: Vec<_> = texts
+        .map(|path| fs::read_to_string(path).unwrap())
+        .collect();
     texts
         .iter()
         .flat_map(|content| content.lines())
@@ -208,9 +210,9 @@ impl Session {
                 .as_array()
                 .unwrap()
                 .clone();
-            let steps = conflicts
-                .iter()
-                .flat_map(|conflict| ["show", "resolve"].map(|list| conflict[list].as_array().unwrap()));
+            let steps = conflicts.iter().flat_map(|conflict| {
+                ["show", "resolve"].map(|list| conflict[list].as_array().unwrap())
+            });
             let commands: Vec<_> = steps.flatten().map(|step| text(&step["command"])).collect();
             let reads: Vec<_> = commands
                 .iter()
@@ -218,7 +220,10 @@ impl Session {
                 .cloned()
                 .collect();
             found.extend(device.shell(&reads.join("\n")).lines().map(str::to_owned));
-            match commands.iter().find(|command| command.starts_with("hub restore")) {
+            match commands
+                .iter()
+                .find(|command| command.starts_with("hub restore"))
+            {
                 Some(restore) if !self.wanted.is_subset(&found) => device.shell(restore),
                 _ => break,
             };
