@@ -4,8 +4,10 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{Args, Parser, Subcommand};
+use clap::{Parser, Subcommand};
 use client_cli::member::parse_lifetime;
+
+use crate::repository::AccountArgs;
 
 /// What `--version` prints after the program's name.
 const VERSION: &str = if cfg!(debug_assertions) {
@@ -33,26 +35,6 @@ pub struct Cli {
     pub(super) account: AccountArgs,
     #[command(subcommand)]
     pub(super) command: Command,
-}
-
-/// The flags that locate and unlock the account.
-#[derive(Debug, Args)]
-#[command(next_help_heading = "Account options")]
-pub(crate) struct AccountArgs {
-    /// The account's data folder. `init` and `clone` default to $HOLDFAST_MEMBER or
-    /// $XDG_DATA_HOME/holdfast/member, and remember it.
-    #[arg(long, global = true, value_name = "DIR")]
-    pub(crate) folder: Option<PathBuf>,
-    /// The directory with the key that unlocks the account on this device. `init` and `clone`
-    /// default to $HOLDFAST_MEMBER_STATE or $XDG_STATE_HOME/holdfast, and remember it.
-    #[arg(long, global = true, value_name = "DIR")]
-    pub(crate) state: Option<PathBuf>,
-    /// The account's id, name or DID, if the data folder has several.
-    #[arg(long, global = true)]
-    pub(crate) account: Option<String>,
-    /// File with the passphrase or the recovery code. Overrides HOLDFAST_PASSPHRASE and the prompt.
-    #[arg(long, global = true, value_name = "FILE")]
-    pub(crate) passphrase_file: Option<PathBuf>,
 }
 
 #[derive(Debug, Subcommand)]

@@ -4,15 +4,18 @@ use std::collections::HashSet;
 use std::fmt;
 
 use anyhow::Result;
-use client_cli::member::{escape_control, take_messages};
+use client_cli::member::{FolderArgs, escape_control, take_messages};
 use minca_client::Member;
 use minca_client::folder::entry::SpaceEntry;
 use serde::Serialize;
 
 use super::Session;
-use super::member::account_flags;
-use super::setup::SPACE_NAME;
+use crate::repository::{Location, state_from_environment};
 use crate::space::folder_name;
+
+/// The name of every space that hub creates. The host can read a space's name, so the folder's real name is
+/// stored separately.
+pub(super) const SPACE_NAME: &str = "hub";
 
 #[derive(Serialize)]
 pub(super) struct Folders {
@@ -80,4 +83,24 @@ pub(super) async fn sync_records(member: &mut Member, session: &Session<'_>) -> 
         session.console.notify(&message);
     }
     Ok(())
+}
+
+/// Returns the flags that select the account: those given, or else those of the working directory.
+fn account_flags(session: &Session<'_>) -> Result<FolderArgs> {
+    let flags = session.account;
+    let location = Location::discover().ok().filter(|_| flags.folder.is_none());
+    let config = location.map(|location| location.config()).transpose()?;
+    let (folder, state, account) = config.map_or_else(Default::default, |config| {
+        (Some(config.folder), config.state, Some(config.account))
+    });
+    Ok(FolderArgs::new(
+        flags.folder.clone().or(folder),
+        flags
+            .state
+            .clone()
+            .or(state)
+            .or_else(state_from_environment),
+        flags.account.clone().or(account),
+        flags.passphrase_file.clone(),
+    ))
 }

@@ -9,7 +9,7 @@ use client_cli::member::{self, FolderArgs, HostChange, MemberArgs};
 
 use super::Session;
 use super::hosts::{self, Departure};
-use crate::repository::{Location, state_from_environment};
+use crate::repository::Location;
 
 /// Manage the account: its members, keys, hosts and recovery.
 ///
@@ -64,24 +64,4 @@ pub(super) async fn run(session: &Session<'_>, arguments: &[OsString]) -> Result
         }
         _ => member::run(args, &mut stdout()).await,
     }
-}
-
-/// Returns the flags that select the account: those given, or else those of the working directory.
-pub(super) fn account_flags(session: &Session<'_>) -> Result<FolderArgs> {
-    let flags = session.account;
-    let location = Location::discover().ok().filter(|_| flags.folder.is_none());
-    let config = location.map(|location| location.config()).transpose()?;
-    let (folder, state, account) = config.map_or_else(Default::default, |config| {
-        (Some(config.folder), config.state, Some(config.account))
-    });
-    Ok(FolderArgs::new(
-        flags.folder.clone().or(folder),
-        flags
-            .state
-            .clone()
-            .or(state)
-            .or_else(state_from_environment),
-        flags.account.clone().or(account),
-        flags.passphrase_file.clone(),
-    ))
 }

@@ -20,11 +20,12 @@ use std::process::ExitCode;
 use anyhow::{Context, Result};
 use clap::CommandFactory;
 
-pub(crate) use args::AccountArgs;
 pub use args::Cli;
 
 use crate::console::Console;
-use crate::repository::{Edit, Location, Login, RecordOptions, Repair, Repository, SyncOptions};
+use crate::repository::{
+    AccountArgs, Edit, Location, Login, RecordOptions, Repair, Repository, SyncOptions,
+};
 use args::Command;
 
 /// Runs a command and prints its result or its error. `-C` changes the process's directory.

@@ -13,14 +13,11 @@ use serde::Serialize;
 use units::plural;
 
 use super::Session;
+use super::folders::SPACE_NAME;
 use super::sync::list_conflicts;
 use crate::console::{Console, short};
 use crate::repository::{ConflictReport, IfNoAccount, Location, Login, Repository, SyncOptions};
 use crate::worktree::STATE_DIRECTORY;
-
-/// The name of every space that hub creates. The host can read a space's name, so the folder's real name is
-/// stored separately.
-pub(super) const SPACE_NAME: &str = "hub";
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]

@@ -8,7 +8,7 @@ use std::{fmt, io};
 use anyhow::{Result, ensure};
 use client_cli::member::escape_control;
 use clock::UnixTime;
-use hub_core::{BlobId, Draft, Frontier, Kind};
+use hub_core::{BlobId, Draft, Frontier, Kind, NodeId, Projection, ROOT};
 use minca_record::version::Version;
 use serde::Serialize;
 
@@ -364,4 +364,14 @@ impl BlobSource for Blobs<'_> {
 /// Splits a path into its parent, which is empty for the root, and its name.
 pub(super) fn split(path: &str) -> (&str, &str) {
     path.rsplit_once('/').unwrap_or(("", path))
+}
+
+/// Returns the node of the directory at `path`, which is empty for the root.
+pub(super) fn directory_at(paths: &Projection, path: &str) -> Option<NodeId> {
+    let entry = paths
+        .get(path)
+        .filter(|entry| entry.kind == Kind::Directory);
+    entry
+        .map(|entry| entry.node)
+        .or(path.is_empty().then_some(ROOT))
 }

@@ -9,8 +9,7 @@ use hub_core::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::changes::split;
-use super::edits::directory_at;
+use super::changes::{directory_at, split};
 use crate::console::{shell_word, short_id};
 use crate::worktree::{Index, Worktree};
 

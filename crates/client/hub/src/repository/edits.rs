@@ -5,10 +5,10 @@ use std::io::Write;
 
 use anyhow::{Context, Result, bail, ensure};
 use clock::UnixTime;
-use hub_core::{Draft, Frontier, Kind, NodeId, Op, OpId, Projection, ROOT};
+use hub_core::{Draft, Frontier, Kind, NodeId, Op, OpId, Projection};
 use minca_record::version::Version;
 
-use super::changes::{RecordOptions, split};
+use super::changes::{RecordOptions, directory_at, split};
 use super::{Change, Repository, conflicts};
 use crate::space::BatchWriter;
 use crate::worktree::{IGNORE_FILE, LocalChanges, Target};
@@ -166,13 +166,4 @@ impl Repository {
 fn existing(paths: &Projection, path: &str) -> Result<hub_core::Entry> {
     let entry = paths.get(path).copied();
     entry.with_context(|| format!("{path:?} is not a tracked file or directory"))
-}
-
-pub(super) fn directory_at(paths: &Projection, path: &str) -> Option<NodeId> {
-    let entry = paths
-        .get(path)
-        .filter(|entry| entry.kind == Kind::Directory);
-    entry
-        .map(|entry| entry.node)
-        .or(path.is_empty().then_some(ROOT))
 }

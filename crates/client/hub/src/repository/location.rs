@@ -4,6 +4,7 @@ use std::path::{Component, Path, PathBuf};
 use std::{env, fs, io};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
+use clap::Args;
 use client_cli::member::FolderArgs;
 use minca_client::Member;
 use minca_client::folder::DataFolder;
@@ -13,11 +14,30 @@ use serde::{Deserialize, Serialize};
 
 use super::lock::Lock;
 use super::summary::Summary;
-use crate::commands::AccountArgs;
 use crate::console::{Console, shell_word};
 use crate::worktree::{STATE_DIRECTORY, Worktree};
 
 const CONFIG: &str = "config";
+
+/// The flags that locate and unlock the account.
+#[derive(Debug, Args)]
+#[command(next_help_heading = "Account options")]
+pub(crate) struct AccountArgs {
+    /// The account's data folder. `init` and `clone` default to $HOLDFAST_MEMBER or
+    /// $XDG_DATA_HOME/holdfast/member, and remember it.
+    #[arg(long, global = true, value_name = "DIR")]
+    pub(crate) folder: Option<PathBuf>,
+    /// The directory with the key that unlocks the account on this device. `init` and `clone`
+    /// default to $HOLDFAST_MEMBER_STATE or $XDG_STATE_HOME/holdfast, and remember it.
+    #[arg(long, global = true, value_name = "DIR")]
+    pub(crate) state: Option<PathBuf>,
+    /// The account's id, name or DID, if the data folder has several.
+    #[arg(long, global = true)]
+    pub(crate) account: Option<String>,
+    /// File with the passphrase or the recovery code. Overrides HOLDFAST_PASSPHRASE and the prompt.
+    #[arg(long, global = true, value_name = "FILE")]
+    pub(crate) passphrase_file: Option<PathBuf>,
+}
 
 /// The contents of `.hub/config`, which is JSON.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

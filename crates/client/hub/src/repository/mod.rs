@@ -46,7 +46,7 @@ pub(crate) use completeness::{Repair, UnsentFile};
 pub(crate) use conflicts::ConflictReport;
 pub(crate) use edits::Edit;
 pub(crate) use handover::{Handover, hand_over_space};
-pub(crate) use location::{IfNoAccount, Location, Login, state_from_environment};
+pub(crate) use location::{AccountArgs, IfNoAccount, Location, Login, state_from_environment};
 pub(crate) use merge::{MAX_TEXT_BYTES, is_comparable};
 pub(crate) use summary::Summary;
 pub(crate) use sync::SyncOptions;

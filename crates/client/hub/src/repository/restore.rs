@@ -8,8 +8,7 @@ use hub_core::{
     Draft, DraftError, Entry, Frontier, History, Kind, NodeId, Payload, Projection, ROOT, Tree,
 };
 
-use super::changes::split;
-use super::edits::directory_at;
+use super::changes::{directory_at, split};
 use super::{Change, Repository};
 use crate::worktree::LocalChanges;
 
