@@ -84,7 +84,7 @@ impl Authenticator {
             return Ok(Some(self.bootstrap_operator()));
         }
         let found = self.context.named_operator(name).await?;
-        Ok(found.filter(|it| (self.context.clock)() < it.expires_at))
+        Ok(found.filter(|operator| (self.context.clock)() < operator.expires_at))
     }
 
     /// The holder of `token`. A refusal is recorded in the audit log.
@@ -102,8 +102,8 @@ impl Authenticator {
         };
         let mut event = AuditEvent::new("login");
         match named {
-            Some(it) if are_equal(hash.digest(), it.token_hash.digest()) => return Ok(it),
-            Some(it) => event = event.target(it.name),
+            Some(operator) if are_equal(hash.digest(), operator.token_hash.digest()) => return Ok(operator),
+            Some(operator) => event = event.target(operator.name),
             None => {}
         }
         let store = &self.context.store;

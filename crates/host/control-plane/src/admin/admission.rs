@@ -152,7 +152,7 @@ impl Admin {
             return Ok(AccountView::admitted(found));
         }
         let mut pending = self.pending_accounts().await?;
-        pending.retain(|it| it.account == text || it.code() == text);
+        pending.retain(|account| account.account == text || account.code() == text);
         match pending.len() {
             0 | 1 => Ok(pending.pop()),
             _ => Err(AdminError::conflict(
@@ -184,7 +184,7 @@ impl Admin {
     async fn parse_account(&self, text: &str) -> Result<Did, AdminError> {
         self.require_private_host()?;
         let found = self.find_account(text.trim()).await?;
-        Did::parse(found.as_ref().map_or(text.trim(), |it| &it.account)).map_err(|_| {
+        Did::parse(found.as_ref().map_or(text.trim(), |view| &view.account)).map_err(|_| {
             AdminError::not_found("expected an account's DID, or the code of a pending account")
         })
     }

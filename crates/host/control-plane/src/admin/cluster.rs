@@ -166,7 +166,7 @@ fn problems(snapshot: &ClusterSnapshot) -> (Vec<String>, Vec<String>) {
     for (id, report) in snapshot
         .processes
         .iter()
-        .filter(|(_, it)| it.links.is_some())
+        .filter(|(_, report)| report.links.is_some())
     {
         let subject = format!(
             "Front-end {:.8} ({}) has a fault",

@@ -84,7 +84,7 @@ pub(super) async fn erase(
     if request.confirmation != view.confirmation {
         return Err(AdminError::conflict(OUT_OF_DATE));
     }
-    let bytes: u64 = plan.deleted_spaces().map(|it| it.bytes).sum();
+    let bytes: u64 = plan.deleted_spaces().map(|planned| planned.bytes).sum();
     let spaces = (plan.deleted_spaces().count() as u64).counted("space");
     let event = AuditEvent::new("erase").target(view.subscriptions.join(" "));
     let event = event.detail(format!("{spaces}, {}", bytes.size()));
@@ -122,11 +122,11 @@ impl Admin {
                  To remove a pending or admitted account, deny it",
             ));
         }
-        let carries = plan.subscriptions.iter().flat_map(|it| &it.carry);
+        let carries = plan.subscriptions.iter().flat_map(|subscription| &subscription.carry);
         let renewals = plan
             .subscriptions
             .iter()
-            .map(|it| it.lifecycle.renewals.len());
+            .map(|subscription| subscription.lifecycle.renewals.len());
         let mut view = ErasureView {
             subscriptions: plan.ids.iter().map(ToString::to_string).collect(),
             accounts: carries.map(|carry| carry.account.to_string()).collect(),
@@ -204,7 +204,7 @@ impl Admin {
             }
             if let Some(carry) = &subscription.carry
                 && (self.store.subscriptions_of(&carry.account).await?.iter())
-                    .any(|it| is_other(&it.id))
+                    .any(|sibling| is_other(&sibling.id))
             {
                 warnings.push(
                     "Other subscriptions name the same account. They remain, and may belong to other people."
@@ -212,11 +212,11 @@ impl Admin {
                 );
             }
         }
-        let is_shared = |it: &&PlannedSpace| it.kept_because == Some(KeepReason::OtherSubscriber);
+        let is_shared = |planned: &&PlannedSpace| planned.kept_because == Some(KeepReason::OtherSubscriber);
         for PlannedSpace { space, .. } in plan.spaces.iter().filter(is_shared) {
             let references = self.store.references(space).await?.unwrap_or_default();
             let own = SubscriptionId::Space(*space);
-            let pays_for_itself = |(it, _): &(Reference, bool)| *it == Reference::SelfFunded;
+            let pays_for_itself = |(reference, _): &(Reference, bool)| *reference == Reference::SelfFunded;
             if references.by_subscriptions.iter().any(pays_for_itself) && is_other(&own) {
                 warnings.push(format!(
                     "The space {space} has its own subscription, which remains. Any member may be paying for it."
@@ -267,10 +267,10 @@ impl ErasureView {
                 .map(|address| format!("Removes the address {address}.")),
         );
         let mut spaces: Vec<_> = self.spaces.iter().collect();
-        spaces.sort_by_key(|it| it.kept_because.is_some());
-        lines.extend(spaces.into_iter().map(|it| match &it.kept_because {
-            None => format!("Deletes the space {} ({}).", it.space, it.bytes.size()),
-            Some(reason) => format!("Keeps the space {}, because {reason}.", it.space),
+        spaces.sort_by_key(|planned| planned.kept_because.is_some());
+        lines.extend(spaces.into_iter().map(|planned| match &planned.kept_because {
+            None => format!("Deletes the space {} ({}).", planned.space, planned.bytes.size()),
+            Some(reason) => format!("Keeps the space {}, because {reason}.", planned.space),
         }));
         lines
     }

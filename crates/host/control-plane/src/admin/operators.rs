@@ -64,7 +64,7 @@ pub(super) async fn list_operators(
 ) -> Result<Json<Vec<OperatorView>>, AdminError> {
     let decisions = admin.store.operators().await?;
     let now = (admin.clock)();
-    let views = decisions.into_iter().filter_map(|it| match it.content {
+    let views = decisions.into_iter().filter_map(|decision| match decision.content {
         DecisionContent::Operator(operator) => Some(OperatorView::new(operator, now)),
         _ => None,
     });
@@ -88,7 +88,7 @@ pub(super) async fn add_operator(
             "the audit log reserves this name: choose another",
         ));
     }
-    let role = Role::ALL.into_iter().find(|it| it.name() == role);
+    let role = Role::ALL.into_iter().find(|known| known.name() == role);
     let role =
         role.ok_or_else(|| AdminError::invalid("expected the role viewer, support or admin"))?;
     if !(1..=MAX_DAYS).contains(&days) {
@@ -101,7 +101,7 @@ pub(super) async fn add_operator(
     if admin
         .named_operator(&name)
         .await?
-        .is_some_and(|it| now < it.expires_at)
+        .is_some_and(|operator| now < operator.expires_at)
     {
         return Err(AdminError::conflict(
             "this operator already has a token: revoke it first",

@@ -94,8 +94,8 @@ impl Ranking {
     }
 
     pub(super) fn parse(name: &str) -> Result<Ranking, AdminError> {
-        let found = Ranking::ALL.into_iter().find(|it| it.name == name);
-        let names = Ranking::ALL.map(|it| it.name).join(", ");
+        let found = Ranking::ALL.into_iter().find(|ranking| ranking.name == name);
+        let names = Ranking::ALL.map(|ranking| ranking.name).join(", ");
         found.ok_or_else(|| AdminError::invalid(format!("expected one of {names}")))
     }
 }

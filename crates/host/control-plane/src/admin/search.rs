@@ -95,7 +95,7 @@ impl Admin {
                 let related = self.search(&by_id, PAGE_SIZE).await?;
                 found
                     .subscriptions
-                    .extend(related.into_iter().find(|it| it.id == text));
+                    .extend(related.into_iter().find(|view| view.id == text));
             }
         }
         Ok(found)

@@ -170,11 +170,11 @@ pub(super) async fn explain_space(
 pub(super) async fn list_stalled(
     Extension(admin): Extension<Arc<Admin>>,
 ) -> Result<Json<Vec<StalledView>>, AdminError> {
-    let view = |it: StalledSpace| StalledView {
-        space: it.space.to_string(),
-        waiting_versions: it.versions,
-        since: it.since,
-        dependency: if it.is_behind_refusal {
+    let view = |stalled: StalledSpace| StalledView {
+        space: stalled.space.to_string(),
+        waiting_versions: stalled.versions,
+        since: stalled.since,
+        dependency: if stalled.is_behind_refusal {
             "refused"
         } else {
             "missing"
@@ -281,7 +281,7 @@ impl Admin {
                 .blockers()
                 .iter()
                 .take(3)
-                .map(|it| format!("Versions wait for {}, which is {}.", it.id, it.describe())),
+                .map(|blocker| format!("Versions wait for {}, which is {}.", blocker.id, blocker.describe())),
         );
         Ok(warnings)
     }
@@ -315,8 +315,8 @@ impl Admin {
         }
         let usage = self.usage(&subscription, &service.policy()).await?;
         let mut spaces = usage.into_iter().flat_map(|usage| usage.spaces);
-        let found = spaces.find(|it| it.space == space.to_string());
-        Ok(found.map(|it| it.state.describe().to_owned()))
+        let found = spaces.find(|usage| usage.space == space.to_string());
+        Ok(found.map(|usage| usage.state.describe().to_owned()))
     }
 }
 
@@ -363,7 +363,7 @@ impl SpaceView {
         let (versions, bytes) = self
             .data
             .as_ref()
-            .map_or((0, 0), |it| (it.versions, it.bytes));
+            .map_or((0, 0), |data| (data.versions, data.bytes));
         format!(
             "This deletes the space {} ({}, {}) from the database and the bucket. It has {}. A \
              restore does not bring it back.",

@@ -147,7 +147,7 @@ pub(super) async fn remove_space(
         };
         if was_hosted {
             Ok(StatusCode::NO_CONTENT)
-        } else if store.references(&space).await?.is_some_and(|it| it.is_hosted) {
+        } else if store.references(&space).await?.is_some_and(|found| found.is_hosted) {
             Err(AdminError::conflict(
                 "a subscription hosts the space: see `holdfast admin space`, and use `holdfast admin \
                  takedown` to remove it anyway",

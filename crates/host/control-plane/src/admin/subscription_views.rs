@@ -306,7 +306,7 @@ impl UsageView {
         });
         let withdrawn = usage
             .retained()
-            .filter(|(space, _)| usage.withdrawn.iter().any(|it| it.0 == *space));
+            .filter(|(space, _)| usage.withdrawn.iter().any(|pass| pass.0 == *space));
         let withdrawn = withdrawn.map(|(space, ending)| SpaceUsageView {
             space: space.to_string(),
             bytes: 0,

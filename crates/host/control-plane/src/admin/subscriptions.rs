@@ -157,7 +157,7 @@ pub(super) async fn list_limited(
         for (id, _) in &page {
             if admin.store.subscription(id).await?.is_some() {
                 let details = admin.details(id).await?;
-                let is_limited = details.limits.as_ref().is_some_and(|it| it.is_limited);
+                let is_limited = details.limits.as_ref().is_some_and(|limits| limits.is_limited);
                 limited.extend(is_limited.then_some(details));
             }
         }
@@ -273,7 +273,7 @@ impl Admin {
         for space in view
             .spaces
             .iter_mut()
-            .filter(|it| it.state == QuotaState::Retained && it.bytes == 0)
+            .filter(|space| space.state == QuotaState::Retained && space.bytes == 0)
         {
             space.bytes = self.store.stored_size(&parse_space(&space.space)?).await?;
         }
@@ -299,7 +299,7 @@ impl Admin {
     ) -> Result<Json<SubscriptionDetails>, AdminError> {
         let detail = basis.map_or("default".to_owned(), |bytes| bytes.to_string());
         let event = AuditEvent::new("allowances").detail(detail);
-        let change = move |it: &mut Subscription| it.lifecycle.allowance_size = basis;
+        let change = move |subscription: &mut Subscription| subscription.lifecycle.allowance_size = basis;
         let update = Arc::clone(&self).update_subscription(id, event, IfMissing::Reject, change);
         drop(update.await?);
         self.details(&self.resolve(id).await?).await.map(Json)

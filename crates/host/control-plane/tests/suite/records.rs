@@ -159,7 +159,7 @@ impl Fixture {
             .await
             .unwrap();
         assert_eq!(self.contents().await, before);
-        pass.total(|it| it.wrong_in_bucket + it.wrong_in_database + it.damaged)
+        pass.total(|counts| counts.wrong_in_bucket + counts.wrong_in_database + counts.damaged)
     }
 
     /// The numbers of repaired and of damaged records.
@@ -167,7 +167,7 @@ impl Fixture {
         let pass = RecordPass::run(&self.records(), RecordMode::Repair)
             .await
             .unwrap();
-        (pass.total(|it| it.repaired), pass.total(|it| it.damaged))
+        (pass.total(|counts| counts.repaired), pass.total(|counts| counts.damaged))
     }
 
     /// Ignores the subscription's revision, which a repair may raise.
@@ -259,7 +259,7 @@ async fn each_lost_or_damaged_object_is_found_and_written_again() {
             assert_eq!(fixture.verify().await, 0, "{path}");
             assert_eq!(fixture.restorable().await, rows, "{path}");
             assert_eq!(
-                fixture.contents().await.values().any(|it| *it == damage),
+                fixture.contents().await.values().any(|bytes| *bytes == damage),
                 !is_lost
             );
         }
@@ -511,7 +511,7 @@ async fn without_hosting_the_leader_backs_up_records_and_serves_each_scrub_reque
                 .record_scrub()
                 .await
                 .unwrap()
-                .is_some_and(|it| it.started_at > requested_at)
+                .is_some_and(|scrub| scrub.started_at > requested_at)
         );
         assert_eq!(fixture.rows().await, rows);
     }

@@ -47,7 +47,7 @@ pub(super) async fn show(
     query: Query<ListAccountsQuery>,
 ) -> Result<Response, AdminError> {
     let Json(all) = admission::list_accounts(admin, query).await?;
-    let (pending, mut admitted) = all.into_iter().partition(|it| it.admitted_by.is_none());
+    let (pending, mut admitted) = all.into_iter().partition(|account| account.admitted_by.is_none());
     let next = paginate(&mut admitted).map(|last| last.account.clone());
     Ok(page(
         StatusCode::OK,

@@ -51,7 +51,7 @@ pub(super) async fn show(
     let list = SubscriptionsPage {
         layout,
         query,
-        has_prices: (admin.service.as_ref()).is_some_and(|it| it.policy().pricing.is_some()),
+        has_prices: (admin.service.as_ref()).is_some_and(|service| service.policy().pricing.is_some()),
         next: paginate(&mut found.subscriptions).map(|last| last.id.clone()),
         found,
     };

@@ -30,7 +30,7 @@ pub(super) async fn show(
     let ranking = Ranking::parse(query.by.as_deref().unwrap_or("storage"))?;
     let payers = admin.heaviest(ranking, PAGE_ROWS).await?.into_iter();
     let payers = payers
-        .map(|it| (it.payer, (ranking.format)(it.amount)))
+        .map(|view| (view.payer, (ranking.format)(view.amount)))
         .collect();
     Ok(page(
         StatusCode::OK,

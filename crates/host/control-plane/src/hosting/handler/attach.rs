@@ -49,7 +49,7 @@ impl Handler {
                 self.limits.charge_change(&id).await?;
             }
             let expected_revision = current.as_ref().map(|current| current.revision);
-            let was_attached = current.as_ref().is_some_and(|it| it.carry.is_some());
+            let was_attached = current.as_ref().is_some_and(|current| current.carry.is_some());
             let current = match current {
                 None => self.with_remaining_balance(id, now).await?,
                 current => current,
@@ -114,9 +114,9 @@ impl Handler {
                 self.limits.charge_free_sign_up().await?;
             }
             // The data of a service that has ended already has its date, which the store honours.
-            let is_dated = before.as_ref().is_some_and(|it| {
-                let notice = |ending| it.lifecycle.retention.notice_for(ending);
-                it.lifecycle.ending().and_then(notice).is_some()
+            let is_dated = before.as_ref().is_some_and(|before| {
+                let notice = |ending| before.lifecycle.retention.notice_for(ending);
+                before.lifecycle.ending().and_then(notice).is_some()
             });
             let mut delete_at = self.service.delete_at().await?;
             if replaces.is_some() && is_dated {

@@ -55,7 +55,7 @@ impl Handler {
         };
         let mut is_suspended = current
             .as_ref()
-            .is_some_and(|it| it.lifecycle.has_own_suspension);
+            .is_some_and(|current| current.lifecycle.has_own_suspension);
         if let Some(payee) = payee {
             is_suspended |= store.is_suspended(&payee).await?;
         }
@@ -67,7 +67,7 @@ impl Handler {
         if carry.is_some()
             && current
                 .as_ref()
-                .is_some_and(|it| !it.is_allowed(&self.service.policy()))
+                .is_some_and(|current| !current.is_allowed(&self.service.policy()))
         {
             let message = "this host no longer admits the account, and a payment would not change that: contact its operator";
             return Err(ApiError::new(StatusCode::FORBIDDEN, message));
@@ -199,7 +199,7 @@ impl Handler {
             if is_new {
                 if let Some(change) = &transfer.renewal {
                     service
-                        .update_lifecycle(id, |it| change.apply(&mut it.renewals))
+                        .update_lifecycle(id, |lifecycle| change.apply(&mut lifecycle.renewals))
                         .await?;
                 }
                 // A payment resumes the service at once, and its charge with it.

@@ -25,7 +25,7 @@ impl Handler {
         }
         .unzip();
         let host = self.key.did();
-        let bytes = report.as_ref().map_or(0, |it| it.bytes);
+        let bytes = report.as_ref().map_or(0, |report| report.bytes);
         let mut status = Status::new(id, found.as_ref(), report.as_ref(), policy, host, now);
         if matches!(status.state, State::None | State::Lapsed) {
             self.ensure_verified()?;
@@ -42,8 +42,8 @@ impl Handler {
             SubscriptionId::Account(_) => {
                 let passed = usage.iter().flat_map(|usage| &usage.passed);
                 passed
-                    .filter(|it| it.is_suspended)
-                    .map(|it| it.space)
+                    .filter(|passed| passed.is_suspended)
+                    .map(|passed| passed.space)
                     .collect()
             }
         };
@@ -137,7 +137,7 @@ impl Handler {
             }
             if is_account && service.sends_reminders() {
                 let addresses = service.progress_of_addresses(&id).await?;
-                status.has_reminders = Some(addresses.iter().any(|it| !it.is_unreachable()));
+                status.has_reminders = Some(addresses.iter().any(|address| !address.is_unreachable()));
             }
         }
         if subscription.is_none() || !is_account {

@@ -44,11 +44,11 @@ async fn scan(context: Context, (): ()) -> Result<Next, Error> {
     let find = |limit| async move {
         let mut pending = store.pending_backups(None, limit, true).await?;
         // Deletions stay pending while the bucket is paused.
-        if pending.iter().any(|it| it.is_deletion) && control.maintenance_permit().await?.is_none()
+        if pending.iter().any(|record| record.is_deletion) && control.maintenance_permit().await?.is_none()
         {
             pending = store.pending_backups(None, limit, false).await?;
         }
-        Ok::<_, StoreError>(pending.into_iter().map(|it| it.key).collect())
+        Ok::<_, StoreError>(pending.into_iter().map(|record| record.key).collect())
     };
     // No timer is needed, because the caller's listener already polls.
     Ok(context.backups.refill(Duration::MAX, find).await?)

@@ -101,7 +101,7 @@ impl SubscriptionService {
         }
         renewals.extend(records.renewals);
         for (id, current) in &renewals {
-            self.update_lifecycle(id, |it| it.renewals.clone_from(current))
+            self.update_lifecycle(id, |lifecycle| lifecycle.renewals.clone_from(current))
                 .await?;
             let subscription = store.subscription(id).await?;
             if !current.is_empty() && !subscription.is_some_and(|found| found.is_served()) {

@@ -73,7 +73,7 @@ impl SubscriptionService {
             return Ok(false);
         };
         let results =
-            |pass: &RecordPass| (pass.total(|it| it.repaired), pass.total(|it| it.damaged));
+            |pass: &RecordPass| (pass.total(|counts| counts.repaired), pass.total(|counts| counts.damaged));
         let policy = self.policy();
         let before = results(&state.pass);
         let records = self.records(&policy).await?;
@@ -122,7 +122,7 @@ impl SubscriptionService {
     async fn resume_scrub(&self, held: Option<ScrubState>) -> Result<Option<ScrubState>, Error> {
         let store = &self.store;
         if let Some(saved) = store.host_property(STATE_PROPERTY).await? {
-            let held = held.filter(|held| serde_json::to_string(held).is_ok_and(|it| it == saved));
+            let held = held.filter(|held| serde_json::to_string(held).is_ok_and(|json| json == saved));
             if let Some(state) = held.or_else(|| serde_json::from_str(&saved).ok()) {
                 return Ok(Some(state));
             }

@@ -192,7 +192,7 @@ impl SubscriptionService {
         let by_subscription = self.reconcile(Period::Recent).await?.1;
         let mut by_space = BTreeMap::new();
         // A dispute concerns only its own subscription, because its wait has no limit.
-        for (id, attempt) in (by_subscription.iter()).filter(|it| *it.1 != PaymentAttempt::Dispute)
+        for (id, attempt) in (by_subscription.iter()).filter(|entry| *entry.1 != PaymentAttempt::Dispute)
         {
             let payer = self.store.subscription(id).await?;
             for offline in self.offline_spaces_of(payer.as_ref(), now).await? {
@@ -231,7 +231,7 @@ impl SubscriptionService {
             let all = (usage.passed.iter()).filter(|_| notice.cause.affects_all_spaces());
             let spaces = retained
                 .map(|(space, _)| space)
-                .chain(all.map(|it| it.space));
+                .chain(all.map(|passed| passed.space));
             let by_others = spaces.filter_map(|space| attempts.by_space.get(&space));
             let reported = by_others.chain(attempts.by_subscription.get(id)).max();
             reported

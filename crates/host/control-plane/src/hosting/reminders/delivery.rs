@@ -223,7 +223,7 @@ impl SubscriptionService {
         let lifecycle = &subscription.lifecycle;
         let notices = self.notices(subscription).await?;
         let policy = self.policy();
-        let with_cause = |cause| notices.iter().filter(move |it| it.notice.cause == cause);
+        let with_cause = |cause| notices.iter().filter(move |stated| stated.notice.cause == cause);
         let quote = self.quote(subscription, None, now).await?;
         let amount_due = quote.amount_due.filter(|_| !notices.is_empty());
         let mut space_amounts = HashMap::new();
@@ -247,7 +247,7 @@ impl SubscriptionService {
             || amount_due.is_some()
             || notices
                 .iter()
-                .any(|it| it.notice.cause.is_undone_by_payment());
+                .any(|stated| stated.notice.cause.is_undone_by_payment());
         let query = || payment_query(&subscription.id, &self.secret);
         let has_renewal = !lifecycle.renewals.is_empty();
         let provider = self.provider();

@@ -245,7 +245,7 @@ impl Content<'_> {
             Cause::SharedSpaceLimit => (stated
                 .spaces
                 .iter()
-                .filter_map(|it| self.space_amounts.get(it).copied()))
+                .filter_map(|space| self.space_amounts.get(space).copied()))
             .max(),
             _ => self.amount_due,
         };
@@ -311,11 +311,11 @@ impl Content<'_> {
     fn sizes(&self) -> Option<String> {
         let (usage, quota) = self.over_quota.as_ref()?;
         let mut spaces = usage.passed.clone();
-        spaces.retain(|it| !it.is_removed && it.self_funded_until <= self.now);
-        spaces.sort_by_key(|it| Reverse(it.bytes));
-        let total = usage.carry_space_bytes + spaces.iter().map(|it| it.bytes).sum::<u64>();
+        spaces.retain(|passed| !passed.is_removed && passed.self_funded_until <= self.now);
+        spaces.sort_by_key(|passed| Reverse(passed.bytes));
+        let total = usage.carry_space_bytes + spaces.iter().map(|passed| passed.bytes).sum::<u64>();
         let largest = spaces.iter().take(LARGEST_SPACES);
-        let largest = largest.map(|it| format!("{}... ({})", prefix(&it.space), it.bytes.size()));
+        let largest = largest.map(|passed| format!("{}... ({})", prefix(&passed.space), passed.bytes.size()));
         Some(format!(
             "The account stores {}, and the free quota is {}. Its largest spaces, by ID: {}.",
             total.size(),

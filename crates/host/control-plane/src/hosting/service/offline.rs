@@ -33,9 +33,9 @@ impl SubscriptionService {
         subscription: Option<&Subscription>,
         now: u64,
     ) -> Result<Vec<OfflineSpace>, StoreError> {
-        let root = subscription.and_then(|it| match it.id {
+        let root = subscription.and_then(|subscription| match subscription.id {
             SubscriptionId::Space(space) => Some(space),
-            SubscriptionId::Account(_) => it.referrer_id(),
+            SubscriptionId::Account(_) => subscription.referrer_id(),
         });
         let Some(root) = root.filter(|_| self.policy().pricing.is_some()) else {
             return Ok(Vec::new());
@@ -70,9 +70,9 @@ impl SubscriptionService {
         if let Some(space) = attaching.filter(|_| self.policy().pricing.is_some()) {
             spaces.extend(self.store.offline_spaces(space, now).await?);
         }
-        spaces.retain(|it| it.is_paused);
-        spaces.sort_by_key(|it| it.space);
-        spaces.dedup_by_key(|it| it.space);
+        spaces.retain(|offline| offline.is_paused);
+        spaces.sort_by_key(|offline| offline.space);
+        spaces.dedup_by_key(|offline| offline.space);
         Ok(spaces)
     }
 
@@ -91,7 +91,7 @@ impl SubscriptionService {
         let policy = self.policy();
         let tariff = OfflineTariff::new(subscription, &policy, &measured.usage, &measured.limits);
         let (optional, required): (Vec<_>, Vec<_>) =
-            spaces.iter().partition(|it| tariff.is_optional(it));
+            spaces.iter().partition(|offline| tariff.is_optional(offline));
         let carry_space = subscription.carry.as_ref().map(|carry| carry.space);
         let is_covered = tariff.is_covered(&spaces, Money::ZERO);
         if !is_covered
@@ -101,11 +101,11 @@ impl SubscriptionService {
                 (subscription.lifecycle.ending(), carry_space)
         {
             // They keep the service's notice, and later reviews resume those that the balance covers.
-            let withhold = |it: &OfflineSpace| {
+            let withhold = |offline: &OfflineSpace| {
                 (
-                    it.space,
+                    offline.space,
                     PassChange::Withhold {
-                        bytes: it.bytes,
+                        bytes: offline.bytes,
                         ending,
                     },
                 )
@@ -119,7 +119,7 @@ impl SubscriptionService {
         {
             // The old carry space stays offline. Each space is charged for if the new one has its pass.
             spaces = self.store.offline_spaces(new, now).await?;
-            spaces.retain(|it| it.is_paused);
+            spaces.retain(|offline| offline.is_paused);
             if spaces.is_empty() {
                 return Ok(Settlement::Settled);
             }
@@ -142,7 +142,7 @@ impl SubscriptionService {
         let mut spaces = self
             .offline_spaces_of(Some(subscription), limits.now)
             .await?;
-        spaces.retain(|it| unpaid.contains(&it.space));
+        spaces.retain(|offline| unpaid.contains(&offline.space));
         let mut ledger = Vec::new();
         if spaces.iter().any(|offline| offline.is_new) {
             ledger = self.store.ledger_entries(&subscription.id).await?;
@@ -153,8 +153,8 @@ impl SubscriptionService {
             return Ok(Settlement::Short);
         }
         let settlement = self.settle(subscription, measured, &spaces).await?;
-        if spaces.iter().any(|it| it.is_new) {
-            self.update_lifecycle(&subscription.id, |it| it.accepted_charge = Money::ZERO)
+        if spaces.iter().any(|offline| offline.is_new) {
+            self.update_lifecycle(&subscription.id, |lifecycle| lifecycle.accepted_charge = Money::ZERO)
                 .await?;
         }
         Ok(settlement)
@@ -192,7 +192,7 @@ impl SubscriptionService {
         let Measurement { usage, limits } = self.measure(subscription, now).await?;
         let policy = self.policy();
         let tariff = OfflineTariff::new(subscription, &policy, &usage, &limits);
-        spaces.retain(|it| !tariff.is_optional(it));
+        spaces.retain(|offline| !tariff.is_optional(offline));
         Ok(tariff.is_covered(&spaces, payment))
     }
 
@@ -238,9 +238,9 @@ impl SubscriptionService {
             let excluded = usage
                 .passed
                 .iter()
-                .filter(|it| limits.exclusion(it).is_some());
-            let excluded: BTreeSet<_> = excluded.map(|it| it.space).collect();
-            spaces.retain(|it| !it.is_paused && !excluded.contains(&it.space));
+                .filter(|passed| limits.exclusion(passed).is_some());
+            let excluded: BTreeSet<_> = excluded.map(|passed| passed.space).collect();
+            spaces.retain(|offline| !offline.is_paused && !excluded.contains(&offline.space));
             spaces.extend(self.paused_spaces(subscription, attaching, now).await?);
         }
         measured.limits.now = now;

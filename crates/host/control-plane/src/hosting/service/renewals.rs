@@ -50,15 +50,15 @@ impl SubscriptionService {
             } else if (is_paused && !renewal.is_paused) || (!is_paused && is_own_pause) {
                 // The id is recorded first, so that no crash leaves a pause that the host never ends.
                 if !is_own_pause {
-                    let add = |it: &mut Lifecycle| it.paused_renewals.push(renewal.id.clone());
+                    let add = |lifecycle: &mut Lifecycle| lifecycle.paused_renewals.push(renewal.id.clone());
                     self.update_lifecycle(id, add).await?;
                 }
                 provider.pause_renewal(&renewal.id, is_paused).await?;
                 self.update_lifecycle(id, |lifecycle| {
                     let renewals = lifecycle.renewals.iter_mut();
-                    (renewals.filter(|it| it.id == renewal.id))
-                        .for_each(|it| it.is_paused = is_paused);
-                    (lifecycle.paused_renewals).retain(|it| is_paused || *it != renewal.id);
+                    (renewals.filter(|stored| stored.id == renewal.id))
+                        .for_each(|stored| stored.is_paused = is_paused);
+                    (lifecycle.paused_renewals).retain(|paused_id| is_paused || *paused_id != renewal.id);
                 })
                 .await?;
             }
@@ -74,7 +74,7 @@ impl SubscriptionService {
     ) -> Result<(), Error> {
         if let Some(provider) = self.provider() {
             provider.cancel_renewal(renewal).await?;
-            let remove = |it: &mut Lifecycle| it.renewals.retain(|other| other.id != renewal);
+            let remove = |lifecycle: &mut Lifecycle| lifecycle.renewals.retain(|other| other.id != renewal);
             self.update_lifecycle(id, remove).await?;
         }
         Ok(())

@@ -51,7 +51,7 @@ impl SubscriptionService {
             .iter()
             .filter_map(|row| Recipient::open(&row.id, &row.sealed, &self.secret));
         Ok(recipients
-            .map(|it| it.address.as_str().to_owned())
+            .map(|recipient| recipient.address.as_str().to_owned())
             .collect())
     }
 

@@ -151,7 +151,7 @@ pub(super) fn payment(object: &Value, host: Did) -> Result<Option<Transfer>, Web
         object["mode"] == "payment" || object["billing_reason"] == "subscription_create";
     let purpose = is_started_by_payer.then(|| Purpose {
         started_at: object["created"].as_u64().unwrap_or(u64::MAX),
-        offer: (metadata[OFFER_KEY].as_str()).and_then(|it| Money::parse_payment(it).ok()),
+        offer: (metadata[OFFER_KEY].as_str()).and_then(|text| Money::parse_payment(text).ok()),
     });
     Ok(Some(Transfer {
         subscription,

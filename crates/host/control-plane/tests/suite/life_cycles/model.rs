@@ -193,7 +193,7 @@ impl Simulation {
         for passed in usage
             .passed
             .iter()
-            .filter(|it| !life.unwanted.contains(&it.space))
+            .filter(|storage| !life.unwanted.contains(&storage.space))
         {
             let is_hosted = self.world.is_hosted(passed.space).await;
             assert!(
@@ -240,7 +240,7 @@ impl Simulation {
             storage.is_excused |=
                 life.is_suspended || is_collecting || life.checked.contains(&space);
             if !self.world.is_hosted(space).await {
-                storage.offline = Some((storage.offline.map_or(now(), |it| it.0), now()));
+                storage.offline = Some((storage.offline.map_or(now(), |period| period.0), now()));
                 storage.offline_bytes = storage.bytes;
                 continue;
             }
@@ -433,7 +433,7 @@ impl Simulation {
                 if spaces.is_empty() {
                     spaces = self.spaces_in_service(life).await;
                     // A final warning about the whole account also covers its withheld spaces, from its date.
-                    let withheld = life.spaces.into_iter().filter(|it| !spaces.contains(it));
+                    let withheld = life.spaces.into_iter().filter(|space| !spaces.contains(space));
                     for space in withheld.filter(|_| date <= mail.received_at + 7 * DAY) {
                         let at = mail.received_at.max(date - 3 * DAY);
                         life.warned.entry(space).or_default().push(at);
@@ -497,7 +497,7 @@ impl Simulation {
             let costs = life
                 .storage
                 .iter()
-                .map(|it| self.cost(it.bytes, now() - it.online_at));
+                .map(|storage| self.cost(storage.bytes, now() - storage.online_at));
             let balance = life.user.balance_cents(&self.world).await;
             assert!(
                 balance as f64 <= costs.sum(),
@@ -609,7 +609,7 @@ impl Simulation {
                 for life in &mut lives {
                     life.note(fault);
                     life.has_collection_ended &= fault != "reconciliation";
-                    (life.storage.iter_mut()).for_each(|it| it.is_excused |= !is_harmless);
+                    (life.storage.iter_mut()).for_each(|storage| storage.is_excused |= !is_harmless);
                 }
                 self.check(&mut lives).await;
             }

@@ -57,7 +57,7 @@ async fn any_identifier_finds_its_subscription() {
             .as_array()
             .unwrap()
             .iter()
-            .map(|it| &it["id"])
+            .map(|found| &found["id"])
             .collect();
         assert_eq!(found, [&id], "{text}");
     }
@@ -171,7 +171,7 @@ async fn an_erasure_deletes_only_what_its_preview_named() {
     let user = User::sign_up(&mut world, 1, 0, MB / 10).await;
     let friend = User::sign_up(&mut world, 2, 0, MB / 10).await;
     let id = user.id().to_string();
-    let [later, evidence] = [3, 4].map(|it| User::new(it).space);
+    let [later, evidence] = [3, 4].map(|seed| User::new(seed).space);
     for space in [friend.space, evidence] {
         world.set_pass(user.carry_space, space, true).await;
     }

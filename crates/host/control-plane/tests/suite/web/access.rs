@@ -50,7 +50,7 @@ async fn every_route_of_the_api_needs_its_role() {
                 let id = operation["operationId"].as_str().unwrap();
                 let required = OPERATIONS
                     .iter()
-                    .position(|ids| ids.split_whitespace().any(|it| it == id));
+                    .position(|ids| ids.split_whitespace().any(|listed| listed == id));
                 let required =
                     required.unwrap_or_else(|| panic!("decide which role may call {id}"));
                 assert_eq!(
@@ -180,12 +180,12 @@ async fn the_audit_log_names_the_actor_and_failed_logins_are_limited() {
     port.log_in_with(&ann).await;
 
     let audit = port.api("audit").await.json();
-    let summary = |it: &Value| {
+    let summary = |entry: &Value| {
         format!(
             "{} {} {}",
-            it["actor"],
-            it["operation"],
-            it["error"].is_null()
+            entry["actor"],
+            entry["operation"],
+            entry["error"].is_null()
         )
     };
     let mut entries: Vec<_> = audit
