@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use control_plane::hosting::approval_code;
 use axum::extract::{Path, Query};
 use axum::http::StatusCode;
 use axum::{Extension, Json};
@@ -14,7 +15,6 @@ use utoipa::{IntoParams, ToSchema};
 use super::audit_writer::AuditEvent;
 use super::error::AdminError;
 use super::{Admin, PAGE_SIZE};
-use crate::hosting::approval_code;
 
 /// An account that has asked to use a private host, or that an operator has admitted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use control_plane::web::{FormatMoney, FormatNumber};
 use axum::extract::Path;
 use axum::{Extension, Json};
 use minca_hosting::references::Reference;
@@ -14,7 +15,6 @@ use super::Admin;
 use super::audit_writer::AuditEvent;
 use super::error::AdminError;
 use super::membership::Membership;
-use crate::web::{FormatMoney, FormatNumber};
 
 const OUT_OF_DATE: &str =
     "the subscription has changed since the preview, so nothing was erased: read the preview again";

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use control_plane::explanation::ExplainError;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use store::{ControlError, StoreError};
@@ -9,7 +10,6 @@ use utoipa::openapi::response::{Response as ResponseSpec, ResponseBuilder};
 use utoipa::openapi::{ContentBuilder, RefOr};
 use utoipa::{IntoResponses, PartialSchema};
 
-use crate::explanation::ExplainError;
 
 /// A failed request. The message may identify a tenant, because only the operator reads it.
 #[derive(Clone, Debug)]

@@ -5,6 +5,7 @@ use std::fs::File;
 use std::io::{self, BufWriter};
 use std::sync::Arc;
 
+use control_plane::web::FormatNumber;
 use axum::body::Body;
 use axum::extract::{Path, Query};
 use axum::http::header;
@@ -31,7 +32,6 @@ use super::Admin;
 use super::audit_writer::AuditEvent;
 use super::error::AdminError;
 use super::membership::Membership;
-use crate::web::FormatNumber;
 
 /// Opens a reader on the host's database.
 pub type OpenReader =

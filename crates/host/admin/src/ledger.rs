@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use control_plane::payments::Purpose;
 use axum::extract::{Path, Query};
 use axum::http::StatusCode;
 use axum::{Extension, Json};
@@ -15,7 +16,6 @@ use super::error::AdminError;
 use super::subscription_views::SubscriptionView;
 use super::subscriptions::parse_id;
 use super::{Admin, PAGE_SIZE};
-use crate::payments::Purpose;
 
 const MAX_KEY_LENGTH: usize = 64;
 const MAX_NOTE_LENGTH: usize = 200;

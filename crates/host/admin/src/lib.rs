@@ -32,6 +32,8 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
+use control_plane::explanation::SpaceLimits;
+use control_plane::hosting::SubscriptionService;
 use axum::extract::DefaultBodyLimit;
 use axum::{Extension, Router, middleware};
 use store::{DecisionContent, Operator, Store};
@@ -39,8 +41,6 @@ use utoipa::openapi::OpenApi;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-use crate::explanation::SpaceLimits;
-use crate::hosting::SubscriptionService;
 use access::Authenticator;
 use error::AdminError;
 

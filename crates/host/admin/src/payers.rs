@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use control_plane::web::FormatNumber;
 use axum::extract::Query;
 use axum::{Extension, Json};
 use serde::{Deserialize, Serialize};
@@ -12,7 +13,6 @@ use utoipa::{IntoParams, ToSchema};
 use super::audit_writer::AuditEvent;
 use super::error::AdminError;
 use super::{Admin, PAGE_SIZE};
-use crate::web::FormatNumber;
 
 /// The payers listed for each resource.
 const LISTED_PAYERS: usize = 10;

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use control_plane::explanation::{ExplainError, StoredSpace};
+use control_plane::web::FormatNumber;
 use axum::extract::Path;
 use axum::{Extension, Json};
 use minca_hosting::policy::Policy;
@@ -18,8 +20,6 @@ use utoipa::ToSchema;
 use super::error::AdminError;
 use super::spaces::parse_space;
 use super::{Admin, PAGE_SIZE, SuspendedView};
-use crate::explanation::{ExplainError, StoredSpace};
-use crate::web::FormatNumber;
 
 /// Each subscriber takes several queries, so a space's state lists at most this many.
 const LISTED_SUBSCRIBERS: usize = 50;

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use control_plane::space_file;
 use axum::extract::{Path, Query};
 use axum::http::StatusCode;
 use axum::{Extension, Json};
@@ -13,7 +14,6 @@ use utoipa::{IntoParams, ToSchema};
 use super::audit_writer::AuditEvent;
 use super::error::AdminError;
 use super::{Admin, PAGE_SIZE};
-use crate::space_file;
 
 /// A request to host a space.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]

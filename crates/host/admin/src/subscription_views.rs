@@ -1,5 +1,6 @@
 //! The admin API's representations of a subscription.
 
+use control_plane::web::FormatNumber;
 use minca_hosting::allowances::Traffic;
 use minca_hosting::limits_report::LimitsReport;
 use minca_hosting::policy::Policy;
@@ -10,7 +11,6 @@ use serde::{Deserialize, Serialize};
 use store::Usage;
 use utoipa::ToSchema;
 
-use crate::web::FormatNumber;
 
 /// A subscription's summary.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

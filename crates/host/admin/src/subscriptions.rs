@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use control_plane::hosting::{Period, ReconcileReport, SweepReport};
 use axum::extract::{Path, Query};
 use axum::{Extension, Json};
 use minca_hosting::policy::Policy;
@@ -18,7 +19,6 @@ use super::subscription_views::{
     LimitsView, QuotaState, SubscriptionDetails, SubscriptionView, UsageView,
 };
 use super::{Admin, PAGE_SIZE};
-use crate::hosting::{Period, ReconcileReport, SweepReport};
 
 /// Each of these payers takes several queries.
 const LIMITED_PAGE_SIZE: usize = 50;

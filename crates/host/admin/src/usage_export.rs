@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use control_plane::web::FormatNumber;
 use axum::BoxError;
 use axum::Extension;
 use axum::body::Body;
@@ -15,7 +16,6 @@ use store::SubscriptionSearch;
 use super::error::AdminError;
 use super::subscription_views::SubscriptionView;
 use super::{Admin, PAGE_SIZE};
-use crate::web::FormatNumber;
 
 const HEADER: &str = "subscription,account,state,plan,bytes,quota_bytes,balance_usd,\
     daily_rate_usd,paid_until,created\n";

@@ -140,7 +140,7 @@ impl StoredSpace<'_> {
     }
 
     /// The overview of the access history, the waiting versions and the pending files.
-    pub(crate) async fn overview(&self, now: u64) -> Result<Overview, ExplainError> {
+    pub async fn overview(&self, now: u64) -> Result<Overview, ExplainError> {
         let (constitution, access) = self.access_versions().await?;
         let replay = move || Explainer::new(constitution, access).overview();
         let replayed = tokio::task::spawn_blocking(replay).await;

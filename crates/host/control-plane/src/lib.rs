@@ -1,6 +1,7 @@
-//! The HTTP APIs: the public hosting API and the operator's admin API.
+//! The public hosting API, payments, mail, the public pages and the leader's subscription jobs.
+//!
+//! The operator's API and console are in the `admin` crate, which builds on this crate.
 
-pub mod admin;
 pub mod explanation;
 pub mod hosting;
 pub mod payments;

@@ -1,6 +1,6 @@
 //! `admin cluster` and `admin drain` against real processes.
 
-use control_plane::admin::{ClusterView, WorkerView};
+use admin::{ClusterView, WorkerView};
 use testkit::cluster::{Cluster, Role, SHARDS};
 use testkit::eventually;
 

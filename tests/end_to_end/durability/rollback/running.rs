@@ -1,6 +1,6 @@
 //! Postgres loses commits under a running `holdfast serve`.
 
-use control_plane::admin::CarriedView;
+use admin::CarriedView;
 use holdfast::admin_client::AdminClient;
 use minca_client::client::{Connection, Options};
 use minca_client::replica::Replica;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use askama::Template;
+use control_plane::web::{FormatNumber, page};
 use axum::extract::{Path, Query};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Redirect, Response};
@@ -10,9 +11,8 @@ use axum::{Extension, Form, Json};
 use serde::Deserialize;
 
 use super::{Admin, AdminError, ConfirmationPage, Layout, paginate};
-use crate::admin::AccountView;
-use crate::admin::admission::{self, ListAccountsQuery};
-use crate::web::{FormatNumber, page};
+use crate::AccountView;
+use crate::admission::{self, ListAccountsQuery};
 
 const PATH: &str = "/console/accounts";
 

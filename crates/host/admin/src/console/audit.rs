@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use askama::Template;
+use control_plane::web::{FormatNumber, page};
 use axum::Extension;
 use axum::extract::Query;
 use axum::http::StatusCode;
 use axum::response::Response;
 
 use super::{Admin, AdminError, Layout, PAGE_ROWS, paginate};
-use crate::admin::audit::{AuditQuery, AuditView};
-use crate::web::{FormatNumber, page};
+use crate::audit::{AuditQuery, AuditView};
 
 #[derive(Template)]
 #[template(path = "console/audit.html")]

@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
+use control_plane::web::page;
 use axum::extract::Path;
 use axum::http::StatusCode;
 use axum::response::{Redirect, Response};
 use axum::{Extension, Form, Json};
 
 use super::{Admin, AdminError, ConfirmationPage, Layout};
-use crate::admin::{ErasureRequest, erasure};
-use crate::web::page;
+use crate::{ErasureRequest, erasure};
 
 pub(super) async fn show(
     admin: Extension<Arc<Admin>>,

@@ -16,6 +16,7 @@ mod subscriptions;
 mod usage;
 
 use askama::Template;
+use control_plane::web::{assets, page};
 use axum::body::to_bytes;
 use axum::extract::{DefaultBodyLimit, Request};
 use axum::http::{StatusCode, header};
@@ -28,7 +29,6 @@ use store::Role;
 use super::access::Authenticator;
 use super::error::AdminError;
 use super::{Admin, export, usage_export};
-use crate::web::{assets, page};
 use overview::TotalsCache;
 
 /// Rows per page.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use askama::Template;
+use control_plane::web::{FormatNumber, page};
 use axum::extract::Path;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Redirect, Response};
@@ -10,8 +11,7 @@ use axum::{Extension, Form, Json};
 use serde::Deserialize;
 
 use super::{Admin, AdminError, Layout};
-use crate::admin::{OperatorRequest, OperatorView, operators};
-use crate::web::{FormatNumber, page};
+use crate::{OperatorRequest, OperatorView, operators};
 
 #[derive(Template)]
 #[template(path = "console/operators.html")]

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use askama::Template;
+use control_plane::web::{FormatNumber, page};
 use axum::Extension;
 use axum::http::StatusCode;
 use axum::response::Response;
@@ -13,8 +14,7 @@ use store::{BackupLag, RecordKey, RecordKind, Shard, Totals};
 use tokio::time::timeout;
 
 use super::{Admin, AdminError, Layout};
-use crate::admin::ClusterView;
-use crate::web::{FormatNumber, page};
+use crate::ClusterView;
 
 const TOTALS_TTL_SECONDS: u64 = 60;
 

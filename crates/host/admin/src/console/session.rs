@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use askama::Template;
+use control_plane::web::page;
 use axum::body::{Body, to_bytes};
 use axum::extract::{FromRequest, Query, Request, State};
 use axum::http::{HeaderMap, StatusCode, header};
@@ -17,9 +18,8 @@ use serde::Deserialize;
 use store::Operator;
 
 use super::{Admin, AdminError, Layout, MAX_FORM_BYTES, error_page};
-use crate::admin::access::{Authenticator, are_equal, new_secret};
-use crate::admin::audit_writer::AuditEvent;
-use crate::web::page;
+use crate::access::{Authenticator, are_equal, new_secret};
+use crate::audit_writer::AuditEvent;
 
 const COOKIE_NAME: &str = "holdfast_console";
 const SESSION_SECONDS: u64 = 8 * 60 * 60;

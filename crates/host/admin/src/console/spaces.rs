@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use askama::Template;
+use control_plane::web::{FormatNumber, page};
 use axum::extract::{Path, Query};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Redirect, Response};
@@ -11,12 +12,11 @@ use serde::Deserialize;
 use store::SuspensionTarget;
 
 use super::{Admin, AdminError, ConfirmationPage, Layout, paginate};
-use crate::admin::spaces::parse_space;
-use crate::admin::suspensions::{self, ListSuspensionsQuery};
-use crate::admin::{
+use crate::spaces::parse_space;
+use crate::suspensions::{self, ListSuspensionsQuery};
+use crate::{
     SpaceView, StalledView, SuspendedKind, SuspendedView, TakedownRequest, space_state,
 };
-use crate::web::{FormatNumber, page};
 
 /// The page replays an access history only up to this size, so that it loads quickly.
 const MAX_EXPLAINED_BYTES: u64 = 256 << 10;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use askama::Template;
+use control_plane::web::{FormatMoney, FormatNumber, page};
 use axum::extract::{Path, Query};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Redirect, Response};
@@ -13,10 +14,9 @@ use store::SuspensionTarget;
 
 use super::plot::Plot;
 use super::{Admin, AdminError, Layout, PAGE_ROWS, paginate, random_id};
-use crate::admin::{
+use crate::{
     CreditRequest, LimitsView, QuotaState, StatementView, SubscriptionView, UsageView,
 };
-use crate::web::{FormatMoney, FormatNumber, page};
 
 #[derive(Clone, Copy, Deserialize)]
 #[serde(rename_all = "lowercase")]

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use askama::Template;
+use control_plane::web::{FormatMoney, FormatNumber, page};
 use axum::Extension;
 use axum::extract::Query;
 use axum::http::StatusCode;
@@ -12,9 +13,8 @@ use serde::Deserialize;
 use store::SubscriptionSearch;
 
 use super::{Admin, AdminError, Layout, PAGE_ROWS, paginate};
-use crate::admin::SearchView;
-use crate::admin::subscriptions::parse_id;
-use crate::web::{FormatMoney, FormatNumber, page};
+use crate::SearchView;
+use crate::subscriptions::parse_id;
 
 #[derive(Default, Deserialize)]
 #[serde(default)]

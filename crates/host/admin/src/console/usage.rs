@@ -3,15 +3,15 @@
 use std::sync::Arc;
 
 use askama::Template;
+use control_plane::web::page;
 use axum::Extension;
 use axum::extract::Query;
 use axum::http::StatusCode;
 use axum::response::Response;
 
 use super::{Admin, AdminError, Layout, PAGE_ROWS};
-use crate::admin::Ranking;
-use crate::admin::payers::TopQuery;
-use crate::web::page;
+use crate::Ranking;
+use crate::payers::TopQuery;
 
 #[derive(Template)]
 #[template(path = "console/usage.html")]

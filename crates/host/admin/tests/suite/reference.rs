@@ -122,7 +122,7 @@ fn text(value: &Value) -> String {
 
 #[test]
 fn the_reference_page_is_current() {
-    let page = render(&serde_json::to_value(control_plane::admin::openapi_document()).unwrap());
+    let page = render(&serde_json::to_value(admin::openapi_document()).unwrap());
     if std::env::var_os("UPDATE_REFERENCE").is_some() {
         std::fs::write(PATH, &page).unwrap();
     }

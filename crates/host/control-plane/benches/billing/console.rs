@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use control_plane::admin::{AddressList, AdminContext, AdminToken};
+use admin::{AddressList, AdminContext, AdminToken};
 use control_plane::explanation::SpaceLimits;
 use control_plane::hosting::SubscriptionService;
 use minca_record::content_id::ContentId;
@@ -33,7 +33,7 @@ pub(crate) async fn time_pages(store: Arc<Store>, service: SubscriptionService) 
         host_name: "Benchmark".to_owned(),
         max_backup_lag: Duration::MAX,
     };
-    let routes = control_plane::admin::routes(admin, AdminToken::new(TOKEN));
+    let routes = admin::routes(admin, AdminToken::new(TOKEN));
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let origin = format!("http://{}", listener.local_addr().unwrap());
     tokio::spawn(axum::serve(listener, routes).into_future());

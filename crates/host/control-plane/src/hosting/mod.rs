@@ -60,7 +60,7 @@ pub struct Settings {
 
 /// The ending of an account's DID, by which a user names a request for approval. A shorter one could
 /// be forged by creating accounts until one matches.
-pub(crate) fn approval_code(did: &str) -> &str {
+pub fn approval_code(did: &str) -> &str {
     did.get(did.len().saturating_sub(10)..).unwrap_or_default()
 }
 

@@ -3,7 +3,7 @@
 use chrono::DateTime;
 
 /// Formats counts, sizes and times.
-pub(crate) trait FormatNumber {
+pub trait FormatNumber {
     /// With thousands separators: `1,234`.
     fn grouped(self) -> String;
     /// With a noun that forms its plural with `s`: `1 day`, `30 days`.
@@ -79,7 +79,7 @@ fn timestamp(seconds: u64, format: &str) -> String {
 }
 
 /// Formats millionths of a dollar.
-pub(crate) trait FormatMoney {
+pub trait FormatMoney {
     /// Rounded to 1 to 6 `decimals`: `−$1,250.50`.
     fn dollars(self, decimals: u32) -> String;
 }

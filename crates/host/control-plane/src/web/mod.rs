@@ -1,4 +1,6 @@
-//! Server-rendered pages. Templates are in `crates/host/control-plane/templates/` and are compiled into the binary.
+//! Server-rendered pages. The templates are in this crate's `templates/`, and are compiled into the binary.
+//!
+//! The console in the `admin` crate shares `base.html`, the assets and the formatting traits.
 
 mod format;
 mod public;
@@ -9,7 +11,7 @@ use axum::http::{StatusCode, header};
 use axum::response::{Html, IntoResponse, Response};
 use axum::routing::get;
 
-pub(crate) use format::{FormatMoney, FormatNumber};
+pub use format::{FormatMoney, FormatNumber};
 pub use public::{Site, public_routes};
 
 /// Allows only the host's own stylesheet and forms.
@@ -48,7 +50,7 @@ pub fn page(status: StatusCode, template: &impl Template) -> Response {
 }
 
 /// The stylesheet and the icon that every page links to.
-pub(crate) fn assets<S: Clone + Send + Sync + 'static>() -> Router<S> {
+pub fn assets<S: Clone + Send + Sync + 'static>() -> Router<S> {
     let asset = |content_type: &'static str, body: &'static str| {
         let headers = [
             (header::CONTENT_TYPE, content_type),

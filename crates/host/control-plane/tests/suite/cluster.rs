@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
-use control_plane::admin::AdminToken;
+use admin::AdminToken;
 use control_plane::hosting::Settings;
 use futures::StreamExt;
 use futures::future::join_all;
@@ -47,7 +47,7 @@ impl Cluster {
     async fn admin_request(&self, host: &Host, method_and_path: &str, body: &str) -> u16 {
         let store = Arc::new(Store::open_postgres(&self.options).await.unwrap());
         let admin = crate::admin_context(&store, &host.service, Default::default(), now).await;
-        let routes = control_plane::admin::routes(admin, AdminToken::new("token"));
+        let routes = admin::routes(admin, AdminToken::new("token"));
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         tokio::spawn(axum::serve(listener, routes).into_future());

@@ -1,7 +1,6 @@
 //! Tests of the hosting API over real sockets, using the test vectors of part 08.
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "test code")]
 
-mod admin_reference;
 mod attach;
 mod cluster;
 mod free_tier;
@@ -23,7 +22,7 @@ use std::time::Duration;
 
 use backup::HostBucket;
 use bucket::FolderStore;
-use control_plane::admin::{AddressList, AdminContext};
+use admin::{AddressList, AdminContext};
 use control_plane::explanation::SpaceLimits;
 use control_plane::hosting::{LeaderJobs, Settings, SubscriptionService, routes};
 use control_plane::payments::PaymentProvider;

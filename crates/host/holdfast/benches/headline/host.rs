@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use control_plane::admin::{CarriedView, CarryRequest};
+use admin::{CarriedView, CarryRequest};
 use holdfast::admin_client::AdminClient;
 use hyper::Method;
 use minca_client::space::Space;

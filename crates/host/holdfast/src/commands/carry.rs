@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
 use clap::Subcommand;
-use control_plane::admin::{CarriedView, CarryRequest};
+use admin::{CarriedView, CarryRequest};
 use control_plane::space_file;
 use hyper::Method;
 use minca_record::content_id::ContentId;

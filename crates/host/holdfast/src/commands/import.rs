@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, bail, ensure};
 use backup::{ArchiveReader, HostBucket, ImportStats};
 use clock::unix_seconds;
-use control_plane::admin::{CarriedView, CarryRequest, SpaceView};
+use admin::{CarriedView, CarryRequest, SpaceView};
 use hyper::{Method, StatusCode};
 use minca_record::content_id::ContentId;
 

@@ -11,7 +11,7 @@ use anyhow::{Context, Result};
 use clap::Args;
 use client_cli::demo::output::DemoPrinter;
 use client_cli::demo::{BucketObject, DemoOptions, run_demo};
-use control_plane::admin::{CarriedView, CarryRequest};
+use admin::{CarriedView, CarryRequest};
 use hyper::Method;
 use minca_client::hosts::api::HostClient;
 use minca_client::hosts::trial::Trial;

@@ -21,7 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use backon::{ExponentialBuilder, Retryable};
-use control_plane::admin::AdminToken;
+use admin::AdminToken;
 use front::{FrontConfig, Tls};
 use futures::future::BoxFuture;
 use minca_record::did::Did;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use axum::Router;
 use backup::{BucketGuard, HostBucket};
 use clock::unix_seconds;
-use control_plane::admin::{AddressList, AdminContext, AdminToken};
+use admin::{AddressList, AdminContext, AdminToken};
 use control_plane::hosting::{Mailer, SubscriptionService};
 use control_plane::payments::PaymentProvider;
 use control_plane::smtp::SmtpClient;
@@ -173,7 +173,7 @@ impl Services {
             host_name: config.hosting.name.clone(),
             max_backup_lag: config.worker().max_flush_lag(),
         };
-        control_plane::admin::routes(admin, token)
+        admin::routes(admin, token)
     }
 
     pub(super) async fn stop(self) {

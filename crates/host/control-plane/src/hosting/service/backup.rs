@@ -16,7 +16,7 @@ const FLUSH_BATCH_SIZE: usize = 8;
 impl SubscriptionService {
     /// Backs up all pending records. Returns whether that succeeded, and logs the cause if
     /// not.
-    pub(crate) async fn flush(&self) -> bool {
+    pub async fn flush(&self) -> bool {
         let result = self.back_up_pending().await;
         if let Err(error) = &result {
             tracing::warn!(%error, "could not back up all records; check the bucket");
@@ -67,7 +67,7 @@ impl SubscriptionService {
 
     /// Backs up a subscription and its ledger, within a request's timeout. The leader retries a failed
     /// backup.
-    pub(crate) async fn back_up(&self, id: &SubscriptionId) -> Result<(), Error> {
+    pub async fn back_up(&self, id: &SubscriptionId) -> Result<(), Error> {
         with_timeout(Box::pin(async {
             let key = RecordKey::subscription(id);
             if (self.store.pending_backup(&key).await?).is_some_and(|pending| !pending.is_deletion) {

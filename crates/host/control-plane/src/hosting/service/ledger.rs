@@ -31,7 +31,7 @@ impl SubscriptionService {
     /// the subscription if necessary. Returns the new entries.
     ///
     /// The entries are committed but not backed up: call `back_up` before acknowledging them.
-    pub(crate) async fn post(
+    pub async fn post(
         &self,
         id: &SubscriptionId,
         postings: &[Posting],
@@ -205,9 +205,10 @@ impl SubscriptionService {
         self.before_outage(self.system_time().await?).await
     }
 
-    /// Like [`Self::billing_time`], by this process's clock alone. Requests use it, because their
-    /// signatures were checked against that clock.
-    pub(crate) async fn subscription_time(&self) -> Result<u64, StoreError> {
+    /// Returns the time at which requests see subscriptions, in seconds since 1970. This is the process's
+    /// own clock, against which the requests' signatures were checked. After an outage, the time stays
+    /// at the last heartbeat until the outage has been excluded from all balances.
+    pub async fn subscription_time(&self) -> Result<u64, StoreError> {
         self.before_outage((self.clock)()).await
     }
 

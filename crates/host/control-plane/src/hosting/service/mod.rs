@@ -213,12 +213,12 @@ impl SubscriptionService {
     }
 
     /// The policy in force for existing subscriptions.
-    pub(crate) fn policy(&self) -> Arc<Policy> {
+    pub fn policy(&self) -> Arc<Policy> {
         self.policy.get()
     }
 
     /// Waits until shard owners have applied all changes to the subscription's spaces.
-    pub(crate) async fn wait_applied(&self, id: &SubscriptionId) -> Result<(), ControlError> {
+    pub async fn wait_applied(&self, id: &SubscriptionId) -> Result<(), ControlError> {
         self.control.wait_applied(Scope::Subscription(*id)).await
     }
 
@@ -290,7 +290,7 @@ impl SubscriptionService {
     }
 
     /// The deletion time of a space whose last reference ends now, in seconds since 1970.
-    pub(crate) async fn delete_at(&self) -> Result<u64, StoreError> {
+    pub async fn delete_at(&self) -> Result<u64, StoreError> {
         Ok(self.policy().deletion_date(self.latest_time().await?))
     }
 

@@ -63,7 +63,7 @@ impl SubscriptionService {
 
     /// Why a space that is not hosted is still retained: the notice with the latest date, and its
     /// subscription.
-    pub(crate) async fn offline_notice(
+    pub async fn offline_notice(
         &self,
         space: &ContentId,
     ) -> Result<Option<(Subscription, Notice)>, StoreError> {

@@ -26,7 +26,7 @@ pub(in crate::hosting) struct Reviewed {
 
 impl SubscriptionService {
     /// Reviews a subscription in this process, so that a change takes effect before it is reported.
-    pub(crate) async fn review_now(&self, id: &SubscriptionId) -> Result<(), StoreError> {
+    pub async fn review_now(&self, id: &SubscriptionId) -> Result<(), StoreError> {
         self.review(id, self.read_clocks().await?).await?;
         self.control.notify().await;
         // This review may have overwritten a newer one from the queue.

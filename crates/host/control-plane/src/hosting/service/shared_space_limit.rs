@@ -10,7 +10,7 @@ use super::SubscriptionService;
 
 impl SubscriptionService {
     /// A space's usage and limit; `None` if the host has no free tier.
-    pub(crate) async fn shared_space_status(
+    pub async fn shared_space_status(
         &self,
         space: ContentId,
     ) -> Result<Option<SharedSpaceStatus>, StoreError> {

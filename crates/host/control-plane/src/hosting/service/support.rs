@@ -15,7 +15,7 @@ const PAYMENT_PREFIXES: [&str; 4] = ["card:", "refund:", "dispute:", "credit:"];
 impl SubscriptionService {
     /// The subscriptions that a reminder address or a payment id belongs to, ordered by id. They need
     /// not exist any more. Empty for any other text.
-    pub(crate) async fn find_subscriptions(
+    pub async fn find_subscriptions(
         &self,
         text: &str,
     ) -> Result<Vec<SubscriptionId>, Error> {
@@ -42,7 +42,7 @@ impl SubscriptionService {
     }
 
     /// A subscription's reminder addresses.
-    pub(crate) async fn addresses_of(
+    pub async fn addresses_of(
         &self,
         id: &SubscriptionId,
     ) -> Result<Vec<String>, StoreError> {
@@ -60,7 +60,7 @@ impl SubscriptionService {
     ///
     /// # Errors
     /// The payment provider, the bucket or the database failed. Repeating the call is safe.
-    pub(crate) async fn erase(&self, plan: &ErasurePlan, by: &str) -> Result<bool, Error> {
+    pub async fn erase(&self, plan: &ErasurePlan, by: &str) -> Result<bool, Error> {
         for subscription in &plan.subscriptions {
             if !subscription.lifecycle.renewals.is_empty() && !self.takes_payments() {
                 return Err(
@@ -95,13 +95,13 @@ impl SubscriptionService {
 
     /// Backs up a decision or its withdrawal, and wakes the leader for the records that it changed.
     /// After a failure, the leader keeps trying and reports the cause.
-    pub(crate) async fn back_up_decision(&self, key: &DecisionKey) {
+    pub async fn back_up_decision(&self, key: &DecisionKey) {
         let _ = timeout(WAIT_TIMEOUT, self.back_up_record(&RecordKey::decision(key))).await;
         self.control.publish(Topic::Subscriptions).await;
     }
 
     /// The host's bucket.
-    pub(crate) fn bucket(&self) -> &HostBucket {
+    pub fn bucket(&self) -> &HostBucket {
         &self.bucket
     }
 }

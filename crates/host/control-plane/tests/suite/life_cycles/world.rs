@@ -9,7 +9,7 @@ use axum::Router;
 use axum::body::{Body, to_bytes};
 use axum::http::Request;
 use backup::{HostBucket, restore_records};
-use control_plane::admin::AdminToken;
+use admin::AdminToken;
 use control_plane::hosting::{Mailer, Period, Settings, SubscriptionService, routes};
 use control_plane::payments::{Stripe, StripeSettings};
 use control_plane::smtp::SmtpClient;
@@ -229,7 +229,7 @@ impl World {
         let data = self.database.folder.path().to_owned();
         let admin = crate::admin_context(&store, &self.service, data, host_time).await;
         let token = AdminToken::new(ADMIN_TOKEN);
-        let api = control_plane::admin::routes(admin, token);
+        let api = admin::routes(admin, token);
         self.routes = routes(Arc::clone(&self.service), key("host"), &settings).merge(api);
     }
 

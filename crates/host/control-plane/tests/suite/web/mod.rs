@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use ::minca_hosting::billing::Money;
 use axum::Router;
-use control_plane::admin::AdminToken;
+use admin::AdminToken;
 use minca_hosting::policy::{FreeTier, Policy, Pricing};
 use minca_hosting::subscription::{Carry, Subscription, SubscriptionId};
 use minca_record::content_id::ContentId;
@@ -194,5 +194,5 @@ async fn serve_admin(host: &Host, name: &str, token: &str, clock: fn() -> u64) -
     let data = host.folder.path().join("data");
     let mut admin = crate::admin_context(&host.store, &host.service, data, clock).await;
     admin.host_name = name.to_owned();
-    serve(control_plane::admin::routes(admin, AdminToken::new(token))).await
+    serve(admin::routes(admin, AdminToken::new(token))).await
 }

@@ -2,7 +2,7 @@
 
 use anyhow::{Result, anyhow};
 use clap::Args;
-use control_plane::admin::{CreditRequest, LedgerEntryView, StatementView, SubscriptionView};
+use admin::{CreditRequest, LedgerEntryView, StatementView, SubscriptionView};
 use hyper::Method;
 
 use super::amounts::format_dollars;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use control_plane::admin::{ClusterView, WorkerView};
+use admin::{ClusterView, WorkerView};
 use hyper::Method;
 
 use super::render::Render;

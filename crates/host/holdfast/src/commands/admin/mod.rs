@@ -9,7 +9,7 @@ mod support;
 
 use anyhow::{Result, ensure};
 use clap::{Args, Subcommand};
-use control_plane::admin::{
+use admin::{
     AuditView, ClusterView, PaidUntilRequest, QuotaRequest, Ranking, SignUpsView, SpaceView,
     SubscriptionDetails, SubscriptionView, SuspendedView, TopView, WorkerView,
 };

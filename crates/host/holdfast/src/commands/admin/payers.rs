@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use control_plane::admin::{Ranking, SignUpsView, SubscriptionDetails, TopView};
+use admin::{Ranking, SignUpsView, SubscriptionDetails, TopView};
 use serde::{Deserialize, Serialize};
 
 use super::render::Render;

@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use control_plane::admin::{
+use admin::{
     AuditView, SpaceUsageView, SpaceView, SubscriptionDetails, SubscriptionView, SuspendedKind,
     SuspendedView, UsageView,
 };

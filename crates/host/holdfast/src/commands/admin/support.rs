@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Result, bail, ensure};
 use backup::{AccountScanner, ExportGaps};
 use clap::Subcommand;
-use control_plane::admin::{
+use admin::{
     AccountView, ErasureRequest, ErasureView, OperatorRequest, OperatorView, SearchView, SpaceView,
     StalledView, TakedownRequest,
 };

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use anyhow::{Result, bail};
 use backup::HostBucket;
-use control_plane::admin::RepairProgress;
+use admin::RepairProgress;
 use hyper::Method;
 use minca_record::content_id::ContentId;
 use server::config::Config;
