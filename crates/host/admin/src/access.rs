@@ -25,8 +25,8 @@ pub(super) const BOOTSTRAP: &str = "bootstrap";
 /// The name of a caller whose token was refused.
 pub(super) const UNKNOWN: &str = "unknown";
 
-/// Across the cluster. Further failures get 429 and no audit entry. A valid token always works, or
-/// anyone who can reach the port could lock the operators out.
+/// The limit on failed logins across the cluster. Further failures get 429 and no audit entry. A valid
+/// token always works, because otherwise anyone who can reach the port could lock the operators out.
 const FAILED_LOGINS_PER_HOUR: u32 = 20;
 
 /// The routes with which the role `support` changes accounts and spaces.
@@ -46,12 +46,13 @@ const SUPPORT_PATHS: [&str; 13] = [
     "/console/subscriptions/{id}/export",
 ];
 
-/// The weakest role that may call a route of the API or the console. `path` is the route's pattern.
+/// Returns the weakest role that may call a route of the API or the console. `path` is the route's
+/// pattern.
 pub(super) fn required_role(method: &Method, path: &str) -> Role {
     match path {
         "/admin/operators" | "/console/operators" => Role::Admin,
         "/console/logout" => Role::Viewer,
-        // The preview shows email addresses.
+        // Even reading needs this role, because an erasure's preview shows email addresses.
         _ if path.ends_with("/{id}/erasure") => Role::Support,
         _ if method.is_safe() => Role::Viewer,
         _ if SUPPORT_PATHS.contains(&path) => Role::Support,
@@ -59,7 +60,7 @@ pub(super) fn required_role(method: &Method, path: &str) -> Role {
     }
 }
 
-/// The bootstrap token.
+/// The hash of the bootstrap token, which has the role `admin` and is not stored in the database.
 #[derive(Clone)]
 pub struct AdminToken(ContentId);
 
@@ -70,7 +71,7 @@ impl AdminToken {
     }
 }
 
-/// Decides who a caller is.
+/// Identifies the operator behind a token or a console session.
 #[derive(Clone)]
 pub(super) struct Authenticator {
     pub(super) context: Arc<AdminContext>,
@@ -78,7 +79,7 @@ pub(super) struct Authenticator {
 }
 
 impl Authenticator {
-    /// The operator `name`, unless that operator's token has expired or was revoked.
+    /// Returns the operator `name`, unless that operator's token has expired or was revoked.
     pub(super) async fn operator(&self, name: &str) -> Result<Option<Operator>, AdminError> {
         if name == BOOTSTRAP {
             return Ok(Some(self.bootstrap_operator()));
@@ -87,7 +88,7 @@ impl Authenticator {
         Ok(found.filter(|operator| (self.context.clock)() < operator.expires_at))
     }
 
-    /// The holder of `token`. A refusal is recorded in the audit log.
+    /// Returns the operator who holds `token`. A refusal is recorded in the audit log.
     ///
     /// # Errors
     /// 401 if the token is not valid, or 429 if too many were not.
@@ -123,7 +124,7 @@ impl Authenticator {
         self.context.audited_as(UNKNOWN, event, refuse).await
     }
 
-    /// The operations, on behalf of `operator`.
+    /// Returns the handle through which `operator` performs admin operations.
     pub(super) fn admin(&self, operator: Operator) -> Arc<Admin> {
         let context = Arc::clone(&self.context);
         Arc::new(Admin { context, operator })
@@ -140,7 +141,9 @@ impl Authenticator {
 }
 
 impl Admin {
-    /// Adds these operations to `request` as an extension, if the operator's role allows its route.
+    /// Checks that the operator's role allows the route of `request`, and adds this handle to the
+    /// request as an extension. Also refuses most changes while the process has not verified its
+    /// database against the bucket.
     pub(super) fn authorize(self: Arc<Self>, request: &mut Request) -> Result<(), AdminError> {
         let path = request.extensions().get().map_or("", MatchedPath::as_str);
         let required = required_role(request.method(), path);
@@ -182,14 +185,14 @@ pub(super) async fn require_token(
     Ok(next.run(request).await)
 }
 
-/// A new token or session cookie for the operator `name`.
+/// Generates a random token or session cookie for the operator `name`.
 pub(super) fn new_secret(name: &str) -> Result<String, AdminError> {
     let mut bytes = [0; 32];
     getrandom::fill(&mut bytes).map_err(AdminError::unavailable)?;
     Ok(format!("{name}.{}", base64url::encode(&bytes)))
 }
 
-/// Compares in constant time.
+/// Whether two secrets are equal. The comparison takes constant time.
 pub(super) fn are_equal(first: &[u8], second: &[u8]) -> bool {
     verify_slices_are_equal(first, second).is_ok()
 }

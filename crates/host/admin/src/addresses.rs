@@ -8,14 +8,14 @@ use limits::AddressKey;
 use store::{Listener, Store, StoreError, Topic};
 use tokio::sync::Mutex;
 
-/// Polling interval, in case a notification is lost.
+/// How often the list is reloaded without a notification, in case one was lost.
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Passes the suspended addresses to this process's front-end.
 pub struct AddressList {
     store: Arc<Store>,
     apply: Box<dyn Fn(Vec<AddressKey>) + Send + Sync>,
-    /// Keeps an older result from overwriting a newer one.
+    /// Serializes reloads, so that an older list cannot overwrite a newer list.
     reload_lock: Mutex<()>,
 }
 

@@ -28,12 +28,13 @@ pub struct AccountView {
 }
 
 impl AccountView {
-    /// The ending of the DID, which the refusal shows to the user.
+    /// Returns the approval code: the end of the account's DID, which the host shows to a user who
+    /// awaits approval.
     pub fn code(&self) -> &str {
         approval_code(&self.account)
     }
 
-    /// What denying an admitted account does.
+    /// The warning that an operator sees before denying an admitted account.
     pub const DENIAL_WARNING: &str = "Its spaces go offline and its monthly payment is cancelled. \
         Its data is deleted when the retention period ends, unless it is admitted again.";
 
@@ -133,12 +134,12 @@ pub(super) async fn deny_account(
 }
 
 impl Admin {
-    /// Whether accounts need approval.
+    /// Whether accounts need an operator's approval to use this host.
     pub(super) fn is_private_host(&self) -> bool {
         (self.service.as_ref()).is_some_and(|service| service.policy().allowlist.is_some())
     }
 
-    /// The pending or admitted account with this DID, or the one pending account with this code.
+    /// Finds a pending or admitted account by its DID, or a pending account by its approval code.
     pub(super) async fn find_account(&self, text: &str) -> Result<Option<AccountView>, AdminError> {
         if !self.is_private_host() {
             return Ok(None);

@@ -65,8 +65,8 @@ impl AdminContext {
     }
 }
 
-/// Records `event`, runs `work` and records its outcome. The work runs to completion even if the
-/// client disconnects. It is boxed, so that the task is not compiled again for each handler.
+/// Records `event`, runs `work` and records its outcome. The work runs to completion even if the client
+/// disconnects. `work` is boxed, so that this function is not compiled again for each handler.
 async fn audited<T: Send + 'static>(
     audit_log: Arc<Store>,
     clock: fn() -> u64,
@@ -110,7 +110,7 @@ mod tests {
 
     use super::*;
 
-    /// Fails the store operation with this name.
+    /// Store middleware that fails every operation with the given name.
     struct Failing(&'static str);
 
     #[async_trait]

@@ -13,7 +13,8 @@ use super::Admin;
 use super::audit_writer::AuditEvent;
 use super::error::AdminError;
 
-/// Minimum length of a worker id prefix. A shorter one could match a mistyped name.
+/// The minimum length of an id prefix that selects a worker. A shorter prefix could match a mistyped
+/// name.
 const MIN_ID_PREFIX: usize = 4;
 const UNKNOWN_WORKER: &str = "no live worker has this name, address or id prefix (at least 4 \
     characters); `holdfast admin cluster` lists the workers";
@@ -132,7 +133,7 @@ impl From<&ClusterSnapshot> for ClusterView {
     }
 }
 
-/// The outages and the warnings of a [`ClusterView`].
+/// Describes the cluster's faults. Returns the `outages` and the `warnings` of a [`ClusterView`].
 fn problems(snapshot: &ClusterSnapshot) -> (Vec<String>, Vec<String>) {
     let mut outages = Vec::new();
     let mut warnings = Vec::new();

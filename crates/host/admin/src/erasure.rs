@@ -95,7 +95,7 @@ pub(super) async fn erase(
             return Err(AdminError::conflict(OUT_OF_DATE));
         }
         for id in plan.ids {
-            // The erasure is committed, and could not be requested again to wait for a worker.
+            // Ignore a timeout: the erasure is already committed, so the operator cannot retry it.
             let _ = caller.control.wait_applied(Scope::Subscription(id)).await;
         }
         Ok(())
@@ -143,7 +143,8 @@ impl Admin {
         Ok((plan, view))
     }
 
-    /// Leaves those spaces to their retention period that the subscriber has no right to delete early.
+    /// Marks the spaces in `plan` that the subscriber has no right to delete early as kept. Those
+    /// spaces stay until their retention period ends.
     async fn keep_spaces_of_others(&self, plan: &mut ErasurePlan) -> Result<(), AdminError> {
         let mut account = None;
         if let Some(carry) = plan
@@ -151,7 +152,8 @@ impl Admin {
             .iter()
             .find_map(|erased| erased.carry.as_ref())
         {
-            // Only a pass shows that the account itself uses the carry space.
+            // Anyone with an invite can attach a carry space in an account's name. Trust the account
+            // only if the carry space has or had a pass, which shows that the account uses it.
             let usage = self.store.usage(&carry.space).await?;
             let has_pass = !usage.passed.is_empty() || !usage.withdrawn.is_empty();
             account = has_pass.then_some(carry.account);
@@ -167,7 +169,8 @@ impl Admin {
             planned.kept_because = match self.membership(account.as_ref(), &status.row).await? {
                 Membership::OnlyMember => None,
                 Membership::NotAMember => Some(KeepReason::NotAMember),
-                // The host does not record to whom it owes the retention period.
+                // A running retention period may have been promised to another member, and the host
+                // does not record to whom.
                 Membership::Member | Membership::Unknown => {
                     (planned.retain_until > now).then_some(KeepReason::Retained)
                 }
@@ -242,7 +245,8 @@ impl Admin {
 }
 
 impl ErasureView {
-    /// One sentence for each thing that the erasure deletes, and then for each space that it keeps.
+    /// Returns one sentence for each thing that the erasure deletes, and then one for each space that
+    /// the erasure keeps.
     pub fn effects(&self) -> Vec<String> {
         let mut lines = Vec::new();
         lines.extend(

@@ -41,7 +41,7 @@ impl AdminError {
         AdminError::new(StatusCode::CONFLICT, message)
     }
 
-    /// 503: a retry may succeed.
+    /// 503: a dependency has failed or is busy, so a retry may succeed.
     pub(super) fn unavailable(message: impl ToString) -> AdminError {
         AdminError::new(StatusCode::SERVICE_UNAVAILABLE, message)
     }
@@ -81,7 +81,8 @@ impl IntoResponse for AdminError {
     }
 }
 
-/// The same for all routes, because extractors can reject a request before its handler runs.
+/// Documents the same errors for all routes, because extractors can reject a request before its handler
+/// runs.
 impl IntoResponses for AdminError {
     fn responses() -> BTreeMap<String, RefOr<ResponseSpec>> {
         let text = ContentBuilder::new().schema(Some(String::schema()));

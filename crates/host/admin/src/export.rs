@@ -37,7 +37,7 @@ use super::membership::Membership;
 pub type OpenReader =
     Box<dyn Fn() -> BoxFuture<'static, Result<Box<dyn SpaceReader>, BoxError>> + Send + Sync>;
 
-/// Each export holds a thread and two database connections.
+/// Limits concurrent exports, because each holds a thread and two database connections.
 static EXPORTS: Semaphore = Semaphore::const_new(2);
 
 const CHUNK_BYTES: usize = 64 << 10;
@@ -90,7 +90,7 @@ pub(super) async fn export_account(
             .map_err(AdminError::unavailable)?
             .map_err(AdminError::unavailable)?;
         if gaps.is_empty() || query.allow_incomplete {
-            // The client may have disconnected.
+            // Sending fails only if the client has disconnected.
             let _ = finished.send(());
         }
         if gaps.is_empty() {
@@ -101,9 +101,10 @@ pub(super) async fn export_account(
         )))
     };
     let task = tokio::spawn(async move { admin.audited(event, export).await });
-    // An error aborts the response, so that a client cannot mistake a part for the whole.
+    // End the stream with an error if the export failed. That aborts the response, so a client cannot
+    // mistake a partial archive for a complete one.
     let outcome = stream::once(async {
-        // The audit log has the outcome once the task has ended.
+        // Wait for the task, so that the audit log has the outcome before the response ends.
         let _ = task.await;
         is_finished.await
     });
@@ -120,7 +121,7 @@ pub(super) async fn export_account(
     Ok((headers, Body::from_stream(body)).into_response())
 }
 
-/// The stored spaces of one subscription.
+/// The stored spaces of one subscription, divided by whether the subscriber may read them.
 #[derive(Default)]
 struct Selection {
     readable: Vec<ContentId>,
@@ -129,8 +130,8 @@ struct Selection {
 }
 
 impl Admin {
-    /// The spaces to export, and the description of each subscription, which lists the spaces that are
-    /// left out.
+    /// Returns the spaces to export, and a JSON description of each subscription. A description lists
+    /// the spaces that are left out because the subscriber cannot read them.
     async fn describe_account(
         &self,
         ids: &[SubscriptionId],
@@ -151,8 +152,8 @@ impl Admin {
         Ok((spaces, descriptions))
     }
 
-    /// Divides a subscription's spaces by whether its holder could read them through sync. Leaves out
-    /// the spaces that are taken down, or that it has never hosted.
+    /// Divides a subscription's spaces by whether the subscriber could read them through sync. Leaves
+    /// out the spaces that are taken down, or that the subscription has never hosted.
     async fn select_spaces(&self, subscription: &Subscription) -> Result<Selection, AdminError> {
         let mut selection = Selection::default();
         let Some(referrer) = subscription.referrer_id() else {
@@ -174,10 +175,11 @@ impl Admin {
                 candidates.push(passed.space);
             }
         }
-        // An app deletes its passes when its user removes the host.
+        // Include the spaces of deleted passes, because an app deletes its passes when its user removes
+        // the host.
         candidates.extend(usage.withdrawn.iter().map(|(space, _)| *space));
-        // Only a pass shows that the account itself uses the carry space. Without one, it may be
-        // someone else's space that the subscriber has attached with an invite.
+        // Export the carry space only if it has or had a pass, which shows that the account uses it.
+        // Otherwise it may be someone else's space that the subscriber has attached with an invite.
         if !usage.passed.is_empty() || !usage.withdrawn.is_empty() {
             candidates.push(referrer);
         }
@@ -227,8 +229,8 @@ impl Admin {
         }
     }
 
-    /// Leaves out the manifest if the archive has gaps that `query` does not allow, so that no import
-    /// accepts it.
+    /// Writes the archive to `out`, and returns what is missing from it. If there are gaps that `query`
+    /// does not allow, the archive gets no manifest, so that no import accepts it.
     async fn write_archive(
         &self,
         out: File,
@@ -242,7 +244,8 @@ impl Admin {
         for space in spaces {
             let mut writer = [0; 16];
             getrandom::fill(&mut writer)?;
-            // Reopened for each space, so that no database snapshot is held for the whole export.
+            // Open new readers for each space, so that no database snapshot is held for the whole
+            // export.
             let readers = [(self.open_reader)().await?, (self.open_reader)().await?];
             let Some(versions) = archive.add_stored_space(readers, &space, writer).await? else {
                 continue;

@@ -137,7 +137,8 @@ pub(super) async fn add_credit(
 }
 
 impl Admin {
-    /// Up to `limit` entries with numbers below `before`.
+    /// Returns a subscription's balance and up to `limit` ledger entries with numbers below `before`,
+    /// newest first.
     pub(super) async fn statement(
         &self,
         id: &SubscriptionId,
@@ -148,8 +149,8 @@ impl Admin {
         if entries.is_empty() {
             self.require_subscription(id).await?;
         }
-        // Folded from the same entries as the lines, so that a concurrent payment is in both or
-        // neither.
+        // Compute the balance and the lines from the same entries, so that a concurrent payment is in
+        // both or in neither.
         let state = LedgerState::fold(entries.clone());
         let balance = state.balance().amount((self.clock)());
         let lines = statement(entries);
@@ -165,7 +166,8 @@ impl Admin {
         })
     }
 
-    /// Posts a credit unless its key is in the ledger, and backs it up.
+    /// Adds a credit to a subscription's ledger, unless the credit's key is already there, and backs up
+    /// the ledger.
     pub(super) async fn credit(
         self: &Arc<Self>,
         id: SubscriptionId,

@@ -68,7 +68,7 @@ pub use suspensions::{SuspendedKind, SuspendedView, TakedownRequest};
 /// The maximum number of entries in a response.
 const PAGE_SIZE: usize = 500;
 
-/// Enough for the largest request: a constitution and a read key.
+/// The limit on a request's body. The largest request, a constitution and a read key, fits.
 const MAX_BODY_BYTES: usize = 2 << 20;
 
 /// The state behind the admin routes.
@@ -77,9 +77,10 @@ pub struct AdminContext {
     pub control: store::Control,
     /// The suspended client addresses.
     pub addresses: Arc<AddressList>,
-    /// `None` if hosting is disabled.
+    /// The subscription operations. `None` if hosting is disabled.
     pub service: Option<Arc<SubscriptionService>>,
-    /// Backs up the operators' decisions, also if hosting is disabled.
+    /// The service that backs up the operators' decisions. Unlike `service`, it exists even if hosting
+    /// is disabled.
     pub records: Arc<SubscriptionService>,
     /// Opens a reader on the database, for an export.
     pub open_reader: OpenReader,
@@ -95,8 +96,8 @@ pub struct AdminContext {
     pub max_backup_lag: Duration,
 }
 
-/// The operations, on behalf of one operator. Handlers get it as a request extension, which only
-/// [`Admin::authorize`] adds.
+/// Performs admin operations on behalf of one authenticated operator. Handlers receive this handle as a
+/// request extension, which only [`Admin::authorize`] adds.
 struct Admin {
     context: Arc<AdminContext>,
     operator: Operator,
@@ -111,7 +112,7 @@ impl Deref for Admin {
 }
 
 impl Admin {
-    /// Makes a decision and backs it up.
+    /// Stores an operator's decision, such as a suspension, and backs it up.
     async fn decide(&self, content: &DecisionContent) -> Result<(), AdminError> {
         let by = &self.operator.name;
         let at = (self.clock)();
@@ -120,7 +121,8 @@ impl Admin {
         Ok(())
     }
 
-    /// Withdraws a decision, also in the bucket. Returns false if it was not in force.
+    /// Withdraws an operator's decision, and backs up the withdrawal. Returns whether the decision was
+    /// in force.
     async fn withdraw(&self, content: &DecisionContent) -> Result<bool, AdminError> {
         let was_in_force = self.store.withdraw(content).await?;
         self.records.back_up_decision(&content.key()).await;
@@ -137,7 +139,7 @@ impl Admin {
     }
 }
 
-/// The API below `/admin`, and the console below `/console`.
+/// Returns the routes of the admin port: the API below `/admin`, and the console below `/console`.
 pub fn routes(context: AdminContext, bootstrap: AdminToken) -> Router {
     let (router, document) = router_and_document();
     let context = Arc::new(context);

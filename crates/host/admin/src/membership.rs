@@ -1,5 +1,5 @@
-//! Decides what a subscriber is to a space. A pass does not show that, because anyone who knows a
-//! space's constitution can write one.
+//! Determines whether a subscriber is a member of a space. A pass does not prove membership, because
+//! anyone who knows a space's constitution can write a pass for the space.
 
 use backup::{HistoryError, load_stored_history};
 use minca_record::did::Did;
@@ -11,18 +11,19 @@ use super::error::AdminError;
 /// An account's position in a space's access history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Membership {
-    /// It is a member, and the history names no other account.
+    /// The account is a member, and the history names no other account.
     OnlyMember,
-    /// It is a member of a shared space.
+    /// The account is a member of a shared space.
     Member,
-    /// It is not a current member.
+    /// The account is not a current member.
     NotAMember,
     /// The history or the constitution is damaged.
     Unknown,
 }
 
 impl Admin {
-    /// Replays the access history of `space`. `account` is `None` if the subscriber has proven none.
+    /// Returns the membership of `account`, by replaying the access history of `space`. `account` is
+    /// `None` if the subscriber has not proven an account.
     pub(super) async fn membership(
         &self,
         account: Option<&Did>,

@@ -14,7 +14,7 @@ use super::error::AdminError;
 
 const SECURITY_SCHEME: &str = "token";
 
-/// The document's title, version and security scheme.
+/// Returns an OpenAPI document with only the title, description, version and security scheme.
 pub(super) fn base_document() -> OpenApi {
     let info = InfoBuilder::new()
         .title("Holdfast admin API")

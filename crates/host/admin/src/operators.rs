@@ -144,7 +144,7 @@ pub(super) async fn revoke_operator(
 }
 
 impl super::AdminContext {
-    /// The operator `name`, even if the token has expired.
+    /// Returns the operator `name`, even if that operator's token has expired.
     pub(super) async fn named_operator(&self, name: &str) -> Result<Option<Operator>, AdminError> {
         let found = self
             .store

@@ -14,7 +14,7 @@ use super::audit_writer::AuditEvent;
 use super::error::AdminError;
 use super::{Admin, PAGE_SIZE};
 
-/// The payers listed for each resource.
+/// How many payers are listed for each resource by default.
 const LISTED_PAYERS: usize = 10;
 
 /// The payers that use the most of each resource across the cluster, largest first.
@@ -64,7 +64,7 @@ pub struct Ranking {
 }
 
 impl Ranking {
-    /// In the order of the fields of [`TopView`].
+    /// All rankings, in the order of the fields of [`TopView`].
     pub const ALL: [Ranking; 6] = [
         Ranking::new("storage", "Storage", u64::size, Resource::Storage),
         Ranking::new("memory", "Memory", u64::size, Resource::Memory),

@@ -59,7 +59,7 @@ pub(super) async fn search(
 }
 
 impl Admin {
-    /// Everything that `search` matches, with at most `limit` subscriptions.
+    /// Returns the space, the account and at most `limit` subscriptions that `search` matches.
     pub(super) async fn find(
         &self,
         search: &SubscriptionSearch<'_>,
@@ -101,7 +101,7 @@ impl Admin {
         Ok(found)
     }
 
-    /// At most `limit` subscriptions that match by id, account or space.
+    /// Returns at most `limit` subscriptions that match `search` by id, account or space.
     pub(super) async fn search(
         &self,
         search: &SubscriptionSearch<'_>,
@@ -118,11 +118,11 @@ impl Admin {
         Ok(found.await?.iter().map(view).collect())
     }
 
-    /// The one subscription that a whole identifier stands for. A space id stands for the space's own
-    /// subscription. The result need not exist.
+    /// Resolves a complete identifier to the id of one subscription, which need not exist. A space id
+    /// resolves to the space's own subscription.
     ///
-    /// An account's DID never stands for several subscriptions, because they may belong to different
-    /// people: anyone with one of the account's view-only invites can subscribe in its name.
+    /// An account's DID never resolves to several subscriptions, because they may belong to different
+    /// people: anyone with one of the account's view-only invites can subscribe in the account's name.
     ///
     /// # Errors
     /// The identifier matches nothing, or several subscriptions.
@@ -136,7 +136,8 @@ impl Admin {
                     "subscription not found: expected its id, its account's DID, a payment id or a \
                      reminder address",
                 )),
-                // Anyone can pay for a space or get its reminders.
+                // Anyone can pay for a space or get its reminders, so a payment id or an address does
+                // not identify the space's owner.
                 [id @ SubscriptionId::Space(_)] => Err(AdminError::conflict(format!(
                     "this belongs to the subscription of a shared space: name it as {id}"
                 ))),

@@ -21,10 +21,11 @@ use super::error::AdminError;
 use super::spaces::parse_space;
 use super::{Admin, PAGE_SIZE, SuspendedView};
 
-/// Each subscriber takes several queries, so a space's state lists at most this many.
+/// The maximum number of subscribers in a [`SpaceView`]. Describing each takes several queries.
 const LISTED_SUBSCRIBERS: usize = 50;
 
-/// Replaying a longer access history would take memory and time from the process that serves it.
+/// The largest access history that the API explains. Replaying a larger history would take too much
+/// memory and time from a serving process.
 const MAX_EXPLAINED_BYTES: u64 = 2 << 20;
 
 /// A space's state.
@@ -238,7 +239,8 @@ impl Admin {
         })
     }
 
-    /// The overview of `holdfast explain`, unless the access history is larger than `max_bytes`.
+    /// Returns the overview that `holdfast explain` prints. Fails if the space's access history is
+    /// larger than `max_bytes`.
     pub(super) async fn explain(
         &self,
         space: ContentId,
@@ -286,7 +288,8 @@ impl Admin {
         Ok(warnings)
     }
 
-    /// Why a subscription that references `space` does not host it.
+    /// Returns why the subscription `id`, which references `space`, does not host that space. Returns
+    /// `None` if there is no obstacle.
     async fn obstacle(
         &self,
         id: &SubscriptionId,
@@ -320,7 +323,7 @@ impl Admin {
     }
 }
 
-/// A space's state and its reason.
+/// Returns the name of a space's state, and a sentence that explains the state.
 fn describe_state(
     references: &SpaceReferences,
     facts: &SpaceFacts,
@@ -358,7 +361,7 @@ fn describe_state(
 }
 
 impl SpaceView {
-    /// What erasing the space deletes.
+    /// Returns a warning that says what erasing the space deletes.
     pub fn erasure_warning(&self) -> String {
         let (versions, bytes) = self
             .data

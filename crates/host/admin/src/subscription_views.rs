@@ -167,7 +167,7 @@ impl LimitsView {
 }
 
 impl QuotaState {
-    /// The state and its reason, in a few words.
+    /// Describes the state and its reason in a few words.
     pub fn describe(self) -> &'static str {
         match self {
             QuotaState::Hosted => "hosted",
@@ -186,7 +186,7 @@ impl QuotaState {
 }
 
 impl AllowanceView {
-    /// The use and the limit with their unit, such as "1.2 GB of 5 GB".
+    /// Formats the amount used and the limit with their unit, such as "1.2 GB of 5 GB".
     pub fn amounts(&self) -> String {
         if self.is_count {
             format!(

@@ -20,7 +20,8 @@ use super::subscription_views::{
 };
 use super::{Admin, PAGE_SIZE};
 
-/// Each of these payers takes several queries.
+/// How many limited payers are read at a time. The page is small, because describing each payer takes
+/// several queries.
 const LIMITED_PAGE_SIZE: usize = 50;
 
 #[derive(Deserialize, IntoParams)]
@@ -337,7 +338,8 @@ impl Admin {
                 let next = SubscriptionChange::new(&subscription, expected_revision);
                 if admin.store.write_subscription(&next).await? != WriteOutcome::Conflict {
                     service.review_now(&id).await?;
-                    // The change is committed; the leader retries a backup that is late.
+                    // Ignore a failed backup: the change is committed, and the leader retries the
+                    // backup.
                     let _ = service.back_up(&id).await;
                     service.wait_applied(&id).await?;
                     let subscription = admin.require_subscription(&id).await?;

@@ -68,7 +68,7 @@ pub enum SuspendedKind {
 }
 
 impl SuspendedView {
-    /// `None` for another kind of decision.
+    /// Describes a suspension. Returns `None` if `decision` is of another kind.
     pub(super) fn of(decision: Decision) -> Option<SuspendedView> {
         let DecisionContent::Suspension(target, reason) = decision.content else {
             return None;
@@ -211,7 +211,8 @@ pub(super) async fn lift_suspension(
 }
 
 impl Admin {
-    /// Without a reason, an existing suspension stays as it is.
+    /// Suspends `target`, and waits until the suspension is in effect. If `reason` is `None`, an
+    /// existing suspension keeps its reason.
     pub(super) async fn suspend(
         self: &Arc<Self>,
         target: SuspensionTarget,
@@ -248,7 +249,8 @@ impl Admin {
         let admin = Arc::clone(self);
         let update = self.audited(AuditEvent::new("resume").target(&view.id), async move {
             if let (SuspensionTarget::Space(space), Some(service)) = (&target, &admin.service) {
-                // Its references may have ended during the suspension.
+                // The space's references may have ended during the suspension, so give the space a new
+                // retention period.
                 admin
                     .store
                     .retain_space(space, service.delete_at().await?)
@@ -262,7 +264,8 @@ impl Admin {
         update.await.map(|()| view)
     }
 
-    /// Waits until a change to the suspension of `target` is in effect. A repeated request waits too.
+    /// Waits until a change to the suspension of `target` is in effect. Callers wait even if they
+    /// changed nothing, because an earlier request may have timed out here.
     async fn propagate(&self, target: SuspensionTarget) -> Result<(), AdminError> {
         let own = async |id| {
             let found = self.store.subscription(&id).await;
@@ -290,7 +293,8 @@ impl Admin {
         Ok(self.control.wait_applied(scope).await?)
     }
 
-    /// Stops or resumes the service and the charges of subscriptions that a decision has changed.
+    /// Reviews and backs up subscriptions that an operator's decision affects, which stops or resumes
+    /// their service and their charges.
     pub(super) async fn review_all(
         &self,
         subscriptions: Vec<Subscription>,
@@ -305,7 +309,8 @@ impl Admin {
         Ok(())
     }
 
-    /// Refuses a DID that is known only as the other kind, because suspending it would do nothing.
+    /// Refuses a subscription's DID that was given as an account, and a subscription that does not
+    /// exist. Suspending such a target would have no effect.
     async fn check_kind(&self, target: SuspensionTarget) -> Result<(), AdminError> {
         let (SuspensionTarget::Account(did) | SuspensionTarget::Subscription(did)) = target else {
             return Ok(());

@@ -37,13 +37,14 @@ pub(super) async fn export_usage(
         (header::CONTENT_DISPOSITION, &disposition),
         (header::CACHE_CONTROL, "no-store"),
     ];
-    // An error aborts the response, so that a client cannot mistake a part for the whole.
+    // An error aborts the response, so that a client cannot mistake a partial file for a complete one.
     let rows = stream::try_unfold(None, move |after| next_page(Arc::clone(&admin), after));
     let body = stream::iter([Ok(Vec::from(HEADER))]).chain(rows);
     Ok((headers, Body::from_stream(body)).into_response())
 }
 
-/// The rows that follow `after` and the next cursor, or `None` at the end.
+/// Returns the CSV rows that follow the subscription `after`, and the next cursor. Returns `None` after
+/// the last page.
 async fn next_page(
     admin: Arc<Admin>,
     after: Option<SubscriptionId>,
@@ -65,7 +66,8 @@ async fn next_page(
     Ok(Some((writer.into_inner()?, Some(cursor))))
 }
 
-/// No field is free text, so a spreadsheet cannot mistake one for a formula.
+/// Writes one subscription's row. No field is free text, so a spreadsheet cannot mistake a field for a
+/// formula.
 fn write_row(writer: &mut csv::Writer<Vec<u8>>, view: SubscriptionView) -> csv::Result<()> {
     let dollars = |micros: Option<i64>| micros.map(|micros| Money::from_micros(micros).to_string());
     writer.serialize((

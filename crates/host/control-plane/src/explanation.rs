@@ -11,7 +11,7 @@ use store::{Store, StoreError, limits_report, remaining_quota};
 /// The maximum number of pending files in an overview.
 const MAX_LISTED_FILES: usize = 100;
 
-/// How long a limit that a payer has reached is mentioned.
+/// An explanation mentions a limit that a payer reached at most this long ago.
 const RECENT_LIMIT_SECONDS: u64 = 24 * 60 * 60;
 
 /// Why a space cannot be explained.
@@ -50,7 +50,8 @@ pub struct StoredSpace<'a> {
 }
 
 impl StoredSpace<'_> {
-    /// Why the host refuses to open the space or to store more of it, if it does.
+    /// Returns a message if the space is too large to open, or if every payer of the space is at or
+    /// near a limit.
     pub async fn exceeded_limit(&self, now: u64) -> Result<Option<String>, ExplainError> {
         let space = &self.space;
         let store = self.store;
@@ -89,8 +90,9 @@ impl StoredSpace<'_> {
         )))
     }
 
-    /// A pointer to `admin limited` if any payer of the space was slowed or refused in the last day.
-    /// This reads what the workers recorded, so it does not depend on this process's settings.
+    /// Returns a message that refers to `admin limited`, if any payer of the space was slowed or
+    /// refused in the last day. The result comes from the workers' records, so it does not depend on
+    /// this process's settings.
     pub async fn recent_limit(&self, now: u64) -> Result<Option<String>, ExplainError> {
         for payer in self.store.payers(&self.space).await? {
             let hits = self.store.recent_usage(&payer.subscription.id).await?.hits;
@@ -102,7 +104,7 @@ impl StoredSpace<'_> {
         Ok(None)
     }
 
-    /// The constitution and unverified copies of the access versions, for an [`Explainer`].
+    /// Returns the constitution and unverified copies of the access versions, for an [`Explainer`].
     pub async fn access_versions(&self) -> Result<(Constitution, Vec<Value>), ExplainError> {
         let opened = self.store.open_space(&self.space).await?;
         let opened = opened.ok_or(ExplainError::NotHosted)?;
@@ -139,7 +141,8 @@ impl StoredSpace<'_> {
         Ok(())
     }
 
-    /// The overview of the access history, the waiting versions and the pending files.
+    /// Replays the access history on a blocking thread, and returns its overview with the waiting
+    /// versions and the pending files.
     pub async fn overview(&self, now: u64) -> Result<Overview, ExplainError> {
         let (constitution, access) = self.access_versions().await?;
         let replay = move || Explainer::new(constitution, access).overview();
@@ -150,7 +153,7 @@ impl StoredSpace<'_> {
         Ok(overview)
     }
 
-    /// The versions that wait for a dependency.
+    /// Reports the space's versions that wait for a dependency.
     pub async fn stall(&self) -> Result<StallReport, ExplainError> {
         let opened = self.store.space_summary(&self.space).await?;
         let opened = opened.ok_or(ExplainError::NotHosted)?;

@@ -1,7 +1,7 @@
 //! The SMTP client.
 //!
-//! It drives `lettre`'s connection command by command, because its transport does not report which
-//! command failed, and only a rejected recipient is a reason to drop an address.
+//! The client drives `lettre`'s connection command by command, because `lettre`'s transport does not
+//! report which command failed, and only a rejected recipient is a reason to drop an address.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ use percent_encoding::percent_decode_str;
 use reqwest::Url;
 use tokio::time::timeout;
 
-/// The reply to `QUIT` changes nothing, so it is not awaited for long.
+/// How long to wait for the reply to `QUIT`. The wait is short, because the reply changes nothing.
 const QUIT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The mail settings are invalid. Messages never quote the URL, which may contain a password.
@@ -88,7 +88,7 @@ pub(crate) struct Email {
     pub(crate) unsubscribe_url: String,
 }
 
-/// A connection that is ready for one mail. It has no timeout of its own.
+/// An SMTP connection that is ready to send one mail. The caller must apply a timeout to sending.
 pub struct Session {
     connection: AsyncSmtpConnection,
     sender: Mailbox,
@@ -166,7 +166,7 @@ impl SmtpClient {
 }
 
 impl Session {
-    /// Returns once the server has accepted the mail.
+    /// Sends `email`, and returns once the server has accepted it.
     pub(crate) async fn send(&mut self, email: Email) -> Result<(), SmtpError> {
         let to = email.to.as_str().parse::<Address>();
         let to = to.map_err(|_| SmtpError::RecipientRejected)?;
@@ -250,7 +250,7 @@ fn is_unknown_mailbox(code: u16, text: &str) -> bool {
         && !prose.contains("sender")
         && match enhanced_code(text) {
             Some("5.1.1" | "5.1.2" | "5.1.3" | "5.1.6" | "5.1.10" | "5.2.1") => true,
-            // Postfix uses this code for senders too.
+            // Postfix also uses this code to reject a sender, so the text must mention the recipient.
             Some("5.1.0") => prose.contains("mailbox") || prose.contains("recipient"),
             Some(_) => false,
             None => PHRASES.iter().any(|phrase| prose.contains(phrase)),

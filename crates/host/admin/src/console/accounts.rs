@@ -31,7 +31,7 @@ struct AccountsPage {
 enum Action {
     Allow,
     Deny,
-    /// Asks for the confirmation of `Deny`, for an admitted account.
+    /// Shows a page that asks the operator to confirm `Deny` for an admitted account.
     Remove,
 }
 

@@ -1,7 +1,7 @@
 //! The operator console: pages on the admin port that call the admin API's operations.
 //!
-//! Its session cookie is checked only here. Browsers send a cookie to every port of a host name,
-//! so it must never authorize the JSON API.
+//! The console's session cookie is checked only in this module. Browsers send a cookie to every port of
+//! a host name, so the cookie must never authorize the JSON API.
 
 mod accounts;
 mod audit;
@@ -36,7 +36,7 @@ const PAGE_ROWS: usize = 50;
 
 const MAX_FORM_BYTES: usize = 16 << 10;
 
-/// The values that every page needs after login. It is a request extension.
+/// The values that every page needs after login. Handlers receive them as a request extension.
 #[derive(Clone)]
 struct Layout {
     host_name: String,
@@ -54,7 +54,8 @@ impl Layout {
     }
 }
 
-/// Names what an action deletes. Its form posts `fields` to the same address.
+/// A page that lists what an action deletes and asks for confirmation. The page's form posts `fields`
+/// to the page's own URL.
 #[derive(Template)]
 #[template(path = "console/confirm.html")]
 struct ConfirmationPage<'a> {
@@ -157,14 +158,15 @@ fn error_page(layout: Layout, status: StatusCode, message: &str) -> Response {
     page(status, &error)
 }
 
-/// Cuts `rows`, which were read with one extra, to a page. Returns the last row if more follow.
+/// Truncates `rows` to one page. Returns the page's last row if another page follows, so the caller
+/// must read more than [`PAGE_ROWS`] rows to detect that.
 fn paginate<T>(rows: &mut Vec<T>) -> Option<&T> {
     let has_more = rows.len() > PAGE_ROWS;
     rows.truncate(PAGE_ROWS);
     rows.last().filter(|_| has_more)
 }
 
-/// 64 random bits in hex.
+/// Returns 64 random bits in hex.
 fn random_id() -> Result<String, AdminError> {
     let number = getrandom::u64().map_err(AdminError::unavailable)?;
     Ok(format!("{number:016x}"))

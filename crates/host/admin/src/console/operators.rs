@@ -18,7 +18,7 @@ use crate::{OperatorRequest, OperatorView, operators};
 struct OperatorsPage {
     layout: Layout,
     operators: Vec<OperatorView>,
-    /// The token that the request has issued.
+    /// A newly issued token, which the page shows once.
     token: Option<String>,
 }
 
@@ -54,7 +54,7 @@ pub(super) async fn submit(
         operators::revoke_operator(admin, Path(name)).await?;
         return Ok(Redirect::to("/console/operators").into_response());
     }
-    // There is no redirect, because the token must not appear in an address.
+    // Render the page instead of redirecting, because the new token must not appear in a URL.
     let request = Json(OperatorRequest { name, role, days });
     let Json(added) = operators::add_operator(admin.clone(), request).await?;
     render(admin, layout, added.token).await

@@ -49,7 +49,8 @@ pub(super) async fn show(
     let cluster = ClusterView::from(&store.cluster_snapshot().await?);
     let shards: Vec<Shard> = (0..).map(Shard).take(cluster.shards).collect();
     let lag = store.backup_lag(&shards, MAX_FILES as usize).await?;
-    // The audit entry of the operator's own login may still be pending. Those entries sort first.
+    // Skip the audit entries, which sort first. The entry for the operator's own login may still await
+    // its backup.
     let after = RecordKey::new(RecordKind::AuditEntry, "~");
     let pending = store.pending_backups(Some(&after), 1, false).await?;
     let overview = OverviewPage {
@@ -67,8 +68,8 @@ pub(super) async fn show(
     Ok(page(StatusCode::OK, &overview))
 }
 
-/// The host's totals. Counting scans two tables, so it runs in the background, on demand, and at
-/// most once a minute.
+/// A cache of the host's totals. Counting scans two tables, so a count runs in the background, on
+/// demand, and at most once a minute.
 #[derive(Clone, Default)]
 pub(super) struct TotalsCache {
     latest: Arc<Mutex<Option<(Totals, u64)>>>,
@@ -76,7 +77,8 @@ pub(super) struct TotalsCache {
 }
 
 impl TotalsCache {
-    /// The latest totals and their time; `None` until the first count has finished.
+    /// Returns the latest totals and when they were counted, and starts a new count if they are stale.
+    /// Returns `None` until the first count has finished.
     async fn get(&self, admin: &Arc<Admin>) -> Option<(Totals, u64)> {
         let now = (admin.clock)();
         let cached = *self.latest.lock();

@@ -2,7 +2,7 @@
 
 const DAY_SECONDS: u64 = 86_400;
 
-/// The period that the plot shows at most, and at least.
+/// The longest and the shortest period that the plot shows.
 const MAX_SECONDS: u64 = 90 * DAY_SECONDS;
 const MIN_SECONDS: u64 = 7 * DAY_SECONDS;
 
@@ -15,7 +15,7 @@ pub(super) struct Plot {
     /// The ends of the time axis, in seconds since 1970.
     pub(super) start: u64,
     pub(super) end: u64,
-    /// The largest size in that period.
+    /// The largest size between `start` and `end`, in bytes.
     pub(super) peak: u64,
     /// The top of the size axis, a round number of bytes.
     pub(super) top: u64,
@@ -24,8 +24,8 @@ pub(super) struct Plot {
 }
 
 impl Plot {
-    /// `history` has the times at which the size changed and the new sizes, oldest first. Returns
-    /// `None` if it is empty.
+    /// Plots `history`, which lists each time at which the size changed with the new size, oldest
+    /// first. Returns `None` if `history` is empty.
     pub(super) fn new(history: &[(u64, u64)], now: u64) -> Option<Plot> {
         let end = now.max(history.last()?.0).max(MAX_SECONDS);
         let start = history

@@ -46,7 +46,7 @@ pub(super) struct LoginForm {
     token: String,
 }
 
-/// The id of the request's session in the database. It is a request extension.
+/// The database id of the request's session. Handlers receive it as a request extension.
 #[derive(Clone, Copy)]
 pub(super) struct SessionId(ContentId);
 
@@ -67,7 +67,8 @@ pub(super) async fn show_login(State(authenticator): State<Authenticator>) -> Re
     authenticator.login_page(StatusCode::OK, None)
 }
 
-/// The form needs no CSRF token, because another site cannot know the operator's token.
+/// Checks the operator's token and starts a session. The login form needs no CSRF token, because
+/// another site cannot know the operator's token.
 pub(super) async fn log_in(
     State(authenticator): State<Authenticator>,
     Query(query): Query<LoginQuery>,
@@ -80,7 +81,7 @@ pub(super) async fn log_in(
     let operator = match authenticator.authenticate(form.token.trim()).await {
         Ok(operator) => operator,
         Err(error) => {
-            // A 401 would need an HTTP authentication scheme.
+            // Answer 403 instead of 401, which would have to name an HTTP authentication scheme.
             let status = match error.status {
                 StatusCode::UNAUTHORIZED => StatusCode::FORBIDDEN,
                 status => status,
@@ -132,7 +133,7 @@ fn redirect_with_cookie(target: &str, value: &str, max_age: u64, headers: &Heade
 }
 
 /// Middleware that redirects to the login page without a session, and rejects a forged form or an
-/// insufficient role. It adds the [`Layout`] and the operations to the request.
+/// insufficient role. Adds the [`Layout`], the [`SessionId`] and the [`Admin`] to the request.
 pub(super) async fn require_session(
     State(authenticator): State<Authenticator>,
     mut request: Request,
@@ -184,18 +185,19 @@ async fn verify_form(request: Request, csrf: &str) -> Option<Request> {
     is_genuine.then(|| Request::from_parts(parts, Body::from(body)))
 }
 
-/// `SameSite` is not enough, because another port on the same host name counts as the same site.
+/// Whether a request comes from the console's own origin. The cookie's `SameSite` attribute is not
+/// enough, because another port on the same host name counts as the same site.
 fn is_same_origin(headers: &HeaderMap) -> bool {
     if let Some(site) = text(headers, "sec-fetch-site") {
         return site == "same-origin";
     }
-    // Browsers send that header only over HTTPS and on loopback.
+    // Fall back to `Origin`, because browsers send `Sec-Fetch-Site` only over HTTPS and on loopback.
     let origin = text(headers, "origin").and_then(|origin| origin.split_once("://"));
     origin.is_some_and(|(_, authority)| Some(authority) == text(headers, "host"))
 }
 
 impl Authenticator {
-    /// The operator and the cookie of a current session.
+    /// Returns the operator and the session cookie, if `headers` has the cookie of a current session.
     async fn session(&self, headers: &HeaderMap) -> Result<Option<(Operator, String)>, AdminError> {
         // Other programs on this host name may have set cookies that are not ASCII.
         let lines = headers.get_all(header::COOKIE).iter();

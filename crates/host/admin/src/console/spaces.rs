@@ -18,7 +18,7 @@ use crate::{
     SpaceView, StalledView, SuspendedKind, SuspendedView, TakedownRequest, space_state,
 };
 
-/// The page replays an access history only up to this size, so that it loads quickly.
+/// The largest access history that a space's page replays. The limit keeps the page fast.
 const MAX_EXPLAINED_BYTES: u64 = 256 << 10;
 
 #[derive(Template)]

@@ -30,7 +30,8 @@ enum Action {
 pub(super) struct PageQuery {
     /// The last ledger entry number of the previous page.
     before: Option<usize>,
-    /// The action to confirm, after its redirect.
+    /// The action that has just succeeded. The redirect after a form sets it, so that the page reports
+    /// the success.
     done: Option<Action>,
 }
 
@@ -116,7 +117,8 @@ pub(super) async fn submit(
     Ok(page(error.status, &details))
 }
 
-/// The page's buttons never act on the account, which may have other people's subscriptions.
+/// Returns the target of the page's suspend and resume buttons. The target is never the account,
+/// because other people's subscriptions may name the same account.
 fn suspension_target(id: SubscriptionId) -> SuspensionTarget {
     match id {
         SubscriptionId::Account(key) => SuspensionTarget::Subscription(key),

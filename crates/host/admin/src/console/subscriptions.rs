@@ -22,7 +22,7 @@ pub(super) struct SearchQuery {
     q: String,
     state: String,
     after: Option<String>,
-    /// Whether to confirm an erasure, after its redirect.
+    /// Whether the page reports a successful erasure. The redirect after an erasure sets this.
     erased: bool,
 }
 

@@ -57,7 +57,8 @@ fn detect_remote_request(request: &Request) -> Option<&'static str> {
     if headers.keys().any(is_proxy_header) {
         Some("has a header added by a proxy, such as Forwarded, X-Forwarded-For or Via")
     } else if request.version() < Version::HTTP_11 {
-        // A bare nginx `proxy_pass` rewrites Host and adds no header.
+        // A minimal nginx `proxy_pass` rewrites Host and adds no header, so only its HTTP version
+        // reveals it.
         Some("uses HTTP/1.0, as reverse proxies do")
     } else if headers.get(CONNECTION).is_some_and(is_upgrade) {
         // The usual nginx WebSocket configuration sets this on every request.
@@ -70,7 +71,8 @@ fn detect_remote_request(request: &Request) -> Option<&'static str> {
             .find(|name| [CONNECTION, HOST].contains(name))
             == Some(&CONNECTION)
     {
-        // nginx's `map $http_upgrade` recipe. Direct clients such as scripts send Host first.
+        // nginx's `map $http_upgrade` recipe sends the headers in this order. Direct clients such as
+        // scripts send Host first.
         Some("has `Connection: close` ahead of its Host header, as nginx sends it")
     } else if !headers.contains_key(HOST) || !headers.get_all(HOST).iter().all(is_loopback) {
         Some("does not name localhost or a loopback address in its Host header")

@@ -77,7 +77,8 @@ impl BillingMetrics {
         })
     }
 
-    /// `report` is `None` after a failure.
+    /// Counts a reconciliation and the differences that it found. `report` is `None` if the
+    /// reconciliation failed.
     pub(super) fn record_reconciliation(&self, report: Option<&ReconcileReport>) {
         let outcome = if report.is_some() { "ok" } else { "failed" };
         self.reconciliations.with_label_values(&[outcome]).inc();

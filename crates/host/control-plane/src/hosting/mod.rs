@@ -46,20 +46,20 @@ pub struct Settings {
     pub contact: String,
     /// The URL of the privacy policy; empty to omit it.
     pub privacy: String,
-    /// All requests, per address and process.
+    /// The limit on all requests, per address and process.
     pub requests_per_minute: u32,
-    /// Failed requests and unsigned writes, per address and process.
+    /// The limit on failed requests and unsigned writes, per address and process.
     pub failures_per_minute: u32,
-    /// Requests with a missing or invalid signature, per address and process.
+    /// The limit on requests with a missing or invalid signature, per address and process.
     pub bad_signatures_per_minute: u32,
-    /// Attach and detach requests per subscription, across all processes.
+    /// The limit on attach and detach requests per subscription, across all processes.
     pub carry_calls_per_hour: u32,
-    /// Subscriptions created per address, across all processes.
+    /// The limit on new subscriptions per address, across all processes.
     pub new_subscriptions_per_day: u32,
 }
 
-/// The ending of an account's DID, by which a user names a request for approval. A shorter one could
-/// be forged by creating accounts until one matches.
+/// Returns the last ten characters of an account's DID, which a user gives to the operator to ask for
+/// approval. A shorter code could be forged by creating accounts until one matches.
 pub fn approval_code(did: &str) -> &str {
     did.get(did.len().saturating_sub(10)..).unwrap_or_default()
 }

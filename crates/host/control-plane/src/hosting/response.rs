@@ -46,7 +46,8 @@ impl ApiError {
         }
     }
 
-    /// The database, the bucket or another process is unavailable.
+    /// Returns the 503 for a request that failed because the database, the bucket or another process is
+    /// unavailable.
     pub(super) fn unavailable() -> ApiError {
         ApiError::new(
             StatusCode::SERVICE_UNAVAILABLE,
@@ -94,7 +95,8 @@ impl From<PayError> for ApiError {
 
 impl From<ControlError> for ApiError {
     fn from(error: ControlError) -> ApiError {
-        // Not a warning: clients control the volume, and background jobs report an outage.
+        // Log at debug level, because clients control how often this happens, and background jobs
+        // already report an outage.
         tracing::debug!(%error, "a hosting request failed");
         ApiError::unavailable()
     }

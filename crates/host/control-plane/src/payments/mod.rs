@@ -36,8 +36,8 @@ pub trait PaymentProvider: Debug + Send + Sync {
     /// with their reversals, all of its monthly payments, and the payments that are under way at `now`.
     async fn records(&self, host: Did, since: u64, now: u64) -> Result<Records, ProviderError>;
 
-    /// The subscription of `host` that a payment was for. `id` is the one that the provider's
-    /// dashboard shows, which the ledger does not have. `None` for any other text.
+    /// Returns the subscription of `host` that a payment was for. `id` is the payment's id in the
+    /// provider's dashboard, which the ledger does not store. Returns `None` for any other text.
     async fn find_payee(
         &self,
         host: Did,
@@ -54,10 +54,11 @@ pub trait PaymentProvider: Debug + Send + Sync {
     async fn check(&self) -> Result<bool, ProviderError>;
 }
 
-/// The strongest attempt to pay for each subscription that has one.
+/// The unfinished payment or dispute of each subscription that has any. Of several attempts, the map
+/// keeps the greatest [`PaymentAttempt`].
 pub type PaymentAttempts = BTreeMap<SubscriptionId, PaymentAttempt>;
 
-/// The provider's view of one host.
+/// The payment provider's records of one host's payments.
 #[derive(Clone, Debug, Default)]
 pub struct Records {
     /// Payments, then reversals, each oldest first.
@@ -74,9 +75,9 @@ pub struct Records {
 /// reconciliation makes up for webhooks that are lost.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RenewalChange {
-    /// Its current state.
+    /// The monthly payment is running, and has this state.
     Set(Renewal),
-    /// The one with this id will not be charged again.
+    /// The monthly payment with this id will not be charged again.
     End(String),
 }
 
@@ -107,7 +108,8 @@ pub struct Checkout {
     pub product: String,
     /// A sentence to show next to the pay button.
     pub note: Option<String>,
-    /// The amount that the page offers for spaces that are new to the subscription.
+    /// The part of the payment that the page says will bring back offline spaces that the subscription
+    /// did not host before.
     pub offer: Option<Money>,
     /// The payer's destination after paying.
     pub success_url: String,
@@ -134,18 +136,19 @@ pub struct Transfer {
     pub subscription: SubscriptionId,
     /// The reported event, preceded by the events that it implies. A refund implies its payment.
     pub postings: Vec<Posting>,
-    /// The change to its monthly payment, if any.
+    /// The change to the subscription's monthly payment, if any.
     pub renewal: Option<RenewalChange>,
-    /// `None` unless this is a payment that a person has started.
+    /// What the payer meant the payment for. `None` unless this is a payment that a person has started.
     pub purpose: Option<Purpose>,
 }
 
 /// What the payer of a payment or a credit meant it for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Purpose {
-    /// When it was started, in seconds since 1970.
+    /// When the payer started the payment, in seconds since 1970.
     pub started_at: u64,
-    /// The most that may go to the time offline of spaces that are new to the subscription.
+    /// The largest part of the payment that may pay for the time offline of spaces that the
+    /// subscription did not host before.
     pub offer: Option<Money>,
 }
 

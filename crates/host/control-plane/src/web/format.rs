@@ -1,4 +1,5 @@
-//! Formats numbers for templates. These are methods because templates pass values by reference.
+//! Formats numbers for templates. The formatters are trait methods, because templates pass a function's
+//! arguments by reference.
 
 use chrono::DateTime;
 

@@ -14,7 +14,8 @@ use axum::routing::get;
 pub use format::{FormatMoney, FormatNumber};
 pub use public::{Site, public_routes};
 
-/// Allows only the host's own stylesheet and forms.
+/// The content security policy of every page, which allows only the host's own stylesheet, images and
+/// forms.
 const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; style-src 'self'; img-src 'self'; \
     form-action 'self'; base-uri 'none'; frame-ancestors 'none'";
 
@@ -49,7 +50,7 @@ pub fn page(status: StatusCode, template: &impl Template) -> Response {
     }
 }
 
-/// The stylesheet and the icon that every page links to.
+/// Returns the routes that serve the stylesheet and the icon, to which every page links.
 pub fn assets<S: Clone + Send + Sync + 'static>() -> Router<S> {
     let asset = |content_type: &'static str, body: &'static str| {
         let headers = [

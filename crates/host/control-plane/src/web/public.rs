@@ -1,6 +1,6 @@
 //! The pages on the public port: the host's offer, and the return from a payment.
 //!
-//! They depend on the settings alone, so they need no rate limit, and the front-end's permissive
+//! These pages depend on the settings alone, so they need no rate limit, and the front-end's permissive
 //! CORS headers expose nothing.
 
 use std::net::IpAddr;
@@ -78,8 +78,8 @@ async fn home(State(site): State<Arc<Site>>, method: Method, headers: HeaderMap)
     response
 }
 
-/// Anyone can open this page, and the provider's notification may arrive later, so the page cannot
-/// confirm a payment.
+/// Serves the page to which a payer returns from the checkout. The page cannot confirm the payment,
+/// because anyone can open it, and the provider's webhook may arrive later.
 async fn paid(State(site): State<Arc<Site>>, RawQuery(query): RawQuery) -> Response {
     let query = query.unwrap_or_default();
     let (title, text) = if query.split('&').any(|pair| pair == "cancelled=1") {
@@ -105,8 +105,8 @@ async fn paid(State(site): State<Arc<Site>>, RawQuery(query): RawQuery) -> Respo
 }
 
 impl Site {
-    /// The address to enter in an app. Apps accept plain HTTP only on loopback, so any other host
-    /// is behind a proxy that terminates TLS.
+    /// Returns the URL that users enter in an app. Apps accept plain HTTP only on loopback, so any
+    /// other host name gets `https`, even if a proxy terminates TLS.
     fn address(&self, headers: &HeaderMap) -> Option<String> {
         if !self.settings.url.is_empty() {
             return Some(self.settings.url.clone());

@@ -113,7 +113,7 @@ impl Handler {
             if is_unpaid {
                 self.limits.charge_free_sign_up().await?;
             }
-            // The data of a service that has ended already has its date, which the store honours.
+            // If the service has already ended, its data has a deletion date, which the store honours.
             let is_dated = before.as_ref().is_some_and(|before| {
                 let notice = |ending| before.lifecycle.retention.notice_for(ending);
                 before.lifecycle.ending().and_then(notice).is_some()
@@ -137,15 +137,16 @@ impl Handler {
                 ..SubscriptionChange::new(&subscription, expected_revision)
             };
             if self.service.store.write_subscription(&change).await? != WriteOutcome::Conflict {
-                // An operator may have changed a decision since it was read.
+                // Apply the operators' decisions again, in case a suspension or an admission changed
+                // during this request.
                 return Ok(self.service.store.apply_decisions(&subscription).await?);
             }
         }
         Err(ApiError::unavailable())
     }
 
-    /// Charges for the time offline of all that attaching `space` brings online. False if the
-    /// subscription must be read again.
+    /// Charges for the time offline of every space that attaching `space` brings back online. Returns
+    /// `true` if nothing is owed, and `false` if the subscription has changed and must be read again.
     ///
     /// # Errors
     /// 402 if the balance does not cover it.
@@ -161,7 +162,8 @@ impl Handler {
         }
     }
 
-    /// A 402 that quotes an amount which suffices until the data is deleted.
+    /// Returns a 402 error. Where possible it quotes an amount that restores the service at any time
+    /// until the data is deleted.
     pub(super) async fn payment_required(
         &self,
         subscription: &Subscription,
@@ -179,7 +181,8 @@ impl Handler {
         ApiError::new(StatusCode::PAYMENT_REQUIRED, message)
     }
 
-    /// A new subscription with the balance that an erased one left, if there is money in it.
+    /// Returns a new subscription with the ledger of a deleted subscription that had the same id.
+    /// Returns `None` if that ledger has no money left.
     async fn with_remaining_balance(
         &self,
         id: SubscriptionId,
@@ -193,9 +196,10 @@ impl Handler {
         Ok((ledger.balance().depleted_at() > now).then_some(subscription))
     }
 
-    /// On a private host, returns the request's account if an operator has admitted it. An account
-    /// that is neither admitted nor on the allowlist is listed as pending and refused. An invalid
-    /// request is left to [`attach`], so that listing an account needs an invite that it signed.
+    /// On a private host, returns the request's account if an operator has admitted it. An account that
+    /// is neither admitted nor on the allowlist is listed as pending and refused. An invalid request is
+    /// left for [`attach`] to reject, so an account is listed only with an invite that the account
+    /// signed.
     async fn check_admission(
         self: &Arc<Self>,
         body: &Bytes,
@@ -243,8 +247,9 @@ impl Handler {
         Err(ApiError::new(StatusCode::FORBIDDEN, message))
     }
 
-    /// On the free tier, a shared space must not escape the shared-space limit as a carry space. One that is
-    /// already attached stays valid, so that a stranger's pass cannot lock its account out.
+    /// On a host with a free tier, refuses to attach a space that is already hosted as an ordinary
+    /// space, which would escape the shared-space limit as a carry space. A carry space that is already
+    /// attached stays valid, so that a stranger's pass cannot lock its account out.
     async fn check_not_ordinary(&self, space: &ContentId) -> Result<(), ApiError> {
         if self.service.policy().free_tier.is_none() {
             return Ok(());
@@ -263,8 +268,8 @@ impl Handler {
         Ok(())
     }
 
-    /// Ends the service. The subscription and its paid period remain, and so does the data until
-    /// its notice comes due.
+    /// Detaches the carry space, which ends the service. The subscription and its paid period remain,
+    /// and the data is kept until its notice comes due.
     pub(super) async fn detach(self: &Arc<Self>, signed: &SignedRequest) -> Result<(), ApiError> {
         let Some(request) = self.check_replay(Call::Detach, signed).await? else {
             return Ok(());

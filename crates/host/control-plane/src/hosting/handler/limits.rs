@@ -20,22 +20,27 @@ use crate::hosting::response::ApiError;
 use crate::hosting::{Settings, SubscriptionService};
 use crate::web::FormatNumber;
 
-/// Bounds memory, because clients can create keys and IPv6 addresses freely.
+/// The maximum number of keys in an in-memory rate limiter. This bounds memory, because clients can
+/// create IPv6 addresses freely.
 const MAX_KEYS: usize = 100_000;
 
-/// Detach requests for unknown subscriptions, over all addresses. Each writes a replay record.
+/// The limit on detach requests for unknown subscriptions, over all addresses. Each such request writes
+/// a replay record.
 const UNKNOWN_DETACHES_PER_MINUTE: u32 = 120;
 
-/// Checkout pages per address, and over all addresses. The payment provider limits the host's calls.
+/// The limits on checkout pages per address, and over all addresses. They keep the host within the
+/// payment provider's own rate limit.
 const CHECKOUTS_PER_MINUTE: u32 = 60;
 const TOTAL_CHECKOUTS_PER_MINUTE: u32 = 600;
 
-/// Checkout pages per address for subscriptions that do not exist yet. Each creates a row and a backup.
+/// The limit per address on checkout pages for subscriptions that do not exist yet. Each such page
+/// creates a row and a backup.
 const FIRST_CHECKOUTS_PER_DAY: u32 = 500;
 
 const BACKUP_READS_PER_HOUR: u32 = 120;
 
-/// All limits. A method fails with 429 if its limit is exceeded.
+/// The rate limiters of the hosting API. The `charge_` and `check_` methods fail with 429 if their
+/// limit is exceeded.
 pub(super) struct RateLimits {
     service: Arc<SubscriptionService>,
     requests: Mutex<LocalRateLimit<AddressKey>>,
@@ -43,7 +48,8 @@ pub(super) struct RateLimits {
     bad_signatures: Mutex<LocalRateLimit<AddressKey>>,
     unknown_detaches: Mutex<LocalRateLimit<()>>,
     checkouts: Mutex<LocalRateLimit<AddressKey>>,
-    /// By whether the subscription has a carry space.
+    /// The limit over all addresses, with separate budgets for subscriptions with and without a carry
+    /// space.
     total_checkouts: Mutex<LocalRateLimit<bool>>,
     webhook_warnings: Mutex<LocalRateLimit<()>>,
     backup_reads: Mutex<LocalRateLimit<()>>,
@@ -82,7 +88,8 @@ impl RateLimits {
         result.map_err(ApiError::too_many_requests)
     }
 
-    /// Accounts that are attached have a total of their own, which strangers cannot use up.
+    /// Counts a checkout page against the address's limit and the total. Subscriptions with an attached
+    /// carry space have a separate total, which strangers cannot use up.
     pub(super) fn charge_checkout(
         &self,
         client: AddressKey,
@@ -95,7 +102,8 @@ impl RateLimits {
             .map_err(ApiError::too_many_requests)
     }
 
-    /// Whether to log an unverified webhook. Anyone can send one, so most are not logged.
+    /// Whether to log a webhook that failed verification. Anyone can send such a webhook, so most are
+    /// not logged.
     pub(super) fn may_log_webhook(&self) -> bool {
         let mut limit = self.webhook_warnings.lock();
         limit.try_acquire((), Instant::now()).is_ok()
@@ -169,7 +177,8 @@ impl RateLimits {
             .is_ok()
     }
 
-    /// Apps show the text of the error, so it says why and for how long.
+    /// Refuses a sign-up if `wait` is set. Apps show the error's text to the user, so the text gives
+    /// the reason and the time to wait.
     fn reject_sign_up(&self, wait: Option<Duration>, reason: &str) -> Result<(), ApiError> {
         let Some(wait) = wait else {
             return Ok(());
@@ -192,7 +201,8 @@ impl RateLimits {
         reject_if_throttled(self.shared_wait(limit, name).await?)
     }
 
-    /// Counts a request, or returns the time until it is allowed.
+    /// Counts a request against the cluster-wide limit `name`. Returns the time to wait if the limit is
+    /// exceeded.
     async fn shared_wait(
         &self,
         limit: RateLimit,

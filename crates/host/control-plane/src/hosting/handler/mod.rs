@@ -90,7 +90,8 @@ impl Handler {
         public_json(self.description.clone())
     }
 
-    /// Fails while the database may be older than the bucket. Only a status of service is safe then.
+    /// Fails while the database may be older than the bucket. In that state, the only safe response is
+    /// a status that reports a running service.
     pub(super) fn ensure_verified(&self) -> Result<(), ApiError> {
         if self.service.store.detector().is_unverified() {
             return Err(ApiError::unavailable());
@@ -136,7 +137,7 @@ impl Handler {
         } else {
             self.handle_account(client, request).await
         };
-        // Signature failures have their own limit.
+        // A 401 does not count here, because bad signatures have their own limit.
         let is_failure = |error: &ApiError| {
             error.status.is_client_error() && error.status != StatusCode::UNAUTHORIZED
         };
@@ -180,7 +181,8 @@ impl Handler {
             Call::Remind => return self.remind(id, client, &body).await,
             Call::Status => return self.status(id).await,
         }
-        // The response states the deletion date, as every later status will.
+        // Review first, so that the response already has the deletion date that later statuses will
+        // have.
         self.service.review_now(&id).await?;
         self.propagate(&id).await?;
         self.status(id).await
@@ -198,8 +200,8 @@ impl Handler {
 
     async fn back_up(&self, id: &SubscriptionId) -> Result<(), ApiError> {
         self.service.back_up(id).await.map_err(|error| {
-            // Logged here, because the leader's jobs would not notice if only this process cannot
-            // reach the bucket.
+            // Log the failure here, because the leader's jobs would not notice if only this process
+            // cannot reach the bucket.
             tracing::warn!(%error, "could not back up a subscription; check the bucket");
             ApiError::unavailable()
         })
@@ -222,7 +224,8 @@ impl Handler {
     }
 
     fn unauthorized(&self, client: AddressKey, error: RequestAuthError) -> ApiError {
-        // A wrong clock is an honest mistake, and is detected before any verification.
+        // A stale request is not counted: a wrong clock is an honest mistake, and is detected before
+        // the costly signature check.
         if error != RequestAuthError::Stale {
             self.limits.record_bad_signature(client);
         }

@@ -50,7 +50,7 @@ struct PaymentPage<'a> {
     minimum: Money,
     /// The payments that bring offline data back, at any time until its deletion.
     quote: Quote,
-    /// Whether the link names a space, and not the subscription that the payment goes to.
+    /// Whether the link names a space, instead of the subscription that receives the payment.
     is_for_space: bool,
     /// Whether a notice concerns a space that this payment does not bring back.
     has_other_notices: bool,
@@ -58,7 +58,8 @@ struct PaymentPage<'a> {
     checkout_url: Option<String>,
 }
 
-/// The query string that names `id` on the payment page.
+/// Returns the payment page's query string for the subscription `id`, which it contains as an encrypted
+/// token.
 pub(in crate::hosting) fn payment_query(
     id: &SubscriptionId,
     secret: &BucketSecret,
@@ -155,7 +156,7 @@ impl Handler {
         self.create_checkout(id, request, client).await
     }
 
-    /// The subscription that the link names, if a payment would keep or restore its service.
+    /// Returns the subscription that the link names, if a payment would keep or restore its service.
     async fn find_payee(&self, payee: Payee, now: u64) -> Result<Subscription, ApiError> {
         let service = &*self.service;
         let from_token = |token: String| {

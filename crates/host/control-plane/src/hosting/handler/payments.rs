@@ -15,13 +15,14 @@ use crate::hosting::response::ApiError;
 use crate::payments::{Checkout, ProviderError, Transfer, Webhook, WebhookError};
 use crate::web::FormatNumber;
 
-/// The body limit for a webhook. Events of the account's other products may be large.
+/// The body limit for a webhook. The provider also sends events about the operator's other products,
+/// which may be large.
 const MAX_WEBHOOK_BYTES: usize = 1 << 20;
 
 impl Handler {
     /// Creates the subscription if necessary, and returns the address of a checkout page as JSON.
     ///
-    /// A replay needs no protection, because it only creates another unpaid page.
+    /// A replayed request needs no protection, because it only creates another unpaid checkout page.
     pub(super) async fn pay(
         &self,
         id: SubscriptionId,
@@ -34,7 +35,8 @@ impl Handler {
         Ok(json!({ "checkout": url }).to_string())
     }
 
-    /// Returns the address of the checkout page.
+    /// Checks that the host accepts this payment, creates a checkout page at the payment provider, and
+    /// returns the page's URL.
     pub(super) async fn create_checkout(
         &self,
         id: SubscriptionId,
@@ -63,7 +65,8 @@ impl Handler {
             let message = "this host takes no payments for this subscription, because its operator has suspended it";
             return Err(ApiError::new(StatusCode::FORBIDDEN, message));
         }
-        // The status says `lapsed` then, and apps suggest paying.
+        // An account that is no longer admitted has the status `lapsed`, so apps suggest a payment,
+        // which would not help.
         if carry.is_some()
             && current
                 .as_ref()
@@ -80,7 +83,8 @@ impl Handler {
                 .unwrap_or_else(|| Subscription::new(id, now))
         };
         let quote = Box::pin(self.service.quote(&payer, None, now)).await?;
-        // Several members may each pay part of a space's debt.
+        // Only an account must settle its debt in one payment. Several members may each pay part of a
+        // space's debt.
         if let SubscriptionId::Account(_) = id {
             let balance = payer.ledger.balance();
             let debt = Money::ZERO - balance.amount(now);
@@ -106,7 +110,7 @@ impl Handler {
         if current.is_none() {
             self.limits.charge_first_checkout(client).await?;
             let new = Subscription::new(id, (self.service.clock)());
-            // A conflict means that a concurrent request created it.
+            // Ignore a conflict, which means that a concurrent request created the subscription.
             let change = SubscriptionChange::new(&new, None);
             store.write_subscription(&change).await?;
         }
@@ -120,7 +124,7 @@ impl Handler {
             success_url: format!("{}/host/paid", settings.url),
             cancel_url: format!("{}/host/paid?cancelled=1", settings.url),
         };
-        // Concurrently, because the sum of both timeouts exceeds the client's.
+        // Run both calls concurrently, because the sum of their timeouts exceeds the client's timeout.
         let (created, backed_up) =
             tokio::join!(provider.create_checkout(&checkout), self.back_up(&id));
         if let Some(metrics) = &self.service.metrics {
@@ -135,7 +139,7 @@ impl Handler {
         Ok(url)
     }
 
-    /// Handles a webhook. The provider repeats it until it succeeds.
+    /// Handles a webhook from the payment provider, which repeats a webhook until the host accepts it.
     ///
     /// The failure limits do not apply, because other clients may share the provider's address.
     pub(in crate::hosting) async fn receive_webhook(
@@ -205,19 +209,21 @@ impl Handler {
                 // A payment resumes the service at once, and its charge with it.
                 service.review_now(id).await?;
             }
-            // Another process may have committed it without reaching the standby.
+            // Even a duplicate must wait: another process may have committed the transfer, and the
+            // database's standby may not have it yet.
             service.store.confirm_durable().await?;
             Ok::<_, StoreError>(is_new)
         };
         let is_new = (record.await)
             .inspect_err(|error| tracing::warn!(%error, "could not record a payment event"))?;
-        // Also for a duplicate, because the first delivery may have failed here.
+        // Back up a duplicate too, because the webhook's first delivery may have failed at this step.
         self.back_up(id).await?;
         Ok(is_new)
     }
 }
 
-/// What the checkout page of a monthly payment must say about those that `subscription` has.
+/// Returns the note that the checkout page for a new monthly payment shows if `subscription` already
+/// has a monthly payment.
 ///
 /// # Errors
 /// 409 if the account already pays this amount every month.

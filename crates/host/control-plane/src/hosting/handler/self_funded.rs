@@ -1,5 +1,5 @@
-//! Requests about a self-funded space's own subscription (08 §6.2, §19). They are unsigned, because
-//! the pass authorizes them.
+//! Requests about a self-funded space's own subscription (08 §6.2, §19). These requests are unsigned. A
+//! request to host the space is authorized by the pass that it contains.
 
 use std::sync::Arc;
 
@@ -103,7 +103,8 @@ impl Handler {
                 ..SubscriptionChange::new(&subscription, expected_revision)
             };
             if store.write_subscription(&change).await? != WriteOutcome::Conflict {
-                // Sets the rate, without which the answer would say that the space costs nothing.
+                // The review sets the daily rate. Without it, the response would say that the space
+                // costs nothing.
                 self.service.review_now(&id).await?;
                 return self.propagate(&id).await;
             }

@@ -48,7 +48,8 @@ impl Handler {
             }
         };
         if status.plan.is_some() {
-            // A paying account keeps its notice for later, but has no quota to report it against.
+            // A paying account keeps its quota notice for when it stops paying. The status omits the
+            // notice while the account has no quota.
             status.full = status.quota.and(usage).and_then(|usage| usage.notice);
         } else if let Some(carry) = found.as_ref().and_then(|found| found.carry.as_ref()) {
             let is_full = report.is_some_and(|report| report.are_files_paused);
@@ -120,7 +121,8 @@ impl Handler {
         }
     }
 
-    /// Sets `quote`, `has_reminders` and, unless the subscription has it, `deleted_at`.
+    /// Sets the status's `quote` and `has_reminders`. Also sets `deleted_at` for a space, or for an
+    /// account whose subscription no longer exists.
     async fn report_outlook(
         &self,
         status: &mut Status,
@@ -146,7 +148,8 @@ impl Handler {
         Ok(())
     }
 
-    /// Sets `notices` and `offline`. A date that cannot be backed up is left out.
+    /// Sets the status's `notices` and `offline`. A notice is left out if its deletion date cannot be
+    /// backed up.
     async fn report_notices(
         &self,
         status: &mut Status,

@@ -15,7 +15,7 @@ struct Context {
     backups: Queue<RecordKey>,
 }
 
-/// Returns the queue that triggers a scan for pending backups.
+/// Spawns the jobs that find and complete pending backups. Returns the queue that triggers a scan.
 pub(super) fn spawn(
     runner: &Runner,
     service: Arc<SubscriptionService>,
@@ -56,8 +56,8 @@ async fn scan(context: Context, (): ()) -> Result<Next, Error> {
 
 async fn back_up(context: Context, key: RecordKey) -> Result<Next, Error> {
     let service = &context.service;
-    // The bucket cannot check the leader's term. A stale leader's write affects only superseded
-    // revisions.
+    // Check the lease here, because the bucket cannot check the leader's term. If the lease is lost
+    // after this check, the write affects only superseded revisions.
     service.store.check_leader(&context.lease).await?;
     let pending = service.store.pending_backup(&key).await?;
     if pending.is_some_and(|pending| !pending.is_deletion) {

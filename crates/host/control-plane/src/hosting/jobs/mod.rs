@@ -30,13 +30,14 @@ pub use sweep::SweepReport;
 const SWEEP_INTERVAL: Duration = Duration::from_secs(60 * 60);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(5 * 60);
 
-/// The shared-space limit is reviewed less often than usage, because that scans all recent writers.
+/// The number of billing rounds between two reviews of the shared-space limit. That review is less
+/// frequent, because it scans all recent writers.
 const ROUNDS_PER_SHARED_SPACE_REVIEW: u32 = 5;
 
 /// The retry delay of a sweep that a safety check blocked.
 const BLOCKED_RETRY_DELAY: Duration = Duration::from_secs(30);
 
-/// Starts and stops the singleton jobs as leadership changes. Dropping it cancels them.
+/// Starts and stops the singleton jobs as leadership changes. Dropping this handle cancels the jobs.
 pub struct LeaderJobs {
     cancel: CancellationToken,
     task: TaskTracker,
@@ -134,7 +135,8 @@ async fn run_term(
     }
 }
 
-/// Returns the queue of the review job.
+/// Spawns the leader's jobs that only a host with subscriptions needs. Returns the queue of the review
+/// job.
 fn spawn_hosting_jobs(runner: &Runner, service: &Arc<SubscriptionService>) -> Queue<review::Run> {
     let job = |name| Job::new(name).backoff(Duration::from_secs(15), MAX_RETRY_DELAY);
 
@@ -188,7 +190,7 @@ fn spawn_hosting_jobs(runner: &Runner, service: &Arc<SubscriptionService>) -> Qu
 async fn run_sweep(service: Arc<SubscriptionService>, (): ()) -> Result<Next, Error> {
     let report = service.sweep().await?;
     if report.held_back {
-        // The data stays until an operator acts, and only a failing job raises an alert.
+        // Fail the job to raise an alert, because the data stays until an operator acts.
         return Err(
             "the sweep kept data that is due, because the bucket is unreachable or has unreadable or \
              misnamed objects; `holdfast restore --dry-run` tells which"
@@ -202,12 +204,14 @@ async fn run_sweep(service: Arc<SubscriptionService>, (): ()) -> Result<Next, Er
     }))
 }
 
-/// Defers one item's error to the end of a scan, so that it does not block the items after it.
+/// Holds the first error of a scan until the scan ends, so that one failing item does not block the
+/// later items.
 #[derive(Default)]
 struct DeferredError(Option<StoreError>);
 
 impl DeferredError {
-    /// Returns an outage or a lost lease immediately, since either would fail every item.
+    /// Keeps the error in `result` for later. A database outage or a lost lease is returned
+    /// immediately, since either would fail every item.
     fn defer(&mut self, result: Result<(), StoreError>) -> Result<(), StoreError> {
         if let Err(StoreError::Unavailable(_) | StoreError::Fenced) = result {
             return result;

@@ -13,8 +13,8 @@ use crate::hosting::service::{MAX_HEARTBEAT_GAP_SECONDS, PAGE_SIZE, Subscription
 
 pub(super) const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5 * 60);
 
-/// The first heartbeat in each such period also goes to the bucket. With one more interval, the period
-/// is shorter than an outage.
+/// The first heartbeat in each period of this length is also written to the bucket. The period plus
+/// [`HEARTBEAT_INTERVAL`] must be shorter than the gap that counts as an outage.
 const BUCKET_PERIOD_SECONDS: u64 = 45 * 60;
 
 impl SubscriptionService {
@@ -48,7 +48,8 @@ impl SubscriptionService {
         Ok(self.store.set_milestone(Milestone::Heartbeat, now).await?)
     }
 
-    /// An outage of no length ends the pause that a clock jump caused.
+    /// Adds an outage to every ledger that was being charged at `from`. If `from` equals `until`, the
+    /// entry instead resumes the ledgers that a clock jump has paused.
     async fn record_outage(&self, from: u64, until: u64) -> Result<(), Error> {
         let outage = [Entry {
             at: from,

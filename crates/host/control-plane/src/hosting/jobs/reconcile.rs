@@ -1,5 +1,5 @@
-//! Compares the ledgers with the payment provider's records, and adds what webhooks failed to
-//! deliver (08 §18). Both routes use the same ledger keys, so a payment counts once.
+//! Compares the ledgers with the payment provider's records, and adds what webhooks failed to deliver
+//! (08 §18). Webhooks and this job use the same ledger keys, so a payment counts once.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,13 +15,14 @@ use crate::payments::PaymentAttempts;
 
 pub(super) const RECONCILE_INTERVAL: Duration = Duration::from_secs(60 * 60);
 
-/// The provider lists objects by their creation, and an invoice may be paid two months after that.
+/// How far before the previous reconciliation the comparison starts. The provider lists objects by
+/// their creation time, and an invoice may be paid two months after its creation.
 const LOOK_BACK_SECONDS: u64 = 90 * 24 * 60 * 60;
 
 /// Which of the provider's records are compared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Period {
-    /// Those that may have changed since the last reconciliation.
+    /// The records that may have changed since the last reconciliation.
     Recent,
     /// All records.
     All,
@@ -69,7 +70,8 @@ impl SubscriptionService {
         let now = self.system_time().await?;
         let previous = store.milestone(Milestone::Reconciliation).await?;
         let previous = previous.filter(|_| period == Period::Recent).unwrap_or(0);
-        // Read first, so that a monthly payment that starts during the listing is not cleared.
+        // Read the host's monthly payments before the provider's, so that a monthly payment that starts
+        // during the provider's listing is not cleared.
         let mut renewals = BTreeMap::new();
         let mut page = store.subscriptions_with_renewal(None, PAGE_SIZE).await?;
         while let Some(last) = page.last().map(|subscription| subscription.id) {

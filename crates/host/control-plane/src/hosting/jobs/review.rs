@@ -1,8 +1,8 @@
 //! The billing round, which runs the reviews of subscriptions (08 §17, §18).
 //!
-//! Only subscriptions that changed or reached a deadline are reviewed. Commits request no reviews,
-//! so the leader's round requests them for the spaces whose size has changed. Each worker runs the
-//! reviews of its own shards.
+//! Only subscriptions that changed or reached a deadline are reviewed. Storing a version requests no
+//! review, so the leader's round requests reviews for the spaces whose size has changed. Each worker
+//! runs the reviews of its own shards.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +16,8 @@ use store::{DueReview, StoreError, are_references_known};
 use super::DeferredError;
 use crate::hosting::service::{PAGE_SIZE, SubscriptionService};
 
-/// Reviews per query, and queries before the next round gets its turn.
+/// The number of reviews that one query returns, and the number of such queries before a run yields to
+/// the next round.
 const BATCH_SIZE: usize = 100;
 const BATCHES_PER_RUN: usize = 50;
 
@@ -25,7 +26,7 @@ const CONCURRENT_REVIEWS: usize = 4;
 /// The delay before a failed review is retried.
 const RETRY_SECONDS: u64 = 5 * 60;
 
-/// The two kinds of run share a job, so that they never overlap.
+/// What one run of the review job does. Both kinds share the job, so that they never overlap.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) enum Run {
     /// A whole round.
@@ -34,7 +35,7 @@ pub(super) enum Run {
     Queued,
 }
 
-/// Returns the queue that triggers runs.
+/// Spawns the review job, and returns the queue that triggers its runs.
 pub(super) fn spawn(runner: &Runner, service: Arc<SubscriptionService>) -> Queue<Run> {
     let runs = Queue::default();
     let job = Job::new("quota").backoff(Duration::from_secs(2), Duration::from_secs(60));
@@ -65,7 +66,8 @@ impl SubscriptionService {
         }
         let now = self.billing_time().await?;
         let is_drained = self.review_queued().await;
-        // Neither a backlog nor a failing review may keep notices from clearing.
+        // Prune before returning an error, because neither a backlog nor a failing review may keep
+        // notices from being cleared.
         let pruned = store.prune_reviews(now).await;
         is_drained.and_then(|is_drained| pruned.map(|()| is_drained))
     }
@@ -93,19 +95,20 @@ impl SubscriptionService {
     }
 
     /// Applies the settings and runs one batch of due reviews, so that a sweep need not wait for a
-    /// round. The reviews stay queued, so this may overlap with one.
+    /// billing round. The reviews stay queued, so this call may overlap with a round.
     pub(super) async fn prepare_sweep(&self) -> Result<(), StoreError> {
         self.apply_settings().await?;
         let now = self.billing_time().await?;
         let mut deferred = DeferredError::default();
         for due in self.store.due_reviews(now, BATCH_SIZE).await? {
-            // The round reports a subscription whose review fails.
+            // The deferred errors are dropped, because the billing round reports a subscription whose
+            // review fails.
             deferred.defer(self.review_now(&due.id).await)?;
         }
         Ok(())
     }
 
-    /// The settings that a review depends on.
+    /// Returns a hash of the settings that a review depends on.
     fn policy_fingerprint(&self) -> String {
         let policy = &self.policy();
         let settings = (
@@ -163,7 +166,7 @@ impl SubscriptionService {
 
     async fn run_review(&self, due: DueReview, clocks: Clocks) -> Result<(), StoreError> {
         let result = self.review(&due.id, clocks).await;
-        // A failure must not block the reviews behind it.
+        // Reschedule a failed review, so that it does not block the rest of the queue.
         let retry_at = clocks.now + RETRY_SECONDS;
         let next_at = match &result {
             Ok(None) => None,

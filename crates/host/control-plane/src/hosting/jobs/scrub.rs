@@ -10,19 +10,19 @@ use store::{Milestone, RecordScrub, StoreError, Topic};
 
 use crate::hosting::service::SubscriptionService;
 
-/// The [`ScrubState`] of the pass in progress, as JSON.
+/// The host property that holds the [`ScrubState`] of the scrub in progress, as JSON.
 const STATE_PROPERTY: &str = store::RECORD_SCRUB_PROGRESS;
 
-/// How often to check whether the interval has passed.
+/// How often the job checks whether the next scheduled scrub is due.
 const POLL_INTERVAL: Duration = Duration::from_secs(15);
 
-/// How often to check for a request.
+/// How often the job checks whether an operator has requested a scrub.
 const REQUEST_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A pass in progress.
+/// The progress of an unfinished scrub of the host records.
 #[derive(Serialize, Deserialize)]
 pub(in crate::hosting) struct ScrubState {
-    /// In seconds since 1970, by the database's clock.
+    /// When the scrub started, in seconds since 1970 by the database's clock.
     started_at: u64,
     pass: RecordPass,
 }
@@ -57,8 +57,9 @@ pub(super) fn spawn(runner: &Runner, service: &Arc<SubscriptionService>) {
 }
 
 impl SubscriptionService {
-    /// Checks and repairs the next page of host records, if a pass is due or in progress. Returns
-    /// whether more remain. A record whose check fails counts as damaged, and the pass continues.
+    /// Checks and repairs the next page of host records, if a scrub is due or in progress. Returns
+    /// whether more pages remain. A record whose check fails counts as damaged, and the scrub
+    /// continues.
     ///
     /// # Errors
     /// The database or the whole bucket is unavailable. The next call repeats the page.
@@ -68,7 +69,8 @@ impl SubscriptionService {
         let Some(permit) = self.control.maintenance_permit().await? else {
             return Ok(false);
         };
-        // Taken out, so that a failed or cancelled page leaves only the saved state.
+        // Take the state out of memory, so that after a failed or cancelled page the scrub resumes from
+        // the state in the database.
         let Some(mut state) = self.resume_scrub(slot.take()).await? else {
             return Ok(false);
         };
@@ -94,7 +96,8 @@ impl SubscriptionService {
             *slot = Some(state);
             return Ok(true);
         }
-        // This listing changes nothing, so a pause need not wait for it.
+        // Release the maintenance permit: the following listing changes nothing, so a pause of the
+        // bucket need not wait for it.
         drop(permit);
         let misnamed = self
             .bucket
@@ -117,8 +120,8 @@ impl SubscriptionService {
         Ok(false)
     }
 
-    /// The pass in progress, or a new one if that is due. Prefers `held`, whose listing is still open,
-    /// unless another leader has made progress since.
+    /// Returns the scrub in progress, or a new scrub if one is due. Prefers the in-memory state `held`,
+    /// whose bucket listing is still open, unless another leader has made progress since.
     async fn resume_scrub(&self, held: Option<ScrubState>) -> Result<Option<ScrubState>, Error> {
         let store = &self.store;
         if let Some(saved) = store.host_property(STATE_PROPERTY).await? {
@@ -132,7 +135,7 @@ impl SubscriptionService {
         if last.is_none() {
             store.set_milestone(Milestone::RecordScrub, now).await?;
         }
-        // A pass serves a request only if it starts in a later second.
+        // A scrub satisfies a request only if the scrub starts in a later second than the request.
         let is_due = self.open_scrub_request().await?.is_some_and(|at| at < now)
             || last.is_some_and(|last| now.abs_diff(last) >= self.scrub_interval.as_secs());
         Ok(is_due.then(|| ScrubState {
@@ -141,7 +144,8 @@ impl SubscriptionService {
         }))
     }
 
-    /// The time of the last request for a scrub, unless a finished pass began after it.
+    /// Returns the time of the last request for a scrub, unless a scrub that began after the request
+    /// has finished.
     async fn open_scrub_request(&self) -> Result<Option<u64>, StoreError> {
         let Some(requested_at) = self.store.milestone(Milestone::ScrubRequest).await? else {
             return Ok(None);

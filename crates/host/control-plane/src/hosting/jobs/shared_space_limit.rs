@@ -7,8 +7,9 @@ use super::DeferredError;
 use crate::hosting::service::{PAGE_SIZE, SubscriptionService};
 
 impl SubscriptionService {
-    /// Expires old counts, and updates the limit of every space that has one or has several writers.
-    /// Without a free tier it deletes all counts and limits.
+    /// Expires old counts of writers and readers, and evaluates the shared-space limit for every space
+    /// that is over the limit or has several writers. On a host without a free tier, deletes all counts
+    /// and limits.
     ///
     /// # Errors
     /// If a database operation fails. The next run repeats the unfinished work.
@@ -18,7 +19,7 @@ impl SubscriptionService {
         let clock = self.retention.read().await?;
         let now = clock.latest();
         let trusted = clock.trusted();
-        // A later day was recorded by a wrong clock.
+        // Counts for any day after tomorrow were recorded by a wrong clock, so they expire too.
         let last_day = day_of(now) + 1;
         let first_day = tier.map_or(last_day + 1, |tier| first_day(&tier, now));
         while store.expire_users(first_day..=last_day, PAGE_SIZE).await? > 0 {}

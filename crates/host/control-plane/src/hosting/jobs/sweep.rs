@@ -1,8 +1,9 @@
 //! The sweep, which is the only job that ends a subscription's references to its data (08 §8.3,
 //! §15).
 //!
-//! It acts on a notice only if a fresh review still finds it due, after the subscription's backup
-//! and the payment provider's records were merged. Either may hold a payment that the database lacks.
+//! The sweep first merges the subscription's backup and the payment provider's records, because either
+//! may hold a payment that the database lacks. It then acts on a notice only if a fresh review still
+//! finds the notice due.
 
 use std::collections::BTreeMap;
 
@@ -40,11 +41,12 @@ pub struct SweepReport {
     pub held_back: bool,
 }
 
-/// Who is trying to pay, according to the payment provider.
+/// The payments that are under way, according to the payment provider.
 #[derive(Default)]
 struct Attempts {
     by_subscription: PaymentAttempts,
-    /// The offline spaces that those payments may bring back, whoever retains them.
+    /// The strongest attempt to pay for each offline space, even if the space is retained by another
+    /// subscription than the payer's.
     by_space: BTreeMap<ContentId, PaymentAttempt>,
 }
 
@@ -75,7 +77,8 @@ impl SubscriptionService {
         }
         let mut has_unclaimed = store.has_unclaimed_spaces().await?;
         let scope = if has_unclaimed {
-            // A misnamed segment may hold the passes of those spaces.
+            // Check the whole bucket, because a misnamed segment may hold the passes of the restored
+            // spaces that nothing references yet.
             Some(StrayScope::Bucket)
         } else {
             let due = store
@@ -123,7 +126,8 @@ impl SubscriptionService {
         Ok(())
     }
 
-    /// Whether `scope` has no misnamed object. One may be anybody's subscription or payment.
+    /// Whether `scope` has no misnamed object. A misnamed object could be the backup of any
+    /// subscription or payment.
     async fn are_names_valid(&self, scope: StrayScope) -> bool {
         match self.bucket.find_strays(scope).await {
             Ok(strays) if strays.misnamed.count == 0 => return true,
@@ -136,8 +140,8 @@ impl SubscriptionService {
         false
     }
 
-    /// Whether every subscription in the bucket is readable and in the database. A missing one may
-    /// reference any restored space.
+    /// Whether every subscription in the bucket is readable and in the database. A missing subscription
+    /// may reference any restored space.
     async fn has_all_subscriptions(&self) -> Result<bool, StoreError> {
         let mut documents = self.bucket.list_subscriptions(&self.secret);
         while let Some(document) = documents.next().await {
@@ -191,7 +195,8 @@ impl SubscriptionService {
     async fn find_attempts(&self, now: u64) -> Result<Attempts, Error> {
         let by_subscription = self.reconcile(Period::Recent).await?.1;
         let mut by_space = BTreeMap::new();
-        // A dispute concerns only its own subscription, because its wait has no limit.
+        // A dispute delays deletions only for its own subscription, because the wait for a dispute has
+        // no time limit.
         for (id, attempt) in (by_subscription.iter()).filter(|entry| *entry.1 != PaymentAttempt::Dispute)
         {
             let payer = self.store.subscription(id).await?;
@@ -206,7 +211,8 @@ impl SubscriptionService {
         })
     }
 
-    /// A subscription that changes concurrently is left to the next sweep.
+    /// Acts on the due notices of one subscription: deletes it, detaches it or releases some of its
+    /// spaces. A subscription that changes concurrently is left to the next sweep.
     async fn sweep_one(
         &self,
         id: &SubscriptionId,
@@ -249,7 +255,8 @@ impl SubscriptionService {
             .collect();
         let is_releasing =
             (usage.retained()).any(|(_, at)| due.iter().any(|notice| notice.covers(at)));
-        // A forecast is not enough: the service must have ended, except for an idle account.
+        // A notice that only forecasts an ending is not enough. The service must really have ended,
+        // unless the account is idle.
         let ending = subscription.lifecycle.ending();
         let has_ended = (due.iter()).any(|notice| ending.is_some_and(|at| notice.covers(at)));
         let is_idle = due.iter().any(|notice| notice.cause == Cause::Idle);
@@ -297,7 +304,8 @@ impl SubscriptionService {
         Ok(is_deleted)
     }
 
-    /// Leaves the subscription's revision as it is, so that a concurrent change can be detected.
+    /// Cancels a subscription's monthly payments at the provider. Does not write the subscription, so
+    /// that the caller can still detect a concurrent change by its revision.
     async fn cancel_all_renewals(&self, subscription: &Subscription) -> Result<(), Error> {
         if let Some(provider) = self.provider() {
             for renewal in &subscription.lifecycle.renewals {

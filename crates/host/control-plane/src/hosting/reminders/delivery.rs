@@ -27,11 +27,13 @@ use backup::Recipient;
 
 const SEND_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Covers [`SEND_TIMEOUT`], and a database failover before the mail is recorded.
+/// How long a sender's claim on a recipient lasts. The claim must outlast [`SEND_TIMEOUT`] and a
+/// database failover before the mail is recorded.
 const CLAIM_DURATION: Duration = Duration::from_secs(5 * 60);
 const RECORD_RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// Recipients are scanned less often than usage is reviewed, because a scan reads all of them.
+/// The number of billing rounds between two scans for due reminders. Scans are less frequent, because
+/// each reads all recipients.
 const ROUNDS_PER_SCAN: u32 = 5;
 
 const MAX_BACKOFF: Duration = Duration::from_secs(30 * 60);
@@ -39,7 +41,7 @@ const MAX_BACKOFF: Duration = Duration::from_secs(30 * 60);
 #[derive(Clone)]
 struct Context {
     service: Arc<SubscriptionService>,
-    /// Holds each recipient at most once.
+    /// The ids of the recipients with a step that is due. The queue holds each recipient at most once.
     deliveries: Queue<ContentId>,
 }
 
@@ -83,7 +85,8 @@ async fn step(context: Context, id: ContentId) -> Result<Next, Error> {
 }
 
 impl SubscriptionService {
-    /// The recipients for which [`Self::remind`] has something to do. Takes two queries per page.
+    /// Returns the recipients for which [`Self::remind`] has something to do. Takes two queries per
+    /// page.
     ///
     /// # Errors
     /// If the database fails.
@@ -115,7 +118,7 @@ impl SubscriptionService {
         }
     }
 
-    /// The payers that have met a limit since `since`, in seconds since 1970.
+    /// Returns the payers that have reached a limit at or after `since`, in seconds since 1970.
     async fn limited_payers(
         &self,
         since: u64,
@@ -132,7 +135,7 @@ impl SubscriptionService {
         }
     }
 
-    /// The limits that a mail reports.
+    /// Returns the limits that the subscription has reached, for the mail about `reminder`.
     async fn reached_limits(
         &self,
         reminder: &Reminder,
@@ -149,7 +152,8 @@ impl SubscriptionService {
         let report = limits_report(store, policy, subscription, bytes, now).await?;
         let mut limits = report.map(|report| report.warnings()).unwrap_or_default();
         limits.retain(|limit| limit.is_reached() && *limit != LimitWarning::Full);
-        // A refusal is soon gone from the report if its device disconnects.
+        // Take `Full` from the reminder, because the report soon forgets a refused write once the
+        // device disconnects.
         limits.splice(..0, reminder.is_full.then_some(LimitWarning::Full));
         Ok(limits)
     }
@@ -166,7 +170,8 @@ impl SubscriptionService {
         };
         let recipient = Recipient::open(&id, &sealed, &self.secret)
             .ok_or("a reminder address in the database is damaged or has a newer format")?;
-        // The review brings the dates up to date, and postpones one that this mail would be late for.
+        // The review updates the deletion dates, and postpones a deletion for which this mail would
+        // come too late.
         let clocks = self.read_clocks().await?;
         let reviewed = self.review(&recipient.subscription, clocks).await?;
         let subscription = reviewed.map(|reviewed| reviewed.subscription);
@@ -179,7 +184,7 @@ impl SubscriptionService {
             next.seal(&id, &self.secret)
         };
         let hits = self.store.recent_usage(&recipient.subscription).await?.hits;
-        // Read again, because the review may have dated an ending a moment after `clocks.now`.
+        // Read the time again, because the review may have dated an ending a moment after `clocks.now`.
         let now = self.billing_time().await?;
         let step = (recipient.progress).next_step(subscription.as_ref(), hits, &self.policy(), now);
         match (step, subscription) {
@@ -205,8 +210,9 @@ impl SubscriptionService {
                     sealed: seal(progress)?,
                     bounced: seal(recipient.progress.after_bounce(now))?,
                 };
-                // A task of its own, so that the end of the term cannot cancel it between sending
-                // and recording. It ends with the claim at the latest.
+                // Deliver in a separate task, so that the end of the leader's term cannot cancel the
+                // delivery between sending and recording. The task stops retrying when its claim on the
+                // recipient expires.
                 return tokio::spawn(deliver(Arc::clone(self), Arc::clone(mailer), delivery))
                     .await?;
             }
@@ -274,7 +280,8 @@ impl SubscriptionService {
     }
 }
 
-/// A mail, and the recipient's documents to store if it is sent and if it bounces.
+/// A mail to send, and the recipient's next encrypted state: `sealed` if the mail is accepted, and
+/// `bounced` if the mailbox does not exist.
 struct Delivery {
     id: ContentId,
     revision: u64,
@@ -284,7 +291,8 @@ struct Delivery {
     bounced: Vec<u8>,
 }
 
-/// Returns false if the recipient could not be claimed.
+/// Claims the recipient, sends the mail and records the outcome. Returns `false` if the recipient could
+/// not be claimed.
 async fn deliver(
     service: Arc<SubscriptionService>,
     mailer: Arc<Mailer>,

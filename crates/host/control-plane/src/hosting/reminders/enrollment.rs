@@ -25,26 +25,27 @@ use crate::smtp::SmtpError;
 use crate::web::{Notice, page};
 use backup::{Recipient, encrypt_document};
 
-/// The reference host has the same paths, so its unsubscribe links survive a migration.
+/// The paths of the links in mails. The reference host has the same paths, so its unsubscribe links
+/// survive a migration.
 pub(in crate::hosting) const CONFIRM_PATH: &str = "/host/remind/confirm";
 pub(in crate::hosting) const STOP_PATH: &str = "/host/remind/stop";
 
-/// Confirmation mails per day, across the cluster.
+/// The daily limits on confirmation mails, across the cluster.
 const MAILS_PER_CLIENT: u32 = 20;
 const MAILS_PER_MAILBOX_AND_CLIENT: u32 = 5;
 const MAILS_PER_MAILBOX: u32 = 15;
 const MAILS_FOR_KNOWN_SUBSCRIPTIONS: u32 = 2_000;
-/// A separate budget, because anyone can make up a subscription id.
+/// Unknown subscriptions have a separate daily limit, because anyone can make up a subscription id.
 const MAILS_FOR_UNKNOWN_SUBSCRIPTIONS: u32 = 100;
 
-/// Anyone can join a space's list, so one client may fill only a small part of it. Listed addresses
-/// are never evicted.
+/// The limits on a subscription's reminder addresses. Anyone can add an address to a space's
+/// subscription, so one client may add only a few. Confirmed addresses are never evicted.
 const LIMITS: RecipientLimits = RecipientLimits {
     total: 100,
     per_source: 5,
 };
 
-/// Clients give up after 15 s.
+/// How long a request waits for the SMTP server or the bucket. Clients give up after 15 s.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 const TOKEN_LABEL: &str = "reminder confirmation";
@@ -84,7 +85,8 @@ pub(in crate::hosting) async fn request(
         return Err(ApiError::too_many_requests(wait));
     }
     let (total, per_day) = match service.store.subscription(&subscription).await? {
-        // Only the subscriber can ask for an account, so strangers cannot use up these budgets.
+        // A request for an account must be signed by its subscriber, so strangers cannot use up the
+        // budgets of attached accounts.
         Some(found) if found.carry.is_some() && found.unpaid_from() > (service.clock)() => {
             ("remind total paying", MAILS_FOR_KNOWN_SUBSCRIPTIONS)
         }
@@ -117,7 +119,8 @@ pub(in crate::hosting) async fn request(
     let result = match session.unwrap_or(Err(SmtpError::Timeout)) {
         Err(error) => Err(error),
         Ok(mut session) => {
-            // Charged only now, so that retries during an outage do not use up the mailbox's limits.
+            // Charge the mailbox's limits only after connecting, so that retries during an outage of
+            // the SMTP server do not use them up.
             let pair = format!("remind {mailbox} from {client}");
             if let Some(wait) = charge(service, &pair, MAILS_PER_MAILBOX_AND_CLIENT).await? {
                 session.close().await;
@@ -160,7 +163,8 @@ async fn charge(
         .await
 }
 
-/// The confirmation token. Not JSON, to keep the link short.
+/// Encrypts a request for reminders into the token of its confirmation link. The plaintext is not JSON,
+/// to keep the link short.
 fn seal_request(
     recipient: &Recipient,
     expires_at: u64,
@@ -180,7 +184,8 @@ fn seal_request(
     )?))
 }
 
-/// The recipient in a confirmation token, and its id. `None` if the token is forged or expired.
+/// Decrypts a confirmation token, and returns the recipient's id and the recipient. Returns `None` if
+/// the token is forged or expired.
 fn open_request(token: &str, secret: &BucketSecret, now: u64) -> Option<(ContentId, Recipient)> {
     let sealed = base64url::decode(token).ok()?;
     let text = String::from_utf8(secret.decrypt(TOKEN_LABEL, &sealed)?).ok()?;
@@ -229,7 +234,8 @@ pub(in crate::hosting) async fn serve_page(
                 None => Ok(Page::Invalid),
             }
         }
-        // Our tokens and the reference host's. A truncated link must not appear to have worked.
+        // These are the lengths of this host's and the reference host's unsubscribe tokens. A truncated
+        // link must not appear to have worked.
         (_, Some(token)) if matches!(token.len(), 24 | 32) => {
             if is_post {
                 Box::pin(unsubscribe(service, token)).await
@@ -272,7 +278,8 @@ async fn confirm(
 async fn unsubscribe(service: &SubscriptionService, token: &str) -> Result<Page, Error> {
     let key = ContentId::of(token.as_bytes());
     for id in service.store.remove_recipients(&key).await? {
-        // Mail has already stopped, and the leader retries the backup and reports its failures.
+        // Ignore a failed backup: mail has already stopped, and the leader retries the backup and
+        // reports its failures.
         let _ = timeout(TIMEOUT, service.back_up_record(&RecordKey::recipient(&id))).await;
     }
     Ok(Page::Stopped)

@@ -22,13 +22,13 @@ use crate::smtp::{Email, SmtpClient, SmtpError};
 use crate::web::FormatNumber;
 use backup::Recipient;
 
-/// The values of the `kind` label.
+/// The values of the `kind` label of the mail counter.
 pub(in crate::hosting) const MAIL_KINDS: &[&str] = &["confirmation", "balance", "notice", "limit"];
 
-/// The values of the `outcome` label.
+/// The values of the `outcome` label of the mail counter.
 pub(in crate::hosting) const MAIL_OUTCOMES: &[&str] = &["sent", "rejected", "failed"];
 
-/// Enough of a space's id to tell one person's spaces apart.
+/// How many characters of a space's id a mail shows. This is enough to tell one person's spaces apart.
 const SPACE_PREFIX_CHARACTERS: usize = 8;
 
 /// How many spaces a mail about the quota names.
@@ -51,7 +51,7 @@ pub struct Mailer {
 struct Common<'a> {
     host_name: &'a str,
     host_url: &'a str,
-    /// This and `privacy` are empty if they are not configured.
+    /// The operator's email address. Like `privacy`, it is empty if it is not configured.
     contact: &'a str,
     privacy: &'a str,
     /// The start of the space's id, or `None` for an account.
@@ -80,19 +80,21 @@ pub(super) struct Content<'a> {
     pub(super) reminder: Reminder,
     pub(super) limits: Vec<LimitWarning>,
     pub(super) notices: Vec<StatedNotice>,
-    /// In seconds since 1970.
+    /// The current time, in seconds since 1970.
     pub(super) now: u64,
     pub(super) retention_days: u64,
-    /// Whether a monthly payment works but does not cover the charge.
+    /// Whether the subscription has a working monthly payment.
     pub(super) renews: bool,
     pub(super) has_prices: bool,
     /// Whether a dispute has withdrawn money since the last payment.
     pub(super) is_disputed: bool,
     /// The payment that brings the offline data back, if one is needed.
     pub(super) amount_due: Option<Money>,
-    /// The same for the own subscriptions of spaces that are over the shared-space limit.
+    /// For each space that is over the shared-space limit, the payment to the space's own subscription
+    /// that brings it back online.
     pub(super) space_amounts: HashMap<ContentId, Money>,
-    /// The account's usage and its free quota in bytes, if it has a notice about that.
+    /// The account's usage and its free quota in bytes, if the account has a notice for exceeding that
+    /// quota.
     pub(super) over_quota: Option<(Usage, u64)>,
     /// The query of the payment page, if the host has one and a payment would help.
     pub(super) payment_query: Option<String>,
@@ -101,7 +103,8 @@ pub(super) struct Content<'a> {
 }
 
 impl Mailer {
-    /// `settings` must have a `url`, which the links in mails start with.
+    /// Creates a mailer that sends through `smtp`. `settings` must have a `url`, with which the links
+    /// in mails start.
     pub fn new(smtp: SmtpClient, settings: &Settings) -> Mailer {
         Mailer {
             smtp,
@@ -113,7 +116,7 @@ impl Mailer {
         }
     }
 
-    /// The mail with the confirmation link for `token`.
+    /// Writes the mail with the confirmation link for `token`.
     pub(super) fn confirmation(
         &self,
         recipient: &Recipient,
@@ -135,8 +138,8 @@ impl Mailer {
         })
     }
 
-    /// A reminder. Its `Message-ID` is the same for every attempt, because the recipient's revision
-    /// changes only once the mail is recorded.
+    /// Writes a reminder. The mail's `Message-ID` is the same for every attempt to send it, because the
+    /// recipient's revision changes only once the mail is recorded.
     pub(super) fn reminder(
         &self,
         id: &ContentId,
@@ -307,7 +310,8 @@ impl Content<'_> {
         format!("{description}{spaces} {remedy}")
     }
 
-    /// The account's size, its free quota and its largest spaces, if it has a notice about that.
+    /// Describes the account's size, its free quota and its largest spaces, if the account has a notice
+    /// for exceeding that quota.
     fn sizes(&self) -> Option<String> {
         let (usage, quota) = self.over_quota.as_ref()?;
         let mut spaces = usage.passed.clone();
@@ -349,7 +353,7 @@ impl SubscriptionService {
     }
 }
 
-/// One of [`MAIL_KINDS`].
+/// Returns the metric label for a reminder, which is one of [`MAIL_KINDS`].
 pub(super) fn kind(reminder: &Reminder) -> &'static str {
     match reminder.notice {
         Some(_) => "notice",

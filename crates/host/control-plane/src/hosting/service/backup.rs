@@ -10,12 +10,12 @@ use tokio::time::timeout;
 
 use super::{SubscriptionService, WAIT_TIMEOUT};
 
-/// Records that a flush backs up concurrently.
+/// How many records a flush backs up concurrently.
 const FLUSH_BATCH_SIZE: usize = 8;
 
 impl SubscriptionService {
-    /// Backs up all pending records. Returns whether that succeeded, and logs the cause if
-    /// not.
+    /// Completes all pending backups of host records. Returns whether all succeeded, and logs the cause
+    /// of a failure.
     pub async fn flush(&self) -> bool {
         let result = self.back_up_pending().await;
         if let Err(error) = &result {
@@ -24,9 +24,9 @@ impl SubscriptionService {
         result.is_ok()
     }
 
-    /// Backs up all pending records, unless another worker remains that will do so as the
-    /// leader. Call it after this process's worker has stopped. Returns false after a failure,
-    /// which it logs.
+    /// Completes all pending backups of host records, unless another worker remains that will do so as
+    /// the leader. Call this after the process's own worker has stopped. Logs a failure and returns
+    /// `false`.
     pub async fn flush_if_last(&self) -> bool {
         let snapshot = self.store.cluster_snapshot().await;
         let workers = snapshot
@@ -116,7 +116,7 @@ impl SubscriptionService {
         Ok(())
     }
 
-    /// The host's records under `policy`, at the current time.
+    /// Returns a handle that backs up and merges host records under `policy`, at the current time.
     pub(in crate::hosting) async fn records<'a>(
         &'a self,
         policy: &'a Policy,

@@ -13,7 +13,8 @@ use crate::payments::Purpose;
 /// A longer gap between heartbeats is an outage.
 pub(in crate::hosting) const MAX_HEARTBEAT_GAP_SECONDS: u64 = 60 * 60;
 
-/// How often a lower rate is reconsidered during a restore.
+/// The delay before metering is tried again, if a restore in progress has deferred a decrease of the
+/// rate.
 const RESTORE_RETRY_SECONDS: u64 = 5 * 60;
 
 /// How often the subscriptions of one account check which of them pays for a space.
@@ -30,7 +31,7 @@ impl SubscriptionService {
     /// Adds the postings that are not duplicates, at the subscription's current size, and creates
     /// the subscription if necessary. Returns the new entries.
     ///
-    /// The entries are committed but not backed up: call `back_up` before acknowledging them.
+    /// The entries are committed but not backed up: call [`Self::back_up`] before acknowledging them.
     pub async fn post(
         &self,
         id: &SubscriptionId,
@@ -38,7 +39,8 @@ impl SubscriptionService {
         purpose: Option<Purpose>,
     ) -> Result<Vec<Entry>, StoreError> {
         let now = self.billing_time().await?;
-        // First, because the retry of a posting is a duplicate.
+        // Update the lifecycle before the ledger. After a crash in the other order, the retry would be
+        // a duplicate and would skip this update.
         if let (Some(purpose), [posting]) = (purpose, postings)
             && posting.event.is_deposit()
             && !self.store.has_postings(id, postings).await?
@@ -86,7 +88,8 @@ impl SubscriptionService {
     }
 
     /// Charges the subscription for `measured` from now on, and updates its `ledger`. A small change,
-    /// or a decrease during a restore, is deferred. Returns the time at which to call again.
+    /// or a decrease during a restore, is deferred. Returns when the subscription must be metered
+    /// again.
     pub(super) async fn meter(
         &self,
         subscription: &mut Subscription,
@@ -130,7 +133,7 @@ impl SubscriptionService {
         Ok(())
     }
 
-    /// The account's other subscriptions that are in service.
+    /// Returns the other subscriptions that name the same account and are in service.
     async fn siblings(&self, subscription: &Subscription) -> Result<Vec<Subscription>, StoreError> {
         let Some(carry) = &subscription.carry else {
             return Ok(Vec::new());
@@ -140,8 +143,9 @@ impl SubscriptionService {
         Ok(siblings)
     }
 
-    /// The charge for what the subscription receives. Of an account's subscriptions that host a
-    /// space, one pays for it: the oldest with money, or else the oldest with an overdraft.
+    /// Returns the size and the rate that the subscription is charged for. If several subscriptions of
+    /// one account host a space, only one pays for the space: the oldest with money, or else the oldest
+    /// with an overdraft.
     async fn terms(
         &self,
         subscription: &Subscription,
@@ -198,9 +202,9 @@ impl SubscriptionService {
     /// The time at which balances are read and changed, in seconds since 1970. Read it before the
     /// balance.
     ///
-    /// It is the earlier of this process's clock and the database's, so that one fast clock cannot
-    /// charge for the future. After an outage it stays at the last heartbeat until the next one has
-    /// excluded the outage from all balances.
+    /// The time is the earlier of this process's clock and the database's, so that one fast clock
+    /// cannot charge for the future. After an outage, the time stays at the last heartbeat until the
+    /// next heartbeat has excluded the outage from all balances.
     pub(crate) async fn billing_time(&self) -> Result<u64, StoreError> {
         self.before_outage(self.system_time().await?).await
     }

@@ -43,7 +43,7 @@ pub(super) const MAX_ATTEMPTS: u32 = 8;
 /// Rows per database query.
 pub(super) const PAGE_SIZE: usize = 500;
 
-/// Polling interval, in case a notification is lost.
+/// How often a listener polls the database, in case a notification is lost.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// How long a request waits for the bucket or for another process.
@@ -52,18 +52,20 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long the result of comparing the database with the bucket is reused.
 const COMPARISON_TTL: Duration = Duration::from_secs(60);
 
-/// Access to the host's subscriptions. It needs no local worker and runs no tasks.
+/// The operations on the host's subscriptions, which request handlers and jobs share. The service needs
+/// no local worker and runs no tasks.
 #[derive(Clone)]
 pub struct SubscriptionService {
     pub(super) store: Arc<Store>,
     pub(super) control: Control,
     pub(super) bucket: HostBucket,
     pub(super) mailer: Option<Arc<Mailer>>,
-    /// The payment provider, and the host's key, which marks its payments there.
+    /// The payment provider, and the host's DID, which marks this host's payments at the provider.
     pub(super) payments: Option<(Arc<dyn PaymentProvider>, Did)>,
     pub(super) secret: Arc<BucketSecret>,
     policy: SharedPolicy,
-    /// This process's own settings, by which it describes the host and admits subscribers.
+    /// The policy from this process's own settings, which describes the host and admits new
+    /// subscribers. Existing subscriptions follow `policy`, on which the cluster agrees.
     pub(super) configured_policy: Policy,
     pub(super) clock: fn() -> u64,
     pub(super) review_interval: Duration,
@@ -76,12 +78,13 @@ pub struct SubscriptionService {
     pub(super) shard_leases: Option<Arc<dyn Fn() -> Vec<Lease> + Send + Sync>>,
     pub(super) retention: Arc<RetentionClock>,
     pub(super) metrics: Option<BillingMetrics>,
-    /// Whether the database was found to be as recent as the bucket, and until when that counts.
+    /// The cached result of the last comparison with the bucket: whether the database was up to date,
+    /// and when that result expires.
     compared: Arc<Mutex<Option<(bool, Instant)>>>,
 }
 
 impl SubscriptionService {
-    /// `clock` returns seconds since 1970.
+    /// Creates a service without mail, payments or metrics. `clock` returns seconds since 1970.
     pub fn new(
         store: Arc<Store>,
         bucket: HostBucket,
@@ -157,8 +160,8 @@ impl SubscriptionService {
         }
     }
 
-    /// Counts the records that a scrub finds `repaired` or `damaged` in `scrubs`, whose only label is
-    /// that result.
+    /// Sets the counter for the records that a scrub finds. The counter must have one label, which
+    /// takes the values `repaired` and `damaged`.
     #[must_use]
     pub fn with_scrub_counter(self, scrubs: IntCounterVec) -> SubscriptionService {
         SubscriptionService {
@@ -167,7 +170,7 @@ impl SubscriptionService {
         }
     }
 
-    /// A copy whose database writes fail once `leader`'s term is over.
+    /// Returns a copy of the service whose database writes fail once the term of `lease` is over.
     pub(super) fn fenced(&self, lease: Lease) -> SubscriptionService {
         SubscriptionService {
             store: self.store.fenced_by(lease),
@@ -262,8 +265,9 @@ impl SubscriptionService {
         })
     }
 
-    /// Like [`Self::is_current`], for all subscriptions at once. It reads the bucket at most once
-    /// per [`COMPARISON_TTL`], and relies on the store to notice a rollback in between.
+    /// Whether the whole database is known to be at least as recent as the bucket. The result of
+    /// reading the bucket is cached for up to [`COMPARISON_TTL`], and the store detects a rollback in
+    /// between.
     pub(super) async fn is_database_current(&self) -> Result<bool, StoreError> {
         let mut compared = self.compared.lock().await;
         let is_current = match *compared {
@@ -282,7 +286,8 @@ impl SubscriptionService {
             }
         };
         drop(compared);
-        // Spaces stay unclaimed for as long as the backup of a subscription cannot be restored.
+        // Unclaimed spaces are restored spaces that nothing references. They remain for as long as a
+        // subscription's backup cannot be restored.
         Ok(is_current
             && !self.store.detector().has_tripped()
             && !self.store.is_restoring().await?

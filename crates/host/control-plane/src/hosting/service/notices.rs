@@ -12,10 +12,12 @@ use store::{StoreError, Usage};
 
 use super::SubscriptionService;
 
-/// Bounds the size of a status, which apps store.
+/// The maximum number of spaces that a notice lists. This bounds the size of a status, which apps
+/// store.
 pub(in crate::hosting) const MAX_SPACES_PER_NOTICE: usize = 10;
 
-/// Bounds the cost of explaining why a space is offline, which anyone may ask.
+/// How many subscriptions are examined to explain why a space is offline. Anyone may ask for that
+/// explanation, so its cost must be bounded.
 const MAX_RETAINING_PASSES: usize = 4;
 
 impl SubscriptionService {
@@ -26,7 +28,8 @@ impl SubscriptionService {
     ) -> Result<Vec<StatedNotice>, StoreError> {
         let notices: Vec<_> = subscription.lifecycle.retention.notices().collect();
         let mut affected = Vec::new();
-        // A service can resume without some of its spaces, which then keep its notice.
+        // A service can resume without some of its spaces. Those spaces keep the notice that the whole
+        // service had.
         let has_ended = subscription.lifecycle.ending().is_some();
         let is_partial = |notice: &Notice| !notice.cause.affects_all_spaces() || !has_ended;
         if notices.iter().any(is_partial) {
@@ -45,8 +48,8 @@ impl SubscriptionService {
         Ok(notices.into_iter().map(with_spaces).collect())
     }
 
-    /// Backs up a subscription's dates. They may be stated only afterwards, because a restore could
-    /// otherwise move them earlier.
+    /// Backs up a subscription that has a deletion date. The host may tell anyone the date only after
+    /// this call, because a restore could otherwise move the date earlier.
     pub(in crate::hosting) async fn commit_to_dates(
         &self,
         subscription: &Subscription,
@@ -61,8 +64,8 @@ impl SubscriptionService {
         self.back_up(id).await
     }
 
-    /// Why a space that is not hosted is still retained: the notice with the latest date, and its
-    /// subscription.
+    /// Finds the notice under which an offline space is retained longest, and the subscription with
+    /// that notice. Returns `None` if the space is hosted, or if no notice covers it.
     pub async fn offline_notice(
         &self,
         space: &ContentId,
@@ -92,7 +95,8 @@ impl SubscriptionService {
         Ok(found.into_iter().max_by_key(|(_, notice)| notice.delete_at))
     }
 
-    /// What each confirmed address has been told. An unreadable one has been told nothing.
+    /// Returns which reminders each confirmed address of a subscription has received. An address whose
+    /// row is unreadable counts as having received none.
     pub(in crate::hosting) async fn progress_of_addresses(
         &self,
         id: &SubscriptionId,

@@ -26,8 +26,8 @@ pub(in crate::hosting) enum Settlement {
 }
 
 impl SubscriptionService {
-    /// The offline spaces that `subscription` asks for. A space's own subscription asks for that space
-    /// even before it has a pass. `now` is in seconds since 1970.
+    /// Returns the offline spaces that `subscription` asks the host to host. A space's own subscription
+    /// asks for that space even before it has a pass. `now` is in seconds since 1970.
     pub(in crate::hosting) async fn offline_spaces_of(
         &self,
         subscription: Option<&Subscription>,
@@ -44,7 +44,8 @@ impl SubscriptionService {
         if let Some(carry) = subscription.and_then(|subscription| subscription.carry.as_ref())
             && spaces.iter().any(|offline| offline.is_new)
         {
-            // The store knows only the passes of the carry spaces that are attached now.
+            // The store knows only the passes of the carry spaces that are attached now. A space that
+            // the account hosted through an earlier carry space is not new either.
             let subscriptions = self.store.subscriptions_of(&carry.account).await?;
             let former: BTreeSet<&String> = subscriptions
                 .iter()
@@ -58,8 +59,8 @@ impl SubscriptionService {
         Ok(spaces)
     }
 
-    /// The offline spaces that go online as soon as `subscription` is in service, and those that do once
-    /// it has attached `attaching`.
+    /// Returns the offline spaces that go online as soon as `subscription` is in service, including the
+    /// spaces that attaching the space `attaching` would add.
     async fn paused_spaces(
         &self,
         subscription: &Subscription,
@@ -76,7 +77,8 @@ impl SubscriptionService {
         Ok(spaces)
     }
 
-    /// Charges for all that goes online when the service resumes, or when `attaching` is attached.
+    /// Charges for the time offline of the spaces that go online when the service resumes, or when the
+    /// space `attaching` is attached.
     pub(in crate::hosting) async fn settle_service(
         &self,
         subscription: &Subscription,
@@ -100,7 +102,8 @@ impl SubscriptionService {
             && let (Some(ending), Some(carry_space)) =
                 (subscription.lifecycle.ending(), carry_space)
         {
-            // They keep the service's notice, and later reviews resume those that the balance covers.
+            // Leave the optional spaces offline, with the same deletion date. Each resumes once the
+            // balance covers it.
             let withhold = |offline: &OfflineSpace| {
                 (
                     offline.space,
@@ -117,7 +120,8 @@ impl SubscriptionService {
         if let Some(new) =
             attaching.filter(|new| is_covered && carry_space.is_some_and(|old| old != **new))
         {
-            // The old carry space stays offline. Each space is charged for if the new one has its pass.
+            // The carry space is being replaced, so do not charge for the old one, which stays offline.
+            // Each of its spaces is charged for only if the new carry space has a pass for that space.
             spaces = self.store.offline_spaces(new, now).await?;
             spaces.retain(|offline| offline.is_paused);
             if spaces.is_empty() {
@@ -127,7 +131,8 @@ impl SubscriptionService {
         self.settle(subscription, &measured, &spaces).await
     }
 
-    /// Charges for as many as possible of the passes that wait only for this.
+    /// Charges for the time offline of the spaces that are withheld only because that time is unpaid.
+    /// Selects as many of these spaces as the balance covers.
     pub(super) async fn settle_passes(
         &self,
         subscription: &Subscription,
@@ -196,8 +201,8 @@ impl SubscriptionService {
         Ok(tariff.is_covered(&spaces, payment))
     }
 
-    /// The payment into a space's own balance that brings it back by the date of `notice`. The space
-    /// may have yet to go offline.
+    /// Returns the payment to a space's own subscription that brings the space back online at any time
+    /// until `notice` comes due. The space need not be offline yet.
     pub(in crate::hosting) async fn quote_own_payment(
         &self,
         space: &ContentId,
@@ -221,7 +226,8 @@ impl SubscriptionService {
         Ok(quote.amount_due)
     }
 
-    /// The payments that bring back the spaces of `subscription`, and those of `attaching`.
+    /// Quotes the payments that bring the offline spaces of `subscription` back online, including the
+    /// spaces that attaching the space `attaching` would add.
     pub(in crate::hosting) async fn quote(
         &self,
         subscription: &Subscription,

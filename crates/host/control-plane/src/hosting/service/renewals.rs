@@ -28,8 +28,9 @@ impl SubscriptionService {
         Err(StoreError::Unavailable(message.to_owned()))
     }
 
-    /// Cancels the monthly payments that the subscriber has ended, by leaving or by replacing them.
-    /// Whatever else makes one pointless may be a mistake, and only pauses it.
+    /// Cancels the monthly payments that the subscriber has ended, by leaving or by replacing them. A
+    /// monthly payment that is useless for any other reason is only paused, because that reason may be
+    /// a mistake.
     pub(in crate::hosting) async fn adjust_renewals(
         &self,
         subscription: &Subscription,
@@ -41,14 +42,16 @@ impl SubscriptionService {
         };
         let newest = lifecycle.renewals.iter().rposition(Renewal::is_working);
         for (position, renewal) in lifecycle.renewals.iter().enumerate() {
-            // Several people may pay for one space.
+            // Only an account's newer monthly payment replaces an older one. Several people may pay for
+            // one space.
             let is_replaced = matches!(id, SubscriptionId::Account(_)) && Some(position) < newest;
             let is_paused = subscription.must_pause(renewal);
             let is_own_pause = lifecycle.paused_renewals.contains(&renewal.id);
             if is_replaced || lifecycle.left_at.is_some_and(|at| renewal.started_at <= at) {
                 self.cancel_renewal(id, &renewal.id).await?;
             } else if (is_paused && !renewal.is_paused) || (!is_paused && is_own_pause) {
-                // The id is recorded first, so that no crash leaves a pause that the host never ends.
+                // Record the pause before requesting it. After a crash in the other order, the host
+                // would not know that the pause is its own to end.
                 if !is_own_pause {
                     let add = |lifecycle: &mut Lifecycle| lifecycle.paused_renewals.push(renewal.id.clone());
                     self.update_lifecycle(id, add).await?;

@@ -18,9 +18,9 @@ const UNPAID_POLL_SECONDS: u64 = 60 * 60;
 pub(in crate::hosting) struct Reviewed {
     pub(in crate::hosting) subscription: Subscription,
     pub(in crate::hosting) usage: Usage,
-    /// When it is deleted, if it references no data. In seconds since 1970.
+    /// When the subscription is deleted, if it references no data. In seconds since 1970.
     pub(in crate::hosting) expires_at: Option<u64>,
-    /// When to review it again even if nothing changes.
+    /// When the subscription must be reviewed again even if nothing changes. In seconds since 1970.
     pub(in crate::hosting) next_at: Option<u64>,
 }
 
@@ -29,7 +29,8 @@ impl SubscriptionService {
     pub async fn review_now(&self, id: &SubscriptionId) -> Result<(), StoreError> {
         self.review(id, self.read_clocks().await?).await?;
         self.control.notify().await;
-        // This review may have overwritten a newer one from the queue.
+        // Queue another review, because this review may have overwritten the result of a newer, queued
+        // review.
         self.store.request_review(id).await
     }
 
@@ -62,7 +63,8 @@ impl SubscriptionService {
         })
     }
 
-    /// Returns `None` if the subscription does not exist.
+    /// Reviews a subscription, retrying if it changes concurrently. Returns `None` if the subscription
+    /// does not exist.
     pub(in crate::hosting) async fn review(
         &self,
         id: &SubscriptionId,
@@ -84,7 +86,8 @@ impl SubscriptionService {
         Err(StoreError::Unavailable(message.to_owned()))
     }
 
-    /// Returns `None` if the subscription has changed, concurrently or by a charge.
+    /// Makes one attempt at a review. Returns `None` if the subscription has changed, concurrently or
+    /// by a charge, and must be read again.
     async fn try_review(
         &self,
         mut subscription: Subscription,
@@ -93,7 +96,7 @@ impl SubscriptionService {
         let store = &self.store;
         let policy = &self.policy();
         let id = subscription.id;
-        // The end of the restore requests another review.
+        // Some steps are skipped during a restore. The end of the restore requests another review.
         let is_restoring = store.is_restoring().await?;
         let before = subscription.lifecycle.clone();
         if subscription.can_resume(policy, clocks.now) {
@@ -112,13 +115,15 @@ impl SubscriptionService {
         if subscription.is_served() {
             match Box::pin(self.settle_passes(&subscription, &measured, clocks.trusted)).await? {
                 Settlement::Settled if subscription.lifecycle.accepted_charge > Money::ZERO => {
-                    // The choice does not extend to spaces that wait later.
+                    // Clear the charge that the payer accepted, so that it does not apply to spaces
+                    // that need a payment later.
                     subscription.lifecycle.accepted_charge = Money::ZERO;
                     return self.save(&mut subscription).await.map(|_| None);
                 }
                 Settlement::Settled => {}
                 Settlement::Changed => return Ok(None),
-                // Nothing requests a review when another subscriber pays, or the data is deleted.
+                // Poll, because nothing requests a review when another subscriber pays for the space or
+                // its data is deleted.
                 Settlement::Short => deadlines.push(clocks.now + UNPAID_POLL_SECONDS),
             }
             let applied = self.apply_quota(&subscription, &mut measured, clocks, is_restoring);
@@ -156,7 +161,8 @@ impl SubscriptionService {
             .record_usage(&id, bytes, idle_at, sweep_at, clocks.now)
             .await?;
         if let SubscriptionId::Space(space) = &id {
-            // The space counts for its members' accounts unless it pays for itself.
+            // Review the members' accounts too, because a space counts toward their usage unless it
+            // pays for itself.
             store.request_reviews_for_space(space).await?;
         }
         Ok(Some(Reviewed {
@@ -181,7 +187,8 @@ impl SubscriptionService {
             return Ok(None);
         };
         let review = QuotaReview::decide(&measured.usage, &measured.limits, tier, clocks);
-        // Only a pass shows that the account itself uses this carry space.
+        // Anyone with an invite can attach a carry space in an account's name. Give the account a
+        // notice only if a pass shows that the account uses this carry space.
         if let (Some((notice, clears_at)), Some(carry)) = (review.notice, &subscription.carry)
             && !measured.usage.passed.is_empty()
         {
@@ -231,7 +238,8 @@ impl SubscriptionService {
         Ok(next_at)
     }
 
-    /// Writes a change as the next revision. False if the subscription changed after it was read.
+    /// Writes `subscription` as its next revision. Returns `false` if the stored subscription has
+    /// changed since it was read.
     pub(in crate::hosting) async fn save(
         &self,
         subscription: &mut Subscription,

@@ -9,7 +9,8 @@ use store::{SharedSpaceStatus, StoreError};
 use super::SubscriptionService;
 
 impl SubscriptionService {
-    /// A space's usage and limit; `None` if the host has no free tier.
+    /// Returns a space's recent activity and its state under the shared-space limit. Returns `None` if
+    /// the host has no free tier.
     pub async fn shared_space_status(
         &self,
         space: ContentId,
@@ -52,7 +53,8 @@ impl SubscriptionService {
         let Some(carry) = subscription.and_then(|subscription| subscription.carry.as_ref()) else {
             return Ok(());
         };
-        // A fund without a pass hosts nothing, so it must not hide the notice.
+        // A space's own subscription hosts nothing without a pass, so its balance alone must not hide
+        // the notice.
         let is_funded = |own: Subscription| {
             own.pass.is_some() && own.state(&self.policy(), status.at) == State::Active
         };

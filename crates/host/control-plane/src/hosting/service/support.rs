@@ -13,8 +13,8 @@ use super::{PAGE_SIZE, SubscriptionService, WAIT_TIMEOUT};
 const PAYMENT_PREFIXES: [&str; 4] = ["card:", "refund:", "dispute:", "credit:"];
 
 impl SubscriptionService {
-    /// The subscriptions that a reminder address or a payment id belongs to, ordered by id. They need
-    /// not exist any more. Empty for any other text.
+    /// Returns the ids of the subscriptions that a reminder address or a payment id belongs to, in
+    /// order. The subscriptions may have been deleted. The result is empty for any other text.
     pub async fn find_subscriptions(
         &self,
         text: &str,
@@ -41,7 +41,7 @@ impl SubscriptionService {
         Ok(ids)
     }
 
-    /// A subscription's reminder addresses.
+    /// Returns a subscription's confirmed reminder addresses, without those whose rows are unreadable.
     pub async fn addresses_of(
         &self,
         id: &SubscriptionId,
@@ -86,15 +86,16 @@ impl SubscriptionService {
         };
         self.back_up_decision(&key).await;
         for id in &plan.ids {
-            // This stops the charges. The erasure has also queued a review, in case this one fails.
+            // The review stops the charges. Ignore a failure, because the erasure has also queued a
+            // review.
             let _ = self.review_now(id).await;
             let _ = self.back_up(id).await;
         }
         Ok(true)
     }
 
-    /// Backs up a decision or its withdrawal, and wakes the leader for the records that it changed.
-    /// After a failure, the leader keeps trying and reports the cause.
+    /// Backs up an operator's decision or its withdrawal, and wakes the leader to back up the records
+    /// that the decision changed. If the backup fails, the leader keeps trying and reports the cause.
     pub async fn back_up_decision(&self, key: &DecisionKey) {
         let _ = timeout(WAIT_TIMEOUT, self.back_up_record(&RecordKey::decision(key))).await;
         self.control.publish(Topic::Subscriptions).await;

@@ -27,14 +27,14 @@ pub(super) enum Change {
 
 /// A refund or dispute.
 pub(super) struct Reversal {
-    /// The prefix of its ledger keys.
+    /// The prefix of the reversal's ledger keys: `refund` or `dispute`.
     kind: &'static str,
     /// Whether the money has returned to the host.
     is_reinstated: bool,
 }
 
 impl Change {
-    /// Returns `None` if the event changes nothing at the host.
+    /// Classifies a webhook's event. Returns `None` if the event changes nothing at the host.
     pub(super) fn of(event: &Value) -> Option<Change> {
         let object = &event["data"]["object"];
         let dispute = |is_reinstated| Reversal {
@@ -71,7 +71,8 @@ pub(super) fn is_settled(object: &Value) -> bool {
     }
 }
 
-/// The part of an invoice's `amount_paid` that Stripe collected. The operator credits any other part.
+/// Returns the part of an invoice's `amount_paid` that Stripe collected. The operator must credit money
+/// that was paid outside Stripe by hand.
 fn collected_cents(invoice: &Value) -> Option<i64> {
     // Older API versions have this flag instead of `amount_paid_off_stripe`.
     if invoice["paid_out_of_band"] == true {
@@ -98,7 +99,7 @@ impl Reversal {
         }
     }
 
-    /// `None` for an inquiry, which withdraws no money.
+    /// Returns the reversal for a dispute, or `None` for an inquiry, which withdraws no money.
     pub(super) fn of_dispute(dispute: &Value) -> Option<Reversal> {
         let is_reinstated = dispute["status"] == "won";
         let is_withdrawn = is_reinstated || dispute["status"] == "lost" || is_undecided(dispute);
@@ -130,7 +131,8 @@ impl Reversal {
     }
 }
 
-/// The credit for a paid session or invoice. `None` if it belongs to another product or host.
+/// Returns the transfer that credits a paid session or invoice. Returns `None` if the payment belongs
+/// to another product or host.
 pub(super) fn payment(object: &Value, host: Did) -> Result<Option<Transfer>, WebhookError> {
     let (metadata, cents) = if object["mode"] == "payment" {
         (&object["metadata"], object["amount_total"].as_i64())
@@ -161,7 +163,8 @@ pub(super) fn payment(object: &Value, host: Did) -> Result<Option<Transfer>, Web
     }))
 }
 
-/// The id of the monthly payment that an invoice belongs to, or that `object` is, if it is one of `host`.
+/// Returns the id of the monthly payment that `object` concerns. `object` is either an invoice or the
+/// monthly payment itself. Returns `None` if there is no such payment for `host`.
 pub(super) fn renewal_id(object: &Value, host: Did) -> Result<Option<String>, WebhookError> {
     let details = subscription_details(object);
     let (id, metadata) = match (details["subscription"].as_str())
@@ -174,13 +177,15 @@ pub(super) fn renewal_id(object: &Value, host: Did) -> Result<Option<String>, We
     payee(metadata, host)?.map(|_| valid_id(id)).transpose()
 }
 
-/// The subscription that an unpaid session is for. Only the reference identifies a monthly one.
+/// Returns the subscription that an unpaid Checkout session is for. A session for a monthly payment has
+/// no metadata, so its `client_reference_id` is used.
 pub(super) fn unpaid_payee(session: &Value) -> Option<SubscriptionId> {
     let id = (session["metadata"][FUND_KEY].as_str()).or(session["client_reference_id"].as_str());
     SubscriptionId::parse(id.filter(|_| session["payment_status"] == "unpaid")?).ok()
 }
 
-/// The state of one of Stripe's subscriptions. `None` if it belongs to another product or host.
+/// Reads the state of a monthly payment, which Stripe calls a subscription. Returns `None` if the
+/// monthly payment belongs to another product or host.
 pub(super) fn renewal(
     object: &Value,
     host: Did,
@@ -218,7 +223,8 @@ fn subscription_details(invoice: &Value) -> &Value {
     }
 }
 
-/// The subscription that an object's metadata names, if it is one of `host`.
+/// Returns the subscription that an object's metadata names, unless the metadata names another host
+/// than `host`.
 fn payee(metadata: &Value, host: Did) -> Result<Option<SubscriptionId>, WebhookError> {
     let is_ours = (metadata[HOST_KEY].as_str()).is_none_or(|payee| payee == host.to_string());
     let id = metadata[FUND_KEY].as_str().filter(|_| is_ours);

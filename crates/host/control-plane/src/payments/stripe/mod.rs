@@ -22,7 +22,8 @@ use super::{
 };
 use events::{Change, Reversal};
 
-/// The version of requests. Webhooks have the version of their endpoint, which may be older.
+/// The Stripe API version of the host's requests. Webhooks have the version of their endpoint, which
+/// may be older.
 const API_VERSION: &str = "2026-12-16.endive";
 
 /// The metadata key for the subscription id.
@@ -34,10 +35,10 @@ const HOST_KEY: &str = "minca_host";
 /// The metadata key for the part of a payment that is for spaces that are new to the subscription.
 const OFFER_KEY: &str = "minca_offer";
 
-/// Clients abandon a `pay` request after 15 s.
+/// The timeout of a request to Stripe. Clients abandon a `pay` request after 15 s.
 const TIMEOUT: Duration = Duration::from_secs(8);
 
-/// Enough for a page of 100 invoices.
+/// The limit on the size of a response. A page of 100 invoices fits.
 const MAX_RESPONSE_BYTES: usize = 16 << 20;
 
 /// A Stripe account's credentials and addresses.
@@ -77,13 +78,14 @@ impl Stripe {
         self.settings.secret_key.split('_').nth(1) != Some("test")
     }
 
-    /// Whether an event or object is from the key's mode, live or test.
+    /// Whether an event or object has the same mode, live or test, as the API key.
     fn has_own_mode(&self, object: &Value) -> bool {
         (object["livemode"].as_bool()).is_none_or(|is_live| is_live == self.is_live())
     }
 
-    /// The postings of a refund or dispute, after those of the payment that it reverses. `None` until
-    /// that payment has settled, when the reconciliation adds both.
+    /// Returns the postings of a refund or dispute, preceded by the postings of the payment that it
+    /// reverses. Returns `None` if that payment has not settled yet; a later reconciliation then adds
+    /// both.
     async fn read_reversal(
         &self,
         reversal: &Reversal,
@@ -102,8 +104,8 @@ impl Stripe {
             .transpose()
     }
 
-    /// The current state of the monthly payment that an event's object concerns. The event itself may
-    /// be days old.
+    /// Fetches the current state of the monthly payment that an event's object concerns. The state in
+    /// the event itself may be days old.
     async fn read_renewal(
         &self,
         object: &Value,
@@ -167,7 +169,8 @@ impl Stripe {
         if status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS {
             return Err(ProviderError::Unavailable(format!("HTTP {status}")));
         }
-        // Stripe's own message may quote a parameter or part of the key.
+        // Report only the error code, because Stripe's message may quote a parameter or part of the
+        // key.
         let code = body["error"]["code"].as_str().unwrap_or("no error code");
         let remedy = match status {
             StatusCode::UNAUTHORIZED => "check the secret key",
@@ -220,7 +223,8 @@ impl PaymentProvider for Stripe {
         if checkout.request.is_monthly {
             form.push(("line_items[0][price_data][recurring][interval]", "month"));
         } else {
-            // That invoice has no metadata, so the payment counts only through its session.
+            // Ask Stripe to issue an invoice. The invoice has no metadata, so the payment is credited
+            // only through its session.
             form.push(("invoice_creation[enabled]", "true"));
         }
         let offer = checkout.offer.map(|amount| amount.to_string());
@@ -252,7 +256,8 @@ impl PaymentProvider for Stripe {
             }
             Some(Change::Payment) => {
                 let payment = events::payment(object, host)?;
-                // The money must not wait for this. The reconciliation makes up for a failure.
+                // Ignore a failure to read the monthly payment, which must not delay the credit. The
+                // next reconciliation updates the monthly payment.
                 let renewal = self.read_renewal(object, host).await.ok().flatten();
                 let renewal = renewal.map(|(_, change)| change);
                 return Ok(payment.map(|payment| Transfer { renewal, ..payment }));
@@ -288,7 +293,7 @@ impl PaymentProvider for Stripe {
         let Err(error) = self.send(self.client.delete(&url)).await else {
             return Ok(());
         };
-        // Stripe refuses to cancel a subscription twice.
+        // Stripe refuses to cancel a subscription twice, so check whether an earlier call cancelled it.
         match self.send(self.client.get(&url)).await {
             Ok(current) if current["status"] == "canceled" => Ok(()),
             _ => Err(error),

@@ -19,10 +19,11 @@ const PAGE_TIMEOUT: Duration = Duration::from_secs(60);
 /// back.
 const DISPUTE_LOOK_BACK_SECONDS: u64 = 275 * 24 * 60 * 60;
 
-/// A bank debit settles or fails within 14 business days. Its session does not show a failure.
+/// How long a completed but unpaid session counts as a payment under way. A bank debit settles or fails
+/// within 14 business days, and the session does not show a failure.
 const DEBIT_SECONDS: u64 = 21 * 24 * 60 * 60;
 
-/// A checkout page expires after a day.
+/// How long an open checkout page counts as an attempt to pay. Stripe expires the page after a day.
 const CHECKOUT_SECONDS: u64 = 24 * 60 * 60;
 
 /// The lists that the host reads.
@@ -42,8 +43,9 @@ impl Stripe {
         now: u64,
     ) -> Result<Records, ProviderError> {
         let mut records = Records::default();
-        // First, so that a payment that proceeds during the listings is in at least one of them. A
-        // stronger attempt replaces a weaker one.
+        // List the unpaid sessions before the paid ones, so that a payment that settles in between
+        // appears in at least one list. A completed session replaces an open one as the subscription's
+        // attempt.
         let unpaid = |session: Value| events::unpaid_payee(&session);
         for (status, seconds, attempt) in [
             ("open", CHECKOUT_SECONDS, PaymentAttempt::Checkout),

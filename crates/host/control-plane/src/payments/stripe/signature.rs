@@ -7,7 +7,8 @@ use crate::payments::{Webhook, WebhookError};
 /// The largest difference between a signature's time and the host's clock.
 const TOLERANCE_SECONDS: u64 = 300;
 
-/// Accepts the webhook if any `v1` signature is valid. There are several while a secret is rotated.
+/// Accepts the webhook if any `v1` signature is valid and recent. The header has several signatures
+/// while a secret is rotated.
 pub(super) fn verify(webhook: &Webhook<'_>, secret: &str) -> Result<(), WebhookError> {
     let header = webhook.headers.get("stripe-signature");
     let header = header.and_then(|value| value.to_str().ok());
