@@ -20,10 +20,10 @@ use super::error::AdminError;
 use super::{Admin, AdminContext};
 
 /// The name of the bootstrap token's holder in the audit log.
-pub(super) const BOOTSTRAP: &str = "bootstrap";
+pub(super) const BOOTSTRAP_ACTOR: &str = "bootstrap";
 
 /// The name of a caller whose token was refused.
-pub(super) const UNKNOWN: &str = "unknown";
+pub(super) const UNKNOWN_ACTOR: &str = "unknown";
 
 /// The limit on failed logins across the cluster. Further failures get 429 and no audit entry. A valid
 /// token always works, because otherwise anyone who can reach the port could lock the operators out.
@@ -81,7 +81,7 @@ pub(super) struct Authenticator {
 impl Authenticator {
     /// Returns the operator `name`, unless that operator's token has expired or was revoked.
     pub(super) async fn operator(&self, name: &str) -> Result<Option<Operator>, AdminError> {
-        if name == BOOTSTRAP {
+        if name == BOOTSTRAP_ACTOR {
             return Ok(Some(self.bootstrap_operator()));
         }
         let found = self.context.named_operator(name).await?;
@@ -103,7 +103,9 @@ impl Authenticator {
         };
         let mut event = AuditEvent::new("login");
         match named {
-            Some(operator) if are_equal(hash.digest(), operator.token_hash.digest()) => return Ok(operator),
+            Some(operator) if are_equal(hash.digest(), operator.token_hash.digest()) => {
+                return Ok(operator);
+            }
             Some(operator) => event = event.target(operator.name),
             None => {}
         }
@@ -121,7 +123,7 @@ impl Authenticator {
             return Err(AdminError::new(StatusCode::TOO_MANY_REQUESTS, message));
         }
         let refuse = async move { Err(AdminError::new(StatusCode::UNAUTHORIZED, message)) };
-        self.context.audited_as(UNKNOWN, event, refuse).await
+        self.context.audited_as(UNKNOWN_ACTOR, event, refuse).await
     }
 
     /// Returns the handle through which `operator` performs admin operations.
@@ -132,7 +134,7 @@ impl Authenticator {
 
     fn bootstrap_operator(&self) -> Operator {
         Operator {
-            name: BOOTSTRAP.to_owned(),
+            name: BOOTSTRAP_ACTOR.to_owned(),
             role: Role::Admin,
             token_hash: self.bootstrap.0,
             expires_at: u64::MAX,

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use control_plane::hosting::approval_code;
 use axum::extract::{Path, Query};
 use axum::http::StatusCode;
 use axum::{Extension, Json};
+use control_plane::hosting::approval_code;
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::did::Did;
 use serde::{Deserialize, Serialize};
@@ -101,7 +101,7 @@ pub(super) async fn allow_account(
             "this DID is a subscription's: use the account's DID",
         ));
     }
-    admin.set_admitted(account, true).await?;
+    admin.set_admission(account, Admission::Allow).await?;
     let found = admin.find_account(&account.to_string()).await?;
     found
         .map(Json)
@@ -129,14 +129,23 @@ pub(super) async fn deny_account(
             "the account is neither pending nor admitted",
         ));
     }
-    admin.set_admitted(account, false).await?;
+    admin.set_admission(account, Admission::Deny).await?;
     Ok(StatusCode::NO_CONTENT)
+}
+
+/// An operator's answer to an account that asks to use a private host.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Admission {
+    Allow,
+    Deny,
 }
 
 impl Admin {
     /// Whether accounts need an operator's approval to use this host.
     pub(super) fn is_private_host(&self) -> bool {
-        (self.service.as_ref()).is_some_and(|service| service.policy().allowlist.is_some())
+        self.service
+            .as_ref()
+            .is_some_and(|service| service.policy().allowlist.is_some())
     }
 
     /// Finds a pending or admitted account by its DID, or a pending account by its approval code.
@@ -190,16 +199,20 @@ impl Admin {
         })
     }
 
-    async fn set_admitted(
+    async fn set_admission(
         self: &Arc<Self>,
         account: Did,
-        is_admitted: bool,
+        choice: Admission,
     ) -> Result<(), AdminError> {
-        let event = AuditEvent::new(if is_admitted { "allow" } else { "deny" }).target(account);
+        let operation = match choice {
+            Admission::Allow => "allow",
+            Admission::Deny => "deny",
+        };
+        let event = AuditEvent::new(operation).target(account);
         let admin = Arc::clone(self);
         let admission = DecisionContent::Admission(account);
         let update = self.audited(event, async move {
-            if is_admitted {
+            if choice == Admission::Allow {
                 admin.decide(&admission).await?;
             } else {
                 admin.withdraw(&admission).await?;

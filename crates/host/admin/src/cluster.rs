@@ -252,7 +252,9 @@ pub(super) async fn drain_worker(
     Extension(admin): Extension<Arc<Admin>>,
     Path(worker): Path<String>,
 ) -> Result<Json<WorkerView>, AdminError> {
-    set_draining(&admin, &worker, true).await.map(Json)
+    set_draining(&admin, &worker, DrainChange::Start)
+        .await
+        .map(Json)
 }
 
 /// Returns a drained worker to service.
@@ -265,14 +267,24 @@ pub(super) async fn undrain_worker(
     Extension(admin): Extension<Arc<Admin>>,
     Path(worker): Path<String>,
 ) -> Result<Json<WorkerView>, AdminError> {
-    set_draining(&admin, &worker, false).await.map(Json)
+    set_draining(&admin, &worker, DrainChange::Undo)
+        .await
+        .map(Json)
+}
+
+/// Whether a request drains a worker or returns it to service.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum DrainChange {
+    Start,
+    Undo,
 }
 
 async fn set_draining(
     admin: &Admin,
     selector: &str,
-    draining: bool,
+    change: DrainChange,
 ) -> Result<WorkerView, AdminError> {
+    let draining = change == DrainChange::Start;
     let store = Arc::clone(&admin.store);
     let snapshot = store.cluster_snapshot().await?;
     let worker = find_worker(&snapshot.workers, selector)?;

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use control_plane::web::{FormatMoney, FormatNumber};
 use axum::extract::Path;
 use axum::{Extension, Json};
+use control_plane::web::{FormatMoney, FormatNumber};
 use minca_hosting::references::Reference;
 use minca_hosting::subscription::SubscriptionId;
 use serde::{Deserialize, Serialize};
@@ -122,7 +122,10 @@ impl Admin {
                  To remove a pending or admitted account, deny it",
             ));
         }
-        let carries = plan.subscriptions.iter().flat_map(|subscription| &subscription.carry);
+        let carries = plan
+            .subscriptions
+            .iter()
+            .flat_map(|subscription| &subscription.carry);
         let renewals = plan
             .subscriptions
             .iter()
@@ -215,11 +218,13 @@ impl Admin {
                 );
             }
         }
-        let is_shared = |planned: &&PlannedSpace| planned.kept_because == Some(KeepReason::OtherSubscriber);
+        let is_shared =
+            |planned: &&PlannedSpace| planned.kept_because == Some(KeepReason::OtherSubscriber);
         for PlannedSpace { space, .. } in plan.spaces.iter().filter(is_shared) {
             let references = self.store.references(space).await?.unwrap_or_default();
             let own = SubscriptionId::Space(*space);
-            let pays_for_itself = |(reference, _): &(Reference, bool)| *reference == Reference::SelfFunded;
+            let pays_for_itself =
+                |(reference, _): &(Reference, bool)| *reference == Reference::SelfFunded;
             if references.by_subscriptions.iter().any(pays_for_itself) && is_other(&own) {
                 warnings.push(format!(
                     "The space {space} has its own subscription, which remains. Any member may be paying for it."
@@ -272,10 +277,18 @@ impl ErasureView {
         );
         let mut spaces: Vec<_> = self.spaces.iter().collect();
         spaces.sort_by_key(|planned| planned.kept_because.is_some());
-        lines.extend(spaces.into_iter().map(|planned| match &planned.kept_because {
-            None => format!("Deletes the space {} ({}).", planned.space, planned.bytes.size()),
-            Some(reason) => format!("Keeps the space {}, because {reason}.", planned.space),
-        }));
+        lines.extend(
+            spaces
+                .into_iter()
+                .map(|planned| match &planned.kept_because {
+                    None => format!(
+                        "Deletes the space {} ({}).",
+                        planned.space,
+                        planned.bytes.size()
+                    ),
+                    Some(reason) => format!("Keeps the space {}, because {reason}.", planned.space),
+                }),
+        );
         lines
     }
 }

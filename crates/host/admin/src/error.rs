@@ -2,14 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use control_plane::explanation::ExplainError;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use control_plane::explanation::ExplainError;
 use store::{ControlError, StoreError};
 use utoipa::openapi::response::{Response as ResponseSpec, ResponseBuilder};
 use utoipa::openapi::{ContentBuilder, RefOr};
 use utoipa::{IntoResponses, PartialSchema};
-
 
 /// A failed request. The message may identify a tenant, because only the operator reads it.
 #[derive(Clone, Debug)]

@@ -5,13 +5,13 @@ use std::fs::File;
 use std::io::{self, BufWriter};
 use std::sync::Arc;
 
-use control_plane::web::FormatNumber;
 use axum::body::Body;
 use axum::extract::{Path, Query};
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use axum::{BoxError, Extension};
 use backup::{ArchiveWriter, ExportGaps};
+use control_plane::web::FormatNumber;
 use futures::future::BoxFuture;
 use futures::{StreamExt, stream};
 use minca_hosting::pass::pass_key;
@@ -38,7 +38,7 @@ pub type OpenReader =
     Box<dyn Fn() -> BoxFuture<'static, Result<Box<dyn SpaceReader>, BoxError>> + Send + Sync>;
 
 /// Limits concurrent exports, because each holds a thread and two database connections.
-static EXPORTS: Semaphore = Semaphore::const_new(2);
+static EXPORT_PERMITS: Semaphore = Semaphore::const_new(2);
 
 const CHUNK_BYTES: usize = 64 << 10;
 
@@ -80,7 +80,7 @@ pub(super) async fn export_account(
     let caller = Arc::clone(&admin);
     let (finished, is_finished) = oneshot::channel();
     let export = async move {
-        let _permit = EXPORTS.acquire().await;
+        let _permit = EXPORT_PERMITS.acquire().await;
         // The archive's writes block while the client is not reading.
         let write = move || {
             Handle::current().block_on(caller.write_archive(out, spaces, description, query))
@@ -123,7 +123,7 @@ pub(super) async fn export_account(
 
 /// The stored spaces of one subscription, divided by whether the subscriber may read them.
 #[derive(Default)]
-struct Selection {
+struct SpaceSelection {
     readable: Vec<ContentId>,
     /// The ids of the private spaces that the subscriber is not known to have access to.
     unreadable: Vec<String>,
@@ -154,8 +154,11 @@ impl Admin {
 
     /// Divides a subscription's spaces by whether the subscriber could read them through sync. Leaves
     /// out the spaces that are taken down, or that the subscription has never hosted.
-    async fn select_spaces(&self, subscription: &Subscription) -> Result<Selection, AdminError> {
-        let mut selection = Selection::default();
+    async fn select_spaces(
+        &self,
+        subscription: &Subscription,
+    ) -> Result<SpaceSelection, AdminError> {
+        let mut selection = SpaceSelection::default();
         let Some(referrer) = subscription.referrer_id() else {
             return Ok(selection);
         };

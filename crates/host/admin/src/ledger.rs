@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use control_plane::payments::Purpose;
 use axum::extract::{Path, Query};
 use axum::http::StatusCode;
 use axum::{Extension, Json};
+use control_plane::payments::PaymentPurpose;
 use minca_hosting::billing::{Event, LedgerState, Money, Posting, StatementLine, statement};
 use minca_hosting::subscription::SubscriptionId;
 use serde::{Deserialize, Serialize};
@@ -191,7 +191,7 @@ impl Admin {
             .target(id)
             .detail(detail.trim_end());
         // On a host without a payment provider, a credit is the only way to pay.
-        let purpose = Purpose {
+        let purpose = PaymentPurpose {
             started_at: u64::MAX,
             offer: (!service.takes_payments()).then(|| posting.event.amount()),
         };

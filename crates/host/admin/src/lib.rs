@@ -32,10 +32,10 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
-use control_plane::explanation::SpaceLimits;
-use control_plane::hosting::SubscriptionService;
 use axum::extract::DefaultBodyLimit;
 use axum::{Extension, Router, middleware};
+use control_plane::explanation::SpaceLimits;
+use control_plane::hosting::SubscriptionService;
 use store::{DecisionContent, Operator, Store};
 use utoipa::openapi::OpenApi;
 use utoipa_axum::router::OpenApiRouter;

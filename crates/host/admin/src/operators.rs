@@ -11,7 +11,7 @@ use store::{DecisionContent, DecisionKey, Operator, Role};
 use utoipa::ToSchema;
 
 use super::Admin;
-use super::access::{BOOTSTRAP, UNKNOWN, new_secret};
+use super::access::{BOOTSTRAP_ACTOR, UNKNOWN_ACTOR, new_secret};
 use super::audit_writer::AuditEvent;
 use super::error::AdminError;
 
@@ -64,10 +64,12 @@ pub(super) async fn list_operators(
 ) -> Result<Json<Vec<OperatorView>>, AdminError> {
     let decisions = admin.store.operators().await?;
     let now = (admin.clock)();
-    let views = decisions.into_iter().filter_map(|decision| match decision.content {
-        DecisionContent::Operator(operator) => Some(OperatorView::new(operator, now)),
-        _ => None,
-    });
+    let views = decisions
+        .into_iter()
+        .filter_map(|decision| match decision.content {
+            DecisionContent::Operator(operator) => Some(OperatorView::new(operator, now)),
+            _ => None,
+        });
     Ok(Json(views.collect()))
 }
 
@@ -83,7 +85,7 @@ pub(super) async fn add_operator(
             "expected a name of 1 to {MAX_NAME_LENGTH} lowercase letters, digits, - or _"
         )));
     }
-    if [BOOTSTRAP, UNKNOWN].contains(&name.as_str()) {
+    if [BOOTSTRAP_ACTOR, UNKNOWN_ACTOR].contains(&name.as_str()) {
         return Err(AdminError::invalid(
             "the audit log reserves this name: choose another",
         ));

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use control_plane::web::FormatNumber;
 use axum::extract::Query;
 use axum::{Extension, Json};
+use control_plane::web::FormatNumber;
 use serde::{Deserialize, Serialize};
 use store::{DecisionContent, Resource};
 use utoipa::{IntoParams, ToSchema};
@@ -94,7 +94,9 @@ impl Ranking {
     }
 
     pub(super) fn parse(name: &str) -> Result<Ranking, AdminError> {
-        let found = Ranking::ALL.into_iter().find(|ranking| ranking.name == name);
+        let found = Ranking::ALL
+            .into_iter()
+            .find(|ranking| ranking.name == name);
         let names = Ranking::ALL.map(|ranking| ranking.name).join(", ");
         found.ok_or_else(|| AdminError::invalid(format!("expected one of {names}")))
     }

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use control_plane::explanation::{ExplainError, StoredSpace};
-use control_plane::web::FormatNumber;
 use axum::extract::Path;
 use axum::{Extension, Json};
+use control_plane::explanation::{ExplainError, StoredSpace};
+use control_plane::web::FormatNumber;
 use minca_hosting::policy::Policy;
 use minca_hosting::references::Reference;
 use minca_hosting::subscription::SubscriptionId;
@@ -283,7 +283,13 @@ impl Admin {
                 .blockers()
                 .iter()
                 .take(3)
-                .map(|blocker| format!("Versions wait for {}, which is {}.", blocker.id, blocker.describe())),
+                .map(|blocker| {
+                    format!(
+                        "Versions wait for {}, which is {}.",
+                        blocker.id,
+                        blocker.describe()
+                    )
+                }),
         );
         Ok(warnings)
     }
@@ -397,7 +403,7 @@ impl From<SpaceFacts> for SpaceDataView {
         ];
         let problems: Vec<_> = problems
             .into_iter()
-            .filter_map(|(is, text)| is.then_some(text))
+            .filter_map(|(applies, text)| applies.then_some(text))
             .collect();
         SpaceDataView {
             visibility: if facts.is_private {

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use control_plane::space_file;
 use axum::extract::{Path, Query};
 use axum::http::StatusCode;
 use axum::{Extension, Json};
+use control_plane::space_file;
 use minca_record::content_id::ContentId;
 use serde::{Deserialize, Serialize};
 use store::{HostedSpace, NewSpace};

@@ -11,7 +11,6 @@ use serde::{Deserialize, Serialize};
 use store::Usage;
 use utoipa::ToSchema;
 
-
 /// A subscription's summary.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SubscriptionView {

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use control_plane::hosting::{Period, ReconcileReport, SweepReport};
 use axum::extract::{Path, Query};
 use axum::{Extension, Json};
+use control_plane::hosting::{Period, ReconcileReport, SweepReport};
 use minca_hosting::policy::Policy;
 use minca_hosting::subscription::{Subscription, SubscriptionId};
 use minca_record::json::MAX_SAFE_INTEGER;
@@ -158,7 +158,10 @@ pub(super) async fn list_limited(
         for (id, _) in &page {
             if admin.store.subscription(id).await?.is_some() {
                 let details = admin.details(id).await?;
-                let is_limited = details.limits.as_ref().is_some_and(|limits| limits.is_limited);
+                let is_limited = details
+                    .limits
+                    .as_ref()
+                    .is_some_and(|limits| limits.is_limited);
                 limited.extend(is_limited.then_some(details));
             }
         }
@@ -300,7 +303,8 @@ impl Admin {
     ) -> Result<Json<SubscriptionDetails>, AdminError> {
         let detail = basis.map_or("default".to_owned(), |bytes| bytes.to_string());
         let event = AuditEvent::new("allowances").detail(detail);
-        let change = move |subscription: &mut Subscription| subscription.lifecycle.allowance_size = basis;
+        let change =
+            move |subscription: &mut Subscription| subscription.lifecycle.allowance_size = basis;
         let update = Arc::clone(&self).update_subscription(id, event, IfMissing::Reject, change);
         drop(update.await?);
         self.details(&self.resolve(id).await?).await.map(Json)

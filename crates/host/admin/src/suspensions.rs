@@ -164,7 +164,12 @@ pub(super) async fn take_down(
     let space = parse_space(&space)?;
     let reason = parse_reason(&request.reason)?;
     let before = admin.space(space).await?;
-    if request.erase && before.references.iter().any(|reference| reference.is_carry_space) {
+    if request.erase
+        && before
+            .references
+            .iter()
+            .any(|reference| reference.is_carry_space)
+    {
         return Err(AdminError::conflict(
             "this is a carry space, which lists an account's other spaces: erase the subscription that attached it instead",
         ));

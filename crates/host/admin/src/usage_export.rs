@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use control_plane::web::FormatNumber;
 use axum::BoxError;
 use axum::Extension;
 use axum::body::Body;
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
+use control_plane::web::FormatNumber;
 use futures::{StreamExt, stream};
 use minca_hosting::billing::Money;
 use minca_hosting::subscription::SubscriptionId;

@@ -175,8 +175,8 @@ impl StoredSpace<'_> {
 fn parse_versions(stored: &[StoredVersion]) -> Result<Vec<Value>, ExplainError> {
     let parse = |version: &StoredVersion| {
         let intact = Some(version).filter(|version| !version.is_damaged());
-        let value =
-            intact.and_then(|version| json::from_slice(&version.encode(), json::MAX_MESSAGE_DEPTH).ok());
+        let value = intact
+            .and_then(|version| json::from_slice(&version.encode(), json::MAX_MESSAGE_DEPTH).ok());
         value.ok_or_else(|| ExplainError::Damaged(format!("the row of version {}", version.id)))
     };
     stored.iter().map(parse).collect()

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use askama::Template;
-use control_plane::web::{FormatNumber, page};
 use axum::extract::{Path, Query};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Redirect, Response};
 use axum::{Extension, Form, Json};
+use control_plane::web::{FormatNumber, page};
 use serde::Deserialize;
 
 use super::{Admin, AdminError, ConfirmationPage, Layout, paginate};
@@ -47,7 +47,9 @@ pub(super) async fn show(
     query: Query<ListAccountsQuery>,
 ) -> Result<Response, AdminError> {
     let Json(all) = admission::list_accounts(admin, query).await?;
-    let (pending, mut admitted) = all.into_iter().partition(|account| account.admitted_by.is_none());
+    let (pending, mut admitted) = all
+        .into_iter()
+        .partition(|account| account.admitted_by.is_none());
     let next = paginate(&mut admitted).map(|last| last.account.clone());
     Ok(page(
         StatusCode::OK,

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use askama::Template;
-use control_plane::web::{FormatNumber, page};
 use axum::Extension;
 use axum::extract::Query;
 use axum::http::StatusCode;
 use axum::response::Response;
+use control_plane::web::{FormatNumber, page};
 
 use super::{Admin, AdminError, Layout, PAGE_ROWS, paginate};
 use crate::audit::{AuditQuery, AuditView};

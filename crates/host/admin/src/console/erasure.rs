@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use control_plane::web::page;
 use axum::extract::Path;
 use axum::http::StatusCode;
 use axum::response::{Redirect, Response};
 use axum::{Extension, Form, Json};
+use control_plane::web::page;
 
 use super::{Admin, AdminError, ConfirmationPage, Layout};
 use crate::{ErasureRequest, erasure};

@@ -16,7 +16,6 @@ mod subscriptions;
 mod usage;
 
 use askama::Template;
-use control_plane::web::{assets, page};
 use axum::body::to_bytes;
 use axum::extract::{DefaultBodyLimit, Request};
 use axum::http::{StatusCode, header};
@@ -24,6 +23,7 @@ use axum::middleware::{Next, from_fn, from_fn_with_state};
 use axum::response::{Redirect, Response};
 use axum::routing::{get, post};
 use axum::{Extension, Router};
+use control_plane::web::{assets, page};
 use store::Role;
 
 use super::access::Authenticator;

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use askama::Template;
-use control_plane::web::{FormatNumber, page};
 use axum::extract::Path;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Redirect, Response};
 use axum::{Extension, Form, Json};
+use control_plane::web::{FormatNumber, page};
 use serde::Deserialize;
 
 use super::{Admin, AdminError, Layout};

@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use askama::Template;
-use control_plane::web::{FormatNumber, page};
 use axum::Extension;
 use axum::http::StatusCode;
 use axum::response::Response;
+use control_plane::web::{FormatNumber, page};
 use minca_hosting::policy::Policy;
 use parking_lot::Mutex;
 use store::{BackupLag, RecordKey, RecordKind, Shard, Totals};

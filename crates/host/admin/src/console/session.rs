@@ -6,13 +6,13 @@
 use std::sync::Arc;
 
 use askama::Template;
-use control_plane::web::page;
 use axum::body::{Body, to_bytes};
 use axum::extract::{FromRequest, Query, Request, State};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Redirect, Response};
 use axum::{Extension, Form};
+use control_plane::web::page;
 use minca_record::content_id::ContentId;
 use serde::Deserialize;
 use store::Operator;

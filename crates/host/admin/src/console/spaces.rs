@@ -3,20 +3,18 @@
 use std::sync::Arc;
 
 use askama::Template;
-use control_plane::web::{FormatNumber, page};
 use axum::extract::{Path, Query};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Redirect, Response};
 use axum::{Extension, Form, Json};
+use control_plane::web::{FormatNumber, page};
 use serde::Deserialize;
 use store::SuspensionTarget;
 
 use super::{Admin, AdminError, ConfirmationPage, Layout, paginate};
 use crate::spaces::parse_space;
 use crate::suspensions::{self, ListSuspensionsQuery};
-use crate::{
-    SpaceView, StalledView, SuspendedKind, SuspendedView, TakedownRequest, space_state,
-};
+use crate::{SpaceView, StalledView, SuspendedKind, SuspendedView, TakedownRequest, space_state};
 
 /// The largest access history that a space's page replays. The limit keeps the page fast.
 const MAX_EXPLAINED_BYTES: u64 = 256 << 10;

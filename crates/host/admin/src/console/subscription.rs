@@ -3,20 +3,18 @@
 use std::sync::Arc;
 
 use askama::Template;
-use control_plane::web::{FormatMoney, FormatNumber, page};
 use axum::extract::{Path, Query};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Redirect, Response};
 use axum::{Extension, Form};
+use control_plane::web::{FormatMoney, FormatNumber, page};
 use minca_hosting::subscription::SubscriptionId;
 use serde::Deserialize;
 use store::SuspensionTarget;
 
 use super::plot::Plot;
 use super::{Admin, AdminError, Layout, PAGE_ROWS, paginate, random_id};
-use crate::{
-    CreditRequest, LimitsView, QuotaState, StatementView, SubscriptionView, UsageView,
-};
+use crate::{CreditRequest, LimitsView, QuotaState, StatementView, SubscriptionView, UsageView};
 
 #[derive(Clone, Copy, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -112,7 +110,8 @@ pub(super) async fn submit(
     if error.status.is_server_error() && !credit.key.is_empty() {
         details.credit.key = credit.key;
     }
-    (details.credit.amount, details.credit.note) = (credit.amount, credit.note);
+    details.credit.amount = credit.amount;
+    details.credit.note = credit.note;
     details.error = Some(error.message);
     Ok(page(error.status, &details))
 }

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use askama::Template;
-use control_plane::web::{FormatMoney, FormatNumber, page};
 use axum::Extension;
 use axum::extract::Query;
 use axum::http::StatusCode;
 use axum::response::Response;
+use control_plane::web::{FormatMoney, FormatNumber, page};
 use minca_hosting::subscription;
 use serde::Deserialize;
 use store::SubscriptionSearch;
@@ -51,7 +51,10 @@ pub(super) async fn show(
     let list = SubscriptionsPage {
         layout,
         query,
-        has_prices: (admin.service.as_ref()).is_some_and(|service| service.policy().pricing.is_some()),
+        has_prices: admin
+            .service
+            .as_ref()
+            .is_some_and(|service| service.policy().pricing.is_some()),
         next: paginate(&mut found.subscriptions).map(|last| last.id.clone()),
         found,
     };

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use askama::Template;
-use control_plane::web::page;
 use axum::Extension;
 use axum::extract::Query;
 use axum::http::StatusCode;
 use axum::response::Response;
+use control_plane::web::page;
 
 use super::{Admin, AdminError, Layout, PAGE_ROWS};
 use crate::Ranking;

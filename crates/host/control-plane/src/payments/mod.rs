@@ -139,12 +139,12 @@ pub struct Transfer {
     /// The change to the subscription's monthly payment, if any.
     pub renewal: Option<RenewalChange>,
     /// What the payer meant the payment for. `None` unless this is a payment that a person has started.
-    pub purpose: Option<Purpose>,
+    pub purpose: Option<PaymentPurpose>,
 }
 
 /// What the payer of a payment or a credit meant it for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Purpose {
+pub struct PaymentPurpose {
     /// When the payer started the payment, in seconds since 1970.
     pub started_at: u64,
     /// The largest part of the payment that may pay for the time offline of spaces that the

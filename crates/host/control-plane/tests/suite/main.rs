@@ -20,9 +20,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use admin::{AddressList, AdminContext};
 use backup::HostBucket;
 use bucket::FolderStore;
-use admin::{AddressList, AdminContext};
 use control_plane::explanation::SpaceLimits;
 use control_plane::hosting::{LeaderJobs, Settings, SubscriptionService, routes};
 use control_plane::payments::PaymentProvider;

@@ -167,7 +167,10 @@ impl Fixture {
         let pass = RecordPass::run(&self.records(), RecordMode::Repair)
             .await
             .unwrap();
-        (pass.total(|counts| counts.repaired), pass.total(|counts| counts.damaged))
+        (
+            pass.total(|counts| counts.repaired),
+            pass.total(|counts| counts.damaged),
+        )
     }
 
     /// Ignores the subscription's revision, which a repair may raise.
@@ -259,7 +262,11 @@ async fn each_lost_or_damaged_object_is_found_and_written_again() {
             assert_eq!(fixture.verify().await, 0, "{path}");
             assert_eq!(fixture.restorable().await, rows, "{path}");
             assert_eq!(
-                fixture.contents().await.values().any(|bytes| *bytes == damage),
+                fixture
+                    .contents()
+                    .await
+                    .values()
+                    .any(|bytes| *bytes == damage),
                 !is_lost
             );
         }

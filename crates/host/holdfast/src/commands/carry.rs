@@ -4,9 +4,9 @@
 
 use std::path::{Path, PathBuf};
 
+use admin::{CarriedView, CarryRequest};
 use anyhow::{Context, Result, bail};
 use clap::Subcommand;
-use admin::{CarriedView, CarryRequest};
 use control_plane::space_file;
 use hyper::Method;
 use minca_record::content_id::ContentId;

@@ -6,10 +6,10 @@ use std::fs::File;
 use std::io::{BufReader, IsTerminal, Read, stdin};
 use std::path::{Path, PathBuf};
 
+use admin::{CarriedView, CarryRequest, SpaceView};
 use anyhow::{Context, Result, bail, ensure};
 use backup::{ArchiveReader, HostBucket, ImportStats};
 use clock::unix_seconds;
-use admin::{CarriedView, CarryRequest, SpaceView};
 use hyper::{Method, StatusCode};
 use minca_record::content_id::ContentId;
 

@@ -7,11 +7,11 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
+use admin::{CarriedView, CarryRequest};
 use anyhow::{Context, Result};
 use clap::Args;
 use client_cli::demo::output::DemoPrinter;
 use client_cli::demo::{BucketObject, DemoOptions, run_demo};
-use admin::{CarriedView, CarryRequest};
 use hyper::Method;
 use minca_client::hosts::api::HostClient;
 use minca_client::hosts::trial::Trial;

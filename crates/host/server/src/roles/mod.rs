@@ -20,8 +20,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use backon::{ExponentialBuilder, Retryable};
 use admin::AdminToken;
+use backon::{ExponentialBuilder, Retryable};
 use front::{FrontConfig, Tls};
 use futures::future::BoxFuture;
 use minca_record::did::Did;

@@ -4,10 +4,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use admin::{AddressList, AdminContext, AdminToken};
 use axum::Router;
 use backup::{BucketGuard, HostBucket};
 use clock::unix_seconds;
-use admin::{AddressList, AdminContext, AdminToken};
 use control_plane::hosting::{Mailer, SubscriptionService};
 use control_plane::payments::PaymentProvider;
 use control_plane::smtp::SmtpClient;

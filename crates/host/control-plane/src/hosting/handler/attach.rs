@@ -49,7 +49,9 @@ impl Handler {
                 self.limits.charge_change(&id).await?;
             }
             let expected_revision = current.as_ref().map(|current| current.revision);
-            let was_attached = current.as_ref().is_some_and(|current| current.carry.is_some());
+            let was_attached = current
+                .as_ref()
+                .is_some_and(|current| current.carry.is_some());
             let current = match current {
                 None => self.with_remaining_balance(id, now).await?,
                 current => current,
@@ -157,7 +159,9 @@ impl Handler {
         now: u64,
     ) -> Result<bool, ApiError> {
         match Box::pin(self.service.settle_service(subscription, Some(space), now)).await? {
-            Settlement::Short => Err(self.payment_required(subscription, Some(space), now).await),
+            Settlement::InsufficientBalance => {
+                Err(self.payment_required(subscription, Some(space), now).await)
+            }
             settlement => Ok(settlement == Settlement::Settled),
         }
     }

@@ -39,6 +39,15 @@ const FIRST_CHECKOUTS_PER_DAY: u32 = 500;
 
 const BACKUP_READS_PER_HOUR: u32 = 120;
 
+/// The total that a checkout page counts against.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+pub(super) enum CheckoutBudget {
+    /// For subscriptions with an attached carry space.
+    Attached,
+    /// For all other subscriptions, including those that do not exist yet.
+    Unattached,
+}
+
 /// The rate limiters of the hosting API. The `charge_` and `check_` methods fail with 429 if their
 /// limit is exceeded.
 pub(super) struct RateLimits {
@@ -50,7 +59,7 @@ pub(super) struct RateLimits {
     checkouts: Mutex<LocalRateLimit<AddressKey>>,
     /// The limit over all addresses, with separate budgets for subscriptions with and without a carry
     /// space.
-    total_checkouts: Mutex<LocalRateLimit<bool>>,
+    total_checkouts: Mutex<LocalRateLimit<CheckoutBudget>>,
     webhook_warnings: Mutex<LocalRateLimit<()>>,
     backup_reads: Mutex<LocalRateLimit<()>>,
     changes: RateLimit,
@@ -93,12 +102,12 @@ impl RateLimits {
     pub(super) fn charge_checkout(
         &self,
         client: AddressKey,
-        is_attached: bool,
+        budget: CheckoutBudget,
     ) -> Result<(), ApiError> {
         let now = Instant::now();
         let result = self.checkouts.lock().try_acquire(client.site(), now);
         result
-            .and_then(|()| self.total_checkouts.lock().try_acquire(is_attached, now))
+            .and_then(|()| self.total_checkouts.lock().try_acquire(budget, now))
             .map_err(ApiError::too_many_requests)
     }
 

@@ -130,7 +130,10 @@ impl Handler {
                 .await
             {
                 Ok(url) => shown.checkout_url = Some(url),
-                Err(error) => (status, shown.error) = (error.status, Some(error.message)),
+                Err(error) => {
+                    status = error.status;
+                    shown.error = Some(error.message);
+                }
             }
         }
         Ok(page(status, &shown))
@@ -165,7 +168,10 @@ impl Handler {
             SubscriptionId::parse(&text).ok()
         };
         let is_lapsed = |found: &Subscription| {
-            (found.lifecycle.stopped).is_some_and(|stop| stop.cause == Cause::Lapsed)
+            found
+                .lifecycle
+                .stopped
+                .is_some_and(|stop| stop.cause == Cause::Lapsed)
         };
         let space = payee.space.and_then(|space| ContentId::parse(&space).ok());
         let named = (payee.t.and_then(from_token)).or(space.map(SubscriptionId::Space));

@@ -10,6 +10,7 @@ use minca_hosting::subscription::{Subscription, SubscriptionId};
 use serde_json::json;
 use store::{StoreError, SubscriptionChange, SuspensionTarget};
 
+use super::limits::CheckoutBudget;
 use super::{Handler, read_body};
 use crate::hosting::response::ApiError;
 use crate::payments::{Checkout, ProviderError, Transfer, Webhook, WebhookError};
@@ -106,7 +107,11 @@ impl Handler {
             None if request.is_monthly => second_renewal_note(&payer, request)?,
             None => None,
         };
-        self.limits.charge_checkout(client, carry.is_some())?;
+        let budget = match carry {
+            Some(_) => CheckoutBudget::Attached,
+            None => CheckoutBudget::Unattached,
+        };
+        self.limits.charge_checkout(client, budget)?;
         if current.is_none() {
             self.limits.charge_first_checkout(client).await?;
             let new = Subscription::new(id, (self.service.clock)());

@@ -139,7 +139,8 @@ impl Handler {
             }
             if is_account && service.sends_reminders() {
                 let addresses = service.progress_of_addresses(&id).await?;
-                status.has_reminders = Some(addresses.iter().any(|address| !address.is_unreachable()));
+                status.has_reminders =
+                    Some(addresses.iter().any(|address| !address.is_unreachable()));
             }
         }
         if subscription.is_none() || !is_account {

@@ -44,7 +44,8 @@ async fn scan(context: Context, (): ()) -> Result<Next, Error> {
     let find = |limit| async move {
         let mut pending = store.pending_backups(None, limit, true).await?;
         // Deletions stay pending while the bucket is paused.
-        if pending.iter().any(|record| record.is_deletion) && control.maintenance_permit().await?.is_none()
+        if pending.iter().any(|record| record.is_deletion)
+            && control.maintenance_permit().await?.is_none()
         {
             pending = store.pending_backups(None, limit, false).await?;
         }

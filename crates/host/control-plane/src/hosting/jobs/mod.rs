@@ -37,6 +37,15 @@ const ROUNDS_PER_SHARED_SPACE_REVIEW: u32 = 5;
 /// The retry delay of a sweep that a safety check blocked.
 const BLOCKED_RETRY_DELAY: Duration = Duration::from_secs(30);
 
+/// Which of the singleton jobs a host runs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum JobSet {
+    /// Every job, on a host with subscriptions.
+    All,
+    /// Only the backup and the scrub of host records, on a host on which hosting is disabled.
+    RecordsOnly,
+}
+
 /// Starts and stops the singleton jobs as leadership changes. Dropping this handle cancels the jobs.
 pub struct LeaderJobs {
     cancel: CancellationToken,
@@ -50,7 +59,7 @@ impl LeaderJobs {
         leadership: watch::Receiver<Option<LeaderLease>>,
         metrics: JobMetrics,
     ) -> LeaderJobs {
-        LeaderJobs::spawn(service, leadership, metrics, true)
+        LeaderJobs::spawn(service, leadership, metrics, JobSet::All)
     }
 
     /// Like [`LeaderJobs::start`], for a host on which hosting is disabled. Only backs up and scrubs
@@ -60,14 +69,14 @@ impl LeaderJobs {
         leadership: watch::Receiver<Option<LeaderLease>>,
         metrics: JobMetrics,
     ) -> LeaderJobs {
-        LeaderJobs::spawn(service, leadership, metrics, false)
+        LeaderJobs::spawn(service, leadership, metrics, JobSet::RecordsOnly)
     }
 
     fn spawn(
         service: Arc<SubscriptionService>,
         mut leadership: watch::Receiver<Option<LeaderLease>>,
         metrics: JobMetrics,
-        is_hosting: bool,
+        job_set: JobSet,
     ) -> LeaderJobs {
         let cancel = CancellationToken::new();
         let task = TaskTracker::new();
@@ -81,7 +90,7 @@ impl LeaderJobs {
                     biased;
                     () = stop.cancelled() => false,
                     changed = leadership.wait_for(|current| *current != lease) => changed.is_ok(),
-                    () = run_term(&service, lease, &runner, is_hosting) => false,
+                    () = run_term(&service, lease, &runner, job_set) => false,
                 };
                 runner.stop().await;
             }
@@ -108,10 +117,10 @@ async fn run_term(
     service: &SubscriptionService,
     lease: Option<LeaderLease>,
     runner: &Runner,
-    is_hosting: bool,
+    job_set: JobSet,
 ) {
     let Some(lease) = lease else {
-        if service.shard_leases.is_none() || !is_hosting {
+        if service.shard_leases.is_none() || job_set == JobSet::RecordsOnly {
             return std::future::pending().await;
         }
         let reviews = review::spawn(runner, Arc::new(service.clone()));
@@ -122,7 +131,7 @@ async fn run_term(
         }
     };
     let service = Arc::new(service.fenced(*lease.lease()));
-    let reviews = is_hosting.then(|| spawn_hosting_jobs(runner, &service));
+    let reviews = (job_set == JobSet::All).then(|| spawn_hosting_jobs(runner, &service));
     scrub::spawn(runner, &service);
     let mut changes = service.store.listen(Topic::Subscriptions, POLL_INTERVAL);
     let scans = backup::spawn(runner, service, lease);

@@ -74,8 +74,12 @@ impl SubscriptionService {
         let Some(mut state) = self.resume_scrub(slot.take()).await? else {
             return Ok(false);
         };
-        let results =
-            |pass: &RecordPass| (pass.total(|counts| counts.repaired), pass.total(|counts| counts.damaged));
+        let results = |pass: &RecordPass| {
+            (
+                pass.total(|counts| counts.repaired),
+                pass.total(|counts| counts.damaged),
+            )
+        };
         let policy = self.policy();
         let before = results(&state.pass);
         let records = self.records(&policy).await?;
@@ -125,7 +129,8 @@ impl SubscriptionService {
     async fn resume_scrub(&self, held: Option<ScrubState>) -> Result<Option<ScrubState>, Error> {
         let store = &self.store;
         if let Some(saved) = store.host_property(STATE_PROPERTY).await? {
-            let held = held.filter(|held| serde_json::to_string(held).is_ok_and(|json| json == saved));
+            let held =
+                held.filter(|held| serde_json::to_string(held).is_ok_and(|json| json == saved));
             if let Some(state) = held.or_else(|| serde_json::from_str(&saved).ok()) {
                 return Ok(Some(state));
             }
@@ -157,9 +162,9 @@ impl SubscriptionService {
     }
 
     async fn report_scrub(&self, repaired: u64, damaged: u64) {
-        if let Some(scrubs) = &self.scrubs {
-            scrubs.with_label_values(&["repaired"]).inc_by(repaired);
-            scrubs.with_label_values(&["damaged"]).inc_by(damaged);
+        if let Some(counter) = &self.scrub_counter {
+            counter.with_label_values(&["repaired"]).inc_by(repaired);
+            counter.with_label_values(&["damaged"]).inc_by(damaged);
         }
         if repaired > 0 {
             tracing::warn!(

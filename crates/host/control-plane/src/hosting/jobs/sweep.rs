@@ -20,7 +20,7 @@ use store::{StoreError, SubscriptionChange, Topic, WriteOutcome, are_references_
 use utoipa::ToSchema;
 
 use super::reconcile::Period;
-use crate::hosting::service::{PAGE_SIZE, Reviewed, SubscriptionService};
+use crate::hosting::service::{PAGE_SIZE, ReviewOutcome, SubscriptionService};
 use crate::payments::PaymentAttempts;
 
 /// The outcome of a sweep.
@@ -197,7 +197,9 @@ impl SubscriptionService {
         let mut by_space = BTreeMap::new();
         // A dispute delays deletions only for its own subscription, because the wait for a dispute has
         // no time limit.
-        for (id, attempt) in (by_subscription.iter()).filter(|entry| *entry.1 != PaymentAttempt::Dispute)
+        for (id, attempt) in by_subscription
+            .iter()
+            .filter(|(_, attempt)| **attempt != PaymentAttempt::Dispute)
         {
             let payer = self.store.subscription(id).await?;
             for offline in self.offline_spaces_of(payer.as_ref(), now).await? {
@@ -234,7 +236,10 @@ impl SubscriptionService {
             let retained = usage
                 .retained()
                 .filter(|(_, ending)| notice.covers(*ending));
-            let all = (usage.passed.iter()).filter(|_| notice.cause.affects_all_spaces());
+            let all = usage
+                .passed
+                .iter()
+                .filter(|_| notice.cause.affects_all_spaces());
             let spaces = retained
                 .map(|(space, _)| space)
                 .chain(all.map(|passed| passed.space));
@@ -253,12 +258,15 @@ impl SubscriptionService {
         let due: Vec<_> = notices
             .filter(|notice| notice.due_at() <= clocks.passed())
             .collect();
-        let is_releasing =
-            (usage.retained()).any(|(_, at)| due.iter().any(|notice| notice.covers(at)));
+        let is_releasing = usage
+            .retained()
+            .any(|(_, at)| due.iter().any(|notice| notice.covers(at)));
         // A notice that only forecasts an ending is not enough. The service must really have ended,
         // unless the account is idle.
         let ending = subscription.lifecycle.ending();
-        let has_ended = (due.iter()).any(|notice| ending.is_some_and(|at| notice.covers(at)));
+        let has_ended = due
+            .iter()
+            .any(|notice| ending.is_some_and(|at| notice.covers(at)));
         let is_idle = due.iter().any(|notice| notice.cause == Cause::Idle);
         let is_lapsed = subscription.state(&self.policy(), clocks.passed()) == State::Lapsed;
         let is_expired = reviewed.expires_at.is_some_and(|at| at <= clocks.passed());
@@ -292,7 +300,8 @@ impl SubscriptionService {
         Ok(())
     }
 
-    /// False if the subscription has changed since it was read.
+    /// Cancels a subscription's monthly payments and deletes the subscription. Returns `false`, without
+    /// deleting it, if the subscription has changed since it was read.
     async fn delete(&self, subscription: &Subscription, clocks: Clocks) -> Result<bool, Error> {
         let Subscription { id, revision, .. } = subscription;
         self.cancel_all_renewals(subscription).await?;
@@ -300,7 +309,9 @@ impl SubscriptionService {
             .store
             .delete_subscription(id, *revision, clocks.passed());
         let is_deleted = deleted.await?;
-        (self.bucket.deletions()).record(DeletionKind::Subscription, is_deleted.into());
+        self.bucket
+            .deletions()
+            .record(DeletionKind::Subscription, is_deleted.into());
         Ok(is_deleted)
     }
 
@@ -318,7 +329,7 @@ impl SubscriptionService {
     /// Ends the retention of the spaces that the `due` notices cover, and returns their number.
     async fn release_passes(
         &self,
-        reviewed: &Reviewed,
+        reviewed: &ReviewOutcome,
         due: &[Notice],
         clocks: Clocks,
     ) -> Result<u64, StoreError> {

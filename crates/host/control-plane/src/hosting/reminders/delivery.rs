@@ -19,7 +19,7 @@ use minca_record::content_id::ContentId;
 use store::{ListedRecipient, StoreError, Topic, limits_report, quota_usage};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::mailer::{Content, Mailer, kind};
+use super::mailer::{Mailer, ReminderContent, kind};
 use crate::hosting::handler::payment_query;
 use crate::hosting::service::{PAGE_SIZE, SubscriptionService};
 use crate::smtp::{Email, SmtpError};
@@ -186,7 +186,9 @@ impl SubscriptionService {
         let hits = self.store.recent_usage(&recipient.subscription).await?.hits;
         // Read the time again, because the review may have dated an ending a moment after `clocks.now`.
         let now = self.billing_time().await?;
-        let step = (recipient.progress).next_step(subscription.as_ref(), hits, &self.policy(), now);
+        let step = recipient
+            .progress
+            .next_step(subscription.as_ref(), hits, &self.policy(), now);
         match (step, subscription) {
             (Step::Wait, _) => return Ok(false),
             (Step::Remove, _) => drop(self.store.remove_recipients(&id).await?),
@@ -225,11 +227,15 @@ impl SubscriptionService {
         reminder: Reminder,
         subscription: &Subscription,
         now: u64,
-    ) -> Result<Content<'_>, Error> {
+    ) -> Result<ReminderContent<'_>, Error> {
         let lifecycle = &subscription.lifecycle;
         let notices = self.notices(subscription).await?;
         let policy = self.policy();
-        let with_cause = |cause| notices.iter().filter(move |stated| stated.notice.cause == cause);
+        let with_cause = |cause| {
+            notices
+                .iter()
+                .filter(move |stated| stated.notice.cause == cause)
+        };
         let quote = self.quote(subscription, None, now).await?;
         let amount_due = quote.amount_due.filter(|_| !notices.is_empty());
         let mut space_amounts = HashMap::new();
@@ -257,7 +263,7 @@ impl SubscriptionService {
         let query = || payment_query(&subscription.id, &self.secret);
         let has_renewal = !lifecycle.renewals.is_empty();
         let provider = self.provider();
-        Ok(Content {
+        Ok(ReminderContent {
             reminder,
             limits,
             notices,

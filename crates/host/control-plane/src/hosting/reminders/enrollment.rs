@@ -40,7 +40,7 @@ const MAILS_FOR_UNKNOWN_SUBSCRIPTIONS: u32 = 100;
 
 /// The limits on a subscription's reminder addresses. Anyone can add an address to a space's
 /// subscription, so one client may add only a few. Confirmed addresses are never evicted.
-const LIMITS: RecipientLimits = RecipientLimits {
+const RECIPIENT_LIMITS: RecipientLimits = RecipientLimits {
     total: 100,
     per_source: 5,
 };
@@ -265,14 +265,16 @@ async fn confirm(
         return Ok(Page::Invalid);
     }
     let row = recipient.to_row(id, recipient.seal(&id, &service.secret)?, &service.secret);
-    Ok(match service.store.add_recipient(&row, LIMITS).await? {
-        Enrollment::Listed(id) => {
-            service.back_up_record(&RecordKey::recipient(&id)).await?;
-            Page::Confirmed
-        }
-        Enrollment::Full => Page::Full,
-        Enrollment::Removed => Page::Invalid,
-    })
+    Ok(
+        match service.store.add_recipient(&row, RECIPIENT_LIMITS).await? {
+            Enrollment::Listed(id) => {
+                service.back_up_record(&RecordKey::recipient(&id)).await?;
+                Page::Confirmed
+            }
+            Enrollment::Full => Page::Full,
+            Enrollment::Removed => Page::Invalid,
+        },
+    )
 }
 
 async fn unsubscribe(service: &SubscriptionService, token: &str) -> Result<Page, Error> {

@@ -48,7 +48,7 @@ pub struct Mailer {
 }
 
 /// The values that every template uses.
-struct Common<'a> {
+struct CommonFields<'a> {
     host_name: &'a str,
     host_url: &'a str,
     /// The operator's email address. Like `privacy`, it is empty if it is not configured.
@@ -62,7 +62,7 @@ struct Common<'a> {
 #[derive(Template)]
 #[template(path = "mail/confirmation.txt")]
 struct ConfirmationBody<'a> {
-    common: &'a Common<'a>,
+    common: &'a CommonFields<'a>,
     confirm_url: String,
     valid_hours: u64,
 }
@@ -70,13 +70,13 @@ struct ConfirmationBody<'a> {
 #[derive(Template)]
 #[template(path = "mail/reminder.txt")]
 struct ReminderBody<'a> {
-    common: &'a Common<'a>,
-    content: &'a Content<'a>,
+    common: &'a CommonFields<'a>,
+    content: &'a ReminderContent<'a>,
     pay_url: Option<String>,
 }
 
 /// Everything that a reminder states.
-pub(super) struct Content<'a> {
+pub(super) struct ReminderContent<'a> {
     pub(super) reminder: Reminder,
     pub(super) limits: Vec<LimitWarning>,
     pub(super) notices: Vec<StatedNotice>,
@@ -144,7 +144,7 @@ impl Mailer {
         &self,
         id: &ContentId,
         recipient: &Recipient,
-        content: &Content<'_>,
+        content: &ReminderContent<'_>,
         secret: &BucketSecret,
     ) -> askama::Result<Email> {
         let common = self.common(recipient, secret);
@@ -211,9 +211,9 @@ impl Mailer {
         })
     }
 
-    fn common(&self, recipient: &Recipient, secret: &BucketSecret) -> Common<'_> {
+    fn common(&self, recipient: &Recipient, secret: &BucketSecret) -> CommonFields<'_> {
         let token = recipient.unsubscribe_token(secret);
-        Common {
+        CommonFields {
             host_name: &self.host_name,
             host_url: &self.host_url,
             contact: &self.contact,
@@ -227,7 +227,7 @@ impl Mailer {
     }
 }
 
-impl Content<'_> {
+impl ReminderContent<'_> {
     /// The paragraph about one notice: its dates, its spaces and the remedy.
     fn paragraph(&self, stated: &StatedNotice) -> String {
         let notice = stated.notice;
@@ -319,7 +319,8 @@ impl Content<'_> {
         spaces.sort_by_key(|passed| Reverse(passed.bytes));
         let total = usage.carry_space_bytes + spaces.iter().map(|passed| passed.bytes).sum::<u64>();
         let largest = spaces.iter().take(LARGEST_SPACES);
-        let largest = largest.map(|passed| format!("{}... ({})", prefix(&passed.space), passed.bytes.size()));
+        let largest =
+            largest.map(|passed| format!("{}... ({})", prefix(&passed.space), passed.bytes.size()));
         Some(format!(
             "The account stores {}, and the free quota is {}. Its largest spaces, by ID: {}.",
             total.size(),
@@ -329,7 +330,7 @@ impl Content<'_> {
     }
 }
 
-impl Common<'_> {
+impl CommonFields<'_> {
     /// The hosted data, as the object of a sentence.
     fn hosted(&self) -> String {
         match &self.space {

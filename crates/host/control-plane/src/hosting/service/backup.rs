@@ -44,7 +44,9 @@ impl SubscriptionService {
                 .store
                 .pending_backups(last.as_ref(), FLUSH_BATCH_SIZE, false);
             let mut batch = batch.await?;
-            let backups = (batch.iter()).map(|pending| with_timeout(self.back_up_record(&pending.key)));
+            let backups = batch
+                .iter()
+                .map(|pending| with_timeout(self.back_up_record(&pending.key)));
             let results = join_all(backups).await;
             let has_any_succeeded = results.iter().any(Result::is_ok);
             outcome = outcome.and(results.into_iter().collect());
@@ -70,7 +72,8 @@ impl SubscriptionService {
     pub async fn back_up(&self, id: &SubscriptionId) -> Result<(), Error> {
         with_timeout(Box::pin(async {
             let key = RecordKey::subscription(id);
-            if (self.store.pending_backup(&key).await?).is_some_and(|pending| !pending.is_deletion) {
+            if (self.store.pending_backup(&key).await?).is_some_and(|pending| !pending.is_deletion)
+            {
                 self.back_up_record(&key).await?;
             }
             let ledger = RecordKey::new(RecordKind::LedgerEntry, format!("{id}/"));

@@ -8,7 +8,7 @@ use minca_hosting::subscription::{Subscription, SubscriptionId};
 use store::{Milestone, StoreError, Topic, Usage, quota_usage};
 
 use super::SubscriptionService;
-use crate::payments::Purpose;
+use crate::payments::PaymentPurpose;
 
 /// A longer gap between heartbeats is an outage.
 pub(in crate::hosting) const MAX_HEARTBEAT_GAP_SECONDS: u64 = 60 * 60;
@@ -36,7 +36,7 @@ impl SubscriptionService {
         &self,
         id: &SubscriptionId,
         postings: &[Posting],
-        purpose: Option<Purpose>,
+        purpose: Option<PaymentPurpose>,
     ) -> Result<Vec<Entry>, StoreError> {
         let now = self.billing_time().await?;
         // Update the lifecycle before the ledger. After a crash in the other order, the retry would be
@@ -127,7 +127,8 @@ impl SubscriptionService {
         let ledger = self.store.ledger_state(id).await?;
         let mut terms = ledger.terms();
         if terms.monthly_rate != Money::ZERO && ledger.balance().state(now) != State::Lapsed {
-            (terms.bytes, terms.monthly_rate) = (0, Money::ZERO);
+            terms.bytes = 0;
+            terms.monthly_rate = Money::ZERO;
             self.store.append_to_ledger(id, terms, &[], now).await?;
         }
         Ok(())
@@ -174,7 +175,9 @@ impl SubscriptionService {
             }
         }
         let mut usage = usage.clone();
-        (usage.passed).retain(|passed| !paid_elsewhere.contains(&passed.space));
+        usage
+            .passed
+            .retain(|passed| !paid_elsewhere.contains(&passed.space));
         if (subscription.referrer_id()).is_some_and(|space| paid_elsewhere.contains(&space)) {
             usage.carry_space_bytes = 0;
         }
@@ -183,7 +186,8 @@ impl SubscriptionService {
             .terms(&subscription.id, usage.evaluate(limits, now).bytes);
         terms.is_paused = subscription.lifecycle.is_on_hold();
         if !subscription.is_served() {
-            (terms.bytes, terms.monthly_rate) = (0, Money::ZERO);
+            terms.bytes = 0;
+            terms.monthly_rate = Money::ZERO;
         }
         Ok(terms)
     }

@@ -35,7 +35,7 @@ use crate::payments::PaymentProvider;
 pub(super) use ledger::MAX_HEARTBEAT_GAP_SECONDS;
 pub(super) use notices::MAX_SPACES_PER_NOTICE;
 pub(super) use offline::Settlement;
-pub(super) use review::Reviewed;
+pub(super) use review::ReviewOutcome;
 
 /// Bounds the retries of a write that conflicts with concurrent changes.
 pub(super) const MAX_ATTEMPTS: u32 = 8;
@@ -71,7 +71,7 @@ pub struct SubscriptionService {
     pub(super) review_interval: Duration,
     pub(super) scrub_interval: Duration,
     /// See [`SubscriptionService::with_scrub_counter`].
-    pub(super) scrubs: Option<IntCounterVec>,
+    pub(super) scrub_counter: Option<IntCounterVec>,
     /// The scrub in progress, which may hold an open listing of the bucket.
     pub(super) scrub: Arc<Mutex<Option<ScrubState>>>,
     /// See [`SubscriptionService::with_shard_leases`].
@@ -80,7 +80,7 @@ pub struct SubscriptionService {
     pub(super) metrics: Option<BillingMetrics>,
     /// The cached result of the last comparison with the bucket: whether the database was up to date,
     /// and when that result expires.
-    compared: Arc<Mutex<Option<(bool, Instant)>>>,
+    last_comparison: Arc<Mutex<Option<(bool, Instant)>>>,
 }
 
 impl SubscriptionService {
@@ -98,7 +98,7 @@ impl SubscriptionService {
             secret: Arc::new(secret),
             review_interval: Duration::from_secs(60),
             scrub_interval: Duration::MAX,
-            scrubs: None,
+            scrub_counter: None,
             scrub: Arc::default(),
             shard_leases: None,
             store,
@@ -109,7 +109,7 @@ impl SubscriptionService {
             payments: None,
             clock,
             metrics: None,
-            compared: Arc::default(),
+            last_comparison: Arc::default(),
         }
     }
 
@@ -163,9 +163,9 @@ impl SubscriptionService {
     /// Sets the counter for the records that a scrub finds. The counter must have one label, which
     /// takes the values `repaired` and `damaged`.
     #[must_use]
-    pub fn with_scrub_counter(self, scrubs: IntCounterVec) -> SubscriptionService {
+    pub fn with_scrub_counter(self, counter: IntCounterVec) -> SubscriptionService {
         SubscriptionService {
-            scrubs: Some(scrubs),
+            scrub_counter: Some(counter),
             ..self
         }
     }
@@ -269,8 +269,8 @@ impl SubscriptionService {
     /// reading the bucket is cached for up to [`COMPARISON_TTL`], and the store detects a rollback in
     /// between.
     pub(super) async fn is_database_current(&self) -> Result<bool, StoreError> {
-        let mut compared = self.compared.lock().await;
-        let is_current = match *compared {
+        let mut cached = self.last_comparison.lock().await;
+        let is_current = match *cached {
             Some((is_current, expires_at)) if Instant::now() < expires_at => is_current,
             _ => {
                 let status =
@@ -281,11 +281,11 @@ impl SubscriptionService {
                 } else {
                     WAIT_TIMEOUT
                 };
-                *compared = Some((is_current, Instant::now() + ttl));
+                *cached = Some((is_current, Instant::now() + ttl));
                 is_current
             }
         };
-        drop(compared);
+        drop(cached);
         // Unclaimed spaces are restored spaces that nothing references. They remain for as long as a
         // subscription's backup cannot be restored.
         Ok(is_current

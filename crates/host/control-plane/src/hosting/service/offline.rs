@@ -22,7 +22,7 @@ pub(in crate::hosting) enum Settlement {
     /// The subscription or its spaces have changed, for example by this charge. Read them again.
     Changed,
     /// The balance does not cover the charge, and nothing was charged.
-    Short,
+    InsufficientBalance,
 }
 
 impl SubscriptionService {
@@ -92,8 +92,9 @@ impl SubscriptionService {
         let measured = self.measure(subscription, now).await?;
         let policy = self.policy();
         let tariff = OfflineTariff::new(subscription, &policy, &measured.usage, &measured.limits);
-        let (optional, required): (Vec<_>, Vec<_>) =
-            spaces.iter().partition(|offline| tariff.is_optional(offline));
+        let (optional, required): (Vec<_>, Vec<_>) = spaces
+            .iter()
+            .partition(|offline| tariff.is_optional(offline));
         let carry_space = subscription.carry.as_ref().map(|carry| carry.space);
         let is_covered = tariff.is_covered(&spaces, Money::ZERO);
         if !is_covered
@@ -155,12 +156,14 @@ impl SubscriptionService {
         let spaces =
             OfflineTariff::new(subscription, &self.policy(), usage, limits).select(spaces, &ledger);
         if spaces.is_empty() {
-            return Ok(Settlement::Short);
+            return Ok(Settlement::InsufficientBalance);
         }
         let settlement = self.settle(subscription, measured, &spaces).await?;
         if spaces.iter().any(|offline| offline.is_new) {
-            self.update_lifecycle(&subscription.id, |lifecycle| lifecycle.accepted_charge = Money::ZERO)
-                .await?;
+            self.update_lifecycle(&subscription.id, |lifecycle| {
+                lifecycle.accepted_charge = Money::ZERO
+            })
+            .await?;
         }
         Ok(settlement)
     }
@@ -178,7 +181,7 @@ impl SubscriptionService {
         // After a rollback, the restored ledger may have the charge already.
         let is_posted = !postings.is_empty() && self.store.has_postings(id, &postings).await?;
         if !is_posted && !tariff.is_covered(spaces, Money::ZERO) {
-            return Ok(Settlement::Short);
+            return Ok(Settlement::InsufficientBalance);
         }
         self.store
             .pay_offline_time(id, &postings, spaces, limits.now)

@@ -53,7 +53,9 @@ impl SubscriptionService {
                 // Record the pause before requesting it. After a crash in the other order, the host
                 // would not know that the pause is its own to end.
                 if !is_own_pause {
-                    let add = |lifecycle: &mut Lifecycle| lifecycle.paused_renewals.push(renewal.id.clone());
+                    let add = |lifecycle: &mut Lifecycle| {
+                        lifecycle.paused_renewals.push(renewal.id.clone())
+                    };
                     self.update_lifecycle(id, add).await?;
                 }
                 provider.pause_renewal(&renewal.id, is_paused).await?;
@@ -61,7 +63,9 @@ impl SubscriptionService {
                     let renewals = lifecycle.renewals.iter_mut();
                     (renewals.filter(|stored| stored.id == renewal.id))
                         .for_each(|stored| stored.is_paused = is_paused);
-                    (lifecycle.paused_renewals).retain(|paused_id| is_paused || *paused_id != renewal.id);
+                    lifecycle
+                        .paused_renewals
+                        .retain(|paused_id| is_paused || *paused_id != renewal.id);
                 })
                 .await?;
             }
@@ -77,7 +81,8 @@ impl SubscriptionService {
     ) -> Result<(), Error> {
         if let Some(provider) = self.provider() {
             provider.cancel_renewal(renewal).await?;
-            let remove = |lifecycle: &mut Lifecycle| lifecycle.renewals.retain(|other| other.id != renewal);
+            let remove =
+                |lifecycle: &mut Lifecycle| lifecycle.renewals.retain(|other| other.id != renewal);
             self.update_lifecycle(id, remove).await?;
         }
         Ok(())

@@ -15,7 +15,7 @@ use super::{MAX_ATTEMPTS, Settlement, SubscriptionService};
 const UNPAID_POLL_SECONDS: u64 = 60 * 60;
 
 /// A subscription after its review.
-pub(in crate::hosting) struct Reviewed {
+pub(in crate::hosting) struct ReviewOutcome {
     pub(in crate::hosting) subscription: Subscription,
     pub(in crate::hosting) usage: Usage,
     /// When the subscription is deleted, if it references no data. In seconds since 1970.
@@ -69,7 +69,7 @@ impl SubscriptionService {
         &self,
         id: &SubscriptionId,
         clocks: Clocks,
-    ) -> Result<Option<Reviewed>, StoreError> {
+    ) -> Result<Option<ReviewOutcome>, StoreError> {
         for _ in 0..MAX_ATTEMPTS {
             let Some(subscription) = self.store.subscription(id).await? else {
                 self.store
@@ -92,7 +92,7 @@ impl SubscriptionService {
         &self,
         mut subscription: Subscription,
         clocks: Clocks,
-    ) -> Result<Option<Reviewed>, StoreError> {
+    ) -> Result<Option<ReviewOutcome>, StoreError> {
         let store = &self.store;
         let policy = &self.policy();
         let id = subscription.id;
@@ -103,7 +103,7 @@ impl SubscriptionService {
             match Box::pin(self.settle_service(&subscription, None, clocks.now)).await? {
                 Settlement::Settled => subscription.lifecycle.resume(clocks.latest),
                 Settlement::Changed => return Ok(None),
-                Settlement::Short => {}
+                Settlement::InsufficientBalance => {}
             }
         }
         subscription.update_service(policy, clocks);
@@ -124,7 +124,7 @@ impl SubscriptionService {
                 Settlement::Changed => return Ok(None),
                 // Poll, because nothing requests a review when another subscriber pays for the space or
                 // its data is deleted.
-                Settlement::Short => deadlines.push(clocks.now + UNPAID_POLL_SECONDS),
+                Settlement::InsufficientBalance => deadlines.push(clocks.now + UNPAID_POLL_SECONDS),
             }
             let applied = self.apply_quota(&subscription, &mut measured, clocks, is_restoring);
             deadlines.extend(applied.await?);
@@ -165,7 +165,7 @@ impl SubscriptionService {
             // pays for itself.
             store.request_reviews_for_space(space).await?;
         }
-        Ok(Some(Reviewed {
+        Ok(Some(ReviewOutcome {
             subscription,
             usage,
             expires_at,

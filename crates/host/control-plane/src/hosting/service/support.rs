@@ -15,10 +15,7 @@ const PAYMENT_PREFIXES: [&str; 4] = ["card:", "refund:", "dispute:", "credit:"];
 impl SubscriptionService {
     /// Returns the ids of the subscriptions that a reminder address or a payment id belongs to, in
     /// order. The subscriptions may have been deleted. The result is empty for any other text.
-    pub async fn find_subscriptions(
-        &self,
-        text: &str,
-    ) -> Result<Vec<SubscriptionId>, Error> {
+    pub async fn find_subscriptions(&self, text: &str) -> Result<Vec<SubscriptionId>, Error> {
         let mut ids = Vec::new();
         if let Ok(address) = EmailAddress::try_from(text.to_owned()) {
             let key = Recipient::address_key(&address, &self.secret);
@@ -42,10 +39,7 @@ impl SubscriptionService {
     }
 
     /// Returns a subscription's confirmed reminder addresses, without those whose rows are unreadable.
-    pub async fn addresses_of(
-        &self,
-        id: &SubscriptionId,
-    ) -> Result<Vec<String>, StoreError> {
+    pub async fn addresses_of(&self, id: &SubscriptionId) -> Result<Vec<String>, StoreError> {
         let rows = self.store.recipients_of(id).await?;
         let recipients = rows
             .iter()

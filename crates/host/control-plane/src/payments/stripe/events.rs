@@ -7,7 +7,7 @@ use minca_record::did::Did;
 use serde_json::Value;
 
 use super::{FUND_KEY, HOST_KEY, OFFER_KEY};
-use crate::payments::{Purpose, RenewalChange, Transfer, WebhookError};
+use crate::payments::{PaymentPurpose, RenewalChange, Transfer, WebhookError};
 
 /// The largest charge that Stripe accepts.
 const MAX_CENTS: i64 = 99_999_999;
@@ -37,10 +37,6 @@ impl Change {
     /// Classifies a webhook's event. Returns `None` if the event changes nothing at the host.
     pub(super) fn of(event: &Value) -> Option<Change> {
         let object = &event["data"]["object"];
-        let dispute = |is_reinstated| Reversal {
-            kind: "dispute",
-            is_reinstated,
-        };
         Some(match event["type"].as_str()? {
             "checkout.session.completed"
             | "checkout.session.async_payment_succeeded"
@@ -51,8 +47,14 @@ impl Change {
             "refund.created" | "refund.updated" | "refund.failed" => {
                 Change::Reversal(Reversal::of_refund(object))
             }
-            "charge.dispute.funds_withdrawn" => Change::Reversal(dispute(false)),
-            "charge.dispute.funds_reinstated" => Change::Reversal(dispute(true)),
+            "charge.dispute.funds_withdrawn" => Change::Reversal(Reversal {
+                kind: "dispute",
+                is_reinstated: false,
+            }),
+            "charge.dispute.funds_reinstated" => Change::Reversal(Reversal {
+                kind: "dispute",
+                is_reinstated: true,
+            }),
             _ => return None,
         })
     }
@@ -151,7 +153,7 @@ pub(super) fn payment(object: &Value, host: Did) -> Result<Option<Transfer>, Web
     }];
     let is_started_by_payer =
         object["mode"] == "payment" || object["billing_reason"] == "subscription_create";
-    let purpose = is_started_by_payer.then(|| Purpose {
+    let purpose = is_started_by_payer.then(|| PaymentPurpose {
         started_at: object["created"].as_u64().unwrap_or(u64::MAX),
         offer: (metadata[OFFER_KEY].as_str()).and_then(|text| Money::parse_payment(text).ok()),
     });

@@ -193,7 +193,7 @@ impl Simulation {
         for passed in usage
             .passed
             .iter()
-            .filter(|storage| !life.unwanted.contains(&storage.space))
+            .filter(|passed| !life.unwanted.contains(&passed.space))
         {
             let is_hosted = self.world.is_hosted(passed.space).await;
             assert!(
@@ -433,7 +433,10 @@ impl Simulation {
                 if spaces.is_empty() {
                     spaces = self.spaces_in_service(life).await;
                     // A final warning about the whole account also covers its withheld spaces, from its date.
-                    let withheld = life.spaces.into_iter().filter(|space| !spaces.contains(space));
+                    let withheld = life
+                        .spaces
+                        .into_iter()
+                        .filter(|space| !spaces.contains(space));
                     for space in withheld.filter(|_| date <= mail.received_at + 7 * DAY) {
                         let at = mail.received_at.max(date - 3 * DAY);
                         life.warned.entry(space).or_default().push(at);
@@ -609,7 +612,8 @@ impl Simulation {
                 for life in &mut lives {
                     life.note(fault);
                     life.has_collection_ended &= fault != "reconciliation";
-                    (life.storage.iter_mut()).for_each(|storage| storage.is_excused |= !is_harmless);
+                    (life.storage.iter_mut())
+                        .for_each(|storage| storage.is_excused |= !is_harmless);
                 }
                 self.check(&mut lives).await;
             }

@@ -82,7 +82,10 @@ async fn a_return_that_the_balance_does_not_cover_changes_no_date_and_quotes_eno
         }
         assert_eq!(user.deletion_day(&world).await, Some(51));
         world.run_until(31).await;
-        assert!(amounts.iter().all(|amount| *amount == amounts[0]), "{amounts:?}");
+        assert!(
+            amounts.iter().all(|amount| *amount == amounts[0]),
+            "{amounts:?}"
+        );
         user.pay(&world, amounts[0]).await;
         assert!(world.is_hosted(user.space).await);
         assert_eq!(user.offline_cents(&world).await, 3_100);

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use admin::AdminToken;
 use axum::Router;
 use axum::body::{Body, to_bytes};
 use axum::http::Request;
 use backup::{HostBucket, restore_records};
-use admin::AdminToken;
 use control_plane::hosting::{Mailer, Period, Settings, SubscriptionService, routes};
 use control_plane::payments::{Stripe, StripeSettings};
 use control_plane::smtp::SmtpClient;

@@ -110,7 +110,8 @@ async fn ledgers_that_cannot_be_backed_up_do_not_stop_the_flush_of_the_others() 
     host.objects.release();
     let pending = async || {
         let pending = host.store.pending_backups(None, 99, false).await.unwrap();
-        let owner = |pending: &store::PendingBackup| pending.key.id.split('/').next().unwrap().to_owned();
+        let owner =
+            |pending: &store::PendingBackup| pending.key.id.split('/').next().unwrap().to_owned();
         let mut ledgers: Vec<_> = pending.iter().map(owner).collect();
         ledgers.dedup();
         ledgers

@@ -9,8 +9,8 @@ mod public;
 use std::sync::Arc;
 
 use ::minca_hosting::billing::Money;
-use axum::Router;
 use admin::AdminToken;
+use axum::Router;
 use minca_hosting::policy::{FreeTier, Policy, Pricing};
 use minca_hosting::subscription::{Carry, Subscription, SubscriptionId};
 use minca_record::content_id::ContentId;

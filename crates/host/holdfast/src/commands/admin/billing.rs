@@ -1,8 +1,8 @@
 //! `holdfast admin credit` and `holdfast admin ledger`.
 
+use admin::{CreditRequest, LedgerEntryView, StatementView, SubscriptionView};
 use anyhow::{Result, anyhow};
 use clap::Args;
-use admin::{CreditRequest, LedgerEntryView, StatementView, SubscriptionView};
 use hyper::Method;
 
 use super::amounts::format_dollars;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
 use admin::{ClusterView, WorkerView};
+use anyhow::{Context, Result, ensure};
 use hyper::Method;
 
 use super::render::Render;

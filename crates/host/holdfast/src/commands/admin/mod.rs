@@ -7,12 +7,12 @@ mod payers;
 mod render;
 mod support;
 
-use anyhow::{Result, ensure};
-use clap::{Args, Subcommand};
 use admin::{
     AuditView, ClusterView, PaidUntilRequest, QuotaRequest, Ranking, SignUpsView, SpaceView,
     SubscriptionDetails, SubscriptionView, SuspendedView, TopView, WorkerView,
 };
+use anyhow::{Result, ensure};
+use clap::{Args, Subcommand};
 use control_plane::hosting::{ReconcileReport, SweepReport};
 use hyper::Method;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};

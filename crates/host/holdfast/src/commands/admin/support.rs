@@ -3,13 +3,13 @@
 use std::io::{BufRead, IsTerminal, Write, stdin, stdout};
 use std::path::{Path, PathBuf};
 
-use anyhow::{Result, bail, ensure};
-use backup::{AccountScanner, ExportGaps};
-use clap::Subcommand;
 use admin::{
     AccountView, ErasureRequest, ErasureView, OperatorRequest, OperatorView, SearchView, SpaceView,
     StalledView, TakedownRequest,
 };
+use anyhow::{Result, bail, ensure};
+use backup::{AccountScanner, ExportGaps};
+use clap::Subcommand;
 use hyper::Method;
 use serde::Serialize;
 use server::config::ConfigArgs;

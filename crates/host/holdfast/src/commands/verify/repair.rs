@@ -4,9 +4,9 @@
 use std::io::Write;
 use std::sync::Arc;
 
+use admin::RepairProgress;
 use anyhow::{Result, bail};
 use backup::HostBucket;
-use admin::RepairProgress;
 use hyper::Method;
 use minca_record::content_id::ContentId;
 use server::config::Config;
