@@ -1,8 +1,9 @@
 //! Decides when each space is flushed to the bucket. The flush job does the writing.
 //!
-//! A space gets a segment as soon as it has enough bytes to fill one. When its oldest commit
-//! reaches `flush_after`, or on request, it is drained up to a high-water mark: the newest version
-//! pending at that moment. Later commits start a new timer, so they never prolong a flush.
+//! A segment is written as soon as a space has enough unflushed bytes to fill one. When the space's
+//! oldest commit reaches the age `flush_after`, or on request, the space is *drained*: it is flushed
+//! up to a high-water mark, the newest version pending at that moment. Later commits start a new
+//! timer, so they never prolong a drain.
 //!
 //! Timers are rounded down, so that spaces become due together and share backup batches.
 
@@ -15,11 +16,11 @@ use parking_lot::Mutex;
 use store::Shard;
 use tokio::time::{Duration, Instant};
 
-/// Timers are rounded down to one of this many ticks per `flush_after`, so a flush is early by at most
-/// one tick.
-const TICKS: u32 = 10;
+/// `flush_after` is divided into this many ticks, and each flush timer is rounded down to a tick. A
+/// flush is therefore early by at most one tick.
+const TICKS_PER_FLUSH_DELAY: u32 = 10;
 
-/// Tracks the spaces with unflushed commits and schedules their runs.
+/// Tracks the spaces with unflushed commits, and schedules the flush job's runs for them.
 pub(crate) struct FlushQueue {
     policy: FlushPolicy,
     /// The time of the first tick.
@@ -31,31 +32,34 @@ pub(crate) struct FlushQueue {
 
 #[derive(Default)]
 struct State {
-    pending: HashMap<ContentId, Pending>,
+    pending: HashMap<ContentId, PendingFlush>,
     pulling: HashSet<ContentId>,
     /// Shards that have not been scanned since their lease was acquired or resumed.
     unscanned: HashSet<Shard>,
 }
 
 #[derive(Default)]
-struct Pending {
-    /// Commits since the last drain began.
+struct PendingFlush {
+    /// The age and size of the commits that were made since the last drain began.
     commits: FlushBacklog,
     is_drain_requested: bool,
-    /// Changes only after a successful run, so a failure or panic loses nothing.
-    drain: Option<Slice>,
+    /// The drain in progress, if any. Only a successful run advances or ends it, so a failure or
+    /// panic loses nothing.
+    drain: Option<FlushWork>,
 }
 
-/// The work of one run.
+/// What one run of the flush job must write for a space.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Slice {
-    /// Write one segment, because this many bytes are pending.
+pub(crate) enum FlushWork {
+    /// Write one segment, because enough data is pending to fill it. The value is the pending bytes.
     Full(u64),
-    /// Write the next segment up to this version number, which the first run reads.
+    /// Write the next segment of a drain that ends at this version number. The number is `None` until
+    /// the drain's first run has read it.
     Drain(Option<u64>),
 }
 
-/// Suspends a space's size trigger until dropped: pulled versions are already in the bucket.
+/// While this guard exists, a space is not flushed because of the size of its commits. The commits
+/// come from a pull, so their versions are already in the bucket.
 pub(crate) struct PullGuard<'a> {
     queue: &'a FlushQueue,
     space: ContentId,
@@ -118,7 +122,8 @@ impl FlushQueue {
         self.shards.trigger(shard);
     }
 
-    /// Records a scan, and returns whether it was the first since [`FlushQueue::scan`].
+    /// Records that the shard was scanned. Returns whether this was its first scan since
+    /// [`FlushQueue::scan`] was called.
     pub(crate) fn mark_scanned(&self, shard: Shard) -> bool {
         self.state.lock().unscanned.remove(&shard)
     }
@@ -128,7 +133,7 @@ impl FlushQueue {
         self.state.lock().pending.remove(&space);
     }
 
-    /// Makes the space's next run begin a drain. It does not trigger that run.
+    /// Makes the space's next flush run begin a drain, without triggering that run.
     pub(crate) fn request_drain(&self, space: ContentId) {
         self.state
             .lock()
@@ -140,29 +145,34 @@ impl FlushQueue {
 
     fn last_tick(&self) -> Instant {
         let now = Instant::now();
-        let period = self.policy.max_age / TICKS;
+        let period = self.policy.max_age / TICKS_PER_FLUSH_DELAY;
         let since = (now - self.epoch).as_nanos().checked_rem(period.as_nanos());
         now - Duration::from_nanos_u128(since.unwrap_or(0))
     }
 
-    fn policy(&self, ignores_size: bool) -> FlushPolicy {
-        let bytes = if ignores_size {
-            u64::MAX
-        } else {
-            self.policy.max_bytes
-        };
+    /// Returns the flush policy without its size trigger.
+    fn age_only_policy(&self) -> FlushPolicy {
         FlushPolicy {
-            max_bytes: bytes,
+            max_bytes: u64::MAX,
             ..self.policy
         }
     }
 
-    /// Schedules the space's next run, or forgets the space if it needs none.
+    /// Returns the flush policy for a space. The size trigger is off while the space is pulling.
+    fn policy_for(&self, state: &State, space: ContentId) -> FlushPolicy {
+        if state.pulling.contains(&space) {
+            self.age_only_policy()
+        } else {
+            self.policy
+        }
+    }
+
+    /// Schedules the space's next flush run, or forgets the space if nothing is left to flush.
     fn reschedule(&self, state: &mut State, space: ContentId) {
         let Some(pending) = state.pending.get(&space) else {
             return;
         };
-        let policy = self.policy(state.pulling.contains(&space));
+        let policy = self.policy_for(state, space);
         let now = Instant::now().into_std();
         if let Some(due) = pending.commits.due_at(&policy, now) {
             self.spaces
@@ -172,29 +182,31 @@ impl FlushQueue {
         }
     }
 
-    /// The work of the run that starts now; `None` if nothing is due.
-    pub(crate) fn next_slice(&self, space: ContentId) -> Option<Slice> {
+    /// Returns what the flush run that starts now must write for the space, or `None` if nothing is
+    /// due.
+    pub(crate) fn next_work(&self, space: ContentId) -> Option<FlushWork> {
         let mut state = self.state.lock();
-        let policy = self.policy(state.pulling.contains(&space));
+        let policy = self.policy_for(&state, space);
         let now = Instant::now().into_std();
         let pending = state.pending.get_mut(&space)?;
-        let is_old = pending.commits.is_due(&self.policy(true), now);
+        let is_old = pending.commits.is_due(&self.age_only_policy(), now);
         if pending.is_drain_requested || (is_old && pending.drain.is_none()) {
-            *pending = Pending::default();
-            pending.drain = Some(Slice::Drain(None));
+            *pending = PendingFlush::default();
+            pending.drain = Some(FlushWork::Drain(None));
         }
         let is_full = pending.commits.is_due(&policy, now);
         pending
             .drain
-            .or(is_full.then_some(Slice::Full(pending.commits.bytes())))
+            .or(is_full.then_some(FlushWork::Full(pending.commits.bytes())))
     }
 
-    /// Records a successful run: the pending bytes it covered, and the mark of an unfinished drain.
+    /// Records a successful flush run that wrote `bytes` of the pending data. `mark` is the last
+    /// version number of a drain that is not finished yet. Returns whether the job must run again.
     pub(crate) fn finish(&self, space: ContentId, bytes: u64, mark: Option<u64>) -> Next {
         let mut state = self.state.lock();
         if let Some(pending) = state.pending.get_mut(&space) {
             pending.commits.record_flush(bytes);
-            pending.drain = mark.map(|_| Slice::Drain(mark));
+            pending.drain = mark.map(|_| FlushWork::Drain(mark));
         }
         self.reschedule(&mut state, space);
         mark.map_or(Next::Done, |_| Next::Continue)
@@ -220,12 +232,12 @@ mod tests {
         let (queue, space) = queue();
         let guard = queue.begin_pull(space);
         queue.record_commit(space, 100);
-        assert_eq!(queue.next_slice(space), None);
+        assert_eq!(queue.next_work(space), None);
         drop(guard);
-        assert_eq!(queue.next_slice(space), Some(Slice::Full(100)));
+        assert_eq!(queue.next_work(space), Some(FlushWork::Full(100)));
         let _guard = queue.begin_pull(space);
         tokio::time::advance(AFTER).await;
-        assert_eq!(queue.next_slice(space), Some(Slice::Drain(None)));
+        assert_eq!(queue.next_work(space), Some(FlushWork::Drain(None)));
     }
 
     #[tokio::test(start_paused = true)]
@@ -238,7 +250,7 @@ mod tests {
         }
         tokio::time::advance(AFTER - AFTER / 5).await;
         assert_eq!(
-            spaces.map(|space| queue.next_slice(space).is_some()),
+            spaces.map(|space| queue.next_work(space).is_some()),
             [true, true, false]
         );
     }
@@ -249,9 +261,9 @@ mod tests {
         queue.record_commit(space, 150);
         tokio::time::advance(AFTER / 2).await;
         queue.finish(space, 100, None);
-        assert_eq!(queue.next_slice(space), None);
+        assert_eq!(queue.next_work(space), None);
         tokio::time::advance(AFTER / 2).await;
-        assert_eq!(queue.next_slice(space), Some(Slice::Drain(None)));
+        assert_eq!(queue.next_work(space), Some(FlushWork::Drain(None)));
         queue.finish(space, 0, None);
         assert!(queue.state.lock().pending.is_empty());
     }

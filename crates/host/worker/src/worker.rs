@@ -18,6 +18,7 @@ use crate::accounts::{Accounts, UploadBudget};
 use crate::batcher::Batcher;
 use crate::config::WorkerConfig;
 use crate::connection::{Parser, Router, RouterHandle};
+use crate::damage::RepairHandle;
 use crate::database::{MonitorMiddleware, StoreMonitor};
 use crate::files::{Downloader, FileCache, Uploader};
 use crate::flush_queue::FlushQueue;
@@ -68,11 +69,11 @@ pub struct Worker {
     router: RouterHandle,
     batcher: Batcher,
     pause: Arc<Pause>,
-    /// `None` once stopped.
+    /// The running tasks. `None` once the worker has been stopped.
     tasks: Mutex<Option<Tasks>>,
 }
 
-/// The parts that a stop consumes.
+/// The worker's running tasks and its end of the link, which [`Worker::stop`] consumes.
 struct Tasks {
     router: JoinHandle<()>,
     to_front: LinkSender<ToFront>,
@@ -104,9 +105,9 @@ impl ShutdownSteps for Shutdown {
 }
 
 impl Worker {
-    /// Registers the worker, acquires those of its shards that are free, and starts all tasks. It
-    /// never waits for a shard. `node` is the host's DID, `holder` identifies this process, and
-    /// `end` is the link to the front-ends.
+    /// Registers the worker, acquires the free shards that are assigned to it, and starts all tasks.
+    /// Starting never waits for another worker to release a shard. `node` is the host's DID, `holder`
+    /// identifies this process, and `end` is the link to the front-ends.
     ///
     /// # Errors
     /// If the database fails or the CPU pool cannot start.
@@ -150,7 +151,10 @@ impl Worker {
                 index.clone(),
                 &metrics,
             )?);
-            let policy = stores.hosting.as_ref().map(|it| it.policy.clone());
+            let policy = stores
+                .hosting
+                .as_ref()
+                .map(|hosting| hosting.policy.clone());
             let accounts = Arc::new(Accounts::new(
                 store.clone(),
                 policy,
@@ -201,7 +205,10 @@ impl Worker {
                     bucket.clone(),
                     cache.clone(),
                     pool.clone(),
-                    &queues,
+                    RepairHandle {
+                        queue: queues.damage(),
+                        lookups: queues.file_lookups(),
+                    },
                     &metrics,
                 )),
                 uploader: Arc::new(Uploader::new(
@@ -221,7 +228,8 @@ impl Worker {
                 bucket.clone(),
                 pool.clone(),
                 flush_queue,
-                &queues,
+                queues.file_copies(),
+                queues.scrubs(),
                 &metrics,
             );
             let uploader = services.uploader.clone();
@@ -325,7 +333,7 @@ impl Worker {
         Ok(())
     }
 
-    /// Why database operations have been failing for a while, if they have.
+    /// Returns the cause if database operations have been failing for longer than the grace period.
     pub fn database_fault(&self) -> Option<String> {
         self.monitor.persistent_failure()
     }
@@ -349,7 +357,7 @@ impl Worker {
     }
 
     /// Whether the router, a batcher lane or the lease manager has died. Their state cannot be
-    /// rebuilt, so the process must restart.
+    /// rebuilt, so the process must then restart.
     pub fn has_failed(&self) -> bool {
         self.router.is_closed() || self.batcher.has_failed() || self.manager.has_ended()
     }

@@ -13,8 +13,8 @@ use fixture::{ACCOUNT, SUBSCRIPTION, SubscribedHost, priced_host, subscribed_hos
 
 /// Runs a command that prints suspensions, and returns the kind, the id and the operator of each.
 async fn suspensions(operator: &Operator, line: &[&str]) -> Vec<String> {
-    let describe = |it: &Value| {
-        let [kind, id, by] = ["kind", "id", "by"].map(|name| it[name].as_str().unwrap());
+    let describe = |entry: &Value| {
+        let [kind, id, by] = ["kind", "id", "by"].map(|name| entry[name].as_str().unwrap());
         format!("{kind} {id} by {by}")
     };
     operator.run_json(line).await.iter().map(describe).collect()
@@ -41,7 +41,7 @@ async fn an_operator_sets_the_quota_and_paid_until_date_of_a_subscription() {
     let shown = shown.unwrap();
     for expected in [
         "active, paid until 2100-01-31",
-        "quota 20.00 GB (custom)",
+        "quota 20 GB (custom)",
         "Created:      2026-01-01",
     ] {
         assert!(shown.contains(expected), "{shown}");

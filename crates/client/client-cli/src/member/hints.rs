@@ -2,7 +2,7 @@
 
 use anyhow::{Result, anyhow};
 
-use super::output::{Output, escape_control, format_date, format_error, write_hint};
+use super::output::{Output, escape_control, format_error, write_hint};
 use super::program::Advice;
 use minca_client::api::{HostNotice, Notice, Subscriber, Warning};
 use minca_client::hosts::api::CallError;
@@ -61,7 +61,7 @@ pub(super) fn explain_warning(notice: &HostNotice) -> String {
 
 fn remedy(notice: &HostNotice) -> String {
     let url = &notice.origin;
-    let space = (notice.space).map_or(String::new(), |it| format!(" --space {it}"));
+    let space = (notice.space).map_or(String::new(), |space| format!(" --space {space}"));
     let (cause, spaces) = match &notice.warning {
         Warning::Ending(stated) => (stated.notice.cause, stated.spaces.clone()),
         Warning::OverLimit(over) => (Cause::SharedSpaceLimit, vec![over.space]),
@@ -169,7 +169,7 @@ fn hint(error: &MemberError) -> Option<String> {
         ),
         MemberError::PaidTimeRemains(until) => format!(
             "It is paid until {}: use `--give-up-paid-time` to leave anyway",
-            format_date(*until)
+            units::format_date(*until)
         ),
         MemberError::DepartureUnconfirmed(cause) if cause.is_admission_denied() => {
             "The account may already have been removed. Use `--force` to leave anyway".to_owned()
@@ -226,7 +226,7 @@ fn call_hint(error: &CallError, subscriber: Option<&Subscriber>) -> Option<Strin
         ),
         403 if ["suspended", "not accepting", "approval"]
             .iter()
-            .any(|it| text.contains(it)) =>
+            .any(|phrase| text.contains(phrase)) =>
         {
             return None;
         }

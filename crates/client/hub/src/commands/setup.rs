@@ -10,10 +10,11 @@ use minca_client::api::resolve_invite;
 use minca_client::space::Visibility;
 use minca_record::content_id::ContentId;
 use serde::Serialize;
+use units::plural;
 
 use super::Session;
 use super::sync::list_conflicts;
-use crate::console::{Console, count, short};
+use crate::console::{Console, short};
 use crate::repository::{ConflictReport, Location, Login, Repository, SyncOptions};
 use crate::worktree::STATE_DIRECTORY;
 
@@ -188,7 +189,7 @@ pub(super) async fn clone(
     } else if let added @ 1.. = synced.recording.changes.len() {
         session.console.notify(&format!(
             "Added {} from this directory to the folder.",
-            count(added, "path")
+            plural(added, "path")
         ));
     }
     if repository.account_hosts()?.is_empty() && !synced.hosts.is_empty() {

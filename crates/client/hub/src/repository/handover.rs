@@ -6,14 +6,15 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use hub_core::{BlobId, Tree};
 use minca_client::Member;
-use minca_client::folder::entry::{SpaceEntry, is_same_node};
-use minca_client::replica::Replica;
+use minca_client::api::is_guest_at;
+use minca_client::folder::entry::SpaceEntry;
 use minca_record::files::{FileId, FileRef};
+use units::{describe_size, plural};
 
 use super::completeness::{Exchanged, files_where, list_files};
 use super::hosts::{Hosts, address, contents_of, ids};
 use super::{Repair, Repository, UnsentFile};
-use crate::console::{Console, count, format_size};
+use crate::console::Console;
 use crate::space::{Store, folder_name};
 
 /// The contents that a handover copies.
@@ -34,12 +35,12 @@ struct Exclusive {
 impl Exclusive {
     fn describe(&self, host: &str, folder: &str) -> String {
         let host = address(host);
-        let size = format_size(self.packs.iter().map(|pack| pack.size).sum());
+        let size = describe_size(self.packs.iter().map(|pack| pack.size).sum());
         let contents = match self.files.len() {
             0 => "earlier versions of files".to_owned(),
             files => format!(
                 "{} and any earlier versions: {}",
-                count(files, "current file"),
+                plural(files, "current file"),
                 list_files(&self.files)
             ),
         };
@@ -183,13 +184,4 @@ impl Hosts<'_> {
             reached,
         })
     }
-}
-
-/// Returns whether the account was invited to a space at this host. The inviter's subscription then keeps the space
-/// there.
-fn is_guest_at(entry: &SpaceEntry, replica: &Replica, node: &str) -> bool {
-    let account = replica.device().account().did().to_string();
-    let state = replica.gatekeeper().history().current();
-    let is_founder = (state.founders.iter()).any(|founder| founder.as_str() == Some(&account));
-    !is_founder && (entry.invited_nodes.iter()).any(|invited| is_same_node(invited, node))
 }

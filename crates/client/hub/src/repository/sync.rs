@@ -11,11 +11,11 @@ use minca_client::client::Connection;
 use minca_client::{Member, MemberError};
 use minca_record::files::FileId;
 use minca_record::version::Version;
+use units::plural;
 
 use super::completeness::Exchanged;
 use super::hosts::{ids, with_upload_progress};
 use super::{RecordOptions, Recording, Repair, Repository, Summary};
-use crate::console::count;
 use crate::space::Warning;
 use crate::worktree::{IGNORE_FILE, LocalChanges, Reason};
 
@@ -123,7 +123,10 @@ impl Repository {
                     Ok(())
                 });
             }
-            failure = failure.or(Box::pin(self.repack(&options.repair)).await.err());
+            // The host may have taken a pack that it refused earlier, so only this round's refusal counts.
+            if refusal.is_some() || options.repair == Repair::AllHosts {
+                failure = failure.or(Box::pin(self.repack(&options.repair)).await.err());
+            }
             let dispensable = self.dispensable_packs()?;
             let must_upload = round == 0 && !unawaited.is_subset(&dispensable);
             if self.replica.store().len() == known && !must_upload {
@@ -367,7 +370,7 @@ impl Repository {
         let mut records = self.store.rescue(&mut self.replica, &plan, now)?;
         records.extend(self.store.adopt(&mut self.replica, now)?);
         if !plan.batches.is_empty() {
-            let changes = count(plan.batches.len(), "change");
+            let changes = plural(plan.batches.len(), "change");
             let notice = format!("Restored {changes} withdrawn because this device was copied.");
             self.login.console.notify(&notice);
         }

@@ -52,7 +52,9 @@ pub(super) async fn show(
     // Skip the audit entries, which sort first. The entry for the operator's own login may still await
     // its backup.
     let after = RecordKey::new(RecordKind::AuditEntry, "~");
-    let pending = store.pending_backups(Some(&after), 1, false).await?;
+    let pending = store
+        .pending_backups(Some(&after), 1, store::BackupFilter::WithoutDeletions)
+        .await?;
     let overview = OverviewPage {
         layout,
         has_subscriptions: admin.service.is_some(),

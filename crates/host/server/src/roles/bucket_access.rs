@@ -9,7 +9,7 @@ use store::{BucketHealth, Store};
 use tokio::sync::watch;
 use tokio::time::{Duration, Instant, sleep_until, timeout};
 
-use super::membership::Health;
+use super::health::Health;
 use super::metrics::Metrics;
 use super::process::ProcessState;
 use crate::config::Config;
@@ -173,7 +173,7 @@ impl BucketMonitor {
             tracing::info!("this process can use the bucket again");
         }
         (self.health)
-            .send_if_modified(|it| std::mem::replace(&mut it.bucket, next.clone()) != next);
+            .send_if_modified(|health| std::mem::replace(&mut health.bucket, next.clone()) != next);
     }
 
     /// Whether another process cannot use the bucket, and needs to know whether this one does better.

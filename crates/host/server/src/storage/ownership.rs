@@ -163,11 +163,6 @@ impl Ownership {
         self.needs_migration
     }
 
-    /// Whether the database has been used and the bucket has lost its owner record.
-    pub fn lacks_record(&self) -> bool {
-        self.did.is_some() && self.record.is_none()
-    }
-
     fn is_claimed(&self) -> bool {
         let both = self.record.as_ref().zip(self.database_id.as_ref());
         both.is_some_and(|(record, id)| record.database == *id)
@@ -188,7 +183,7 @@ pub fn guard(
         Some(remote) => format!("{}/{}", remote.name, remote.prefix),
         // Unlike its path and its device, a folder's inode is the same wherever it is mounted.
         None => std::fs::metadata(config.bucket_folder())
-            .map_or(0, |it| it.ino())
+            .map_or(0, |metadata| metadata.ino())
             .to_string(),
     };
     let postgres = config.postgres().map_err(DatabaseError::from)?;

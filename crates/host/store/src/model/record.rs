@@ -10,19 +10,21 @@ use minca_record::content_id::ContentId;
 pub enum RecordKind {
     /// An operator's decision. Its id is [`DecisionKey::id`](super::DecisionKey::id).
     Decision,
-    /// Its id is the subscription's id, a slash, and the content id of the entry's key.
+    /// An entry of a ledger. The record's id is the subscription's id, a slash, and the content id of the
+    /// entry's key.
     LedgerEntry,
-    /// Its id is a [`SubscriptionId`].
+    /// A subscription. The record's id is a [`SubscriptionId`].
     Subscription,
     /// A reminder address. Its id is a [`ContentId`].
     Recipient,
-    /// Its id is the entry's number.
+    /// An entry of the audit log. The record's id is the entry's number.
     AuditEntry,
 }
 
 impl RecordKind {
-    /// All kinds, in the order of their restore. Erasures come before everything that they exclude,
-    /// and a subscription comes after its balance.
+    /// All kinds, in the order in which a restore reads them. Decisions come first, because an erasure
+    /// excludes records of other kinds. Ledger entries come before subscriptions, which need their
+    /// balances.
     pub const ALL: [RecordKind; 5] = [
         Self::Decision,
         Self::LedgerEntry,
@@ -95,10 +97,37 @@ impl fmt::Display for RecordKey {
     }
 }
 
+/// Whether the bucket already has a host record that is being written to the database.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BackupState {
+    /// The record was read from its backup, so no backup is queued.
+    BackedUp,
+    /// The bucket lacks the record, so a backup is queued.
+    NeedsBackup,
+}
+
+/// What the backup of a host record writes to the bucket.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BackupKind {
+    /// A revision of the record.
+    Revision,
+    /// The tombstone of the deleted record.
+    Deletion,
+}
+
+/// Which pending backups [`Store::pending_backups`](crate::Store::pending_backups) returns.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BackupFilter {
+    /// New revisions and deletions.
+    All,
+    /// Only new revisions.
+    WithoutDeletions,
+}
+
 /// A change of a host record that the bucket does not have yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PendingBackup {
-    /// The record.
+    /// The key of the changed record.
     pub key: RecordKey,
     /// The record's current revision, or the revision at which it was deleted.
     pub revision: u64,
@@ -106,13 +135,24 @@ pub struct PendingBackup {
     pub is_deletion: bool,
 }
 
+impl PendingBackup {
+    /// Returns what the backup must write to the bucket.
+    pub fn kind(&self) -> BackupKind {
+        if self.is_deletion {
+            BackupKind::Deletion
+        } else {
+            BackupKind::Revision
+        }
+    }
+}
+
 /// The result of a finished scrub of all host records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordScrub {
     /// When the scrub began, in seconds since 1970 by the database's clock.
     pub started_at: u64,
-    /// Records in which a second check, after the repair, found no difference.
+    /// The number of records that were repaired, as confirmed by a second check.
     pub repaired: u64,
-    /// Records that could not be repaired, or whose check failed.
+    /// The number of records that could not be repaired, or whose check failed.
     pub damaged: u64,
 }

@@ -8,6 +8,7 @@ use sqlx::{Connection, PgConnection};
 
 use super::connect::Session;
 use super::error::store_error;
+use super::settings::check_encoding;
 use super::{OpenError, PostgresOptions};
 use crate::error::{StoreError, StoreResult, corrupt};
 use crate::sql::schema;
@@ -31,7 +32,7 @@ END $$";
 
 /// The result of [`migrate`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Migrated {
+pub struct MigrationOutcome {
     /// The schema version before the run; 0 for an empty database.
     pub from: i64,
     /// The schema version after the run.
@@ -50,7 +51,7 @@ pub struct Migrated {
 pub fn migrate(
     options: &PostgresOptions,
     shards: Option<u32>,
-) -> LocalBoxFuture<'_, Result<Migrated, OpenError>> {
+) -> LocalBoxFuture<'_, Result<MigrationOutcome, OpenError>> {
     apply(&MIGRATIONS, options, shards)
 }
 
@@ -58,15 +59,15 @@ fn apply<'a>(
     migrations: &'a Migrator,
     options: &'a PostgresOptions,
     shards: Option<u32>,
-) -> LocalBoxFuture<'a, Result<Migrated, OpenError>> {
+) -> LocalBoxFuture<'a, Result<MigrationOutcome, OpenError>> {
     Box::pin(async move {
-        // Without the timeouts, because a migration may be slow.
+        // Connect without the session's timeouts, because a migration may be slow.
         let session = Session {
             settings: Vec::new(),
             ..options.session()
         };
         let mut connection = options.connector.connect(session).await?;
-        super::open::check_encoding(&mut connection).await?;
+        check_encoding(&mut connection).await?;
         let from = database_version(&mut connection).await?;
         if from > 0
             && has_breaking_migration(migrations, from)
@@ -93,7 +94,7 @@ fn apply<'a>(
         connection.close().await.map_err(store_error)?;
         match shards {
             Some(requested) if requested != found => Err(OpenError::Shards { requested, found }),
-            _ => Ok(Migrated {
+            _ => Ok(MigrationOutcome {
                 from,
                 to,
                 shards: found,

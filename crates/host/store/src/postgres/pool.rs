@@ -1,7 +1,7 @@
 //! The connection pool. A connection is reused only after its work has completed successfully.
 //!
-//! sqlx's pool waits without a timeout when a connection is returned to it, and reports a refused
-//! login as a timeout.
+//! sqlx's own pool is not used, because it waits without a timeout when a connection is returned to it,
+//! and reports a refused login as a timeout.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,14 +16,14 @@ use tokio::time::{Instant, timeout};
 use super::connect::{Connector, Session};
 use super::durability::{BARRIER, Durability};
 use super::error::{CANCELLED_WAIT, READ_ONLY, TRANSACTION_POOLING, store_error};
-use super::open::check_settings;
 use super::sessions::{ServerId, ServerSession, Sessions};
+use super::settings::check_settings;
 use super::{OpenError, PostgresOptions, RESERVED_CONNECTIONS};
 use super::{sequences, warnings};
 use crate::error::{StoreError, StoreResult, unavailable};
 use crate::metrics::PoolMetrics;
 use crate::model::RollbackDetector;
-use crate::sql::operations::recovery::COUNTERS;
+use crate::sql::operations::backup::recovery::COUNTERS;
 use crate::sql::row::Row;
 
 /// How long a caller waits for a free connection.
@@ -31,19 +31,22 @@ const CHECKOUT_TIMEOUT: Duration = Duration::from_secs(5);
 /// A connection that has been idle this long is pinged before use.
 const PING_AFTER: Duration = Duration::from_secs(1);
 const PING_TIMEOUT: Duration = Duration::from_secs(1);
-/// Both limits are enforced whenever an unreserved connection is returned.
+/// How long a connection may stay idle. This limit and [`MAX_LIFETIME`] are enforced whenever an
+/// unreserved connection is returned.
 const MAX_IDLE: Duration = Duration::from_secs(600);
 const MAX_LIFETIME: Duration = Duration::from_secs(1_800);
 /// The initial backoff after a failure to connect.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(10);
 /// For this long after a pooler has mixed up sessions, new connections check its mode.
 const POOLER_CHECK_PERIOD: Duration = Duration::from_secs(60);
-/// The setting by which a connection recognises its own session.
-const TOKEN: &str = "holdfast.session";
-const EXHAUSTED: &str =
+/// The name of a session setting that holds a random number. A connection reads the number to check that
+/// a pooler has not given it another client's session.
+const SESSION_TOKEN: &str = "holdfast.session";
+const POOL_EXHAUSTED: &str =
     "all connections to Postgres are busy; check the server's load, then raise `store.connections`";
 
-/// The class of a request. The last two have a reserved connection, and may also use general ones.
+/// The class of a request. `Coordination` and `Heartbeat` each have a reserved connection, and may also
+/// use the general connections.
 #[derive(Clone, Copy)]
 pub(super) enum Traffic {
     /// A statement that changes nothing.
@@ -59,12 +62,15 @@ pub(super) struct Pool {
     session: Session,
     /// How long the first failure to connect is retried.
     retry_for: Duration,
-    /// Set while connecting fails: the cause, and the earliest time for another attempt.
+    /// The cause of the last failure to connect, and the earliest time for another attempt. `None` if the
+    /// last attempt succeeded.
     last_failure: Mutex<Option<(String, Instant)>>,
     general: Partition,
-    /// Reserved for the registry, snapshots, and lease acquisition and release.
+    /// The connection that is reserved for the worker registry, cluster snapshots, and acquiring and
+    /// releasing leases.
     coordination: Partition,
-    /// Reserved separately, because clients can trigger snapshots.
+    /// The connection that is reserved for heartbeats. It is separate from `coordination`, because
+    /// clients can keep that connection busy by triggering snapshots.
     heartbeat: Partition,
     sessions: Sessions,
     durability: Durability,
@@ -75,14 +81,14 @@ pub(super) struct Pool {
     metrics: Option<PoolMetrics>,
 }
 
-/// The connections of one class of traffic. A permit alone would reserve nothing once the server
-/// refuses new connections.
+/// The connections of one class of traffic. Each partition keeps its own open connections, because a
+/// permit alone would reserve nothing once the server refuses new connections.
 struct Partition {
     /// The `pool` label in metrics.
     name: &'static str,
     size: u32,
     permits: Semaphore,
-    /// The most recently used connection is last.
+    /// The idle connections, with the most recently used one last.
     idle: Mutex<Vec<IdleConnection>>,
 }
 
@@ -100,16 +106,16 @@ impl Partition {
     }
 }
 
-/// An open connection.
-struct Established {
+/// A connection that is logged in, with its server session.
+struct OpenConnection {
     connection: PgConnection,
     session: Arc<ServerSession>,
-    /// The session's value of [`TOKEN`].
+    /// The session's value of [`SESSION_TOKEN`].
     token: u64,
     created_at: Instant,
 }
 
-impl Established {
+impl OpenConnection {
     async fn run<T, E: From<StoreError>>(
         &mut self,
         request: impl AsyncFnOnce(&mut PgConnection) -> Result<T, E>,
@@ -132,12 +138,13 @@ impl Established {
     async fn begin(&mut self, setup: &str) -> StoreResult<Vec<Row>> {
         let is_behind_pooler = self.session.is_behind_pooler();
         let check = if is_behind_pooler {
-            format!("SELECT current_setting('{TOKEN}', true);")
+            format!("SELECT current_setting('{SESSION_TOKEN}', true);")
         } else {
             String::new()
         };
-        // A stricter default isolation would use one snapshot, older than the locks it waits for.
-        // No READ WRITE: it would override the setting that fences a demoted primary.
+        // Set the isolation level explicitly: a stricter default would read from one snapshot, taken
+        // before the transaction has its locks. Do not add READ WRITE, which would override the read-only
+        // setting that fences a demoted primary.
         let sql = format!("BEGIN ISOLATION LEVEL READ COMMITTED; {check} {setup}");
         let mut rows = self.run_text(sql).await?.into_iter();
         if is_behind_pooler {
@@ -151,7 +158,7 @@ impl Established {
 }
 
 struct IdleConnection {
-    established: Established,
+    open: OpenConnection,
     idle_since: Instant,
 }
 
@@ -162,7 +169,8 @@ impl Pool {
         Pool {
             connector: options.connector.clone(),
             session: options.session(),
-            // Shorter than the renewal timeout, so that a failed renewal reports the cause.
+            // Retry for less time than a lease renewal may take, so that a failed renewal reports the
+            // cause instead of a timeout.
             retry_for: (options.lease / 5).clamp(PING_TIMEOUT, CHECKOUT_TIMEOUT),
             last_failure: Mutex::default(),
             general: partition("general", options.connections - RESERVED_CONNECTIONS),
@@ -196,16 +204,16 @@ impl Pool {
     }
 
     async fn barrier(&self) -> StoreResult<()> {
-        // Its own outcome does not matter to any reader.
+        // The barrier counts as a read, because no reader depends on whether its own write is durable.
         let mut pooled = self.checkout(Traffic::Read).await?;
-        let established = &mut pooled.established;
-        let has_standby = !established.run_text(BARRIER.to_owned()).await?.is_empty();
-        if has_standby && established.session.has_warned() {
+        let open = &mut pooled.open;
+        let has_standby = !open.run_text(BARRIER.to_owned()).await?.is_empty();
+        if has_standby && open.session.has_warned() {
             // The warning may come from a trigger. Run all triggers first, and commit separately.
             let setup = format!("SET CONSTRAINTS ALL IMMEDIATE; {BARRIER}");
-            established.begin(&setup).await?;
-            established.run_text("COMMIT".to_owned()).await?;
-            if established.session.has_warned() {
+            open.begin(&setup).await?;
+            open.run_text("COMMIT".to_owned()).await?;
+            if open.session.has_warned() {
                 return Err(unavailable(CANCELLED_WAIT));
             }
         }
@@ -221,17 +229,17 @@ impl Pool {
         body: impl AsyncFnOnce(&mut PgConnection) -> StoreResult<T>,
     ) -> StoreResult<T> {
         let mut pooled = self.checkout(traffic).await?;
-        let established = &mut pooled.established;
-        let is_behind_pooler = established.session.is_behind_pooler();
+        let open = &mut pooled.open;
+        let is_behind_pooler = open.session.is_behind_pooler();
         if is_behind_pooler {
-            established.begin("").await?;
+            open.begin("").await?;
         }
         let write = matches!(traffic, Traffic::Write).then(|| self.durability.begin_write());
-        let mut result = established.run(body).await;
+        let mut result = open.run(body).await;
         if is_behind_pooler && result.is_ok() {
-            result = established.run_text("COMMIT".to_owned()).await.and(result);
+            result = open.run_text("COMMIT".to_owned()).await.and(result);
         }
-        if !matches!(traffic, Traffic::Read) && established.session.has_warned() {
+        if !matches!(traffic, Traffic::Read) && open.session.has_warned() {
             // The backend runs the barrier before the operation returns.
             self.durability.doubt_finished_write();
         }
@@ -250,7 +258,7 @@ impl Pool {
         setup: &str,
     ) -> StoreResult<(PooledTransaction<'_>, Vec<Row>)> {
         let mut pooled = self.checkout(Traffic::Write).await?;
-        let rows = pooled.established.begin(setup).await?;
+        let rows = pooled.open.begin(setup).await?;
         Ok((PooledTransaction { pooled, pool: self }, rows))
     }
 
@@ -270,7 +278,7 @@ impl Pool {
             }
         };
         let metrics = self.metrics.as_ref();
-        // Also records a wait that the caller abandons.
+        // The timer records on drop, so it also covers a wait that the caller abandons.
         let timer = metrics.map(|metrics| {
             metrics
                 .wait_duration
@@ -282,15 +290,15 @@ impl Pool {
         if let (Err(_), Some(metrics)) = (&acquired, metrics) {
             metrics.timeouts.with_label_values(&[preferred.name]).inc();
         }
-        let (partition, permit) = acquired.map_err(|_| unavailable(EXHAUSTED))?;
+        let (partition, permit) = acquired.map_err(|_| unavailable(POOL_EXHAUSTED))?;
         let permit = permit.map_err(|_| unavailable("the store is closed"))?;
         let in_use = metrics
             .map(|metrics| GaugeGuard::new(metrics.in_use.with_label_values(&[partition.name])));
-        self.detector.ensure(true)?;
-        let established = match self.take_idle(partition).await {
+        self.detector.ensure_not_tripped()?;
+        let open = match self.take_idle(partition).await {
             Some(idle) => idle,
             None => {
-                // A new connection may lead to a different server.
+                // A new connection may reach a different server, so check that no commits were lost.
                 let mut new = self.connect().await?;
                 let check = check_counters(&mut new.connection, &self.detector);
                 new.session.run(check).await?;
@@ -298,7 +306,7 @@ impl Pool {
             }
         };
         Ok(PoolConnection {
-            established,
+            open,
             partition,
             is_reserved: self.is_reserved(partition),
             _in_use: in_use,
@@ -314,16 +322,17 @@ impl Pool {
         [&self.general, &self.coordination, &self.heartbeat]
     }
 
-    /// A reserved partition without a connection takes over an unreserved one, never the reverse.
-    async fn take_idle(&self, partition: &Partition) -> Option<Established> {
+    /// Takes an idle connection, and pings it first unless it was used recently. A reserved partition
+    /// without an idle connection takes one from the general partition, but never the reverse.
+    async fn take_idle(&self, partition: &Partition) -> Option<OpenConnection> {
         let pop = |partition: &Partition| {
             let mut idle = partition.idle.lock();
-            idle.retain(|entry| !entry.established.session.is_abandoned());
+            idle.retain(|entry| !entry.open.session.is_abandoned());
             idle.pop()
         };
         let mut last = pop(partition).or_else(|| pop(&self.general))?;
         if last.idle_since.elapsed() >= PING_AFTER {
-            let ping = warnings::catch(last.established.connection.ping());
+            let ping = warnings::catch(last.open.connection.ping());
             if !matches!(timeout(PING_TIMEOUT, ping).await, Ok((Ok(()), _))) {
                 // The other idle connections are probably dead too. Reserved ones are pinged
                 // separately.
@@ -331,12 +340,12 @@ impl Pool {
                 return None;
             }
         }
-        Some(last.established)
+        Some(last.open)
     }
 
     /// Opens a connection. Retries briefly to hide a quick restart, but not once the server is
     /// known to be down.
-    async fn connect(&self) -> StoreResult<Established> {
+    async fn connect(&self) -> StoreResult<OpenConnection> {
         let started = Instant::now();
         let retry_for = match &*self.last_failure.lock() {
             Some((cause, retry_at)) if started < *retry_at => return Err(unavailable(cause)),
@@ -365,10 +374,10 @@ impl Pool {
         result.map_err(StoreError::Unavailable)
     }
 
-    async fn connect_once(&self) -> Result<Established, OpenError> {
+    async fn connect_once(&self) -> Result<OpenConnection, OpenError> {
         let token = getrandom::u64().map_err(|error| unavailable(&error.to_string()))?;
         let mut settings = self.session.clone();
-        settings.settings.push((TOKEN, token.to_string()));
+        settings.settings.push((SESSION_TOKEN, token.to_string()));
         // The pooler was checked when the store was opened.
         let failed_at = *self.pooler_failed_at.lock();
         settings.check_pooler = failed_at.is_some_and(|at| at.elapsed() < POOLER_CHECK_PERIOD);
@@ -381,7 +390,7 @@ impl Pool {
         }
         let enable = sqlx::raw_sql("SET client_min_messages = warning");
         connection.execute(enable).await.map_err(store_error)?;
-        Ok(Established {
+        Ok(OpenConnection {
             connection,
             session,
             token,
@@ -411,7 +420,7 @@ impl Pool {
             partition.permits.close();
             let idle = std::mem::take(&mut *partition.idle.lock());
             for entry in idle {
-                let _ = timeout(PING_TIMEOUT, entry.established.connection.close()).await;
+                let _ = timeout(PING_TIMEOUT, entry.open.connection.close()).await;
             }
         }
     }
@@ -420,7 +429,7 @@ impl Pool {
 /// A connection in use. Dropping it without [`PoolConnection::release`], after an error or a
 /// cancellation, closes it, which rolls back any open transaction.
 struct PoolConnection<'pool> {
-    established: Established,
+    open: OpenConnection,
     partition: &'pool Partition,
     is_reserved: bool,
     _in_use: Option<GaugeGuard>,
@@ -433,10 +442,11 @@ impl PoolConnection<'_> {
         let now = Instant::now();
         let mut idle = self.partition.idle.lock();
         idle.retain(|entry| now - entry.idle_since < MAX_IDLE);
-        // A full server would give a reserved connection's slot to another client.
-        if self.is_reserved || now - self.established.created_at < MAX_LIFETIME {
+        // A reserved connection has no maximum lifetime: if it were closed, a server at its connection
+        // limit could give the slot to another client.
+        if self.is_reserved || now - self.open.created_at < MAX_LIFETIME {
             idle.push(IdleConnection {
-                established: self.established,
+                open: self.open,
                 idle_since: now,
             });
         }
@@ -445,15 +455,16 @@ impl PoolConnection<'_> {
 
 /// An open transaction. Dropping it closes its connection, which rolls it back.
 ///
-/// sqlx's transaction is not rolled back if it is dropped while it begins. Its connection would be
-/// reused inside the open transaction, and later writes would never be committed.
+/// sqlx's own transaction type is not used, because it is not rolled back if it is dropped while it
+/// begins. Its connection would be reused inside the open transaction, and later writes would never be
+/// committed.
 pub(super) struct PooledTransaction<'pool> {
     pooled: PoolConnection<'pool>,
     pool: &'pool Pool,
 }
 
 impl PooledTransaction<'_> {
-    /// An error does not imply that the transaction was rolled back.
+    /// Commits the transaction. After an error, the transaction may still have been committed.
     pub(super) async fn commit(self) -> StoreResult<()> {
         self.commit_after("").await.map(drop)
     }
@@ -463,8 +474,8 @@ impl PooledTransaction<'_> {
     pub(super) async fn commit_after(mut self, last: &str) -> StoreResult<Vec<Row>> {
         let write = self.pool.durability.begin_write();
         let sql = format!("{last}; COMMIT");
-        let rows = write.finish(self.pooled.established.run_text(sql).await)?;
-        let has_warned = self.pooled.established.session.has_warned();
+        let rows = write.finish(self.pooled.open.run_text(sql).await)?;
+        let has_warned = self.pooled.open.session.has_warned();
         self.pooled.release();
         if has_warned {
             // Confirm at once, because the rollback detector records the counters in `rows`.
@@ -475,10 +486,7 @@ impl PooledTransaction<'_> {
     }
 
     pub(super) async fn roll_back(mut self) -> StoreResult<()> {
-        self.pooled
-            .established
-            .run_text("ROLLBACK".to_owned())
-            .await?;
+        self.pooled.open.run_text("ROLLBACK".to_owned()).await?;
         self.pooled.release();
         Ok(())
     }
@@ -488,7 +496,7 @@ impl PooledTransaction<'_> {
         &mut self,
         request: impl AsyncFnOnce(&mut PgConnection) -> Result<T, E>,
     ) -> Result<T, E> {
-        self.pooled.established.run(request).await
+        self.pooled.open.run(request).await
     }
 }
 
@@ -498,7 +506,8 @@ pub(super) async fn check_counters(
     detector: &RollbackDetector,
 ) -> StoreResult<()> {
     let query = async {
-        // Not prepared, because a new connection runs it outside a transaction.
+        // The query is not prepared, because a new connection runs it outside a transaction, where a
+        // pooler may switch sessions.
         let rows = sqlx::raw_sql(COUNTERS).fetch_all(connection).await?;
         rows.iter().map(FromRow::from_row).collect::<Result<_, _>>()
     };
@@ -529,7 +538,7 @@ mod tests {
 
         let _rest = pool.general.permits.acquire_many(size - 1).await;
         let error = pool.checkout(Traffic::Read).await.err().unwrap();
-        assert!(error.to_string().contains(EXHAUSTED));
+        assert!(error.to_string().contains(POOL_EXHAUSTED));
         assert_eq!(metrics.timeouts.with_label_values(&["general"]).get(), 1);
         drop(connecting);
         assert_eq!(in_use.get(), 0);

@@ -15,12 +15,13 @@ use crate::error::{StoreError, StoreResult, unavailable};
 use crate::model::SpaceStatus;
 use crate::reader::SpaceReader;
 use crate::sql::dialect::Sql;
-use crate::sql::operations::{quarantine, spaces};
+use crate::sql::operations::backup::quarantine;
+use crate::sql::operations::spaces::lifecycle;
 use crate::sql::row::{FromRow, Row};
 use crate::version_codec::decode_version;
 
-/// A single statement, so it reads one snapshot. It takes the space's number, so that the primary
-/// key provides the order and nothing is sorted.
+/// Selects all versions of a space in commit order, from one snapshot. `$1` is the space's number rather
+/// than its id, so that the primary key provides the order and nothing is sorted.
 const ALL_VERSIONS: &str = "SELECT v.id, c.name, v.key, v.envelope, n.bytes, v.body, v.body_bytes
     FROM versions v
     LEFT JOIN collections c ON c.space = v.space AND c.collection = v.collection
@@ -37,7 +38,8 @@ impl PostgresReader {
     pub async fn open(options: &PostgresOptions) -> Result<PostgresReader, OpenError> {
         let mut session = options.session();
         session.writable = false;
-        // A statement that streams a whole space runs as long as its consumer.
+        // Disable the statement timeout, because streaming a whole space takes as long as the consumer
+        // needs.
         session.settings.push(("statement_timeout", "0".to_owned()));
         let mut connection = options.connector.connect(session).await?;
         let checked = timeout(options.operation_timeout(), check_schema(&mut connection)).await;
@@ -49,7 +51,8 @@ impl PostgresReader {
 #[async_trait]
 impl SpaceReader for PostgresReader {
     async fn space_status(&mut self, space: &ContentId) -> StoreResult<Option<SpaceStatus>> {
-        let mut rows = query::fetch(&mut self.connection, spaces::STATUS.into(), &[space]).await?;
+        let mut rows =
+            query::fetch(&mut self.connection, lifecycle::STATUS.into(), &[space]).await?;
         rows.pop().map(SpaceStatus::from_row).transpose()
     }
 

@@ -19,7 +19,9 @@ use crate::error::{StoreError, StoreResult, unavailable};
 const ABANDONED: &str = "a connection to Postgres went silent, or its server is no longer the \
     primary; if this persists, check the network and any proxy";
 
-/// A pooler logs in by itself, so the startup parameters of its sessions do not come from the client.
+/// Selects the server's start time, the session's process id, and whether the connection goes through a
+/// pooler. A pooler logs in by itself, so it shows in startup parameters that do not come from the
+/// client.
 const DESCRIBE: &str = "SELECT (extract(epoch FROM pg_postmaster_start_time()) * 1e6)::bigint,
     pg_backend_pid(),
     EXISTS (SELECT FROM pg_settings WHERE name IN ('TimeZone', 'DateStyle') AND source <> 'client')";
@@ -110,9 +112,9 @@ impl Sessions {
         Ok(session)
     }
 
-    /// Asks the server of `connection` about the requests that have been in flight for `silence`,
-    /// and abandons those whose session is gone or waits for its client. A statement that is still
-    /// transferring data gets twice as long.
+    /// Asks the server of `connection` about the requests that have been in flight for at least
+    /// `silence`. Abandons a request's session if the server no longer has that session, or is itself
+    /// waiting for the client. A statement that is still transferring data gets twice as long.
     ///
     /// # Errors
     /// The server has become read-only, in which case all its sessions are abandoned.
@@ -127,8 +129,11 @@ impl Sessions {
             let since = *session.busy_since.lock();
             session.server == server && since.is_some_and(|since| since + silence <= now)
         };
-        let waiting = self.live().into_iter().filter(|it| is_waiting(it));
-        let pids: Vec<_> = waiting.map(|it| it.pid.to_string()).collect();
+        let waiting = self
+            .live()
+            .into_iter()
+            .filter(|session| is_waiting(session));
+        let pids: Vec<_> = waiting.map(|session| session.pid.to_string()).collect();
         // Not prepared, because a pooler may have moved this connection to another session.
         let sql = format!(
             "SELECT current_setting('transaction_read_only')::bool, ARRAY(
@@ -163,7 +168,7 @@ impl Sessions {
     fn abandon_if(&self, cause: &'static str, condition: impl Fn(&ServerSession) -> bool) {
         let sessions = self.live().into_iter();
         sessions
-            .filter(|it| condition(it))
-            .for_each(|it| it.abandon(cause));
+            .filter(|session| condition(session))
+            .for_each(|session| session.abandon(cause));
     }
 }

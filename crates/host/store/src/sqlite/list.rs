@@ -41,7 +41,8 @@ pub(super) async fn write(
         })
 }
 
-/// The statement's text, with its parameters numbered after the `parameters` before it.
+/// Returns the statement's text with `$rows` expanded. `parameters` counts the parameters of the
+/// preceding statements. This statement's parameters are numbered after them, and added to the count.
 ///
 /// With arrays, the first parameter is the JSON array. A string takes two of its elements: its 1-based
 /// offset in the second parameter, and its length.
@@ -85,7 +86,7 @@ fn build(statements: &[&ListStatement<'_>]) -> SqliteQuery {
     let mut parameters = 0;
     let texts = statements
         .iter()
-        .map(|it| text(it, binding, &mut parameters));
+        .map(|statement| text(statement, binding, &mut parameters));
     let query = sqlx::query(AssertSqlSafe(texts.collect::<Vec<_>>().join(";")));
     statements
         .iter()

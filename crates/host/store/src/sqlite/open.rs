@@ -15,9 +15,9 @@ use sqlx::sqlite::{
 };
 use sqlx::{ConnectOptions, Connection, SqliteConnection, SqlitePool};
 
-use super::SqliteBackend;
 use super::disk::DiskState;
 use super::error::store_error;
+use super::{BUSY_TIMEOUT, SqliteBackend};
 use crate::error::{StoreError, StoreResult};
 use crate::sql::{Store, schema};
 use durable_fs::create_folder;
@@ -31,15 +31,14 @@ pub const DATABASE_FILE: &str = "holdfast.sqlite";
 
 /// The number of read connections.
 const READERS: u32 = 8;
-/// How long a statement waits for a lock. The store's own connections never block each other for
-/// long, but a backup tool may.
-pub(super) const BUSY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Statements each connection keeps prepared. The store has about 150.
 const PREPARED_STATEMENTS: usize = 256;
-/// The rows buffered ahead of a reader. One row can be a version of 15 MiB.
+/// The number of result rows that a read connection buffers. The buffer is small because one row can be a
+/// version of 15 MiB.
 pub(super) const ROWS_READ_AHEAD: usize = 16;
-/// The rows buffered ahead of the writer. Its rows are short, and splitting a run reads many, so a
-/// small buffer would wake the two threads for every row.
+/// The number of result rows that the writer connection buffers. The writer's rows are short, and
+/// splitting a run reads many of them. With a small buffer, the connection's thread and the caller would
+/// wake each other for every row.
 const WRITER_ROWS_READ_AHEAD: usize = 2 * MAX_RUN_ITEMS;
 /// The writer's page cache. A negative value is in KiB.
 const WRITER_CACHE: &str = "-16384";
@@ -83,9 +82,9 @@ impl Store {
         Box::pin(async move { SqliteBackend::open(folder).await.map(Store::new) })
     }
 
-    /// Like [`Store::open_sqlite`], but renewed leases and reports last until the next full ten minutes.
-    /// Most renewals then write nothing to the disk. For a process with one worker, whose leases the
-    /// folder's lock makes exclusive.
+    /// Like [`Store::open_sqlite`], but the expiry of renewed leases and reports is rounded up to the
+    /// next full ten minutes. Most renewals then write nothing to the disk. Use this only in a process
+    /// with one worker, whose leases are already exclusive through the folder's lock.
     pub fn open_sqlite_quiet(folder: &Path) -> BoxFuture<'_, Result<Store, OpenError>> {
         Box::pin(async move {
             let mut backend = SqliteBackend::open(folder).await?;
@@ -120,7 +119,7 @@ impl SqliteBackend {
             .pragma("journal_size_limit", WAL_SIZE_LIMIT)
             // A container may have no writable temporary directory.
             .pragma("temp_store", "MEMORY")
-            // Where flushing a file does not flush the drive (macOS), ask for both.
+            // On macOS, flushing a file does not flush the drive's cache unless this pragma is set.
             .pragma("fullfsync", "1");
         // Connect once directly, because the pools would retry a failure until they time out.
         // `auto_vacuum` can be chosen only for an empty file, and setting it later would write.
@@ -133,14 +132,14 @@ impl SqliteBackend {
             first_options = first_options.auto_vacuum(SqliteAutoVacuum::Incremental);
         }
         let mut first = first_options.connect().await.map_err(store_error)?;
-        check_settings(&mut first, true).await?;
+        check_settings(&mut first, ForeignKeys::Checked).await?;
         first.close().await.map_err(store_error)?;
         let writer_options = options
             .clone()
             .pragma("cache_size", WRITER_CACHE)
             .pragma("secure_delete", "ON");
         let writer_options = writer_options.row_buffer_size(WRITER_ROWS_READ_AHEAD);
-        let writer = pool(1, true).connect_with(writer_options);
+        let writer = pool(1, ForeignKeys::Checked).connect_with(writer_options);
         let writer = writer.await.map_err(store_error)?;
         check_schema(&writer).await?;
         let migrated = schema::tolerant(&MIGRATIONS).run(&writer).await;
@@ -150,9 +149,9 @@ impl SqliteBackend {
             .clone()
             .foreign_keys(false)
             .pragma("secure_delete", "FAST");
-        let unchecked_writer = pool(1, false).connect_lazy_with(bulk_options);
+        let unchecked_writer = pool(1, ForeignKeys::Unchecked).connect_lazy_with(bulk_options);
         let reader_options = options.pragma("query_only", "1");
-        let readers = pool(READERS, true).connect_with(reader_options);
+        let readers = pool(READERS, ForeignKeys::Checked).connect_with(reader_options);
         Ok(SqliteBackend {
             writer,
             unchecked_writer,
@@ -166,8 +165,8 @@ impl SqliteBackend {
     }
 }
 
-/// Removes the previous process's registration and leases: the folder lock proves that it has
-/// exited. The terms stay, so that the next ones are higher.
+/// Removes the previous process's registration and leases, because holding the folder's lock proves that
+/// the process has exited. Each lease keeps its term, so that the next term is higher.
 async fn end_leases(writer: &SqlitePool) -> Result<(), sqlx::Error> {
     sqlx::query(
         "UPDATE leases SET holder = NULL, expires_at = 0, writer_term = term + 1 WHERE holder IS NOT NULL;
@@ -215,8 +214,15 @@ pub fn is_folder_locked(folder: &Path) -> std::io::Result<bool> {
     }
 }
 
+/// Whether a connection must enforce foreign keys.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ForeignKeys {
+    Checked,
+    Unchecked,
+}
+
 /// Options for a pool whose connections never expire and are checked when they are opened.
-fn pool(connections: u32, foreign_keys: bool) -> SqlitePoolOptions {
+fn pool(connections: u32, foreign_keys: ForeignKeys) -> SqlitePoolOptions {
     SqlitePoolOptions::new()
         .max_connections(connections)
         .idle_timeout(None)
@@ -242,7 +248,7 @@ fn pool(connections: u32, foreign_keys: bool) -> SqlitePoolOptions {
 /// Reads back the settings that durability depends on.
 async fn check_settings(
     connection: &mut SqliteConnection,
-    foreign_keys: bool,
+    foreign_keys: ForeignKeys,
 ) -> Result<(), OpenError> {
     let synchronous: i64 = read_setting(connection, "PRAGMA synchronous").await?;
     if synchronous < SYNCHRONOUS_FULL {
@@ -261,10 +267,11 @@ async fn check_settings(
         });
     }
     let found: bool = read_setting(connection, "PRAGMA foreign_keys").await?;
-    if found != foreign_keys {
+    let expected = foreign_keys == ForeignKeys::Checked;
+    if found != expected {
         return Err(OpenError::Setting {
             setting: "foreign_keys",
-            expected: if foreign_keys { "1" } else { "0" },
+            expected: if expected { "1" } else { "0" },
             found: i64::from(found).to_string(),
         });
     }
@@ -311,7 +318,10 @@ mod tests {
 
     async fn rejected_setting(options: SqliteConnectOptions) -> &'static str {
         let mut connection = options.connect().await.unwrap();
-        match check_settings(&mut connection, true).await.unwrap_err() {
+        match check_settings(&mut connection, ForeignKeys::Checked)
+            .await
+            .unwrap_err()
+        {
             OpenError::Setting { setting, .. } => setting,
             other => panic!("expected a setting, got {other}"),
         }
@@ -327,7 +337,9 @@ mod tests {
             .synchronous(SqliteSynchronous::Full)
             .foreign_keys(true);
         let mut connection = good.connect().await.unwrap();
-        check_settings(&mut connection, true).await.unwrap();
+        check_settings(&mut connection, ForeignKeys::Checked)
+            .await
+            .unwrap();
         drop(connection);
 
         let normal = good.clone().synchronous(SqliteSynchronous::Normal);

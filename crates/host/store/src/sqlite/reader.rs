@@ -13,19 +13,20 @@ use sqlx::sqlite::{SqliteConnectOptions, SqlitePoolOptions};
 
 use super::disk::DiskState;
 use super::error::store_error;
-use super::open::{BUSY_TIMEOUT, DATABASE_FILE, OpenError, ROWS_READ_AHEAD, check_schema};
-use super::{SqliteBackend, query};
+use super::open::{DATABASE_FILE, OpenError, ROWS_READ_AHEAD, check_schema};
+use super::{BUSY_TIMEOUT, SqliteBackend, query};
 use crate::error::{StoreError, StoreResult};
 use crate::model::SpaceStatus;
 use crate::reader::SpaceReader;
 use crate::sql::Store;
 use crate::sql::dialect::Sql;
-use crate::sql::operations::{quarantine, spaces};
+use crate::sql::operations::backup::quarantine;
+use crate::sql::operations::spaces::lifecycle;
 use crate::sql::row::{FromRow, Row};
 use crate::version_codec::decode_version;
 
-/// Sorts only the version numbers, which come from an index, then looks up each version. SQLite
-/// would drop an inner `ORDER BY` that has no limit.
+/// Selects all versions of a space in commit order. Sorts only the version numbers, which come from an
+/// index, then looks up each version. SQLite would drop an inner `ORDER BY` that has no limit.
 const ALL_VERSIONS: &str = "SELECT v.id, c.name, v.key, v.envelope, n.bytes, v.body, v.body_bytes
     FROM (
         SELECT no FROM versions INDEXED BY versions_by_item WHERE space = ?1
@@ -100,7 +101,7 @@ impl SqliteReader {
 #[async_trait]
 impl SpaceReader for SqliteReader {
     async fn space_status(&mut self, space: &ContentId) -> StoreResult<Option<SpaceStatus>> {
-        let mut rows = query::fetch(&self.pool, spaces::STATUS.into(), &[space]).await?;
+        let mut rows = query::fetch(&self.pool, lifecycle::STATUS.into(), &[space]).await?;
         rows.pop().map(SpaceStatus::from_row).transpose()
     }
 

@@ -1,6 +1,7 @@
 //! Throttles the accounts that use the most CPU time while the worker is busy.
 //!
-//! The CPU pool is fair by itself. This also covers the work on the engines' own threads.
+//! The CPU pool already schedules its own tasks fairly. This meter also covers the work that engines
+//! do on the async runtime's threads.
 
 use std::collections::HashMap;
 
@@ -8,21 +9,23 @@ use engine::Millis;
 
 use crate::scheduling::PayerId;
 
-/// Usage halves after each period, so a steady rate settles below two periods' worth.
-const PERIOD: Millis = 1_000;
+/// Recorded usage is halved once per period. The total of a steady consumer therefore stays below
+/// what it uses in two periods.
+const DECAY_PERIOD: Millis = 1_000;
 
-/// A payer, or the address of peers that are not members.
+/// Whom CPU time is charged to: a space's payer, or the client address of peers that are not members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Consumer {
     Payer(PayerId),
     Address(u64),
 }
 
-/// Recent estimated CPU time, in microseconds.
+/// Tracks each consumer's recent estimated CPU time, in microseconds.
 #[derive(Debug)]
 pub(super) struct CpuMeter {
-    /// The total from which the worker counts as busy: about three quarters of its threads.
-    busy: u64,
+    /// The worker counts as busy when `total` exceeds this value, which corresponds to about three
+    /// quarters of its threads being in use.
+    busy_threshold: u64,
     period: u64,
     total: u64,
     used: HashMap<Consumer, u64>,
@@ -31,15 +34,16 @@ pub(super) struct CpuMeter {
 impl CpuMeter {
     pub(super) fn new(threads: usize) -> CpuMeter {
         CpuMeter {
-            busy: threads.max(1) as u64 * PERIOD * 1_500,
+            busy_threshold: threads.max(1) as u64 * DECAY_PERIOD * 1_500,
             period: 0,
             total: 0,
             used: HashMap::new(),
         }
     }
 
-    /// Records work. If the worker is busy and the consumer has used over twice the average, returns
-    /// when it may continue. The average includes all `payers` with an open space, even idle ones.
+    /// Records `micros` of CPU time. If the worker is busy and the consumer has used over twice the
+    /// average, returns the time until which to throttle the consumer. `payers` is the number of
+    /// payers with an open space, so that the average includes idle payers.
     pub(super) fn charge(
         &mut self,
         consumer: Consumer,
@@ -47,7 +51,7 @@ impl CpuMeter {
         payers: usize,
         now: Millis,
     ) -> Option<Millis> {
-        let periods = (now / PERIOD).saturating_sub(self.period);
+        let periods = (now / DECAY_PERIOD).saturating_sub(self.period);
         if periods > 0 {
             self.period += periods;
             self.used.retain(|_, used| {
@@ -63,7 +67,7 @@ impl CpuMeter {
             .and_modify(|used| *used += micros)
             .or_insert(micros);
         let average = self.total / payers.max(self.used.len()) as u64;
-        (self.total > self.busy && own > 2 * average).then_some(now + PERIOD)
+        (self.total > self.busy_threshold && own > 2 * average).then_some(now + DECAY_PERIOD)
     }
 }
 
@@ -77,9 +81,13 @@ mod tests {
         let [heavy, light] = [1, 2].map(Consumer::Address);
         assert_eq!(meter.charge(heavy, 1_000_000, 10, 0), None, "not busy");
         assert_eq!(meter.charge(heavy, 9_000_000, 1, 0), None, "alone");
-        assert_eq!(meter.charge(heavy, 1, 10, 0), Some(PERIOD));
+        assert_eq!(meter.charge(heavy, 1, 10, 0), Some(DECAY_PERIOD));
         assert_eq!(meter.charge(light, 100_000, 10, 0), None);
-        assert_eq!(meter.charge(heavy, 1, 10, 3 * PERIOD), None, "decayed");
+        assert_eq!(
+            meter.charge(heavy, 1, 10, 3 * DECAY_PERIOD),
+            None,
+            "decayed"
+        );
     }
 
     #[test]

@@ -1,10 +1,11 @@
 //! Counts everything that spaces use on this worker against their payers.
 //!
-//! - `space` resolves an open space to its payers, and finds one that has room.
+//! - `space` resolves an open space to its payers, and finds a payer that is within its limits.
 //! - `meter` charges what is sent to one peer.
-//! - `usage` counts traffic against the payer's cluster-wide allowances, and `rate` slows it beyond them.
-//! - `memory`, `uploads` and `cpu` share this process's memory and CPU time. Idle capacity may be borrowed, and
-//!   under pressure the payer that uses the most is throttled or evicted.
+//! - `usage` counts traffic against a payer's cluster-wide allowances.
+//! - `rate` slows the traffic that exceeds the allowances.
+//! - `memory`, `uploads` and `cpu` share this process's memory and CPU time. Idle capacity may be
+//!   borrowed, and under pressure the payer that uses the most is throttled or evicted.
 
 mod cpu;
 mod memory;
@@ -31,17 +32,18 @@ use crate::metrics::WorkerMetrics;
 use crate::scheduling::{PayerId, PayerIndex};
 use cpu::CpuMeter;
 use memory::SpaceMemory;
-pub(crate) use memory::{MemoryShare, Pressure, Usage};
+pub(crate) use memory::{MemoryShare, MemoryUsage, Pressure};
 pub(crate) use meter::PeerMeter;
 pub(crate) use rate::Urgency;
 pub(crate) use space::SpaceAccount;
 pub(crate) use uploads::{FirstPartSlot, Reservation, UploadBudget};
 use usage::PayerUsage;
+pub(crate) use usage::UsageThreshold;
 
-/// How often usage is written to the database, which is also how other workers learn of it.
+/// How often usage is written to the database. Other workers learn of the usage from there.
 const RECORD_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The payers that a worker reports, by memory and by sockets.
+/// A worker reports this many payers with the most memory, and as many more with the most sockets.
 const REPORTED_PAYERS: usize = 20;
 
 /// The usage of all payers that have an open space on this worker.
@@ -58,11 +60,25 @@ pub(crate) struct Accounts {
     reported: Mutex<Vec<PayerLoad>>,
 }
 
+/// Whether the peer that causes some work is a member of the space.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Membership {
+    /// The peer is not a member, or has not yet proved that it is.
+    NonMember,
+    Member,
+}
+
+impl Membership {
+    fn is_member(self) -> bool {
+        self == Membership::Member
+    }
+}
+
 /// One of a space's payers.
 #[derive(Clone)]
 struct Payer {
     usage: Arc<PayerUsage>,
-    /// `None` if nothing limits the payer.
+    /// The payer's subscription and its allowances. `None` if the payer has no limits.
     plan: Option<(Arc<Subscription>, Allowances)>,
 }
 
@@ -71,7 +87,8 @@ impl Payer {
         self.plan.as_ref()?.1.ceiling
     }
 
-    /// `None` for a space that pays for itself, and for a payer without limits.
+    /// Returns the payer's attached carry space. `None` for a self-funded space, and for a payer
+    /// without limits.
     fn carry(&self) -> Option<&Carry> {
         self.plan.as_ref()?.0.carry.as_ref()
     }
@@ -83,7 +100,7 @@ impl Payer {
         })
     }
 
-    /// Counts `bytes` against its minimum rate.
+    /// Charges `bytes` to the payer's minimum rate, which delays the payer's later slowed traffic.
     fn charge_rate(&self, bytes: u64) {
         if let Some((_, allowances)) = &self.plan {
             let rate = allowances.minimum_rate(&self.usage.current());
@@ -93,7 +110,7 @@ impl Payer {
 }
 
 impl Accounts {
-    /// Open spaces keep `index` up to date.
+    /// Creates the accounts. Each space adds its payer to `index` for as long as the space is open.
     pub(crate) fn new(
         store: Arc<Store>,
         policy: Option<SharedPolicy>,
@@ -119,13 +136,16 @@ impl Accounts {
         self.index.clone()
     }
 
-    /// The payers of a space, starting with the first to have asked for it. A space that no
+    /// Reads the payers of a space, in the order in which they asked to host it. A space that no
     /// subscription hosts is its own payer, without limits.
     async fn payers(&self, space: ContentId) -> Result<Vec<Payer>, StoreError> {
         let mut payers = Vec::new();
         if let Some(policy) = &self.policy {
             let found = self.store.payers(&space).await?;
-            for found in found.into_iter().filter(|it| it.subscription.is_served()) {
+            for found in found
+                .into_iter()
+                .filter(|payer| payer.subscription.is_served())
+            {
                 let subscription = found.subscription;
                 let now = clock::unix_seconds();
                 let allowances = Allowances::of(&subscription, found.bytes, &policy.get(), now);
@@ -133,7 +153,7 @@ impl Accounts {
                 if allowances.is_some() && !usage.is_loaded() {
                     usage.load(self.store.recent_usage(&subscription.id).await?);
                 }
-                usage.record_paid_basis(allowances.map_or(0, |it| it.paid_basis));
+                usage.record_paid_basis(allowances.map_or(0, |allowances| allowances.paid_basis));
                 let plan = allowances.map(|allowances| (Arc::new(subscription), allowances));
                 payers.push(Payer { usage, plan });
             }
@@ -151,31 +171,36 @@ impl Accounts {
         Arc::clone(usage.or_insert_with(|| Arc::new(PayerUsage::new(id))))
     }
 
-    /// Starts the job that records usage, and this worker's heaviest payers.
+    /// Starts the periodic job that writes usage to the database and reports the payers that put the
+    /// most load on this worker.
     pub(crate) fn spawn(self: &Arc<Self>, runner: &Runner, worker: Holder) {
         runner.spawn_periodic(
             Job::new("payer_usage"),
             RECORD_INTERVAL,
             Arc::clone(self),
             move |accounts| async move {
-                accounts.record_usage(false).await?;
+                accounts.record_usage(UsageThreshold::Significant).await?;
                 Ok(accounts.report_loads(worker).await?)
             },
         );
     }
 
-    /// Adds the payers' usage to the database, and forgets the payers that are no longer in
-    /// use. Small amounts wait for more, unless `is_final`.
-    pub(crate) async fn record_usage(&self, is_final: bool) -> Result<(), StoreError> {
+    /// Adds the payers' pending usage to the database, and forgets the payers without an open space.
+    /// Usage below `threshold` stays pending, unless its payer has no open space.
+    pub(crate) async fn record_usage(&self, threshold: UsageThreshold) -> Result<(), StoreError> {
         let mut due = Vec::new();
         self.usage.lock().retain(|_, usage| {
             let is_unused = Arc::strong_count(usage) == 1;
-            let pending = usage.pending(is_final || is_unused);
+            let pending = usage.pending(if is_unused {
+                UsageThreshold::Any
+            } else {
+                threshold
+            });
             due.extend(pending.map(|pending| (Arc::clone(usage), pending)));
             !is_unused || pending.is_some()
         });
         due.sort_unstable_by_key(|(usage, _)| usage.id());
-        // Short transactions, because reservations lock the same rows.
+        // Keep each transaction short, because storage reservations lock the same rows.
         for page in due.chunks(100) {
             let added: Vec<_> = page
                 .iter()

@@ -1,4 +1,5 @@
-//! What one payer has recently used: the database's total, and what this worker has added since.
+//! One payer's recent usage: the total in the database, plus what this worker has not yet written
+//! there.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -11,13 +12,22 @@ use super::FirstPartSlot;
 use super::rate::MinimumRate;
 use crate::scheduling::PayerId;
 
-/// Smaller amounts are not worth a database write. Indexed by [`Traffic`].
+/// The smallest pending traffic that is worth a database write, indexed by [`Traffic`].
 const MIN_RECORDED_TRAFFIC: [u64; 2] = [256 << 10, 16];
 const MIN_RECORDED_MICROS: u64 = 100_000;
 const MIN_RECORDED_BACKLOG_MS: u64 = 5_000;
 
-/// A limit that is met continuously is recorded again after this many seconds.
+/// While a payer keeps hitting a limit, the hit is written to the database once in this many seconds.
 const HIT_INTERVAL_SECONDS: u64 = 60;
+
+/// How much pending usage a payer must have before it is written to the database.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum UsageThreshold {
+    /// Only an amount that is worth a database write.
+    Significant,
+    /// Any amount, because there may be no later write.
+    Any,
+}
 
 /// One payer's counters on this worker.
 pub(super) struct PayerUsage {
@@ -26,11 +36,11 @@ pub(super) struct PayerUsage {
     sockets: AtomicUsize,
     first_part: FirstPartSlot,
     rate: MinimumRate,
-    usage: Mutex<Usage>,
+    usage: Mutex<Counters>,
 }
 
 #[derive(Default)]
-struct Usage {
+struct Counters {
     recorded: Option<RecentUsage>,
     pending: RecentUsage,
 }
@@ -63,7 +73,8 @@ impl PayerUsage {
         self.sockets.load(Ordering::Relaxed)
     }
 
-    /// Records that one of its spaces went from `before` to `after` sockets.
+    /// Updates the payer's socket count after one of its spaces went from `before` to `after`
+    /// sockets.
     pub(super) fn change_sockets(&self, before: usize, after: usize) {
         self.sockets
             .fetch_add(after.wrapping_sub(before), Ordering::Relaxed);
@@ -86,7 +97,8 @@ impl PayerUsage {
         &self.rate
     }
 
-    /// The amounts that count against the allowances now.
+    /// Returns the usage that counts against the allowances now, including usage that is not yet in
+    /// the database.
     pub(super) fn current(&self) -> RecentUsage {
         let usage = self.usage.lock();
         let mut current = usage.recorded.unwrap_or_default().at(clock::unix_seconds());
@@ -111,7 +123,8 @@ impl PayerUsage {
         self.usage.lock().pending.hits.refused_at = clock::unix_seconds();
     }
 
-    /// Records the basis of the payer's paid plan, if it is the largest so far.
+    /// Records the size on which the allowances of the payer's paid plan are based, if `basis` is the
+    /// largest so far.
     pub(super) fn record_paid_basis(&self, basis: u64) {
         if basis > self.current().paid_basis {
             self.usage.lock().pending.paid_basis = basis;
@@ -122,9 +135,10 @@ impl PayerUsage {
         self.usage.lock().pending.cpu += micros;
     }
 
-    /// The usage that the database lacks, if it is worth recording or `includes_small` is set.
-    pub(super) fn pending(&self, includes_small: bool) -> Option<RecentUsage> {
-        let Usage { recorded, pending } = *self.usage.lock();
+    /// Returns the usage that is not yet in the database, or `None` if that usage is below
+    /// `threshold`.
+    pub(super) fn pending(&self, threshold: UsageThreshold) -> Option<RecentUsage> {
+        let Counters { recorded, pending } = *self.usage.lock();
         let hits = pending.hits;
         let known = recorded.unwrap_or_default().hits;
         let totals = pending.traffic.map(|scopes| scopes.iter().sum::<u64>());
@@ -136,12 +150,13 @@ impl PayerUsage {
                 .into_iter()
                 .zip(MIN_RECORDED_TRAFFIC)
                 .any(|(amount, min)| amount >= min);
+        let includes_small = threshold == UsageThreshold::Any;
         (is_large || (includes_small && pending != RecentUsage::default())).then_some(pending)
     }
 
-    /// Records that the database has added `added`, and now has `total`.
+    /// Records a successful write: `added` is no longer pending, and the database now holds `total`.
     pub(super) fn mark_recorded(&self, added: &RecentUsage, total: RecentUsage) {
-        let Usage { recorded, pending } = &mut *self.usage.lock();
+        let Counters { recorded, pending } = &mut *self.usage.lock();
         let amounts = pending.traffic.as_flattened_mut().iter_mut();
         for (amount, added) in amounts.zip(added.traffic.as_flattened()) {
             *amount = amount.saturating_sub(*added);
@@ -153,7 +168,8 @@ impl PayerUsage {
         if pending.paid_basis == added.paid_basis {
             pending.paid_basis = 0;
         }
-        (self.rate).set_backlog(Duration::from_millis(total.backlog_ms + pending.backlog_ms));
+        self.rate
+            .set_backlog(Duration::from_millis(total.backlog_ms + pending.backlog_ms));
         pending.cpu = pending.cpu.saturating_sub(added.cpu);
         *recorded = Some(total);
     }

@@ -11,13 +11,16 @@ use parking_lot::Mutex;
 use store::{OperationKind, Store, StoreError};
 use tokio::time::{Duration, Instant, timeout};
 
-/// An outage ends after this long without a failure: dead connections are found one by one.
+/// An outage counts as over after this long without a failure. One success is not enough, because the
+/// pool discovers its dead connections one at a time.
 const RECOVERY_PERIOD: Duration = Duration::from_secs(1);
-/// Failures further apart than this are unrelated. Commits are retried at least every 5 s.
-const MAX_GAP: Duration = Duration::from_secs(15);
+/// Failures further apart than this do not count as consecutive. The engine retries a failed commit
+/// at least every 5 s.
+const MAX_FAILURE_GAP: Duration = Duration::from_secs(15);
 /// A failed operation that is not retried within this time no longer keeps an outage open.
-const ABANDONED_AFTER: Duration = Duration::from_secs(60);
-/// This plus the probe interval must be less than [`MAX_GAP`].
+const FAILURE_EXPIRY: Duration = Duration::from_secs(60);
+/// The timeout of a write probe. Together with the probe interval it must stay below
+/// [`MAX_FAILURE_GAP`], so that failed probes count as consecutive.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The error of an operation that the worker stopped waiting for.
@@ -27,7 +30,8 @@ fn timed_out() -> StoreError {
     )
 }
 
-/// A success clears the failures of its own kind and of all kinds ordered before it.
+/// A kind of operation whose failures are tracked separately. A success clears the failures of its
+/// own kind and of all kinds that are ordered before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Operation {
     Store(OperationKind),
@@ -44,13 +48,13 @@ pub(crate) struct StoreMonitor {
 }
 
 impl StoreMonitor {
-    /// `lease` is the duration of a lease.
+    /// Creates a monitor. Its grace period is derived from `lease`, the duration of a shard's lease.
     pub(crate) fn new(lease: Duration) -> StoreMonitor {
         StoreMonitor {
             outage: Mutex::new(None),
             probe_due: AtomicBool::new(false),
-            // A lease that cannot be renewed is paused after the same time.
-            grace: lease.min(MAX_GAP) * 2 / 3,
+            // A lease that cannot be renewed is also paused after two thirds of its duration.
+            grace: lease.min(MAX_FAILURE_GAP) * 2 / 3,
         }
     }
 
@@ -102,14 +106,15 @@ impl StoreMonitor {
     pub(crate) fn persistent_failure(&self) -> Option<String> {
         let outage = self.outage.lock();
         let streak = outage.as_ref()?.streaks.values().rfind(|streak| {
-            streak.last - streak.since >= self.grace && streak.last.elapsed() < MAX_GAP
+            streak.last - streak.since >= self.grace && streak.last.elapsed() < MAX_FAILURE_GAP
         })?;
         Some(streak.cause.clone())
     }
 
     fn record_failure(&self, operation: Operation, error: &StoreError) {
         self.probe_due.store(true, Ordering::Relaxed);
-        // These errors may concern a single space. The probe checks whether they affect all spaces.
+        // Corrupt data and aborted transactions may concern a single space. The probe checks whether
+        // they affect all spaces.
         let is_isolated = operation != Operation::Probe
             && matches!(error, StoreError::Corrupt(_) | StoreError::Aborted(_));
         if is_isolated && matches!(error, StoreError::Corrupt(_)) {
@@ -129,19 +134,21 @@ impl StoreMonitor {
                 healthy_since: None,
             }
         });
-        outage.recent_causes.retain(|_, seen| now - *seen < MAX_GAP);
+        outage
+            .recent_causes
+            .retain(|_, seen| now - *seen < MAX_FAILURE_GAP);
         if outage.recent_causes.insert(cause.clone(), now).is_none() && outage.logged_cause != cause
         {
             tracing::error!(%error, "the database outage has a new cause");
             outage.logged_cause.clone_from(&cause);
         }
         let since = match outage.streaks.get(&operation) {
-            Some(streak) if !is_isolated && now - streak.last < MAX_GAP => streak.since,
+            Some(streak) if !is_isolated && now - streak.last < MAX_FAILURE_GAP => streak.since,
             _ => now,
         };
         outage.streaks.insert(
             operation,
-            Streak {
+            FailureStreak {
                 since,
                 last: now,
                 cause,
@@ -153,12 +160,13 @@ impl StoreMonitor {
     fn record_success(&self, operation: Operation) {
         let mut guard = self.outage.lock();
         let Some(outage) = &mut *guard else { return };
-        // A probe that never reproduced the failure does not show that it has ended.
+        // If no probe has failed during this outage, a successful probe does not show that the outage
+        // has ended.
         if operation == Operation::Probe && !outage.streaks.contains_key(&operation) {
             return;
         }
         outage.streaks.retain(|failing, streak| {
-            *failing > operation && streak.last.elapsed() < ABANDONED_AFTER
+            *failing > operation && streak.last.elapsed() < FAILURE_EXPIRY
         });
         if outage.streaks.is_empty() {
             let since = *outage.healthy_since.get_or_insert_with(Instant::now);
@@ -178,13 +186,13 @@ struct Outage {
     logged_cause: String,
     /// When each cause was last seen, so that alternating causes are logged once each.
     recent_causes: BTreeMap<String, Instant>,
-    streaks: BTreeMap<Operation, Streak>,
+    streaks: BTreeMap<Operation, FailureStreak>,
     healthy_since: Option<Instant>,
 }
 
 /// Consecutive failures of one kind of operation.
 #[derive(Debug)]
-struct Streak {
+struct FailureStreak {
     since: Instant,
     last: Instant,
     cause: String,
@@ -236,9 +244,9 @@ mod tests {
     async fn a_failure_that_is_not_retried_expires() {
         let monitor = monitor();
         fail_for(&monitor, 11, COMMIT, timed_out()).await;
-        advance(MAX_GAP).await;
+        advance(MAX_FAILURE_GAP).await;
         assert_eq!(monitor.persistent_failure(), None);
-        for wait in [ABANDONED_AFTER, RECOVERY_PERIOD] {
+        for wait in [FAILURE_EXPIRY, RECOVERY_PERIOD] {
             advance(wait).await;
             monitor.record(OperationKind::Lease, &Ok(()));
         }

@@ -18,22 +18,25 @@ use tracing::Instrument;
 
 use super::breaker::CircuitBreaker;
 use super::budget::SegmentBudget;
-use super::gathering::Gathering;
+use super::read_barrier::ReadBarrier;
 use super::scan::MIN_INTERVAL;
 use crate::damage::{Damage, DamageQueue};
-use crate::flush_queue::{FlushQueue, Slice};
+use crate::flush_queue::{FlushQueue, FlushWork};
 use crate::random::random_writer_id;
 use crate::scheduling::SpaceLocks;
 use crate::shards::LeaseWatch;
 
-/// Concurrent runs share transactions and checkpoints. Compaction and deletion together lock fewer
-/// spaces than this, so runs waiting for their locks cannot take every slot.
+/// The most concurrent flushes. It is high because concurrent runs share transactions and
+/// checkpoints. It also exceeds the number of spaces that compaction and deletion can lock together,
+/// so flushes that wait for those locks cannot take every slot.
 const CONCURRENCY: usize = 128;
 
-/// The full segments that all runs together hold in memory, and the runs that read at one time.
+/// The memory budget of all flushes together, in full segments. A run reserves a full segment while
+/// it reads, so this is also the most runs that read at once.
 const MEMORY_SEGMENTS: u32 = 8;
 
-/// Bounds memory: a version larger than a segment (up to 15 MiB) is uploaded whole.
+/// The most concurrent flushes of a version that is larger than a segment. Such a version (up to 15
+/// MiB) is uploaded whole, so this limit bounds memory.
 const OVERSIZED_CONCURRENCY: usize = 2;
 
 /// [`Flusher::flush_all`] gives up after this long without progress.
@@ -74,9 +77,9 @@ impl SegmentCounter {
     }
 }
 
-/// What the runs of the job share.
-struct Shared {
-    gathering: Gathering,
+/// The resources that concurrent runs of the flush job share.
+struct FlushResources {
+    read_barrier: ReadBarrier,
     budget: SegmentBudget,
     oversized: Semaphore,
 }
@@ -100,8 +103,8 @@ impl Flusher {
         let job = backup_job("flush", self.policy.max_age).concurrency(CONCURRENCY);
         let context = (
             Arc::clone(self),
-            Arc::new(Shared {
-                gathering: Gathering::default(),
+            Arc::new(FlushResources {
+                read_barrier: ReadBarrier::default(),
                 budget: SegmentBudget::new(MEMORY_SEGMENTS, self.policy.max_bytes),
                 oversized: Semaphore::new(OVERSIZED_CONCURRENCY),
             }),
@@ -110,14 +113,15 @@ impl Flusher {
             job,
             self.queue.spaces(),
             context,
-            |(flusher, shared), space| async move { flusher.flush(space, &shared).await },
+            |(flusher, resources), space| async move { flusher.flush(space, &resources).await },
         );
         let job = Job::new("flush_scan");
         runner.spawn(job, self.queue.shards(), Arc::clone(self), Flusher::scan);
     }
 
-    /// Finds pending versions that the queue does not track. Versions left by a previous owner are
-    /// flushed at once: restarting their timer at every handover could postpone them indefinitely.
+    /// Finds a shard's spaces with unflushed versions, in case the queue does not know of them.
+    /// Versions left by a previous owner are flushed at once: restarting their timer at every
+    /// handover could postpone the flush indefinitely.
     async fn scan(self: Arc<Self>, shard: Shard) -> Result<Next, Error> {
         let Some(lease) = self.leases.for_shard(shard) else {
             return Ok(Next::Done);
@@ -136,49 +140,50 @@ impl Flusher {
         ))
     }
 
-    async fn flush(&self, space: ContentId, shared: &Shared) -> Result<Next, Error> {
+    async fn flush(&self, space: ContentId, resources: &FlushResources) -> Result<Next, Error> {
         let queue = &self.queue;
         let _lock = self.locks.lock(space).await;
         let Some(lease) = self.leases.for_space(&space) else {
             queue.forget(space);
             return Ok(Next::Done);
         };
-        let slice = queue.next_slice(space);
-        let mut reserved = shared.budget.reserve(self.policy.max_bytes).await?;
-        let mut reading = shared.gathering.begin();
+        let work = queue.next_work(space);
+        let mut reserved = resources.budget.reserve(self.policy.max_bytes).await?;
+        let mut reading = resources.read_barrier.begin();
         let backlog = self.store.flush_backlog(&space).await?;
-        // A commit may have changed the read key.
+        // A commit may have changed the read key, which makes the metadata backup outdated.
         if backlog.is_none_or(|backlog| backlog.is_metadata_pending) {
             self.metadata_backups.trigger(space);
         }
-        let Some(slice) = slice else {
+        let Some(work) = work else {
             return Ok(queue.finish(space, 0, None));
         };
         let is_oversized =
             backlog.is_some_and(|backlog| backlog.first_bytes > self.policy.max_bytes);
         let _permit = if is_oversized {
-            // While it waits, it must not hold up ordinary runs.
+            // Leave the read barrier and release the memory while waiting for a permit, so that
+            // ordinary flushes are not held up.
             drop(reading);
-            shared.budget.shrink(&mut reserved, 0);
-            let permit = shared.oversized.acquire().await?;
-            reading = shared.gathering.begin();
+            resources.budget.shrink(&mut reserved, 0);
+            let permit = resources.oversized.acquire().await?;
+            reading = resources.read_barrier.begin();
             Some(permit)
         } else {
             None
         };
         let on_packed = |bytes| {
-            shared.budget.shrink(&mut reserved, bytes);
-            reading.gather()
+            resources.budget.shrink(&mut reserved, bytes);
+            reading.finish_and_wait()
         };
         let write = Box::pin(self.write_segment(&lease, space, on_packed));
         let Some(flushed) = self.leases.while_valid(lease, write).await.transpose()? else {
             // The next run checks the lease again.
             return Ok(Next::Continue);
         };
-        Ok(match slice {
-            Slice::Full(_) if flushed.has_more => queue.finish(space, flushed.bytes, None),
-            Slice::Full(bytes) => queue.finish(space, bytes, None),
-            Slice::Drain(mark) => {
+        Ok(match work {
+            FlushWork::Full(_) if flushed.has_more => queue.finish(space, flushed.bytes, None),
+            FlushWork::Full(bytes) => queue.finish(space, bytes, None),
+            FlushWork::Drain(mark) => {
                 let mark = mark.or(backlog.map(|backlog| backlog.last));
                 let is_unreached = |mark: &u64| flushed.next.is_some_and(|next| next <= *mark);
                 queue.finish(space, 0, mark.filter(is_unreached))
@@ -186,7 +191,8 @@ impl Flusher {
         })
     }
 
-    /// Awaits `on_packed`, with the size of the segment, before it writes anything.
+    /// Packs the space's next unflushed versions into a segment and writes it to the bucket. Before
+    /// writing, awaits `on_packed` with the segment's size in bytes.
     async fn write_segment<F: Future<Output = ()>>(
         &self,
         lease: &Lease,
@@ -223,9 +229,9 @@ impl Flusher {
         Ok(flushed)
     }
 
-    /// Backs up everything committed before this call, with one attempt per space. Returns false if
-    /// a space failed or stalled, or a lease was paused or ended. The jobs keep retrying either
-    /// way.
+    /// Backs up everything committed before this call, with one attempt per space. Returns false if a
+    /// space's backup failed or stalled, or if a lease was paused or ended. The background jobs keep
+    /// retrying whatever is left.
     pub(super) async fn flush_all(&self) -> bool {
         let leases = self.leases.current().clone();
         self.breaker.close();

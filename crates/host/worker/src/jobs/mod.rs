@@ -13,7 +13,6 @@ mod compact;
 mod control;
 mod copy_files;
 mod flush;
-mod gathering;
 mod gc;
 mod lag;
 mod metadata;
@@ -21,6 +20,7 @@ mod orphans;
 mod passes;
 mod pause;
 mod queues;
+mod read_barrier;
 mod repair;
 mod restore;
 mod scan;
@@ -33,7 +33,7 @@ use jobs::{Job, Queue, Runner};
 use store::{Holder, RetentionClock, Store};
 use tokio::time::{Duration, timeout};
 
-use crate::accounts::{Accounts, UploadBudget};
+use crate::accounts::{Accounts, UploadBudget, UsageThreshold};
 use crate::batcher::Batcher;
 use crate::config::WorkerConfig;
 use crate::connection::RouterHandle;
@@ -63,7 +63,7 @@ use scrub::Scrubber;
 /// How long shutdown waits for running compaction and deletion steps before cancelling them.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(2);
 
-/// How long deleted contents stay in SQLite's files.
+/// How often disk space is reclaimed, which bounds how long deleted contents stay in SQLite's files.
 const RECLAIM_INTERVAL: Duration = Duration::from_secs(15);
 
 /// The longest time for which backups are skipped after the bucket was found to be down.
@@ -90,7 +90,7 @@ pub(crate) struct JobSetup {
     pub(crate) accounts: Arc<Accounts>,
 }
 
-/// The running jobs. Dropping this cancels them.
+/// The running jobs. Dropping this value cancels them.
 pub(crate) struct Jobs {
     /// The jobs that run until the final flush has finished.
     backup: Runner,
@@ -138,11 +138,12 @@ impl Jobs {
             delete_space: queues.delete_space.clone(),
             passes: queues.passes.clone(),
         };
-        // The job retries a failure.
+        // Ignore a failure: the outbox job reads the outbox again once it has started.
         let _ = outbox.read().await;
 
         let backup = Runner::new(metrics.jobs.clone());
-        // Flush and compaction share a segment counter, and a deletion must not overlap a write.
+        // The jobs share the space locks, because a deletion must not overlap a write. Flush and
+        // compaction also share the segment counter.
         let locks = SpaceLocks::default();
         let segments = SegmentCounter::new(metrics.segments_written.clone());
         let cooldown = config.flush_after.min(MAX_BREAKER_COOLDOWN);
@@ -213,7 +214,7 @@ impl Jobs {
             retention: retention.clone(),
             compact_after: config.compact_after,
             segment_bytes: config.segment_bytes,
-            gathering: gathering::Gathering::default(),
+            read_barrier: read_barrier::ReadBarrier::default(),
             budget: budget::SegmentBudget::new(
                 compact::MEMORY_SEGMENTS,
                 config.segment_bytes as u64,
@@ -296,7 +297,8 @@ impl Jobs {
         }
     }
 
-    /// Starts the monitor's write probe, and the reclaiming of disk space. `store` must not report to `monitor`.
+    /// Starts the jobs that probe the database for the monitor and reclaim disk space. `store` must
+    /// be a handle without the monitor's middleware.
     pub(crate) fn spawn_database_jobs(&self, monitor: Arc<StoreMonitor>, store: Arc<Store>) {
         self.maintenance.spawn_periodic(
             Job::new("reclaim_disk"),
@@ -319,7 +321,11 @@ impl Jobs {
     pub(crate) async fn stop_maintenance(&self) {
         let _ = timeout(SHUTDOWN_GRACE, self.pause.shut_down()).await;
         self.maintenance.stop().await;
-        let _ = timeout(SHUTDOWN_GRACE, self.accounts.record_usage(true)).await;
+        let _ = timeout(
+            SHUTDOWN_GRACE,
+            self.accounts.record_usage(UsageThreshold::Any),
+        )
+        .await;
     }
 
     /// Backs up everything committed so far, and returns whether that succeeded.

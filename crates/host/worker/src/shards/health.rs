@@ -9,15 +9,18 @@ use store::{ClusterSnapshot, Rank, WorkerStatus};
 use tokio::sync::watch;
 use tokio::time::Duration;
 
-use super::hysteresis::Hysteresis;
+use super::hysteresis::{Fault, Hysteresis};
 
-/// The longest wait of a worker that keeps relapsing, in lease periods.
+/// The longest time for which a worker with a recurring fault stays out of service after the fault
+/// ends, in lease periods.
 const MAX_WAIT_PERIODS: u32 = 32;
 
 pub(super) struct Health {
-    /// One entry for each rank that a fault leads to, from best to worst.
+    /// The state of each kind of fault, with the rank that it gives the worker, from the best rank to
+    /// the worst.
     faults: [(Rank, Hysteresis); 2],
-    /// Until the worker has been healthy once, its rank follows its faults without a delay.
+    /// Whether the worker has never been healthy. A new worker's rank follows its faults without a
+    /// delay.
     is_new: bool,
     cause: watch::Sender<Option<String>>,
     gauge: IntGauge,
@@ -35,38 +38,49 @@ impl Health {
         }
     }
 
-    /// Why the worker takes no shards, while that is so.
+    /// Returns a receiver of the reason why the worker takes no shards. The value is `None` while it
+    /// takes shards.
     pub(super) fn cause(&self) -> watch::Receiver<Option<String>> {
         self.cause.subscribe()
     }
 
-    /// Records that other workers took this one's leases, so it alone had stopped serving.
+    /// Records that other workers took over this worker's leases. That shows a fault of this worker
+    /// alone, so it leaves service at once.
     pub(super) fn record_takeover(&mut self) {
         self.faults[1].1.leave();
     }
 
-    /// The rank that the worker `own` should publish.
+    /// Updates the fault states from `snapshot`, and returns the rank that this worker should
+    /// publish. `own` is this worker's entry in the snapshot.
     pub(super) fn decide(&mut self, snapshot: &ClusterSnapshot, own: &WorkerStatus) -> Rank {
         let fault = snapshot.worker_fault(own.info.id);
         let current = fault.as_ref().map_or(Rank::Healthy, |(rank, _)| *rank);
         let others = || {
             let others = snapshot.workers.iter();
-            others.filter(|it| it.info.id != own.info.id && !it.is_draining)
+            others.filter(|worker| worker.info.id != own.info.id && !worker.is_draining)
         };
-        let is_outranked = |rank| others().any(|it| it.rank < rank);
+        let is_outranked = |rank| others().any(|worker| worker.rank < rank);
         let faults: Vec<_> = others()
-            .map(|it| (it.info.id, snapshot.worker_fault(it.info.id)))
+            .map(|worker| (worker.info.id, snapshot.worker_fault(worker.info.id)))
             .collect();
-        // Without a front-end, nothing shows whether a link has recovered.
+        // Only front-ends report whether a worker's link works. While there is none, a worker that is
+        // out of service for that fault stays out.
         let is_unobserved = !snapshot.processes.is_empty() && snapshot.fronts().next().is_none();
         for (rank, state) in &mut self.faults {
-            let is_pending = is_unobserved && *rank == Rank::NoSync && state.is_out();
+            let is_pending = is_unobserved && *rank == Rank::NoSync && state.is_out_of_service();
             let has_fault = current == *rank;
             let is_shared = faults
                 .iter()
                 .all(|(id, fault)| snapshot.proven_rank(*id, fault.clone()) >= *rank);
-            state.observe(has_fault || is_pending, is_shared);
-            // A worker that starts during an outage of the bucket is as good as the others.
+            state.observe(if !has_fault && !is_pending {
+                Fault::Absent
+            } else if is_shared {
+                Fault::Shared
+            } else {
+                Fault::Local
+            });
+            // If every other worker has a fault too, the bucket is probably down, and a new worker
+            // without the bucket is no worse than they are.
             let is_outage =
                 *rank == Rank::NoBucket && faults.iter().all(|(_, fault)| fault.is_some());
             if has_fault && self.is_new && !is_outage {
@@ -76,7 +90,10 @@ impl Health {
                 state.end_wait();
             }
         }
-        let worst = self.faults.iter().rfind(|(_, state)| state.is_out());
+        let worst = self
+            .faults
+            .iter()
+            .rfind(|(_, state)| state.is_out_of_service());
         let rank = worst.map_or(Rank::Healthy, |(rank, _)| *rank);
         let cause = is_outranked(rank).then(|| match fault {
             Some((_, cause)) => cause,
@@ -106,7 +123,7 @@ mod tests {
 
     const PERIOD: Duration = Duration::from_secs(15);
 
-    /// Workers that decide once a second, and front-ends.
+    /// A simulated cluster of front-ends and workers. Each worker decides its rank once a second.
     struct Cluster {
         snapshot: ClusterSnapshot,
         workers: Vec<Health>,
@@ -120,7 +137,10 @@ mod tests {
                 workers: Vec::new(),
             };
             for index in 0..workers + fronts {
-                (cluster.snapshot.processes).push((Holder([index; 16]), ProcessReport::default()));
+                cluster
+                    .snapshot
+                    .processes
+                    .push((Holder([index; 16]), ProcessReport::default()));
             }
             for index in 0..workers {
                 let gauge = IntGauge::new("unhealthy", "unhealthy").unwrap();
@@ -164,7 +184,11 @@ mod tests {
                     self.snapshot.workers[index].rank = rank;
                 }
             }
-            self.snapshot.workers.iter().map(|it| it.rank).collect()
+            self.snapshot
+                .workers
+                .iter()
+                .map(|worker| worker.rank)
+                .collect()
         }
     }
 
@@ -190,7 +214,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn an_unreachable_worker_yields_to_one_that_only_lacks_the_bucket() {
         let mut cluster = Cluster::start(2, 1).await;
-        (cluster.report(0).bucket, cluster.report(1).bucket) = (failing(), BucketHealth::Working);
+        cluster.report(0).bucket = failing();
+        cluster.report(1).bucket = BucketHealth::Working;
         assert_eq!(cluster.run(15).await, [NoBucket, Healthy]);
         cluster.link(2, &[0]);
         assert_eq!(cluster.run(15).await, [NoBucket, NoSync]);
@@ -216,7 +241,8 @@ mod tests {
         assert_eq!(cluster.run(60).await, [NoSync, Healthy]);
         cluster.link(2, &[]);
         assert_eq!(cluster.run(60).await, [NoSync, Healthy]);
-        (cluster.report(1).fault, cluster.report(2).links) = (None, None);
+        cluster.report(1).fault = None;
+        cluster.report(2).links = None;
         assert_eq!(cluster.run(60).await, [NoSync, Healthy]);
     }
 

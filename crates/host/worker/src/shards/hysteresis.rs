@@ -2,21 +2,35 @@
 
 use tokio::time::{Duration, Instant};
 
-/// Time without the fault cancels this fraction of the time with it. A fault that is present more than a
-/// fifth of the time therefore adds up.
+/// The accumulated time with the fault shrinks by the time without the fault, divided by this number.
+/// The total therefore grows if the fault is present more than a fifth of the time.
 const DECAY_DIVISOR: u32 = 4;
 
-/// A fault within this many waits of a return is a relapse.
+/// Leaving service again counts as a relapse if it happens within this multiple of the current wait
+/// after returning to service.
 const RELAPSE_WAITS: u32 = 4;
 
-/// Whether a process is out of service because of one kind of fault.
+/// Whether a process has a fault, and whether the other processes have it too.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fault {
+    /// The process does not have the fault.
+    Absent,
+    /// The process has the fault, and another process may not have it.
+    Local,
+    /// All processes have the fault. It takes no process out of service, but a process that is
+    /// already out of service stays out.
+    Shared,
+}
+
+/// Decides whether a process is out of service because of one kind of fault, and keeps that decision
+/// stable when the fault comes and goes.
 #[derive(Debug)]
 pub struct Hysteresis {
     period: Duration,
     max_wait: Duration,
-    /// How long the fault must be absent for a return.
+    /// How long the fault must be absent before the process returns to service.
     wait: Duration,
-    /// The recent time with the fault.
+    /// The accumulated time with the fault, which decays while the fault is absent.
     total: Duration,
     observed_at: Option<Instant>,
     /// While out of service, when the fault was last seen.
@@ -25,8 +39,9 @@ pub struct Hysteresis {
 }
 
 impl Hysteresis {
-    /// A process in service. It leaves once its time with the fault adds up to `period`, and returns
-    /// after as long without it. Each relapse doubles that wait, up to `max_wait`.
+    /// Creates the state of a process that is in service. The process leaves service once its time
+    /// with the fault adds up to `period`, and returns after `period` without the fault. Each relapse
+    /// doubles the wait before returning, up to `max_wait`.
     pub fn new(period: Duration, max_wait: Duration) -> Hysteresis {
         Hysteresis {
             period,
@@ -40,24 +55,28 @@ impl Hysteresis {
     }
 
     /// Whether the process is out of service.
-    pub fn is_out(&self) -> bool {
+    pub fn is_out_of_service(&self) -> bool {
         self.failed_at.is_some()
     }
 
-    /// Records whether the process has had the fault since the previous call. A fault that `is_shared`
-    /// with all others takes no process out of service, but keeps it out.
-    pub fn observe(&mut self, has_fault: bool, is_shared: bool) {
+    /// Records whether the process has had the fault since the previous call, and updates the
+    /// decision.
+    pub fn observe(&mut self, fault: Fault) {
         let now = Instant::now();
-        // A gap between observations shows nothing about the fault.
+        // Ignore a gap of `period` or more between observations, because it is unknown whether the
+        // fault was present during the gap.
         let elapsed = self.observed_at.replace(now).map(|at| now - at);
-        let elapsed = elapsed.filter(|it| *it < self.period).unwrap_or_default();
+        let elapsed = elapsed
+            .filter(|elapsed| *elapsed < self.period)
+            .unwrap_or_default();
         match self.failed_at {
-            Some(_) if has_fault => self.failed_at = Some(now),
+            Some(_) if fault != Fault::Absent => self.failed_at = Some(now),
             Some(at) if now - at >= self.wait => {
-                (self.failed_at, self.returned_at) = (None, Some(now))
+                self.failed_at = None;
+                self.returned_at = Some(now);
             }
             Some(_) => {}
-            None if has_fault && !is_shared => self.total += elapsed,
+            None if fault == Fault::Local => self.total += elapsed,
             None => self.total = self.total.saturating_sub(elapsed / DECAY_DIVISOR),
         }
         if self.total >= self.period {
@@ -69,8 +88,9 @@ impl Hysteresis {
     pub fn leave(&mut self) {
         let now = Instant::now();
         if self.failed_at.replace(now).is_none() {
-            let is_relapse =
-                (self.returned_at).is_some_and(|at| now - at < self.wait * RELAPSE_WAITS);
+            let is_relapse = self
+                .returned_at
+                .is_some_and(|at| now - at < self.wait * RELAPSE_WAITS);
             self.wait = if is_relapse {
                 self.max_wait.min(self.wait * 2)
             } else {
@@ -80,7 +100,7 @@ impl Hysteresis {
         self.total = Duration::ZERO;
     }
 
-    /// Returns the process to service without a wait. Call it when no other process serves better.
+    /// Returns the process to service without a wait. Call this when no other process serves better.
     pub fn end_wait(&mut self) {
         self.failed_at = None;
     }
@@ -93,33 +113,43 @@ mod tests {
     const PERIOD: Duration = Duration::from_secs(15);
 
     /// Observes once a second, and returns whether the process is out afterwards.
-    async fn run(state: &mut Hysteresis, seconds: u32, has_fault: bool) -> bool {
+    async fn run(state: &mut Hysteresis, seconds: u32, fault: Fault) -> bool {
         for _ in 0..seconds {
             tokio::time::advance(Duration::from_secs(1)).await;
-            state.observe(has_fault, false);
+            state.observe(fault);
         }
-        state.is_out()
+        state.is_out_of_service()
     }
 
     #[tokio::test(start_paused = true)]
     async fn an_intermittent_fault_adds_up_and_a_rare_one_does_not() {
         let mut state = Hysteresis::new(PERIOD, PERIOD);
         for _ in 0..20 {
-            assert!(!run(&mut state, 10, true).await && !run(&mut state, 50, false).await);
+            assert!(
+                !run(&mut state, 10, Fault::Local).await
+                    && !run(&mut state, 50, Fault::Absent).await
+            );
         }
-        assert!(!run(&mut state, 12, true).await && !run(&mut state, 10, false).await);
+        assert!(
+            !run(&mut state, 12, Fault::Local).await && !run(&mut state, 10, Fault::Absent).await
+        );
         for _ in 0..20 {
-            assert!(run(&mut state, 12, true).await && run(&mut state, 10, false).await);
+            assert!(
+                run(&mut state, 12, Fault::Local).await && run(&mut state, 10, Fault::Absent).await
+            );
         }
-        assert!(!run(&mut state, 5, false).await);
+        assert!(!run(&mut state, 5, Fault::Absent).await);
     }
 
     #[tokio::test(start_paused = true)]
     async fn each_relapse_doubles_the_wait_until_the_process_has_served_for_long() {
         let mut state = Hysteresis::new(PERIOD, 4 * PERIOD);
         for (wait, in_service) in [(15, 1), (30, 1), (60, 1), (60, 240), (15, 1)] {
-            assert!(run(&mut state, 16, true).await && run(&mut state, wait - 1, false).await);
-            assert!(!run(&mut state, in_service, false).await);
+            assert!(
+                run(&mut state, 16, Fault::Local).await
+                    && run(&mut state, wait - 1, Fault::Absent).await
+            );
+            assert!(!run(&mut state, in_service, Fault::Absent).await);
         }
     }
 }

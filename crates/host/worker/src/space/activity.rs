@@ -3,9 +3,10 @@
 use engine::{Engine, MemoryEstimate, Millis};
 use tokio::time::{Duration, Instant};
 
-use crate::accounts::{MemoryShare, Pressure, Usage};
+use crate::accounts::{MemoryShare, MemoryUsage, Pressure};
 
-/// Estimated memory overhead of a space's task and of each connection.
+/// The estimated memory overhead of a space's task, in bytes. [`CONNECTION_BYTES`] is added for each
+/// connection.
 const TASK_BYTES: usize = 16 << 10;
 const CONNECTION_BYTES: usize = 4 << 10;
 
@@ -70,7 +71,8 @@ impl Activity {
         self.last_active = self.clock.now();
     }
 
-    /// Call after each event. Reports memory usage if a report is due.
+    /// Updates the idle timer, and reports memory usage if a report is due. Call this after each
+    /// engine event.
     pub(super) fn update(&mut self, engine: &Engine, is_idle: bool) {
         let has_changed = is_idle != self.idle_since.is_some();
         if has_changed {
@@ -88,7 +90,7 @@ impl Activity {
         self.reported_at = self.clock.now();
         self.is_report_stale = false;
         let MemoryEstimate { bytes, reclaimable } = engine.memory();
-        self.memory.report(Usage {
+        self.memory.report(MemoryUsage {
             bytes: bytes + TASK_BYTES + engine.peer_count() * CONNECTION_BYTES,
             reclaimable,
             resident: engine.resident_memory(),
@@ -102,7 +104,8 @@ impl Activity {
         self.memory.pressure().await
     }
 
-    /// Counts a response to memory pressure: `evict`, `disconnect` or `shrink`.
+    /// Increments the metric of responses to memory pressure. `action` is `evict`, `disconnect` or
+    /// `shrink`.
     pub(super) fn count_reclaim(&self, action: &str) {
         self.memory.count_reclaim(action);
     }

@@ -5,7 +5,7 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use engine::{Effect, Event, Metric, Millis, PeerId, Room};
+use engine::{Effect, Event, Metric, Millis, PeerId, StorageGrant};
 use futures::future::{BoxFuture, FutureExt};
 use futures::stream::{FuturesUnordered, StreamExt};
 use link::ToFront;
@@ -28,8 +28,9 @@ use crate::scheduling::Submitter;
 use crate::shards::LeaseWatch;
 use crate::verify::{NoteVerifier, VersionVerifier};
 
-/// The store returns a collection's name with each of its versions, and the protocol does not limit
-/// its length. A space with a name of more bytes than this shares no express group.
+/// A space with a collection name longer than this many bytes does not use the batcher's express
+/// lane. The store returns the name with each version, and the protocol does not limit its length, so
+/// such a space's queries may be expensive.
 const MAX_EXPRESS_NAME_BYTES: usize = 1 << 10;
 
 /// The process-wide components to which executors delegate.
@@ -68,16 +69,17 @@ pub(super) struct Executor {
     account: Arc<SpaceAccount>,
     files: FileEffects,
     in_flight: FuturesUnordered<BoxFuture<'static, Event>>,
-    /// The peers that count a file as kept only after asking about it.
+    /// The peers that consider a file kept only after they have asked the host about it. Their
+    /// versions may be stored even if the files do not fit.
     file_checkers: HashSet<PeerId>,
-    passes: Passes,
+    passes: PassCommitState,
     cost: Cost,
     trace: WriteTrace,
 }
 
 /// Whether the space can contain passes, and whether a commit is changing them.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Passes {
+enum PassCommitState {
     NotACarrySpace,
     Unchanged,
     /// The commit in flight may change passes.
@@ -114,9 +116,9 @@ impl Executor {
             in_flight: FuturesUnordered::new(),
             file_checkers: HashSet::new(),
             passes: if stored.policy.is_carry_space {
-                Passes::Unchanged
+                PassCommitState::Unchanged
             } else {
-                Passes::NotACarrySpace
+                PassCommitState::NotACarrySpace
             },
             trace: WriteTrace::default(),
         }
@@ -148,6 +150,11 @@ impl Executor {
         }
     }
 
+    /// Forgets a peer that has left.
+    pub(super) fn forget_peer(&mut self, peer: PeerId) {
+        self.file_checkers.remove(&peer);
+    }
+
     /// Notes that a device has connected to the space.
     pub(super) fn record_connection(&self) {
         self.connections.record(self.space);
@@ -158,7 +165,7 @@ impl Executor {
     }
 
     pub(super) fn is_committing_passes(&self) -> bool {
-        self.passes == Passes::Committing
+        self.passes == PassCommitState::Committing
     }
 
     /// The result of the next effect to finish. Pending while none is in flight. Cancel-safe.
@@ -167,13 +174,14 @@ impl Executor {
             return std::future::pending().await;
         };
         if self.is_committing_passes() && matches!(event, Event::Committed { .. }) {
-            self.passes = Passes::Unchanged;
+            self.passes = PassCommitState::Unchanged;
         }
         event
     }
 
-    /// Starts an asynchronous effect, or translates a synchronous one for the caller. `meter` is
-    /// that of the peer for which the effect reads versions or a file, unless the peer has left.
+    /// Starts an asynchronous effect, or returns the action that the caller must perform for a
+    /// synchronous effect. For an effect that reads versions or a file for a peer, `meter` is that
+    /// peer's meter, or `None` if the peer has left.
     pub(super) fn execute(
         &mut self,
         effect: Effect,
@@ -213,10 +221,11 @@ impl Executor {
                     drop(span);
                     let valid: Vec<_> = outcomes.results.iter().flatten().collect();
                     let room = if is_new && !valid.is_empty() {
-                        // Boxed, because its state is large and most messages are small.
+                        // Box the future, because it is large and would otherwise enlarge the future
+                        // of every verification.
                         Box::pin(account.admit(&valid, with_files, principal)).await
                     } else {
-                        Room::All
+                        StorageGrant::All
                     };
                     Event::Verified {
                         room,
@@ -272,9 +281,10 @@ impl Executor {
                 Event::VersionsRead { job, versions }
             }),
             Effect::Commit { job, batch } => {
-                let has_passes = self.passes != Passes::NotACarrySpace && may_change_passes(&batch);
+                let has_passes =
+                    self.passes != PassCommitState::NotACarrySpace && may_change_passes(&batch);
                 if has_passes {
-                    self.passes = Passes::Committing;
+                    self.passes = PassCommitState::Committing;
                 }
                 if cost == Cost::Bounded {
                     self.cost = cost_of(batch.inserts.iter().map(|row| &row.collection));
@@ -328,14 +338,16 @@ impl Executor {
         }
     }
 
-    /// Adds `work` to the work in flight, which leaves no action for the caller.
+    /// Adds `work` to the effects in flight. Always returns `None`, so that [`Executor::execute`] can
+    /// return the result directly.
     fn start(&mut self, work: impl Future<Output = Event> + Send + 'static) -> Option<Action> {
         self.in_flight.push(Box::pin(work));
         None
     }
 
-    /// Withholds the result while the lease is not valid. The result could then contain a new
-    /// owner's commits, and this engine would not know which members that owner has removed.
+    /// Like [`Executor::start`], but holds back the result of `read` while the lease is not valid.
+    /// Such a result could contain a new owner's commits, and this engine would not know which
+    /// members that owner has removed.
     fn start_fenced(
         &mut self,
         read: impl Future<Output = Event> + Send + 'static,

@@ -32,9 +32,9 @@ use crate::hosting::UserTracker;
 use crate::metrics::WorkerMetrics;
 use crate::shards::{LeaseWatch, ShardGuard};
 
-/// A load that takes longer than this starts again if the space's row changes, so that a suspension
-/// does not wait for it.
-const LONG_LOAD: Duration = Duration::from_secs(1);
+/// Once loading a space has taken this long, a change to the space's row restarts the load. A
+/// suspension therefore need not wait for a long load to finish.
+const LONG_LOAD_THRESHOLD: Duration = Duration::from_secs(1);
 
 /// Opens and runs the spaces of a worker.
 pub(crate) struct SpaceOpener {
@@ -79,14 +79,16 @@ impl SpaceOpener {
         inputs: &mut mpsc::Receiver<Input>,
         to_front: LinkSender<ToFront>,
     ) {
-        // Boxed separately, so that a running space does not retain the opening future's memory.
+        // Box the two futures separately, so that a running space does not retain the memory of the
+        // future that opened it.
         let opened = Box::pin(self.open_on_demand(space, inputs, to_front)).await;
         if let Some((task, joining)) = opened {
             Box::pin(task.run(inputs, joining)).await;
         }
     }
 
-    /// Returns the task and the inputs that waited for it, or `None` if no peer needs the space.
+    /// Waits for a join or a restore request, and opens the space. Returns the space's task and the
+    /// inputs that waited for it, or `None` if nothing needs the space.
     async fn open_on_demand(
         &self,
         space: ContentId,
@@ -114,12 +116,12 @@ impl SpaceOpener {
                     self.metrics.space_open_duration.observe(seconds);
                     return Some((task, waiters.joining));
                 }
-                Err(NotOpened::Rejected(rejection)) => {
+                Err(OpenError::Rejected(rejection)) => {
                     self.count_open(&span, result_label(rejection));
                     waiters.reject(rejection, &to_front).await;
                 }
-                Err(NotOpened::Interrupted) => {}
-                Err(NotOpened::LinkDown) => return None,
+                Err(OpenError::Interrupted) => {}
+                Err(OpenError::LinkDown) => return None,
             }
         }
     }
@@ -131,7 +133,7 @@ impl SpaceOpener {
         waiters: &mut Waiters,
         inputs: &mut mpsc::Receiver<Input>,
         to_front: &LinkSender<ToFront>,
-    ) -> Result<Box<SpaceTask>, NotOpened> {
+    ) -> Result<Box<SpaceTask>, OpenError> {
         let config = &self.config;
         let lease = guard.lease();
         let storage = &self.services.storage;
@@ -141,14 +143,16 @@ impl SpaceOpener {
             if bytes > config.max_space_bytes() {
                 return Err(Rejection::TooLarge.into());
             }
-            // A large reservation must not wait for all other spaces to close.
+            // Reserve extra memory for loading only up to half of the budget, so that a large space
+            // need not wait for all other spaces to close.
             let with_peak = bytes.saturating_add(HistoryLoader::peak_bytes(&measured.size));
             let reserved = with_peak.min(config.space_memory / 2).max(bytes);
             let mut memory = measured.account.request_memory(reserved);
             waiters
-                .wait_for(&mut memory, inputs, config.memory_wait_timeout)
+                .wait_for_memory(&mut memory, inputs, config.memory_wait_timeout)
                 .await?;
-            // Registered before the state is read, so that the task learns of every later change.
+            // Register the space before reading its state, so that the task learns of every later
+            // change.
             let registration = self.open_spaces.register(space);
             let loaded = tokio::select! {
                 biased;
@@ -156,7 +160,7 @@ impl SpaceOpener {
                 () = memory.evicted() => return Err(Rejection::from(Close::TryAgainLater).into()),
                 interruption = waiters.interruption(inputs) => return Err(interruption),
             };
-            Ok::<_, NotOpened>((measured, memory, registration, loaded))
+            Ok::<_, OpenError>((measured, memory, registration, loaded))
         };
         let (MeasuredSpace { account, .. }, memory, registration, LoadedSpace { stored, judge }) = tokio::select! {
             loaded = load => loaded?,
@@ -196,6 +200,7 @@ impl SpaceOpener {
         }
         let recorder = self.services.users.clone();
         let users = recorder.map(|recorder| UserTracker::new(recorder, space, lease, &mut engine));
+        let is_idle = !needs_restore;
         let task = SpaceTask::new(
             engine,
             guard,
@@ -208,7 +213,7 @@ impl SpaceOpener {
                 needs_restore,
                 config.pull_interval,
             ),
-            Activity::new(self.clock, config.idle_timeout, memory, !needs_restore),
+            Activity::new(self.clock, config.idle_timeout, memory, is_idle),
             SpaceMetrics::new(Arc::clone(&self.metrics)),
         );
         Ok(task.with_users(users))
@@ -237,16 +242,16 @@ struct Waiters {
 }
 
 /// Why an attempt to open a space ended.
-enum NotOpened {
+enum OpenError {
     Rejected(Rejection),
     /// All waiting peers have disconnected, or the space's row has changed.
     Interrupted,
     LinkDown,
 }
 
-impl From<Rejection> for NotOpened {
-    fn from(rejection: Rejection) -> NotOpened {
-        NotOpened::Rejected(rejection)
+impl From<Rejection> for OpenError {
+    fn from(rejection: Rejection) -> OpenError {
+        OpenError::Rejected(rejection)
     }
 }
 
@@ -278,7 +283,7 @@ impl Waiters {
     fn handle(&mut self, input: Input) {
         match input {
             join @ (Input::Join(_) | Input::Restore { .. }) => self.joining.push_back(join),
-            // The hosting state is loaded when the space opens.
+            // Nothing needs disconnecting: the space reads its current hosting state when it opens.
             Input::Disconnect { done, .. } => {
                 let _ = done.send(());
             }
@@ -287,18 +292,20 @@ impl Waiters {
             Input::Leave { connection } => self.joining.retain(
                 |input| !matches!(input, Input::Join(authenticated) if authenticated.connection == connection),
             ),
-            // These come from connections that are already closed.
+            // No peer has been admitted yet, so these inputs come from connections that are already
+            // closed.
             Input::Message { .. } | Input::Barrier(..) | Input::Credit { .. } => {}
         }
     }
 
-    /// Waits for memory while there are waiters, for at most `limit`.
-    async fn wait_for(
+    /// Waits until the space's memory is granted, and handles `inputs` meanwhile. Fails after
+    /// `limit`, or once nothing is waiting for the space any more.
+    async fn wait_for_memory(
         &mut self,
         share: &mut MemoryShare,
         inputs: &mut mpsc::Receiver<Input>,
         limit: Duration,
-    ) -> Result<(), NotOpened> {
+    ) -> Result<(), OpenError> {
         let deadline = tokio::time::sleep(limit);
         tokio::pin!(deadline);
         while !self.is_empty() {
@@ -306,34 +313,37 @@ impl Waiters {
                 biased;
                 () = share.granted() => return Ok(()),
                 input = inputs.recv() => match input {
-                    // The space may have been marked as damaged since it was measured.
+                    // Start again, because the space may have been marked as damaged since its size
+                    // was read.
                     Some(Input::Disconnect { cause: DisconnectCause::RestoreNeeded, done }) => {
                         let _ = done.send(());
                         break;
                     }
                     Some(input) => self.handle(input),
-                    None => return Err(NotOpened::LinkDown),
+                    None => return Err(OpenError::LinkDown),
                 },
                 () = &mut deadline => return Err(Rejection::from(Close::TryAgainLater).into()),
             }
         }
-        Err(NotOpened::Interrupted)
+        Err(OpenError::Interrupted)
     }
 
-    /// Handles the inputs of a long load until one of them ends it. Cancel-safe.
-    async fn interruption(&mut self, inputs: &mut mpsc::Receiver<Input>) -> NotOpened {
-        tokio::time::sleep(LONG_LOAD).await;
+    /// Waits for [`LONG_LOAD_THRESHOLD`], and then handles inputs until one requires aborting the
+    /// space's load. Returns the reason to abort. Cancel-safe.
+    async fn interruption(&mut self, inputs: &mut mpsc::Receiver<Input>) -> OpenError {
+        tokio::time::sleep(LONG_LOAD_THRESHOLD).await;
         while let Some(input) = inputs.recv().await {
             match input {
                 Input::Disconnect { done, .. } => {
                     let _ = done.send(());
-                    return NotOpened::Interrupted;
+                    return OpenError::Interrupted;
                 }
-                // The load may have read the files already.
+                // Keep the request for the space's task, because the load may already have read the
+                // pending files.
                 Input::RescanFiles => self.joining.push_back(input),
                 input => self.handle(input),
             }
         }
-        NotOpened::LinkDown
+        OpenError::LinkDown
     }
 }

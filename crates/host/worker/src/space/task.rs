@@ -1,6 +1,6 @@
 //! The event loop of one open space.
 //!
-//! It receives peers' input over a bounded channel, feeds the engine one event at a time, and
+//! The loop receives peers' input over a bounded channel, feeds the engine one event at a time, and
 //! dispatches the resulting effects.
 
 use std::collections::VecDeque;
@@ -22,11 +22,12 @@ use super::input::{AuthenticatedPeer, Input};
 use super::metrics::SpaceMetrics;
 use super::peers::{Peers, to_connection_id, to_peer_id};
 use super::sockets::Admission;
-use crate::accounts::Pressure;
+use crate::accounts::{Membership, Pressure};
 use crate::hosting::UserTracker;
 use crate::shards::ShardGuard;
 
-/// The minimum cost of an event for cooperative yielding, in bytes.
+/// The minimum cost that an event counts toward the task's budget for yielding to the runtime, in
+/// bytes.
 const MIN_EVENT_WEIGHT: usize = 4 << 10;
 
 /// How long a space may take to finish its work in flight before it closes.
@@ -35,8 +36,9 @@ const FINISH_TIMEOUT: Duration = Duration::from_secs(5);
 /// If restoring the access history takes longer, joining peers are told to redial (08 §15).
 const ADMISSION_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How often a restore checks for shutdown. Peers also wait this long for the full restore, which
-/// usually suffices and saves them from resending versions that the bucket has.
+/// How often a restore checks for shutdown. Joining peers also wait this long for the restore to
+/// complete before they are admitted. That is usually enough, and saves them from resending versions
+/// that the bucket has.
 const RESTORE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long the loop sleeps when no timer is set.
@@ -57,14 +59,16 @@ pub(super) struct SpaceTask {
     bucket_reader: BucketReader,
     activity: Activity,
     peers: Peers,
-    /// `None` if hosting is disabled.
+    /// Counts the space's writers and readers. `None` if the host does not offer subscriptions.
     users: Option<UserTracker>,
-    /// Dropped last, so that the space counts as open until it has released everything.
+    /// This field is last so that it is dropped last. The space then counts as open until it has
+    /// released everything else.
     metrics: SpaceMetrics,
 }
 
 impl SpaceTask {
-    /// Boxed, because each future that the task is moved through would otherwise reserve its size.
+    /// Assembles the task. It is boxed because each future that it is moved through would otherwise
+    /// reserve memory for the whole task.
     pub(super) fn new(
         engine: Engine,
         guard: ShardGuard,
@@ -146,7 +150,8 @@ impl SpaceTask {
                             self.activity.count_reclaim("shrink");
                             Some(Event::ReleaseMemory)
                         }
-                        Pressure::Exhausted(is_exhausted) => Some(Event::MemoryPressure(is_exhausted)),
+                        Pressure::BackpressureStarted => Some(Event::MemoryPressure(true)),
+                        Pressure::BackpressureEnded => Some(Event::MemoryPressure(false)),
                     },
                     event = self.executor.next() => Some(event),
                     released = self.peers.released() => {
@@ -174,7 +179,8 @@ impl SpaceTask {
                                 let _ = done.send(());
                                 continue;
                             };
-                            // `carry:closed` takes effect before it is acknowledged.
+                            // Finish a commit that changes passes first. If it contains
+                            // `carry:closed`, it causes this disconnect before it is acknowledged.
                             self.finish_work(|task| task.executor.is_committing_passes()).await;
                             self.peers.disconnect_all(close).await;
                             self.bucket_reader.notify_waiters(RestoreOutcome::Interrupted);
@@ -208,7 +214,8 @@ impl SpaceTask {
         let clock = self.activity.clock();
         let mut effects = Vec::new();
         if let (Some(users), Event::Committed { outcome, .. }) = (&mut self.users, &event) {
-            users.on_commit_finished(outcome.is_ok() && !self.bucket_reader.needs_restore());
+            let is_counted = outcome.is_ok() && !self.bucket_reader.needs_restore();
+            users.on_commit_finished(is_counted);
         }
         match &event {
             Event::Message {
@@ -218,7 +225,7 @@ impl SpaceTask {
             } => {
                 self.executor.set_checks_files(*peer, hello.checks_files);
             }
-            Event::PeerLeft { peer } => self.executor.set_checks_files(*peer, false),
+            Event::PeerLeft { peer } => self.executor.forget_peer(*peer),
             _ => {}
         }
         let identified = match &event {
@@ -237,7 +244,9 @@ impl SpaceTask {
                 self.engine.set_slowed(peer, meter.is_slowed());
             }
             if self.peers.is_public() && self.engine.is_member(peer) {
-                self.peers.send_payer(to_connection_id(peer), true).await;
+                self.peers
+                    .send_payer(to_connection_id(peer), Membership::Member)
+                    .await;
             }
         }
         if let Some(users) = &mut self.users {
@@ -369,7 +378,8 @@ impl SpaceTask {
         if let Some(users) = &self.users
             && self.peers.has_current_key(&authenticated)
         {
-            users.on_admitted(&authenticated.did, authenticated.read_key.is_none());
+            let is_public = authenticated.read_key.is_none();
+            users.on_admitted(&authenticated.did, is_public);
         }
         Some(Event::PeerJoined {
             peer: to_peer_id(connection),
@@ -379,8 +389,9 @@ impl SpaceTask {
         })
     }
 
-    /// Drives the work in flight, without taking input, while `is_busy` holds and for at most
-    /// [`FINISH_TIMEOUT`], so that peers need not send it again.
+    /// Drives the effects in flight without taking new input, while `is_busy` holds and for at most
+    /// [`FINISH_TIMEOUT`]. Call this before closing, so that peers need not send their versions
+    /// again.
     async fn finish_work(&mut self, is_busy: fn(&SpaceTask) -> bool) {
         let end = Instant::now() + FINISH_TIMEOUT;
         while is_busy(self) && Instant::now() < end {
@@ -483,7 +494,7 @@ impl SpaceTask {
                         self.peers.send(ToFront::NotOwner { connection }).await
                     }
                 }
-                // Answered when the restore finishes.
+                // Keep the request, which is answered when the restore finishes.
                 request @ Input::Restore { .. } => joining.push_back(request),
                 Input::Disconnect { cause, done } => {
                     let _ = done.send(());
@@ -523,7 +534,7 @@ impl SpaceTask {
     }
 }
 
-/// The cost of an event for cooperative yielding, in bytes.
+/// Returns how much an event counts toward the task's budget for yielding to the runtime, in bytes.
 fn event_weight(event: &Event) -> usize {
     match event {
         Event::Message { bytes, .. } => MIN_EVENT_WEIGHT.max(*bytes),

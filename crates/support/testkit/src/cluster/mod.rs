@@ -5,7 +5,6 @@
 
 pub mod intruder;
 mod node;
-mod proxy;
 
 use std::fs::File;
 use std::io::Write;
@@ -24,11 +23,11 @@ use tempfile::TempDir;
 use crate::cgroup::Cgroup;
 use crate::garage_server::{BUCKET, OWNER, REGION, fresh_prefix, garage};
 use crate::poll::TIMEOUT;
+use crate::port::reserve_port;
 use crate::postgres_server::Server;
 use crate::postgres_server::patroni::Patroni;
-pub use node::{Node, Role, Route, reserve_port};
-pub use proxy::Proxy;
-use proxy::Upstream;
+use crate::tcp_proxy::{TcpProxy, Upstream};
+pub use node::{Node, Role, Route};
 
 /// The seed of every test cluster's host key.
 pub const HOST_SEED: [u8; 32] = [42; 32];
@@ -252,7 +251,9 @@ impl Cluster {
             },
             Upstream::Tcp(garage().address()),
         ];
-        node.proxies = self.has_proxies.then(|| upstreams.map(Proxy::start));
+        node.proxies = self
+            .has_proxies
+            .then(|| upstreams.map(TcpProxy::start_local));
         self.nodes.push(node);
         id
     }

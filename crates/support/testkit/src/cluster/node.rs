@@ -1,6 +1,6 @@
 //! One member of a test cluster: its addresses, proxies, log and current process.
 
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::Child;
 
@@ -9,7 +9,8 @@ use minca_record::url::NodeUrl;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};
 
-use super::{HOST_SEED, Proxy};
+use super::HOST_SEED;
+use crate::tcp_proxy::TcpProxy;
 
 /// The value of `--role`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,20 +49,11 @@ pub struct Node {
     /// The public, metrics, admin and link ports.
     pub(super) ports: [TcpSocket; 4],
     /// Indexed by [`Route`]; `None` in a direct cluster.
-    pub(super) proxies: Option<[Proxy; 3]>,
+    pub(super) proxies: Option<[TcpProxy; 3]>,
     pub(super) process: Option<Child>,
     pub(super) starts: u32,
     /// Flags that override the cluster's when this node serves.
     pub(super) flags: Vec<String>,
-}
-
-/// Binds a port without listening. The kernel then assigns it to no other socket, but a server that
-/// asks for it by number can listen on it.
-pub fn reserve_port() -> TcpSocket {
-    let socket = TcpSocket::new_v4().unwrap();
-    socket.set_reuseaddr(true).unwrap();
-    socket.bind((Ipv4Addr::LOCALHOST, 0).into()).unwrap();
-    socket
 }
 
 impl Node {
@@ -102,7 +94,7 @@ impl Node {
         self.ports[3].local_addr().unwrap()
     }
 
-    pub fn proxy(&self, route: Route) -> &Proxy {
+    pub fn proxy(&self, route: Route) -> &TcpProxy {
         &self.proxies.as_ref().expect("a cluster with proxies")[route as usize]
     }
 

@@ -4,20 +4,24 @@ use std::io::Write;
 use std::time::Duration;
 
 use testkit::small_disk::SmallDisk;
-use testkit::wan_proxy::WanProxy;
+use testkit::tcp_proxy::TcpProxy;
 use testkit::{eventually, eventually_eq};
 
 use super::fixture::{Device, Host, failure, noise, output, packs, text};
 
 /// Gives the host's only subscription a quota that makes 4 MB its ceiling.
 fn limit_storage(host: &Host) {
+    set_quota(host, "1MB");
+}
+
+fn set_quota(host: &Host, quota: &str) {
     let listed = output(&mut host.command(&["admin", "subscriptions"]));
     let listed = String::from_utf8(listed).unwrap();
     let id = listed
         .split_whitespace()
         .find(|it| it.starts_with("did:"))
         .unwrap();
-    output(&mut host.command(&["admin", "quota", id, "1MB"]));
+    output(&mut host.command(&["admin", "quota", id, quota]));
 }
 
 #[test]
@@ -30,7 +34,7 @@ fn a_file_over_the_quota_holds_back_nothing_else() {
     alice.write("video", noise("video", 6_000_000));
     alice.write("photo", noise("photo", 50_000));
     let error = failure(&mut alice.command(&["sync"]));
-    assert!(error.contains("has not stored video (6.00 MB)"), "{error}");
+    assert!(error.contains("has not stored video (6 MB)"), "{error}");
     assert_eq!(text(&alice.run(&["status"])["unsent"][0]["path"]), "video");
     let error = failure(&mut bob.command(&["sync"]));
     assert!(error.contains("\"video\" is not updated"), "{error}");
@@ -84,6 +88,27 @@ fn an_upload_that_only_times_out_is_packed_again_on_request() {
 }
 
 #[test]
+#[ignore = "slow"]
+fn a_pack_that_fits_is_not_replaced_because_another_one_waits_for_room() {
+    let host = Host::start(&[]);
+    let alice = host.init("alice");
+    set_quota(&host, "100KB");
+    alice.write("video", noise("video", 3_000_000));
+    alice.run(&["record"]);
+    for name in 0..8 {
+        alice.write(&name.to_string(), noise(&name.to_string(), 200_000));
+    }
+    failure(&mut alice.command(&["sync"]));
+    alice.shell("rm video [1-7] && hub record");
+    let before = packs(&alice.home).len();
+
+    // The host now has room for the small files, and still reports that the video waits.
+    set_quota(&host, "2MB");
+    assert_eq!(alice.run(&["sync"])["synced"], true);
+    assert_eq!(packs(&alice.home).len(), before);
+}
+
+#[test]
 #[ignore = "needs root"]
 fn a_file_that_does_not_fit_on_the_disk_holds_back_nothing_else_as_root() {
     let host = Host::start(&[]);
@@ -113,7 +138,7 @@ fn a_file_that_does_not_fit_on_the_disk_holds_back_nothing_else_as_root() {
 #[ignore = "slow"]
 async fn transfers_follow_the_change_and_old_contents_are_downloaded_on_demand() {
     let mut host = Host::start(&[]);
-    let proxy = WanProxy::start(host.address()).await;
+    let proxy = TcpProxy::start(host.address());
     let alice = host.init_through("alice", proxy.address());
     alice.write("deleted", noise("deleted", 8_000_000));
     alice.write("mail", noise("mail", 4_000_000));
@@ -174,7 +199,7 @@ async fn watch_waits_for_a_growing_file_and_for_the_confirmation_of_a_mass_delet
 #[ignore = "slow"]
 async fn watch_notices_a_dead_connection_and_status_says_so() {
     let host = Host::start(&[]);
-    let proxy = WanProxy::start(host.address()).await;
+    let proxy = TcpProxy::start(host.address());
     let alice = host.init_through("alice", proxy.address());
     let bob = host.join("bob", &alice);
     let watcher = alice.watch();

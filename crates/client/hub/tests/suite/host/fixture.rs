@@ -17,9 +17,9 @@ use minca_record::files::FileId;
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 use tempfile::TempDir;
-use testkit::cluster::reserve_port;
 use testkit::host_process::{self, Process, RunningHost};
 use testkit::poll::TIMEOUT;
+use testkit::port::reserve_port;
 use tokio::net::TcpSocket;
 
 /// A host with default settings, which keeps its address across restarts. Its temporary folder
@@ -148,7 +148,7 @@ async fn request(address: SocketAddr, line: &str, token: &str) -> String {
     String::from_utf8(response.body).unwrap()
 }
 
-fn holdfast() -> Command {
+pub fn holdfast() -> Command {
     Command::new(std::env::var_os("HOLDFAST").map_or_else(host_process::binary, PathBuf::from))
 }
 

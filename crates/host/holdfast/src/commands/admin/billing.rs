@@ -4,12 +4,12 @@ use admin::{CreditRequest, LedgerEntryView, StatementView, SubscriptionView};
 use anyhow::{Result, anyhow};
 use clap::Args;
 use hyper::Method;
+use units::format_time;
 
 use super::amounts::format_dollars;
 use super::render::Render;
 use super::url_encode;
 use crate::admin_client::{AdminClient, CallError};
-use crate::commands::output::format_time;
 use server::config::ConfigArgs;
 
 /// Arguments of `holdfast admin credit`.

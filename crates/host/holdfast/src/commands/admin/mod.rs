@@ -93,7 +93,7 @@ enum AdminCommand {
         /// The subscription's DID, or the id of a space that pays for itself
         id: String,
         /// The last paid day in UTC, such as 2027-03-31, or a time such as 2027-03-31T12:00:00Z
-        #[arg(value_name = "DATE", value_parser = amounts::parse_timestamp)]
+        #[arg(value_name = "DATE", value_parser = units::parse_timestamp)]
         paid_until: u64,
         #[command(flatten)]
         config: ConfigArgs,
@@ -112,7 +112,7 @@ enum AdminCommand {
     /// Show the payers that use the most storage, memory, sockets, CPU, bucket writes and egress
     Top {
         /// Rank by this resource only
-        #[arg(long, value_name = "RESOURCE", value_parser = Ranking::ALL.map(|it| it.name))]
+        #[arg(long, value_name = "RESOURCE", value_parser = Ranking::ALL.map(|ranking| ranking.name))]
         by: Option<String>,
         /// The number of payers per resource
         #[arg(long, value_name = "COUNT", default_value_t = 10, value_parser = clap::value_parser!(u16).range(1..=500))]

@@ -7,23 +7,23 @@ use rows::Batch;
 
 use super::files::{ChangedFiles, FileRow, Stage, TouchedFile};
 use super::lookup::StoredState;
-use super::write::version_list;
 use crate::codec::file_ref;
 use crate::error::StoreResult;
 use crate::sql::backend::LockedSpace;
-use crate::sql::list::{List, ListStatement};
+use crate::sql::list::{List, ListStatement, version_list};
 use crate::sql::row::Row;
 use crate::sql::transaction::Transaction;
 
 /// The file references that batches change.
 #[derive(Default)]
 pub(super) struct FileLookup {
-    /// A space, with either a version whose body is dropped or a newly referenced file.
+    /// Each entry has a space's number, and either the number of a version whose body is dropped or a
+    /// newly referenced file.
     changes: Vec<(i64, Option<i64>, Option<FileRef>)>,
 }
 
-/// For each added or removed reference: the file, its row, and whether its id is stored with a
-/// different size.
+/// For each added or removed reference, selects the file, the file's row, and whether the same id is
+/// stored with a different size.
 const AFFECTED_FILES: &str = "WITH touched AS MATERIALIZED (
         SELECT requested.space, coalesce(n.id, requested.id) AS id,
             coalesce(n.size, requested.size) AS size, n.id IS NULL AS is_added
@@ -43,11 +43,13 @@ impl FileLookup {
         let space = locked.space;
         let added = stored.new_file_references(space, batch);
         let added = added.flat_map(|references| &references.files);
-        (self.changes).extend(added.map(|file| (space, None, Some(*file))));
+        self.changes
+            .extend(added.map(|file| (space, None, Some(*file))));
         if locked.file_refs > 0 {
             let dropped = batch.drop_bodies.iter();
             let dropped = dropped.filter_map(|id| stored.versions.get(&(space, *id)));
-            (self.changes).extend(dropped.map(|version| (space, Some(version.no), None)));
+            self.changes
+                .extend(dropped.map(|version| (space, Some(version.no), None)));
         }
     }
 

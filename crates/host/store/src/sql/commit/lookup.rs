@@ -23,8 +23,8 @@ use crate::version_codec::decode_note;
 /// A note's SHA-256, by which notes are deduplicated.
 pub(super) type NoteHash = [u8; 32];
 
-/// Up to one key of each kind in a space. The keys are unrelated: they share a row so that a batch
-/// with one version needs only one.
+/// One row of the list for [`LOOKUP`], with up to one key of each kind in a space. The keys are
+/// unrelated: they share a row so that a batch with one version needs only one row.
 struct Keys<'a> {
     space: i64,
     collection: Option<&'a str>,
@@ -60,11 +60,14 @@ pub(super) struct VersionState {
     pub(super) deleted: bool,
     /// The length of the body, if there is one.
     pub(super) body: Option<u64>,
-    /// Its collection and item, unless it is always shallow.
+    /// The version's collection and item. `None` if the version is always in the shallow set, so that a
+    /// change of its body affects no sum.
     pub(super) location: Option<(String, Item)>,
     pub(super) is_withheld: bool,
 }
 
+/// For each row of [`Keys`], selects the account, the note, the collection with its last run, and the
+/// version with its collection. Only Postgres indexes a collection's name by its digest.
 const LOOKUP: &str = "SELECT requested.position, a.account, n.note,
         c.collection, c.items, c.sum, c.shallow, r.first, r.items, r.sum, r.shallow,
         v.no, v.key, v.deleted, CASE WHEN v.body IS NOT NULL THEN v.body_bytes END,
@@ -73,8 +76,8 @@ const LOOKUP: &str = "SELECT requested.position, a.account, n.note,
     FROM $rows
     LEFT JOIN accounts a ON a.space = requested.space AND a.did = requested.did
     LEFT JOIN notes n ON n.space = requested.space AND n.sha256 = requested.sha256
-    LEFT JOIN collections c
-        ON c.space = requested.space AND sha256(c.name::bytea) = sha256(requested.name::bytea)
+    LEFT JOIN collections c ON c.space = requested.space
+        AND /*postgres*/ sha256(c.name::bytea) = sha256(requested.name::bytea) /*sqlite c.name = requested.name*/
     LEFT JOIN runs r ON r.space = c.space AND r.collection = c.collection AND r.first = (
         SELECT l.first FROM runs l WHERE l.space = c.space AND l.collection = c.collection
         ORDER BY l.first DESC LIMIT 1)
@@ -90,14 +93,20 @@ impl<'a> Lookup<'a> {
         let inserted: HashSet<ContentId> = inserts().map(|row| row.id).collect();
         let heads = batch.records.iter();
         let heads = heads.flat_map(|record| [Some(record.current), record.first]);
-        let versions = (heads.flatten().filter(|id| !inserted.contains(id)))
+        let versions = heads
+            .flatten()
+            .filter(|id| !inserted.contains(id))
             .chain(batch.body_changes().map(|(id, _)| *id))
             .chain(batch.released.iter().map(|refs| refs.version));
         let mut versions = distinct(versions);
         let mut collections = distinct(inserts().map(|row| row.collection.as_str()));
         let mut accounts = distinct(inserts().map(|row| row.root));
         let mut notes = distinct(inserts().filter_map(|row| row.proof.as_deref())).map(sha256);
-        let count = (versions.len().max(collections.len())).max(accounts.len().max(notes.len()));
+        let count = versions
+            .len()
+            .max(collections.len())
+            .max(accounts.len())
+            .max(notes.len());
         self.rows.extend((0..count).map(|_| Keys {
             space,
             collection: collections.next(),
@@ -128,7 +137,7 @@ impl<'a> Lookup<'a> {
 }
 
 fn distinct<T: Ord>(keys: impl Iterator<Item = T>) -> impl ExactSizeIterator<Item = T> {
-    keys.into_iter().collect::<BTreeSet<_>>().into_iter()
+    keys.collect::<BTreeSet<_>>().into_iter()
 }
 
 impl StoredState {

@@ -9,8 +9,7 @@ use minca_sync::item::Item;
 use minca_sync::run::{self, MAX_RUN_ITEMS, Span};
 use minca_sync::shallow::{Depth, Sums};
 
-use super::write::with_sums;
-use crate::codec::{decode_item_key, item, item_key, span_bounds};
+use crate::codec::{decode_item_key, item, item_key, span_bounds, sum_columns};
 use crate::error::{StoreResult, corrupt};
 use crate::sql::dialect::Sql;
 use crate::sql::list::{List, ListStatement};
@@ -23,7 +22,8 @@ pub(super) type CollectionNumber = (i64, i32);
 /// Items, each with its contribution to the sums or a change to that contribution.
 pub(super) type ItemSums = BTreeMap<Item, Sums>;
 
-/// A row of `runs`. The full set determines the boundaries, and the shallow set shares them.
+/// A row of `runs`. The full set of items determines a run's boundaries, and the shallow set uses the
+/// same boundaries.
 #[derive(Clone, Copy)]
 pub(super) struct StoredRun {
     first: Item,
@@ -40,8 +40,8 @@ impl StoredRun {
     }
 }
 
-/// The runs that contain the items, each with whether it is its collection's first and the start
-/// of the next.
+/// Selects the runs that contain the requested items. The last two columns say whether the run is its
+/// collection's first, and where the next run starts.
 const CONTAINING_RUNS: &str = "SELECT r.space, r.collection, r.first, r.items, r.sum, r.shallow,
         (SELECT b.first FROM runs b
          WHERE b.space = r.space AND b.collection = r.collection AND b.first < r.first
@@ -86,7 +86,7 @@ const UPDATE: &str = "UPDATE runs AS r
 /// The changes to the runs in one wave.
 #[derive(Default)]
 pub(super) struct RunWrites {
-    /// The existing collections, until [`RunWrites::resolve`].
+    /// The changes to existing collections, which [`RunWrites::resolve`] turns into rows to write.
     pending: BTreeMap<CollectionNumber, PendingCollection>,
     /// The items whose runs are not known yet.
     to_locate: Vec<(CollectionNumber, Item)>,
@@ -97,7 +97,8 @@ pub(super) struct RunWrites {
 
 struct PendingCollection {
     items: ItemSums,
-    /// The runs that contain the items, by their start. A span is known if the run can overflow.
+    /// The sums of the runs that contain the items, by each run's first item. A run's span is set
+    /// whenever the run could exceed [`MAX_RUN_ITEMS`].
     runs: BTreeMap<Item, (Sums, Option<Span>)>,
 }
 
@@ -115,7 +116,8 @@ impl RunWrites {
         self.inserted.extend(runs.map(|run| (collection, run)));
     }
 
-    /// Adds changes to an existing collection, whose last run may be known.
+    /// Adds changes to an existing collection. `last` is the collection's last run, if the commit's
+    /// lookup has read it.
     pub(super) fn add_items(
         &mut self,
         collection: CollectionNumber,
@@ -125,7 +127,8 @@ impl RunWrites {
         let mut runs = BTreeMap::new();
         let earlier = items.keys();
         let earlier = earlier.take_while(|item| last.is_none_or(|last| **item < last.first));
-        (self.to_locate).extend(earlier.map(|item| (collection, *item)));
+        self.to_locate
+            .extend(earlier.map(|item| (collection, *item)));
         if let Some(last) = last.filter(|last| items.range(last.first..).next().is_some()) {
             runs.insert(last.first, (last.sums, None));
             if last.sums.at(Depth::Full).count() + items.len() as u64 > MAX_RUN_ITEMS as u64 {
@@ -215,6 +218,13 @@ impl RunWrites {
             with_sums(keys(&self.inserted), |(_, run)| &run.sums).insert_into("runs"),
         ]
     }
+}
+
+/// Adds the columns `items`, `sum` and `shallow`.
+pub(super) fn with_sums<R>(list: List<'_, R>, sums: fn(&R) -> &Sums) -> List<'_, R> {
+    list.with("items", |row| sum_columns(sums(row)).0)
+        .with("sum", |row| sum_columns(sums(row)).1)
+        .with("shallow", |row| sum_columns(sums(row)).2)
 }
 
 fn locate(items: &[(CollectionNumber, Item)]) -> ListStatement<'_> {

@@ -1,15 +1,14 @@
 //! The statements that write the rows planned for a wave.
 
 use minca_hosting::constants::{LINK_KEY_PREFIX, PASSES};
-use minca_sync::shallow::Sums;
 
 use super::plan::{CollectionWrite, Writes};
+use super::runs::with_sums;
 use super::waiting;
-use crate::codec::sum_columns;
 use crate::packing::pack_key;
 use crate::sql::collection_name::escape;
 use crate::sql::dialect::Sql;
-use crate::sql::list::{List, ListStatement};
+use crate::sql::list::{List, ListStatement, version_list};
 use crate::version_codec::meta_checksum;
 
 const UPDATE_COLLECTIONS: &str = "UPDATE collections AS c
@@ -47,10 +46,12 @@ const PUT_WAITING: &str = "INSERT INTO waiting (space, id, is_behind_refusal, me
     SET is_behind_refusal = excluded.is_behind_refusal, metadata = excluded.metadata,
         version = coalesce(excluded.version, waiting.version)";
 
+/// Updates the counters of each space. Only Postgres has `last_version`: SQLite finds the last version
+/// number in `versions`.
 const UPDATE_SPACES: &str = "UPDATE spaces AS s SET
         bytes = s.bytes + requested.added - requested.removed,
         versions = s.versions + requested.versions,
-        last_version = requested.last_version,
+        /*postgres*/ last_version = requested.last_version, /*end*/
         waiting_bytes = coalesce(requested.waiting_bytes, s.waiting_bytes),
         outsider_bytes = coalesce(requested.outsider_bytes, s.outsider_bytes),
         last_collection = requested.last_collection,
@@ -95,8 +96,8 @@ const QUEUE_PASSES: Sql = Sql::PerDatabase {
 };
 
 impl Writes<'_> {
-    /// The statements, none of which reads a row that another writes. A table comes after those
-    /// that it refers to.
+    /// Returns the statements that can run together, because none reads a row that another writes. A
+    /// table is written after the tables that it refers to.
     pub(super) fn statements(&self) -> Vec<ListStatement<'_>> {
         let mut statements = Vec::from(self.numbering_statements());
         statements.extend(self.runs.statements());
@@ -231,8 +232,12 @@ impl Writes<'_> {
             .with("last_collection", |row| row.space.last_collection)
             .with("last_account", |row| row.space.last_account)
             .with("last_note", |row| row.space.last_note)
-            .with("waiting_bytes", |row| row.unbilled.map(|it| it.waiting))
-            .with("outsider_bytes", |row| row.unbilled.map(|it| it.outsiders))
+            .with("waiting_bytes", |row| {
+                row.unbilled.map(|bytes| bytes.waiting)
+            })
+            .with("outsider_bytes", |row| {
+                row.unbilled.map(|bytes| bytes.outsiders)
+            })
             .with("needs_flush", |row| row.needs_flush)
             .with("in_bucket", |row| row.in_bucket)
             .with("drops", |row| row.drops)
@@ -241,21 +246,8 @@ impl Writes<'_> {
     }
 }
 
-/// The unpacked size of a piece. No message is large enough to saturate it.
+/// Returns the length of an unpacked envelope, note or body, or 0 for `None`. No message is large enough
+/// to exceed `i32::MAX`.
 fn length(piece: Option<&[u8]>) -> i32 {
     i32::try_from(piece.map_or(0, <[u8]>::len)).unwrap_or(i32::MAX)
-}
-
-/// A list of space and version numbers.
-pub(super) fn version_list(rows: &[(i64, i64)]) -> List<'_, (i64, i64)> {
-    List::of(rows)
-        .with("space", |(space, _)| *space)
-        .with("version", |(_, no)| *no)
-}
-
-/// Adds the columns `items`, `sum` and `shallow`.
-pub(super) fn with_sums<R>(list: List<'_, R>, sums: fn(&R) -> &Sums) -> List<'_, R> {
-    list.with("items", |row| sum_columns(sums(row)).0)
-        .with("sum", |row| sum_columns(sums(row)).1)
-        .with("shallow", |row| sum_columns(sums(row)).2)
 }

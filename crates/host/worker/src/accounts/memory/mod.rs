@@ -1,5 +1,5 @@
-//! The memory budget of open spaces. Their tasks report usage and are told to wait, shrink or
-//! close, as [`Budget`] decides.
+//! The memory budget of open spaces. Each space's task reports its usage here, and [`Budget`] decides
+//! which spaces must wait, shrink or close.
 
 mod budget;
 
@@ -14,7 +14,7 @@ use tokio::sync::watch;
 
 use crate::metrics::WorkerMetrics;
 use crate::scheduling::PayerId;
-pub(crate) use budget::Usage;
+pub(crate) use budget::MemoryUsage;
 use budget::{Action, Budget};
 
 /// Memory accounting for all open spaces of a worker.
@@ -46,18 +46,20 @@ enum Directive {
 /// A memory pressure signal for an open space.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Pressure {
-    /// Close if still idle.
+    /// The space should close if it is still idle.
     Close,
-    /// Close, even with peers.
+    /// The space must close, even if it has peers.
     Evict,
-    /// Free reclaimable memory.
+    /// The space should free its reclaimable memory.
     Shrink,
-    /// Backpressure begins or ends.
-    Exhausted(bool),
+    /// Memory is exhausted, so the space must ingest smaller batches.
+    BackpressureStarted,
+    /// Memory is available again, so backpressure ends.
+    BackpressureEnded,
 }
 
 impl SpaceMemory {
-    /// `limit` is in bytes.
+    /// Creates the accounting for a budget of `limit` bytes.
     pub(crate) fn new(limit: usize, metrics: &WorkerMetrics) -> SpaceMemory {
         metrics.memory_limit.set(gauge_value(limit));
         SpaceMemory {
@@ -77,7 +79,8 @@ impl SpaceMemory {
         self.inner.lock().budget.payers().clone()
     }
 
-    /// See [`Budget::choose_payer`].
+    /// Returns the index of the payer that is charged for a space's memory. See
+    /// [`Budget::choose_payer`].
     pub(crate) fn choose_payer(&self, payers: impl Iterator<Item = PayerId>) -> usize {
         self.inner.lock().budget.choose_payer(payers)
     }
@@ -92,7 +95,7 @@ impl SpaceMemory {
     ) -> MemoryShare {
         let (sender, directive) = watch::channel(Directive::Wait);
         let mut is_exhausted = self.is_exhausted.subscribe();
-        // A space that opens under pressure needs the signal too.
+        // If memory is already exhausted, the new space must receive the backpressure signal too.
         if *is_exhausted.borrow() {
             is_exhausted.mark_changed();
         }
@@ -101,7 +104,7 @@ impl SpaceMemory {
             space,
             directive,
             is_exhausted,
-            reported: Usage::default(),
+            reported: MemoryUsage::default(),
             is_report_due: false,
         };
         let mut inner = self.inner.lock();
@@ -119,8 +122,9 @@ impl SpaceMemory {
                 Action::Close(space) => (space, Directive::Close),
                 Action::Evict(space) => (space, Directive::Evict),
                 Action::Shrink(space) => (space, Directive::Shrink),
-                Action::Exhausted(is_exhausted) => {
-                    self.is_exhausted.send_replace(is_exhausted);
+                Action::BackpressureStarted | Action::BackpressureEnded => {
+                    self.is_exhausted
+                        .send_replace(action == Action::BackpressureStarted);
                     continue;
                 }
             };
@@ -140,7 +144,7 @@ pub(crate) struct MemoryShare {
     space: ContentId,
     directive: watch::Receiver<Directive>,
     is_exhausted: watch::Receiver<bool>,
-    reported: Usage,
+    reported: MemoryUsage,
     is_report_due: bool,
 }
 
@@ -154,12 +158,15 @@ impl MemoryShare {
             .await;
     }
 
-    /// Waits until the space must close.
+    /// Waits until the budget evicts the space.
     pub(crate) async fn evicted(&mut self) {
-        let _ = self.directive.wait_for(|it| *it == Directive::Evict).await;
+        let _ = self
+            .directive
+            .wait_for(|directive| *directive == Directive::Evict)
+            .await;
     }
 
-    /// Waits for the next signal.
+    /// Waits for the next memory pressure signal.
     pub(crate) async fn pressure(&mut self) -> Pressure {
         loop {
             if *self.directive.borrow() == Directive::Evict {
@@ -168,7 +175,11 @@ impl MemoryShare {
             tokio::select! {
                 _ = self.directive.changed() => {}
                 _ = self.is_exhausted.changed() => {
-                    return Pressure::Exhausted(*self.is_exhausted.borrow_and_update());
+                    return if *self.is_exhausted.borrow_and_update() {
+                        Pressure::BackpressureStarted
+                    } else {
+                        Pressure::BackpressureEnded
+                    };
                 }
             }
             let directive = *self.directive.borrow_and_update();
@@ -187,7 +198,7 @@ impl MemoryShare {
     }
 
     /// Reports usage if a report is due or the usage has changed significantly.
-    pub(crate) fn report(&mut self, usage: Usage) {
+    pub(crate) fn report(&mut self, usage: MemoryUsage) {
         if !self.is_report_due && !is_significant_change(&self.reported, &usage) {
             return;
         }
@@ -198,7 +209,8 @@ impl MemoryShare {
         self.memory.dispatch(inner);
     }
 
-    /// Counts a response to memory pressure: `evict`, `disconnect` or `shrink`.
+    /// Increments the metric of responses to memory pressure. `action` is `evict`, `disconnect` or
+    /// `shrink`.
     pub(crate) fn count_reclaim(&self, action: &str) {
         self.memory.reclaims.with_label_values(&[action]).inc();
     }
@@ -213,8 +225,9 @@ impl Drop for MemoryShare {
     }
 }
 
-/// Filters out small changes, to limit contention on the budget's lock.
-fn is_significant_change(reported: &Usage, usage: &Usage) -> bool {
+/// Whether `usage` differs enough from the last report to be reported. Skipping small changes limits
+/// contention on the budget's lock.
+fn is_significant_change(reported: &MemoryUsage, usage: &MemoryUsage) -> bool {
     const MIN_BYTES: usize = 1 << 10;
     const MIN_MILLIS: u64 = 1_000;
     let differs = |old: usize, new: usize| old.abs_diff(new) > MIN_BYTES + old / 16;
@@ -237,6 +250,6 @@ mod tests {
         memory.is_exhausted.send_replace(true);
         let mut share = memory.share(ContentId::of(b"space"), PayerId(0), 0);
         let signal = share.pressure().now_or_never();
-        assert!(matches!(signal, Some(Pressure::Exhausted(true))));
+        assert!(matches!(signal, Some(Pressure::BackpressureStarted)));
     }
 }

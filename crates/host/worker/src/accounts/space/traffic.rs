@@ -1,81 +1,97 @@
-//! Counts a space's traffic against its payers' allowances. Beyond them, traffic waits for its turn
-//! at one payer's minimum rate.
+//! Counts a space's traffic against its payers' allowances. Once the allowances are used up, traffic
+//! waits for its turn at one payer's minimum rate.
 
 use minca_hosting::allowances::{Scope, Traffic};
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::{Duration, Instant, sleep};
 
 use super::{POLL_INTERVAL, Payer, SpaceAccount, State};
+use crate::accounts::Membership;
 use crate::accounts::rate::{MAX_TURN_BYTES, Priority, Urgency};
 
-/// Bucket writes for a segment or for a part of a file, including the checkpoint and metadata.
+/// The number of bucket writes that are charged for one segment or file part, including the
+/// checkpoint and metadata.
 const WRITES_PER_OBJECT: u64 = 3;
 
-/// At the minimum rate, a bucket write counts as the bytes of egress that cost the same.
+/// At the minimum rate, one bucket write counts as this many bytes of egress, which cost about the
+/// same.
 const BYTES_PER_WRITE: u64 = 56_000;
 
-/// Why work is slowed, and whom it is for.
+/// Why work must wait for the minimum rate, and whether the work is for a member.
 #[derive(Clone, Copy)]
-pub(super) enum Cause {
-    /// No payer has this allowance left for a member, or for a non-member.
-    Allowance(Traffic, bool),
-    /// The payer's retained data leaves no room. The flag is whether the work is for a member.
-    Storage(bool),
+pub(super) enum SlowdownCause {
+    /// Every payer has used up its allowance for this kind of traffic.
+    Allowance(Traffic, Membership),
+    /// The data does not fit at full speed, because of the payer's retained data.
+    Storage(Membership),
 }
 
 impl SpaceAccount {
-    /// Whether every payer has allowances.
+    /// Whether the traffic of every payer of the space is limited by allowances.
     pub(crate) fn has_limits(&self) -> bool {
-        (self.state.lock().payers.iter()).all(|payer| payer.plan.is_some())
+        self.state
+            .lock()
+            .payers
+            .iter()
+            .all(|payer| payer.plan.is_some())
     }
 
-    /// Counts `bytes` for a peer, unless no payer has any of the allowance left.
-    pub(crate) fn try_send(&self, bytes: u64, is_member: bool) -> bool {
+    /// Charges `bytes` of egress for a peer. Returns false without charging if every payer has used
+    /// up its allowance.
+    pub(crate) fn try_send(&self, bytes: u64, membership: Membership) -> bool {
         let mut state = self.state.lock();
         state.egress += bytes;
-        self.try_charge(&mut state, Traffic::Egress, bytes, is_member)
+        self.try_charge(&mut state, Traffic::Egress, bytes, membership)
     }
 
-    /// Waits until the minimum rate admits `bytes` for a peer, and counts them.
-    pub(crate) async fn wait_to_send(&self, bytes: u64, is_member: bool, urgency: Urgency) {
-        let cause = Cause::Allowance(Traffic::Egress, is_member);
+    /// Waits until the minimum rate admits `bytes` of egress for a peer, and then charges them.
+    pub(crate) async fn wait_to_send(&self, bytes: u64, membership: Membership, urgency: Urgency) {
+        let cause = SlowdownCause::Allowance(Traffic::Egress, membership);
         self.wait_for_rate(cause, urgency, bytes).await;
-        self.charge(Traffic::Egress, bytes, is_member);
+        self.charge(Traffic::Egress, bytes, membership);
     }
 
-    /// The right to keep a slowed request for a file open. A payer has one for members, and one for
-    /// everyone else, because the keepalives of many would use up its minimum rate.
-    pub(crate) fn try_file_slot(&self, is_member: bool) -> Option<OwnedMutexGuard<()>> {
-        let cause = Cause::Allowance(Traffic::Egress, is_member);
+    /// Tries to take the slot that lets a slowed file request stay open while it waits. A payer has
+    /// one slot for public traffic and one for all other traffic, because the keepalives of many
+    /// waiting requests would use up its minimum rate.
+    pub(crate) fn try_file_slot(&self, membership: Membership) -> Option<OwnedMutexGuard<()>> {
+        let cause = SlowdownCause::Allowance(Traffic::Egress, membership);
         let (payer, scope) = self.slowing_payer(cause)?;
         payer.usage.rate().try_file_slot(scope)
     }
 
-    /// Counts the bucket writes for `objects` objects that cannot wait. Beyond the allowance, they
-    /// delay the payer's next writes.
+    /// Charges the bucket writes for `objects` objects without waiting. If the allowance is used up,
+    /// the charge delays the payer's later writes instead.
     pub(crate) fn charge_objects(&self, objects: u64) {
         let traffic = Traffic::BucketWrites;
         let writes = objects * WRITES_PER_OBJECT;
-        if let Some((payer, _)) = self.slowing_payer(Cause::Allowance(traffic, true)) {
+        if let Some((payer, _)) =
+            self.slowing_payer(SlowdownCause::Allowance(traffic, Membership::Member))
+        {
             payer.charge_rate(writes * BYTES_PER_WRITE);
         }
-        self.charge(traffic, writes, true);
+        self.charge(traffic, writes, Membership::Member);
     }
 
-    /// Counts the bucket writes for `objects` objects. Beyond the allowance, first waits for the
-    /// minimum rate, even if there are no objects.
-    pub(super) async fn wait_to_write(&self, objects: u64, is_member: bool, urgency: Urgency) {
+    /// Charges the bucket writes for `objects` objects. If the allowance is used up, first waits for
+    /// the minimum rate, even if `objects` is zero.
+    pub(super) async fn wait_to_write(
+        &self,
+        objects: u64,
+        membership: Membership,
+        urgency: Urgency,
+    ) {
         let traffic = Traffic::BucketWrites;
         let writes = objects * WRITES_PER_OBJECT;
-        if !self.try_charge(&mut self.state.lock(), traffic, writes, is_member) {
-            let cause = Cause::Allowance(traffic, is_member);
+        if !self.try_charge(&mut self.state.lock(), traffic, writes, membership) {
+            let cause = SlowdownCause::Allowance(traffic, membership);
             self.wait_for_rate(cause, urgency, writes * BYTES_PER_WRITE)
                 .await;
-            self.charge(traffic, writes, is_member);
+            self.charge(traffic, writes, membership);
         }
     }
 
-    /// The segments that backing up `bytes` more of versions starts.
+    /// Estimates how many new segments the backup needs for a further `bytes` of versions.
     pub(super) fn segments_for(&self, bytes: u64) -> u64 {
         let state = self.state.lock();
         match state.flush_at.filter(|at| *at > Instant::now()) {
@@ -89,14 +105,20 @@ impl SpaceAccount {
         let mut state = self.state.lock();
         let now = Instant::now();
         if state.flush_at.is_none_or(|at| at <= now) {
-            (state.flush_at, state.unflushed) = (Some(now + self.accounts.flush_after), 0);
+            state.flush_at = Some(now + self.accounts.flush_after);
+            state.unflushed = 0;
         }
         state.unflushed = (state.unflushed + bytes) % self.accounts.segment_bytes;
     }
 
-    /// Waits until a payer's minimum rate has admitted `bytes`, or `cause` has ended. Large work takes
-    /// many turns, so that it delays nothing else for long.
-    pub(super) async fn wait_for_rate(&self, cause: Cause, urgency: Urgency, mut bytes: u64) {
+    /// Waits until a payer's minimum rate has admitted `bytes`, or until `cause` no longer applies. A
+    /// large amount is admitted in several turns, so that other work can go in between.
+    pub(super) async fn wait_for_rate(
+        &self,
+        cause: SlowdownCause,
+        urgency: Urgency,
+        mut bytes: u64,
+    ) {
         while let Some((payer, scope)) = self.slowing_payer(cause) {
             let rate = payer.usage.rate();
             let priority = Priority::new(scope, urgency);
@@ -107,7 +129,8 @@ impl SpaceAccount {
                     break;
                 }
                 sleep(delay.min(POLL_INTERVAL)).await;
-                // The store's middleware logs errors.
+                // A failure is ignored: the store's middleware logs it, and the next iteration tries
+                // again.
                 let _ = self.current_payers(POLL_INTERVAL).await;
                 if self.slowing_payer(cause).is_none() {
                     return;
@@ -121,42 +144,43 @@ impl SpaceAccount {
         }
     }
 
-    /// The payer at whose minimum rate work must wait, and its scope. `None` if `cause` does not apply.
-    fn slowing_payer(&self, cause: Cause) -> Option<(Payer, Scope)> {
+    /// Returns the payer at whose minimum rate the work must wait, and the scope of the work. Returns
+    /// `None` if `cause` does not apply, so the work need not wait.
+    fn slowing_payer(&self, cause: SlowdownCause) -> Option<(Payer, Scope)> {
         let state = self.state.lock();
         let mut payers = state.payers.iter();
-        let (payer, is_member) = match cause {
-            Cause::Allowance(traffic, is_member) => {
+        let (payer, membership) = match cause {
+            SlowdownCause::Allowance(traffic, membership) => {
                 if self
-                    .payer_with_allowance(&state, traffic, is_member)
+                    .payer_with_allowance(&state, traffic, membership)
                     .is_some()
                 {
                     return None;
                 }
                 (
-                    payers.min_by_key(|it| it.usage.rate().backlog())?,
-                    is_member,
+                    payers.min_by_key(|payer| payer.usage.rate().backlog())?,
+                    membership,
                 )
             }
-            Cause::Storage(is_member) => {
-                if payers.clone().any(|it| it.ceiling().is_none()) {
+            SlowdownCause::Storage(membership) => {
+                if payers.clone().any(|payer| payer.ceiling().is_none()) {
                     return None;
                 }
                 let id = state.slowed_by_storage?;
-                (payers.find(|it| it.usage.payer() == id)?, is_member)
+                (payers.find(|payer| payer.usage.payer() == id)?, membership)
             }
         };
-        Some((payer.clone(), self.scope(&state, payer, is_member)))
+        Some((payer.clone(), self.scope(&state, payer, membership)))
     }
 
     fn payer_with_allowance<'a>(
         &self,
         state: &'a State,
         traffic: Traffic,
-        is_member: bool,
+        membership: Membership,
     ) -> Option<&'a Payer> {
         let mut payers = state.payers.iter();
-        payers.find(|payer| payer.has_allowance(traffic, self.scope(state, payer, is_member)))
+        payers.find(|payer| payer.has_allowance(traffic, self.scope(state, payer, membership)))
     }
 
     fn try_charge(
@@ -164,22 +188,22 @@ impl SpaceAccount {
         state: &mut State,
         traffic: Traffic,
         amount: u64,
-        is_member: bool,
+        membership: Membership,
     ) -> bool {
-        let Some(payer) = self.payer_with_allowance(state, traffic, is_member) else {
+        let Some(payer) = self.payer_with_allowance(state, traffic, membership) else {
             state.is_slowed = true;
             return false;
         };
-        let scope = self.scope(state, payer, is_member);
+        let scope = self.scope(state, payer, membership);
         payer.usage.charge(traffic, scope, amount);
         true
     }
 
-    /// Counts an amount even if no payer has any of the allowance left.
-    fn charge(&self, traffic: Traffic, amount: u64, is_member: bool) {
-        match self.slowing_payer(Cause::Allowance(traffic, is_member)) {
+    /// Charges `amount` to a payer, even if every payer has used up its allowance.
+    fn charge(&self, traffic: Traffic, amount: u64, membership: Membership) {
+        match self.slowing_payer(SlowdownCause::Allowance(traffic, membership)) {
             Some((payer, scope)) => payer.usage.charge(traffic, scope, amount),
-            None => _ = self.try_charge(&mut self.state.lock(), traffic, amount, is_member),
+            None => _ = self.try_charge(&mut self.state.lock(), traffic, amount, membership),
         }
     }
 }

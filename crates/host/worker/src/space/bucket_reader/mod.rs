@@ -1,7 +1,7 @@
 //! Feeds versions from the bucket to a space's engine.
 //!
-//! A subtask sends one batch at a time, so peers' versions wait for at most one batch. It first
-//! restores the space, if necessary, and then periodically pulls other writers' segments.
+//! A subtask sends one batch at a time, so peers' versions wait for at most one batch. The subtask
+//! first restores the space, if necessary, and then periodically pulls other writers' segments.
 
 mod feed;
 mod pull;
@@ -20,7 +20,7 @@ use tokio::time::{Duration, Instant};
 use super::RestoreOutcome;
 
 pub(crate) use feed::BucketSource;
-use feed::{Feed, TaskMessage};
+use feed::{SegmentFeed, TaskMessage};
 use pull::pull;
 use restore::{RestoreScope, restore};
 
@@ -44,21 +44,23 @@ pub(super) struct BucketReader {
     space: ContentId,
     lease: Lease,
     /// The scope at which the restore resumes; `None` if no restore is needed.
-    unrestored: Option<RestoreScope>,
-    /// `None` if the host is the bucket's only writer.
+    restore_scope: Option<RestoreScope>,
+    /// The time between pulls of other writers' segments. `None` if the host is the bucket's only
+    /// writer.
     pull_interval: Option<Duration>,
     /// When the next subtask starts.
     due: Instant,
     task: Option<ReaderTask>,
     /// The ids of the batch being ingested, and its reply channel.
     pending_batch: Option<(Vec<ContentId>, oneshot::Sender<HashSet<ContentId>>)>,
-    /// Notified when the restore ends, and dropped if it fails.
+    /// The callers that wait for the restore. They are notified when it ends, and their senders are
+    /// dropped if it fails.
     restore_waiters: Vec<oneshot::Sender<RestoreOutcome>>,
 }
 
 struct ReaderTask {
-    /// One task, which returns whether it succeeded and is aborted on drop. It is spawned so that
-    /// its transactions never wait for the space to poll it.
+    /// The running subtask, which returns whether it succeeded. A `JoinSet` aborts it on drop. It is
+    /// a separate task so that its transactions never wait for the space's task to poll them.
     running: JoinSet<bool>,
     messages: mpsc::Receiver<TaskMessage>,
 }
@@ -75,7 +77,7 @@ impl BucketReader {
             source,
             space,
             lease,
-            unrestored: needs_restore.then_some(RestoreScope::Access),
+            restore_scope: needs_restore.then_some(RestoreScope::Access),
             pull_interval,
             due: Instant::now(),
             task: None,
@@ -85,7 +87,7 @@ impl BucketReader {
     }
 
     pub(super) fn needs_restore(&self) -> bool {
-        self.unrestored.is_some()
+        self.restore_scope.is_some()
     }
 
     /// Skips the retry delay of a failed restore.
@@ -104,7 +106,8 @@ impl BucketReader {
         }
     }
 
-    /// Call after [`BucketEvent::Restored`], and before a disconnect closes the space.
+    /// Sends `outcome` to the callers that wait for the restore. Call this after
+    /// [`BucketEvent::Restored`], and before a disconnect closes the space.
     pub(super) fn notify_waiters(&mut self, outcome: RestoreOutcome) {
         for done in self.restore_waiters.drain(..) {
             let _ = done.send(outcome);
@@ -113,7 +116,7 @@ impl BucketReader {
 
     /// Starts the subtask when it is due, and waits for its next event. Cancel-safe.
     pub(super) async fn next(&mut self) -> BucketEvent {
-        if self.unrestored.is_none() && self.pull_interval.is_none() {
+        if self.restore_scope.is_none() && self.pull_interval.is_none() {
             return std::future::pending().await;
         }
         loop {
@@ -130,16 +133,16 @@ impl BucketReader {
                         return BucketEvent::Versions(versions);
                     }
                     TaskMessage::AccessRestored => {
-                        self.unrestored = Some(RestoreScope::All);
+                        self.restore_scope = Some(RestoreScope::All);
                         return BucketEvent::AccessRestored;
                     }
                 },
                 ended = task.running.join_next() => {
                     self.task = None;
                     let succeeded = matches!(ended, Some(Ok(true)));
-                    match (self.unrestored, succeeded) {
+                    match (self.restore_scope, succeeded) {
                         (Some(_), true) => {
-                            self.unrestored = None;
+                            self.restore_scope = None;
                             self.due = Instant::now();
                             return BucketEvent::Restored;
                         }
@@ -157,7 +160,8 @@ impl BucketReader {
         }
     }
 
-    /// Resumes the subtask once each version of the batch is stored, waiting, dropped or refused.
+    /// Tells the subtask which versions of the current batch were refused, which lets it continue.
+    /// Call this once every version of the batch is stored, waiting, dropped or refused.
     pub(super) fn batch_ingested(&mut self, was_refused: impl Fn(&ContentId) -> bool) {
         if let Some((ids, done)) = self.pending_batch.take() {
             let _ = done.send(ids.into_iter().filter(was_refused).collect());
@@ -165,9 +169,9 @@ impl BucketReader {
     }
 
     fn start_task(&self) -> ReaderTask {
-        let (feed, messages) = Feed::new(Arc::clone(&self.source), self.space, self.lease);
+        let (feed, messages) = SegmentFeed::new(Arc::clone(&self.source), self.space, self.lease);
         let mut running = JoinSet::new();
-        match self.unrestored {
+        match self.restore_scope {
             Some(scope) => running.spawn(async move { restore(&feed, scope).await }),
             None => running.spawn(async move { pull(&feed).await }),
         };

@@ -11,9 +11,10 @@ use bucket::BucketError;
 use minca_record::segment::segment_versions;
 use store::SegmentKey;
 
-use super::feed::{Feed, sort_by_write_time};
+use super::feed::{SegmentFeed, sort_by_write_time};
 
-/// Larger segments are skipped. Equals the limit on a peer's message.
+/// The largest segment that is pulled; larger segments are skipped. It equals the size limit of a
+/// peer's message.
 const MAX_SEGMENT_BYTES: u64 = 16 << 20;
 
 /// The result of pulling one segment.
@@ -38,7 +39,7 @@ impl PullOutcome {
 }
 
 /// Ingests all new segments of other writers. Returns false after a store or bucket error.
-pub(super) async fn pull(feed: &Feed) -> bool {
+pub(super) async fn pull(feed: &SegmentFeed) -> bool {
     match pull_all(feed).await {
         Ok(()) => true,
         // The monitor logs store errors, and the next pull retries.
@@ -50,9 +51,10 @@ pub(super) async fn pull(feed: &Feed) -> bool {
     }
 }
 
-async fn pull_all(feed: &Feed) -> Result<(), BackupError> {
-    let Feed { source, space, .. } = feed;
-    // List first: the host marks its own store writers before they write a segment.
+async fn pull_all(feed: &SegmentFeed) -> Result<(), BackupError> {
+    let SegmentFeed { source, space, .. } = feed;
+    // List the segments before reading the writer markers. The host writes a marker before a writer's
+    // first segment, so no own segment is then mistaken for another writer's.
     let mut listed = source.bucket.list_segments(space).await?;
     let writers = Writers::read(&source.store, &source.bucket, space).await?;
     let is_foreign = |writer| !writers.own.contains(&writer) && !writers.is_excluded(&writer);
@@ -84,8 +86,11 @@ async fn pull_all(feed: &Feed) -> Result<(), BackupError> {
     Ok(())
 }
 
-async fn pull_segment(feed: &Feed, segment: &ListedSegment) -> Result<PullOutcome, BackupError> {
-    let Feed { source, space, .. } = feed;
+async fn pull_segment(
+    feed: &SegmentFeed,
+    segment: &ListedSegment,
+) -> Result<PullOutcome, BackupError> {
+    let SegmentFeed { source, space, .. } = feed;
     if segment.bytes > MAX_SEGMENT_BYTES {
         return Ok(PullOutcome::TooLarge);
     }

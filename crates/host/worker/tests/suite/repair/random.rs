@@ -30,7 +30,7 @@ const STEPS: usize = 16;
 const CONCURRENT_SEEDS: usize = 40;
 
 /// How long a device waits for an answer while faults are injected.
-const PATIENCE: Duration = Duration::from_millis(500);
+const OPERATION_TIMEOUT: Duration = Duration::from_millis(500);
 
 #[derive(Default)]
 struct Model {
@@ -75,7 +75,9 @@ async fn has_both_copies_of_metadata(world: &World) -> bool {
     let objects = bucket::FolderStore::open(world.root().join("bucket"), "reader").await;
     let bucket = backup::HostBucket::new(std::sync::Arc::new(objects.unwrap()), "").unwrap();
     let backup = bucket.get_metadata(&world.space.id()).await;
-    backup.is_ok_and(|it| it.revision == row.revision && it.constitution == row.constitution)
+    backup.is_ok_and(|backup| {
+        backup.revision == row.revision && backup.constitution == row.constitution
+    })
 }
 
 fn stop_faults(world: &World) {
@@ -96,14 +98,14 @@ impl Model {
                 };
                 let file = file_contents(size, rng.random());
                 let version = world.record(&file);
-                if world.try_write(&version, &file, PATIENCE).await {
+                if world.try_write(&version, &file, OPERATION_TIMEOUT).await {
                     self.versions.insert(version_id(&version));
                     self.files.extend((size > 0).then_some((file, false)));
                 }
                 "write"
             }
             3 => {
-                let _ = tokio::time::timeout(PATIENCE, world.host.control.flush()).await;
+                let _ = tokio::time::timeout(OPERATION_TIMEOUT, world.host.control.flush()).await;
                 "flush"
             }
             4 | 5 => self.damage_object(world, rng).await,
@@ -277,7 +279,7 @@ impl Model {
         assert!(self.versions.is_subset(&recoverable), "a version is lost");
         for (file, is_damaged) in &self.files {
             let is_good =
-                |path: &PathBuf| *is_damaged || fs::read(path).is_ok_and(|it| it == *file);
+                |path: &PathBuf| *is_damaged || fs::read(path).is_ok_and(|bytes| bytes == *file);
             assert!(world.copies_of(file).iter().any(is_good), "a file is lost");
         }
     }

@@ -1,0 +1,145 @@
+//! Replacing segments (05 §16.4).
+
+use std::time::Duration;
+
+use minca_record::content_id::ContentId;
+
+use crate::codec;
+use crate::error::StoreFuture;
+use crate::middleware::Operation;
+use crate::middleware::OperationKind::{Backup, Read};
+use crate::model::{Lease, SegmentKey, SegmentReplacement, Shard};
+use crate::sql::Store;
+use crate::sql::backup_writes::{BackupChange, join_last_writer, may_inherit_writer};
+use crate::sql::dialect::Sql;
+use crate::sql::param::Params;
+
+/// Selects up to `$3` spaces of the shard `$1` that have needed compaction for at least `$2`
+/// milliseconds.
+pub(crate) const TO_COMPACT: Sql = Sql::PerDatabase {
+    postgres: "SELECT id FROM spaces
+        WHERE shard = $1 AND is_hosted AND restore_priority IS NULL
+            AND needs_compaction_since <= clock_timestamp() - $2 * interval '1 millisecond'
+        ORDER BY needs_compaction_since, space LIMIT $3",
+    sqlite: "SELECT id FROM spaces
+        WHERE shard = $1 AND is_hosted AND restore_priority IS NULL
+            AND needs_compaction_since <= CAST(unixepoch('subsec') * 1000 AS INTEGER) - $2
+        ORDER BY needs_compaction_since, space LIMIT $3",
+};
+
+pub(crate) const DROPPED_BODIES: &str = "SELECT v.id FROM spaces s
+    INNER JOIN dropped_bodies d ON d.space = s.space
+    INNER JOIN versions v ON v.space = d.space AND v.no = d.version
+    WHERE s.id = $1 ORDER BY d.version";
+
+pub(crate) const REMOVED_VERSIONS: &str = "SELECT removed.id FROM spaces s
+    INNER JOIN removed_versions removed ON removed.space = s.space
+    WHERE s.id = $1 ORDER BY removed.id";
+
+const REPLACED_SEGMENTS: &str = "SELECT g.writer, g.counter, g.name
+    FROM spaces s INNER JOIN replaced_segments g ON g.space = s.space
+    WHERE s.id = $1 ORDER BY g.writer, g.counter, g.name";
+
+/// Selects whether compaction must list the segments of the space `$1` in the bucket. A takeover sets
+/// `needs_listing` only when the new term `$2` creates its store writer, so the result is also true while
+/// the term neither has nor may inherit an announced store writer.
+const NEEDS_LISTING: &str = concat!(
+    "SELECT needs_listing OR NOT coalesce(CASE WHEN w.term = requested.term THEN w.announced ELSE ",
+    may_inherit_writer!(),
+    " END, false)
+    FROM (SELECT space, shard, needs_listing, $2 AS term FROM spaces WHERE id = $1) AS requested",
+    join_last_writer!()
+);
+
+/// Rewriting segments (05 §16.4).
+impl Store {
+    /// Returns at most `limit` spaces that have needed compaction for at least `min_age`, oldest first.
+    /// The causes are a dropped body, many small segments, or writes by an earlier owner.
+    pub fn spaces_to_compact(
+        &self,
+        shard: Shard,
+        min_age: Duration,
+        limit: usize,
+    ) -> StoreFuture<'_, Vec<ContentId>> {
+        let op = Operation::new("spaces_to_compact", "maintenance").with_kind(Read);
+        self.run(op, async move {
+            let params: Params = &[&shard, &codec::to_milliseconds(min_age), &limit];
+            self.read_all(TO_COMPACT, params).await
+        })
+    }
+
+    /// Whether the space's segments in the bucket may differ from their rows in the database. That is the
+    /// case after a takeover or a restore, and when a scrub has found a difference.
+    /// [`Self::mark_compacted`] clears this state.
+    pub fn needs_listing<'a>(
+        &'a self,
+        lease: &'a Lease,
+        space: &'a ContentId,
+    ) -> StoreFuture<'a, bool> {
+        let op = Operation::new("needs_listing", "maintenance").with_kind(Read);
+        self.run(op, async move {
+            let found = self
+                .read_optional(NEEDS_LISTING, &[space, &lease.term])
+                .await?;
+            Ok(found.unwrap_or(true))
+        })
+    }
+
+    /// Returns versions whose dropped bodies a segment may still contain.
+    pub fn dropped_bodies<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, Vec<ContentId>> {
+        let op = Operation::new("dropped_bodies", "maintenance").with_kind(Read);
+        self.run(
+            op,
+            async move { self.read_all(DROPPED_BODIES, &[space]).await },
+        )
+    }
+
+    /// Returns pruned versions ([`Store::prune`](crate::Store::prune)) that a segment may still contain.
+    pub fn removed_versions<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, Vec<ContentId>> {
+        let op = Operation::new("removed_versions", "maintenance").with_kind(Read);
+        self.run(op, async move {
+            self.read_all(REMOVED_VERSIONS, &[space]).await
+        })
+    }
+
+    /// Atomically records uploaded segments in place of old ones. [`Self::replaced_segments`] then
+    /// returns the old segments, so that they can be deleted.
+    pub fn replace_segments<'a>(
+        &'a self,
+        lease: &'a Lease,
+        space: &'a ContentId,
+        replacement: &'a SegmentReplacement,
+    ) -> StoreFuture<'a, ()> {
+        let op = Operation::new("replace_segments", "maintenance").with_kind(Backup);
+        self.run(op, async move {
+            let change = BackupChange::Replaced(replacement.clone());
+            self.change_backup(lease, space, change).await.map(drop)
+        })
+    }
+
+    /// Returns segments that compaction has superseded and that must be deleted from the bucket.
+    pub fn replaced_segments<'a>(
+        &'a self,
+        space: &'a ContentId,
+    ) -> StoreFuture<'a, Vec<SegmentKey>> {
+        let op = Operation::new("replaced_segments", "maintenance").with_kind(Read);
+        self.run(op, async move {
+            self.read_all(REPLACED_SEGMENTS, &[space]).await
+        })
+    }
+
+    /// Records that the replaced segments were deleted. The space stays queued if it has needed
+    /// compaction again since.
+    pub fn mark_compacted<'a>(
+        &'a self,
+        lease: &'a Lease,
+        space: &'a ContentId,
+    ) -> StoreFuture<'a, ()> {
+        let op = Operation::new("mark_compacted", "maintenance").with_kind(Backup);
+        self.run(op, async move {
+            self.change_backup(lease, space, BackupChange::Compacted)
+                .await
+                .map(drop)
+        })
+    }
+}

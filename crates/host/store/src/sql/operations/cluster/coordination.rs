@@ -1,0 +1,338 @@
+//! The worker registry, leases and notifications (decision 0015). Each backend's
+//! [`Coordinator`](crate::sql::backend::Coordinator) has the statements that change leases.
+
+use std::time::Duration;
+
+use backon::{ExponentialBuilder, Retryable};
+
+use crate::codec::to_milliseconds;
+use crate::error::{StoreError, StoreFuture, StoreResult, corrupt};
+use crate::middleware::Operation;
+use crate::middleware::OperationKind::{self, Read};
+use crate::model::{
+    AcquireOutcome, ClusterSnapshot, Holder, LeaderLease, Lease, LeaseStatus, Listener,
+    ProcessReport, Rank, Shard, Topic, WorkerInfo, WorkerLoad, WorkerStatus,
+};
+use crate::sql::Store;
+use crate::sql::backend::{Access, ReleaseKind, TransactionKind};
+use crate::sql::dialect::Sql;
+use crate::sql::param::Params;
+use crate::sql::row::Row;
+
+const STILL_LOCKED: &str = "a transaction of the shard's previous owner is still open; \
+    find it in pg_stat_activity and terminate it";
+
+const MALFORMED_REPORT: &str = "a process's report is malformed";
+
+/// Selects the workers, leases and process reports in one statement. A row with a shard is a lease, a row
+/// with a term of -1 is a report, and any other row is a worker.
+fn snapshot_sql(remaining_ttl: &str) -> Sql {
+    let text = format!(
+        "SELECT id, {remaining_ttl}, NULL AS shard, 0 AS term,
+            name, address, version, draining, open_spaces, connections, versions_committed,
+            fault_rank
+        FROM workers
+        UNION ALL
+        SELECT holder, {remaining_ttl}, shard, term, '', NULL, '', false, 0, 0, 0, 0
+        FROM leases WHERE shard >= 0 AND holder IS NOT NULL
+        UNION ALL
+        SELECT id, {remaining_ttl}, NULL, -1, report, NULL, '', false, 0, 0, 0, 0
+        FROM processes"
+    );
+    Sql::generated(text)
+}
+
+/// Coordination between the processes that share a database.
+///
+/// Leases and registrations expire by the database's clock. Unless noted, a method fails only if the
+/// database does, and a failed method may still have taken effect. Changes of membership or ownership
+/// notify [`Topic::Cluster`]; expiry does not.
+impl Store {
+    /// Registers `worker` and renews `leases`, both for `ttl`. Returns the renewed leases. The worker has
+    /// lost any lease that is not returned. An expired lease can be renewed until a takeover starts.
+    pub fn heartbeat<'a>(
+        &'a self,
+        worker: &'a WorkerInfo,
+        load: WorkerLoad,
+        leases: &'a [Lease],
+        ttl: Duration,
+    ) -> StoreFuture<'a, Vec<Lease>> {
+        let op = Operation::new("heartbeat", "cluster").with_kind(OperationKind::Lease);
+        self.run(op, self.backend.heartbeat(worker, load, leases, ttl))
+    }
+
+    /// Acquires the free and expired `shards` under a new term, and renews those that `holder`
+    /// already has. Returns the leases in shard order.
+    ///
+    /// This method does not wait. If a shard's previous owner has a transaction open, that owner's lease
+    /// is revoked and the shard is left out of the result, so retry shortly. A blocking transaction that
+    /// is older than a second is terminated.
+    pub fn acquire_leases<'a>(
+        &'a self,
+        holder: Holder,
+        shards: &'a [Shard],
+        ttl: Duration,
+    ) -> StoreFuture<'a, Vec<Lease>> {
+        let op = Operation::new("acquire_leases", "cluster").with_kind(OperationKind::Lease);
+        self.run(op, self.backend.acquire_leases(holder, shards, ttl))
+    }
+
+    /// Releases `leases`, ignoring stale ones. A transaction in flight may still commit, but only
+    /// before the next owner acquires the shard.
+    pub fn release_leases<'a>(&'a self, leases: &'a [Lease]) -> StoreFuture<'a, ()> {
+        let op = Operation::new("release_leases", "cluster").with_kind(OperationKind::Lease);
+        self.run(op, async move {
+            self.backend
+                .release_leases(leases, ReleaseKind::Plain)
+                .await?;
+            Ok(())
+        })
+    }
+
+    /// Like [`Self::release_leases`], but the next owner keeps the [store writers](Self::store_writer).
+    /// The caller must start no further bucket request under these leases.
+    pub fn hand_over_leases<'a>(&'a self, leases: &'a [Lease]) -> StoreFuture<'a, ()> {
+        let op = Operation::new("release_leases", "cluster").with_kind(OperationKind::Lease);
+        self.run(op, async move {
+            self.backend
+                .release_leases(leases, ReleaseKind::Handover)
+                .await?;
+            Ok(())
+        })
+    }
+
+    /// Like [`Self::acquire_leases`] for one shard, but waits for the previous owner's transactions to
+    /// end. Fails with [`StoreError::Aborted`](crate::StoreError::Aborted) if that takes over ten
+    /// seconds.
+    pub fn acquire_lease(
+        &self,
+        shard: Shard,
+        holder: Holder,
+        ttl: Duration,
+    ) -> StoreFuture<'_, AcquireOutcome> {
+        Box::pin(async move {
+            let attempt = || async {
+                if let Some(lease) = self.acquire_leases(holder, &[shard], ttl).await?.pop() {
+                    return Ok(AcquireOutcome::Acquired(lease));
+                }
+                match self.cluster_snapshot().await?.lease(shard) {
+                    Some(status) if status.lease.holder != holder => {
+                        Ok(AcquireOutcome::HeldByOther {
+                            expires_in: status.expires_in,
+                        })
+                    }
+                    _ => Err(StoreError::Aborted(STILL_LOCKED.to_owned())),
+                }
+            };
+            let backoff = ExponentialBuilder::new()
+                .with_min_delay(Duration::from_millis(10))
+                .with_max_times(10);
+            let is_retryable = |error: &StoreError| matches!(error, StoreError::Aborted(_));
+            attempt.retry(backoff).when(is_retryable).await
+        })
+    }
+
+    /// Renews a lease for `ttl`. Fails with [`StoreError::Fenced`](crate::StoreError::Fenced) if it was
+    /// taken over.
+    pub fn renew_lease<'a>(&'a self, lease: &'a Lease, ttl: Duration) -> StoreFuture<'a, ()> {
+        let op = Operation::new("renew_lease", "cluster").with_kind(OperationKind::Lease);
+        self.run(op, async move {
+            let is_current = self.backend.renew_lease(lease, ttl).await?;
+            is_current.then_some(()).ok_or(StoreError::Fenced)
+        })
+    }
+
+    /// Releases a lease. Fails with [`StoreError::Fenced`](crate::StoreError::Fenced) if it is no longer
+    /// current.
+    pub fn release_lease<'a>(&'a self, lease: &'a Lease) -> StoreFuture<'a, ()> {
+        let op = Operation::new("release_lease", "cluster").with_kind(OperationKind::Lease);
+        self.run(op, async move {
+            let is_current = self
+                .backend
+                .release_leases(&[*lease], ReleaseKind::Plain)
+                .await?;
+            is_current.then_some(()).ok_or(StoreError::Fenced)
+        })
+    }
+
+    /// Removes a worker from the registry. Does not release its leases.
+    pub fn deregister(&self, worker: Holder) -> StoreFuture<'_, ()> {
+        let op = Operation::new("deregister", "cluster").with_kind(OperationKind::Lease);
+        self.run(op, async move {
+            let sql = "DELETE FROM workers WHERE id = $1";
+            self.backend.update_registry(sql, &[&worker]).await?;
+            Ok(())
+        })
+    }
+
+    /// Sets whether a worker should hand over its shards. Returns false if the worker is not registered.
+    pub fn set_draining(&self, worker: Holder, is_draining: bool) -> StoreFuture<'_, bool> {
+        let op = Operation::new("set_draining", "cluster").with_kind(OperationKind::Lease);
+        self.run(op, async move {
+            let sql = "UPDATE workers SET draining = $2 WHERE id = $1";
+            let params: Params = &[&worker, &is_draining];
+            self.backend.update_registry(sql, params).await
+        })
+    }
+
+    /// Publishes a worker's rank. Does nothing if the worker is not registered.
+    pub fn set_rank(&self, worker: Holder, rank: Rank) -> StoreFuture<'_, ()> {
+        let op = Operation::new("set_rank", "cluster").with_kind(OperationKind::Lease);
+        self.run(op, async move {
+            let sql = "UPDATE workers SET fault_rank = $2 WHERE id = $1";
+            let params: Params = &[&worker, &(rank as u64)];
+            self.backend.update_registry(sql, params).await.map(drop)
+        })
+    }
+
+    /// Checks that this process has the privileges, and can take the locks, that storing versions and
+    /// subscriptions needs. Writes nothing.
+    pub fn check_writable(&self) -> StoreFuture<'_, ()> {
+        let op = Operation::new("check_writable", "cluster");
+        self.run(op, async move {
+            for sql in [
+                "INSERT INTO versions SELECT * FROM versions WHERE false",
+                "INSERT INTO subscriptions (paid_until) SELECT paid_until FROM subscriptions WHERE false",
+            ] {
+                self.write(sql, &[]).await?;
+            }
+            Ok(())
+        })
+    }
+
+    /// Publishes a process's report and its shared settings for `ttl`. Notifies nobody.
+    pub fn report_process<'a>(
+        &'a self,
+        id: Holder,
+        report: &'a ProcessReport,
+        settings: &'a str,
+        ttl: Duration,
+    ) -> StoreFuture<'a, ()> {
+        let op = Operation::new("report_process", "cluster");
+        self.run(op, async move {
+            let report = serde_json::to_string(report).map_err(|_| corrupt(MALFORMED_REPORT))?;
+            let params: Params = &[&id, &report, &settings, &to_milliseconds(ttl)];
+            self.write(self.backend.report_sql(), params)
+                .await
+                .map(drop)
+        })
+    }
+
+    /// Returns the distinct shared settings of the processes whose reports are unexpired.
+    pub fn process_settings(&self) -> StoreFuture<'_, Vec<String>> {
+        let op = Operation::new("process_settings", "cluster");
+        self.run(op, async move {
+            let remaining = self.backend.remaining_ttl_sql();
+            let sql = format!("SELECT DISTINCT settings FROM processes WHERE {remaining} > 0");
+            self.read_all(Sql::generated(sql), &[]).await
+        })
+    }
+
+    /// Deletes a process's report, and all expired ones.
+    pub fn remove_process(&self, id: Holder) -> StoreFuture<'_, ()> {
+        let op = Operation::new("remove_process", "cluster");
+        self.run(op, async move {
+            let remaining = self.backend.remaining_ttl_sql();
+            let sql = format!("DELETE FROM processes WHERE id = $1 OR {remaining} <= 0");
+            self.write(Sql::generated(sql), &[&id]).await.map(drop)
+        })
+    }
+
+    /// Returns the live workers, reports and unexpired leases, read at one instant.
+    pub fn cluster_snapshot(&self) -> StoreFuture<'_, ClusterSnapshot> {
+        let op = Operation::new("cluster_snapshot", "cluster").with_kind(Read);
+        self.run(op, async move {
+            let sql = snapshot_sql(self.backend.remaining_ttl_sql());
+            let rows = self.backend.fetch(Access::Coordination, sql, &[]).await?;
+            decode_snapshot(self.backend.shards(), &rows)
+        })
+    }
+
+    /// Fails with [`StoreError::Fenced`](crate::StoreError::Fenced) if the leader's term is over.
+    pub fn check_leader<'a>(&'a self, leader: &'a LeaderLease) -> StoreFuture<'a, ()> {
+        let op = Operation::new("check_leader", "cluster").with_kind(Read);
+        self.run(op, async move {
+            let tx = self
+                .begin_fenced(TransactionKind::Plain, leader.lease(), &[])
+                .await?;
+            tx.roll_back().await
+        })
+    }
+
+    /// Wakes the listeners of `topic` in every process.
+    pub fn notify(&self, topic: Topic) -> StoreFuture<'_, ()> {
+        let op = Operation::new("notify", "cluster").with_kind(Read);
+        self.run(op, self.backend.notify(topic))
+    }
+
+    /// Subscribes to `topic`. Call this method before reading the state to watch, so that no change is
+    /// missed. Needs a Tokio runtime.
+    pub fn listen(&self, topic: Topic, poll_interval: Duration) -> Listener {
+        self.backend.listen(topic, poll_interval)
+    }
+}
+
+fn decode_snapshot(shards: u32, rows: &[Row]) -> StoreResult<ClusterSnapshot> {
+    let mut snapshot = ClusterSnapshot {
+        shards: vec![None; shards as usize],
+        ..ClusterSnapshot::default()
+    };
+    for row in rows {
+        let Ok(remaining @ 1..) = u64::try_from(row.get::<i64>(1)?) else {
+            continue;
+        };
+        let holder = row.get(0)?;
+        let expires_in = Duration::from_millis(remaining);
+        if let Some(shard) = row.get(2)? {
+            let term = row.get(3)?;
+            let lease = Lease {
+                shard,
+                holder,
+                term,
+            };
+            let slot = match shard {
+                Shard::LEADER => Some(&mut snapshot.leader),
+                Shard(index) => snapshot.shards.get_mut(index as usize),
+            };
+            if let Some(slot) = slot {
+                *slot = Some(LeaseStatus { lease, expires_in });
+            }
+            continue;
+        }
+        if row.get::<i64>(3)? < 0 {
+            // A report that cannot be read must not stop routing and balancing.
+            let report = serde_json::from_str(row.get(4)?).unwrap_or_default();
+            snapshot.processes.push((holder, report));
+            continue;
+        }
+        snapshot.workers.push(WorkerStatus {
+            info: WorkerInfo {
+                id: holder,
+                name: row.get(4)?,
+                address: row.get(5)?,
+                version: row.get(6)?,
+            },
+            is_draining: row.get(7)?,
+            rank: match row.get::<u64>(11)? {
+                0 => Rank::Healthy,
+                1 => Rank::NoBucket,
+                _ => Rank::NoSync,
+            },
+            is_unhealthy: false,
+            load: WorkerLoad {
+                open_spaces: row.get(8)?,
+                connections: row.get(9)?,
+                versions_committed: row.get(10)?,
+            },
+            expires_in,
+        });
+    }
+    let available = snapshot.workers.iter().filter(|worker| !worker.is_draining);
+    let best = available.map(|worker| worker.rank).min();
+    for worker in &mut snapshot.workers {
+        worker.is_unhealthy = best.is_some_and(|best| worker.rank > best);
+    }
+    snapshot.workers.sort_by_key(|worker| worker.info.id);
+    snapshot.processes.sort_by_key(|(id, _)| *id);
+    Ok(snapshot)
+}

@@ -1,0 +1,62 @@
+//! The state of the rate limits that all processes share, which use the generic cell rate algorithm
+//! (GCRA). Stored times are in microseconds.
+
+use std::time::Duration;
+
+use crate::error::StoreFuture;
+use crate::middleware::Operation;
+use crate::model::RateLimit;
+use crate::sql::Store;
+
+const SELECT: &str = "SELECT refilled_at FROM rate_limits WHERE key = $1";
+
+/// Counts one request for the key `$1`. Changes no row if the key is throttled. `$2` to `$5` are
+/// [`RateLimit::parameters`].
+const CHARGE: &str = "INSERT INTO rate_limits (key, refilled_at) VALUES ($1, $2 + $3)
+    ON CONFLICT (key) DO UPDATE SET refilled_at = $3 + CASE
+        WHEN rate_limits.refilled_at BETWEEN $2 AND $5 THEN rate_limits.refilled_at ELSE $2 END
+    WHERE rate_limits.refilled_at <= $4 OR rate_limits.refilled_at > $5";
+
+/// Deletes the keys that have fully refilled at the time `$1`, in seconds. Also deletes keys that refill
+/// over two days later, which only a wrong clock can have written.
+const PRUNE: &str =
+    "DELETE FROM rate_limits WHERE refilled_at / 1000000 NOT BETWEEN $1 AND $1 + 2 * 86400";
+
+/// Storage for shared rate limits. `now` is in seconds since 1970.
+impl Store {
+    /// Atomically counts a request for `key`. If the key is throttled, writes nothing and returns
+    /// the time to wait.
+    pub fn charge_rate_limit<'a>(
+        &'a self,
+        key: &'a [u8; 32],
+        limit: RateLimit,
+        now: u64,
+    ) -> StoreFuture<'a, Option<Duration>> {
+        let op = Operation::new("charge_rate_limit", "rate_limit");
+        self.run(op, async move {
+            let [time, cost, low, high] = limit.parameters(now);
+            loop {
+                let refilled_at = self.read_optional(SELECT, &[key]).await?;
+                if let Some(wait) = limit.wait(refilled_at, now) {
+                    return Ok(Some(wait));
+                }
+                if self
+                    .write(CHARGE, &[key, &time, &cost, &low, &high])
+                    .await?
+                    == 1
+                {
+                    return Ok(None);
+                }
+            }
+        })
+    }
+
+    /// Deletes the keys whose rate limit has fully refilled, and returns how many there were.
+    pub fn prune_rate_limits(&self, now: u64) -> StoreFuture<'_, u64> {
+        let op = Operation::new("prune_rate_limits", "rate_limit");
+        self.run(op, async move {
+            let tx = self.begin_hosting().await?;
+            tx.execute_and_commit(PRUNE, &[&now]).await
+        })
+    }
+}

@@ -1,0 +1,271 @@
+//! The relay mailbox (07 §5). Every write first locks the single row of `mailbox`.
+
+use minca_record::hash::sha256;
+use minca_sync::relay::{Delivery, Item, Post, Refusal};
+
+use crate::error::{StoreFuture, StoreResult};
+use crate::middleware::Operation;
+use crate::model::{MailUsage, MailboxUsage, NewMail};
+use crate::sql::Store;
+use crate::sql::backend::TransactionKind;
+use crate::sql::param::Params;
+use crate::sql::row::{Row, impl_from_row};
+use crate::sql::transaction::Transaction;
+
+/// The lifetime of a published blob, in seconds. It covers a lost notification and clock skew.
+const PUBLISHED_TTL: u64 = 30;
+const MAX_PUBLISHED: usize = 1024;
+const EXPIRY_BATCH: usize = 256;
+
+const USAGE: &str = "SELECT bytes, last_seq FROM mailbox WHERE id = 1";
+const LOCK: &str = "SELECT bytes FROM mailbox WHERE id = 1 FOR UPDATE";
+
+/// Allocates a blob's sequence number, and adds its size `$1` to the mailbox's size. The number is at
+/// least 1,000 times the current time `$2`, so that numbers still increase after a database is restored.
+const ALLOCATE: &str = "UPDATE mailbox
+    SET last_seq = greatest(last_seq + 1, $2 * 1000), bytes = bytes + $1
+    WHERE id = 1 RETURNING last_seq";
+
+const RELEASE: &str = "UPDATE mailbox SET bytes = bytes - $1 WHERE id = 1";
+
+const INSERT: &str = "INSERT INTO mail (seq, expires_at, sender, source, size, id, topic, blob)
+    VALUES ($1, $2, $3, $4, $5, $6, $7, $8)";
+
+// `expires_at - $n > 0` keeps the planner from using the expiry index.
+
+/// For each blob of a topic, whether it has the hash `$2` and whether it has the source `$3`.
+pub(crate) const TOPIC_BLOBS: &str = "SELECT id = $2, source = $3 FROM mail
+    WHERE topic = $1 AND id IS NOT NULL AND expires_at - $4 > 0";
+
+pub(crate) const SOURCE_BYTES: &str =
+    "SELECT coalesce(sum(size), 0) FROM mail WHERE source = $1 AND size > 0";
+
+/// Selects a page of a topic's stored blobs. The topic is compared as a range, because with `topic = $1`
+/// Postgres could scan the primary key to get the order by `seq`.
+pub(crate) const FETCH: &str = "SELECT seq, blob FROM mail
+    WHERE (topic, seq) > ($1, $2) AND topic <= $1 AND id IS NOT NULL AND expires_at - $4 > 0
+    ORDER BY topic, seq LIMIT $3";
+
+pub(crate) const HOSTED_LINK: &str = "SELECT l.blob FROM hosted_links l
+    INNER JOIN carry_spaces c ON c.carry_space = l.carry_space
+    INNER JOIN spaces s ON s.id = l.carry_space
+    WHERE l.topic = $1 AND (l.until IS NULL OR l.until > $2) AND s.is_hosted AND NOT c.is_paused
+    LIMIT 1";
+
+pub(crate) const AFTER: &str = "SELECT seq, id IS NOT NULL, sender, topic, blob FROM mail
+    WHERE seq > $1 AND expires_at - $3 > 0 ORDER BY seq LIMIT $2";
+
+/// Deletes the oldest published blob once there are more than `$1` published blobs.
+const TRIM_PUBLISHED: &str = "DELETE FROM mail WHERE seq = (
+    SELECT seq FROM mail WHERE id IS NULL ORDER BY seq DESC LIMIT 1 OFFSET $1)";
+
+pub(crate) const PURGE: &str = "DELETE FROM mail
+    WHERE topic = $1 AND id IS NOT NULL AND ($3 OR id = ANY ($2)) RETURNING size";
+
+pub(crate) const HAS_EXPIRED: &str =
+    "SELECT expires_at FROM mail WHERE expires_at <= $1 ORDER BY expires_at LIMIT 1";
+
+pub(crate) const EXPIRE: &str = "DELETE FROM mail WHERE seq IN (
+        SELECT seq FROM mail WHERE expires_at <= $1 ORDER BY expires_at LIMIT $2
+    ) RETURNING size";
+
+/// Blobs by topic. Writes are serialized across all processes and need no lease. Every `now` is in
+/// seconds since 1970, and expired blobs are never returned.
+impl Store {
+    /// Stores a blob, unless that would exceed a quota of a mailbox of `capacity` bytes. Succeeds
+    /// without a change if the topic already has the blob.
+    pub fn store_mail<'a>(
+        &'a self,
+        mail: &'a NewMail,
+        capacity: usize,
+        now: u64,
+    ) -> StoreFuture<'a, Result<(), Refusal>> {
+        let op = Operation::new("store_mail", "mailbox");
+        self.run(op, async move {
+            let NewMail { post, source, ttl } = mail;
+            let id = sha256(post.blob.as_bytes());
+            let size = mail.size();
+            self.ensure_room(size as u64).await?;
+            let (mut tx, total_bytes) = self.lock_mailbox().await?;
+            let blobs: Vec<(bool, bool)> = tx
+                .fetch_all(TOPIC_BLOBS, &[&post.topic, &id, source, &now])
+                .await?;
+            if blobs.iter().any(|(is_same, _)| *is_same) {
+                tx.roll_back().await?;
+                return self.backend.confirm_durable().await.map(Ok);
+            }
+            let source_bytes: u64 = tx.fetch_one(SOURCE_BYTES, &[source]).await?;
+            let usage = MailUsage {
+                total_bytes: total_bytes as usize,
+                source_bytes: source_bytes as usize,
+                topic_blobs: blobs.len(),
+                source_blobs_in_topic: blobs.iter().filter(|(_, is_own)| *is_own).count(),
+            };
+            if let Err(refusal) = mail.check(&usage, capacity) {
+                return tx.roll_back().await.map(|()| Err(refusal));
+            }
+            insert(&mut tx, post, Some(id), *source, size, *ttl, now).await?;
+            tx.commit().await.map(Ok)
+        })
+    }
+
+    /// Whether a topic has a blob with this SHA-256 hash. Takes no lock.
+    pub fn has_mail<'a>(
+        &'a self,
+        topic: &'a str,
+        id: &'a [u8; 32],
+        now: u64,
+    ) -> StoreFuture<'a, bool> {
+        let op = Operation::new("has_mail", "mailbox");
+        self.run(op, async move {
+            let params: Params = &[&topic, id, &0_i64, &now];
+            let blobs: Vec<(bool, bool)> = self.read_all(TOPIC_BLOBS, params).await?;
+            let is_stored = blobs.iter().any(|(is_same, _)| *is_same);
+            if is_stored {
+                self.backend.confirm_durable().await?;
+            }
+            Ok(is_stored)
+        })
+    }
+
+    /// Adds a blob that only [`Self::mail_after`] returns. It expires after a few seconds, and only
+    /// a fixed number of the newest are kept.
+    pub fn publish_mail<'a>(&'a self, post: &'a Post, now: u64) -> StoreFuture<'a, ()> {
+        let op = Operation::new("publish_mail", "mailbox");
+        self.run(op, async move {
+            // Allocating the sequence number takes the lock.
+            let mut tx = self.begin(TransactionKind::Plain).await?;
+            insert(&mut tx, post, None, 0, 0, PUBLISHED_TTL, now).await?;
+            tx.execute(TRIM_PUBLISHED, &[&MAX_PUBLISHED]).await?;
+            tx.commit().await
+        })
+    }
+
+    /// Returns at most `limit` stored blobs of a topic with `seq > after`, oldest first. If `after` is 0,
+    /// the topic's hosted link precedes them.
+    pub fn fetch_mail<'a>(
+        &'a self,
+        topic: &'a str,
+        after: u64,
+        limit: usize,
+        now: u64,
+    ) -> StoreFuture<'a, Vec<Item>> {
+        let op = Operation::new("fetch_mail", "mailbox");
+        self.run(op, async move {
+            let mut rows: Vec<(u64, String)> = Vec::new();
+            if after == 0 {
+                let params: Params = &[&topic, &now];
+                let link: Option<String> = self.read_optional(HOSTED_LINK, params).await?;
+                rows.extend(link.map(|blob| (0, blob)));
+            }
+            let params: Params = &[&topic, &after, &limit, &now];
+            rows.append(&mut self.read_all(FETCH, params).await?);
+            let item = |(seq, blob)| Item {
+                seq: Some(seq),
+                blob,
+            };
+            Ok(rows.into_iter().map(item).collect())
+        })
+    }
+
+    /// Returns at most `limit` stored or published blobs of all topics with a sequence number above
+    /// `after`, each with that number. Blobs are committed in this order, so none is skipped.
+    pub fn mail_after(
+        &self,
+        after: u64,
+        limit: usize,
+        now: u64,
+    ) -> StoreFuture<'_, Vec<(u64, Delivery)>> {
+        let op = Operation::new("mail_after", "mailbox");
+        self.run(op, async move {
+            let rows: Vec<Row> = self.read_all(AFTER, &[&after, &limit, &now]).await?;
+            rows.iter().map(delivery).collect()
+        })
+    }
+
+    /// Deletes a topic's stored blobs with these hashes, or all of them. Returns their number.
+    pub fn purge_mail<'a>(
+        &'a self,
+        topic: &'a str,
+        ids: Option<&'a [[u8; 32]]>,
+    ) -> StoreFuture<'a, u64> {
+        let op = Operation::new("purge_mail", "mailbox");
+        self.run(op, async move {
+            let params: Params = &[&topic, &ids.unwrap_or_default(), &ids.is_none()];
+            self.delete_mail(PURGE, params).await
+        })
+    }
+
+    /// Deletes a batch of expired blobs. Returns false if there were none.
+    pub fn expire_mail(&self, now: u64) -> StoreFuture<'_, bool> {
+        let op = Operation::new("expire_mail", "mailbox");
+        self.run(op, async move {
+            // Read first, so that the mailbox is not locked when nothing has expired.
+            let expired: Option<u64> = self.read_optional(HAS_EXPIRED, &[&now]).await?;
+            Ok(expired.is_some() && self.delete_mail(EXPIRE, &[&now, &EXPIRY_BATCH]).await? > 0)
+        })
+    }
+
+    /// Returns the mailbox's size and last sequence number.
+    pub fn mailbox_usage(&self) -> StoreFuture<'_, MailboxUsage> {
+        let op = Operation::new("mailbox_usage", "mailbox");
+        self.run(op, async move { self.read_one(USAGE, &[]).await })
+    }
+}
+
+impl Store {
+    /// Begins a transaction that locks the mailbox. Also returns the mailbox's size in bytes.
+    async fn lock_mailbox(&self) -> StoreResult<(Transaction<'_>, u64)> {
+        let mut tx = self.begin(TransactionKind::Plain).await?;
+        let bytes = tx.fetch_one(LOCK, &[]).await?;
+        Ok((tx, bytes))
+    }
+
+    /// Runs a `DELETE` that returns each blob's size. Returns the number of blobs.
+    async fn delete_mail(&self, sql: &'static str, params: Params<'_>) -> StoreResult<u64> {
+        let (mut tx, _) = self.lock_mailbox().await?;
+        let sizes: Vec<u64> = tx.fetch_all(sql, params).await?;
+        if sizes.is_empty() {
+            return tx.roll_back().await.map(|()| 0);
+        }
+        let bytes: u64 = sizes.iter().sum();
+        tx.execute_and_commit(RELEASE, &[&bytes]).await?;
+        Ok(sizes.len() as u64)
+    }
+}
+
+async fn insert(
+    tx: &mut Transaction<'_>,
+    post: &Post,
+    id: Option<[u8; 32]>,
+    source: i64,
+    size: usize,
+    ttl: u64,
+    now: u64,
+) -> StoreResult<()> {
+    let Post {
+        topic,
+        blob,
+        sender,
+    } = post;
+    let seq: u64 = tx.fetch_one(ALLOCATE, &[&size, &now]).await?;
+    let params: Params = &[&seq, &(now + ttl), sender, &source, &size, &id, topic, blob];
+    tx.execute(INSERT, params).await?;
+    Ok(())
+}
+
+fn delivery(row: &Row) -> StoreResult<(u64, Delivery)> {
+    let seq: u64 = row.get(0)?;
+    let is_stored: bool = row.get(1)?;
+    let delivery = Delivery {
+        sender: row.get(2)?,
+        topic: row.get(3)?,
+        item: Item {
+            seq: is_stored.then_some(seq),
+            blob: row.get(4)?,
+        },
+    };
+    Ok((seq, delivery))
+}
+
+impl_from_row!(MailboxUsage { bytes, last_seq });

@@ -1,0 +1,158 @@
+//! The time that stored spaces were offline, and its payment (08 §18).
+
+use minca_hosting::billing::Posting;
+use minca_hosting::offline::OfflineSpace;
+use minca_hosting::subscription::SubscriptionId;
+use minca_record::content_id::ContentId;
+
+use super::ledger;
+use crate::error::{StoreFuture, StoreResult, corrupt};
+use crate::middleware::Operation;
+use crate::sql::Store;
+use crate::sql::param::{Params, column};
+use crate::sql::row::Row;
+
+/// A payment for time offline also covers this many seconds after the payment, during which the spaces go
+/// online again.
+const PREPAID_SECONDS: u64 = 5 * 60;
+
+/// The most outages of the host that are recorded. An outage lasts over an hour and a space is retained
+/// for about a month, so this number covers a whole retention period.
+const MAX_OUTAGES: usize = 1_000;
+
+/// The space `$1`, and the spaces of its passes, that have been offline since `$2` or longer. Columns 4
+/// and 5 come from all the subscriptions that retain a space.
+///
+/// The last column says whether the space is new: no pass of the account has hosted it, and no
+/// subscription of this carry space was its last payer. A pass has hosted its space if it does so
+/// now, retains it, or was withheld by a limit. Another subscription that merely names the account
+/// is no evidence, because only the account can write a pass.
+pub(crate) const OFFLINE: &str = "SELECT s.id, s.bytes + s.file_bytes - s.outsider_bytes,
+        s.offline_since, coalesce(s.retain_until, 0),
+        coalesce((SELECT max(u.excused_until) FROM subscriptions u WHERE u.carry_space IN (
+            SELECT s.id UNION ALL SELECT carry_space FROM passes
+            WHERE space = s.id AND (NOT is_waiting OR ended_at IS NOT NULL)
+        )), 0),
+        coalesce((SELECT max(u.charged_until) FROM subscriptions u WHERE u.carry_space IN (
+            SELECT s.id UNION ALL SELECT carry_space FROM passes
+            WHERE space = s.id AND (NOT is_waiting OR ended_at IS NOT NULL)
+        )), 0),
+        NOT selected.is_waiting,
+        selected.is_waiting AND (selected.was_removed OR (
+            (SELECT true FROM subscriptions WHERE id = s.last_payer AND carry_space = $1) IS NULL
+            AND (
+                SELECT true FROM carry_spaces c
+                WHERE c.account = (SELECT account FROM carry_spaces WHERE carry_space = $1) AND (
+                    SELECT NOT is_waiting OR ended_at IS NOT NULL
+                        OR end_cause NOT IN ('passDeleted', 'removed')
+                    FROM passes WHERE carry_space = c.carry_space AND key = selected.key
+                ) LIMIT 1
+            ) IS NULL
+        ))
+    FROM (
+        SELECT $1 AS space, '' AS key, false AS is_waiting, false AS was_removed
+        UNION ALL
+        SELECT space, key, is_waiting, coalesce(end_cause, '') = 'removed' FROM passes
+        WHERE carry_space = $1 AND NOT is_withdrawn
+    ) AS selected INNER JOIN spaces s ON s.id = selected.space
+    WHERE s.offline_since <= $2 AND s.deleting_since IS NULL";
+
+const MARK_PAID: &str =
+    "UPDATE spaces SET offline_since = $3 WHERE id = ANY ($1) AND offline_since <= $2";
+
+/// The time for which spaces were offline, and its payment. Times are in seconds since 1970.
+impl Store {
+    /// Returns the spaces that have unpaid time offline at `now`. The candidates are `space` and, if it
+    /// is a carry space, the spaces of its passes.
+    pub fn offline_spaces<'a>(
+        &'a self,
+        space: &'a ContentId,
+        now: u64,
+    ) -> StoreFuture<'a, Vec<OfflineSpace>> {
+        let op = Operation::new("offline_spaces", "subscriptions");
+        self.run(op, async move {
+            let rows: Vec<Row> = self.read_all(OFFLINE, &[space, &now]).await?;
+            if rows.is_empty() {
+                return Ok(Vec::new());
+            }
+            let outages = self.outages().await?;
+            let decode = |row: Row| {
+                let since = row.get::<u64>(2)?.max(row.get(4)?);
+                let overlap = |&(start, end): &(u64, u64)| end.saturating_sub(since.max(start));
+                Ok(OfflineSpace {
+                    space: row.get(0)?,
+                    bytes: row.get(1)?,
+                    offline_at: row.get(2)?,
+                    since: since + outages.iter().map(overlap).sum::<u64>(),
+                    until: row.get::<u64>(3)?.max(row.get(5)?),
+                    is_paused: row.get(6)?,
+                    is_new: row.get(7)?,
+                })
+            };
+            rows.into_iter().map(decode).collect()
+        })
+    }
+
+    /// Records an outage of the host, which is excluded from every space's time offline. The outage
+    /// replaces whatever is recorded from `start` on. The call is therefore safe to repeat, and corrects
+    /// an outage that a clock jump caused. Only the leader may call this method.
+    pub fn record_outage(&self, start: u64, end: u64) -> StoreFuture<'_, ()> {
+        let op = Operation::new("record_outage", "maintenance");
+        self.run(op, async move {
+            let earlier = self
+                .outages()
+                .await?
+                .into_iter()
+                .filter(|(earlier_start, _)| *earlier_start < start);
+            let mut outages: Vec<_> = earlier
+                .map(|(earlier_start, earlier_end)| (earlier_start, earlier_end.min(start)))
+                .collect();
+            outages.push((start, end));
+            let json = serde_json::json!(outages[outages.len().saturating_sub(MAX_OUTAGES)..]);
+            let sql = "INSERT INTO host_properties (name, value) VALUES ('outages', $1)
+                ON CONFLICT (name) DO UPDATE SET value = excluded.value";
+            let mut tx = self.begin_hosting().await?;
+            tx.execute(sql, &[&json.to_string()]).await?;
+            tx.commit().await
+        })
+    }
+
+    /// The start and the end of each recorded outage, in order.
+    async fn outages(&self) -> StoreResult<Vec<(u64, u64)>> {
+        let sql = "SELECT value FROM host_properties WHERE name = 'outages'";
+        let json: Option<String> = self.read_optional(sql, &[]).await?;
+        serde_json::from_str(json.as_deref().unwrap_or("[]"))
+            .map_err(|_| corrupt("the list of outages is malformed"))
+    }
+
+    /// Atomically marks the time offline of `spaces` as paid, and appends the `postings` whose keys are
+    /// new. Returns false, and changes nothing, if one of the spaces was paid for or hosted in the
+    /// meantime.
+    pub fn pay_offline_time<'a>(
+        &'a self,
+        id: &'a SubscriptionId,
+        postings: &'a [Posting],
+        spaces: &'a [OfflineSpace],
+        now: u64,
+    ) -> StoreFuture<'a, bool> {
+        let op = Operation::new("pay_offline_time", "subscriptions");
+        self.run(op, async move {
+            let mut tx = self.begin_hosting().await?;
+            let mut state = None;
+            if !postings.is_empty() {
+                state = Some(ledger::append(&mut tx, id, None, postings, now).await?.0);
+            }
+            let ids = column(spaces, |offline| offline.space);
+            tx.lock_spaces(&ids).await?;
+            let params: Params = &[&ids, &now, &(now + PREPAID_SECONDS)];
+            if tx.execute(MARK_PAID, params).await? != ids.len() as u64 {
+                return tx.roll_back().await.map(|()| false);
+            }
+            match state {
+                Some(state) => ledger::save_and_commit(tx, id, &state).await?,
+                None => tx.commit().await?,
+            }
+            Ok(true)
+        })
+    }
+}

@@ -1,0 +1,278 @@
+//! The payers of a space and their recent usage (08 §17.2).
+
+use minca_hosting::allowances::{LimitHits, RecentUsage};
+use minca_hosting::subscription::SubscriptionId;
+use minca_record::content_id::ContentId;
+
+use super::subscription_row::select_subscriptions;
+use crate::error::{StoreFuture, StoreResult};
+use crate::middleware::Operation;
+use crate::middleware::OperationKind::Read;
+use crate::model::{Holder, PayerLoad, Resource, SubscriptionMatch};
+use crate::sql::Store;
+use crate::sql::backend::TransactionKind;
+use crate::sql::param::Params;
+use crate::sql::row::Row;
+
+/// Selects up to 16 subscriptions in service that host the space `$1`. The subscription with the oldest
+/// pass for the space comes first, followed by those that are paid furthest ahead. Other accounts' passes
+/// therefore cannot crowd out a space's owner.
+const PAYERS: &str = select_subscriptions!(where
+    "NOT is_ended AND carry_space IN (
+        SELECT p.carry_space FROM spaces s INNER JOIN passes p ON p.space = s.id
+        WHERE s.id = $1 AND NOT s.by_operator AND p.is_waiting = false
+        UNION ALL
+        SELECT id FROM spaces WHERE id = $1 AND is_carry_space AND NOT by_operator
+    )
+    ORDER BY carry_space = coalesce((
+        SELECT carry_space FROM passes WHERE space = $1 AND is_waiting = false ORDER BY pass LIMIT 1
+    ), $1) DESC, greatest(paid_until, depleted_at) DESC, created_at, id LIMIT 16"
+);
+
+/// The columns that [`decode_usage`] reads.
+macro_rules! usage_columns {
+    () => {
+        "hour, personal_egress, shared_egress, joined_egress, public_egress, personal_writes,
+            shared_writes, joined_writes, public_writes, cpu, paid_basis, backlog_until, slowed_at,
+            refused_at"
+    };
+}
+
+const READ_USAGE: &str = concat!(
+    "SELECT ",
+    usage_columns!(),
+    " FROM payer_usage WHERE id = $1"
+);
+
+/// Creates the payer's row if necessary, and locks it.
+const LOCK_USAGE: &str = concat!(
+    "INSERT INTO payer_usage (id) VALUES ($1)
+    ON CONFLICT (id) DO UPDATE SET hour = payer_usage.hour RETURNING ",
+    usage_columns!()
+);
+
+const WRITE_USAGE: &str = concat!(
+    "UPDATE payer_usage SET (",
+    usage_columns!(),
+    ") = ($2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15) WHERE id = $1"
+);
+
+const LIMITED_PAYERS: &str = "SELECT id, slowed_at, refused_at FROM payer_usage
+    WHERE (slowed_at > 0 OR refused_at > 0) AND id > $1 AND greatest(slowed_at, refused_at) >= $2
+    ORDER BY id LIMIT $3";
+
+/// Selects the `$1` payers with the largest `$amount` in `payer_usage`, after decaying each amount to the
+/// hour `$2`.
+macro_rules! top_recent {
+    ($amount:literal) => {
+        concat!(
+            "SELECT id, (",
+            $amount,
+            ") - (",
+            $amount,
+            ") * greatest($2 - hour, 0) / 720 AS amount
+            FROM payer_usage WHERE hour > $2 - 720 AND ",
+            $amount,
+            " > 0
+            ORDER BY amount DESC, id LIMIT $1"
+        )
+    };
+}
+
+/// Ranks payers by an amount in `worker_usage`.
+macro_rules! top_current {
+    ($amount:literal) => {
+        concat!(
+            "SELECT u.id, CAST(sum(u.",
+            $amount,
+            ") AS bigint) AS amount
+            FROM worker_usage u INNER JOIN workers w ON w.id = u.worker
+            WHERE w.expires_at > clock_timestamp() AND u.",
+            $amount,
+            " > 0
+            GROUP BY u.id ORDER BY amount DESC, u.id LIMIT $1"
+        )
+    };
+}
+
+/// Selects the `$1` payers with the most storage. A payer's storage is the greater of its billed size and
+/// its size under a ceiling, so the query needs only the top `$1` payers by each size.
+const TOP_STORAGE: &str = "SELECT id, max(bytes) AS amount FROM (
+        SELECT * FROM (SELECT id, bytes FROM subscriptions WHERE bytes > 0 ORDER BY bytes DESC LIMIT $1) billed
+        UNION ALL
+        SELECT * FROM (SELECT id, kept_bytes FROM payer_usage WHERE kept_bytes > 0 ORDER BY kept_bytes DESC LIMIT $1) kept
+    ) largest
+    WHERE (SELECT true FROM subscriptions WHERE id = largest.id)
+    GROUP BY id ORDER BY amount DESC, id LIMIT $1";
+
+/// The payers of spaces, and what they use.
+impl Store {
+    /// Returns at most 16 of the subscriptions in service that host `space`. Returns none if the operator
+    /// references the space.
+    pub fn payers<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, Vec<SubscriptionMatch>> {
+        let op = Operation::new("payers", "subscriptions").with_kind(Read);
+        self.run(op, async move { self.read_intact(PAYERS, &[space]).await })
+    }
+
+    /// Returns the bytes of a space's versions and files, whether or not it is hosted.
+    pub fn stored_size<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, u64> {
+        let op = Operation::new("stored_size", "subscriptions").with_kind(Read);
+        self.run(op, async move {
+            let sql = "SELECT bytes + file_bytes FROM spaces WHERE id = $1";
+            Ok(self.read_optional(sql, &[space]).await?.unwrap_or(0))
+        })
+    }
+
+    /// Returns a payer's usage as recorded by all workers, decayed to the present.
+    pub fn recent_usage<'a>(&'a self, payer: &'a SubscriptionId) -> StoreFuture<'a, RecentUsage> {
+        let op = Operation::new("recent_usage", "subscriptions").with_kind(Read);
+        self.run(op, async move {
+            let now = self.now().await?;
+            let row = self.read_optional(READ_USAGE, &[payer]).await?;
+            row.map_or(Ok(RecentUsage::default()), |row| decode_usage(&row, now))
+        })
+    }
+
+    /// Returns at most `limit` payers after `after` that have met a limit since `since`, in seconds since
+    /// 1970. They are ordered by id.
+    pub fn limited_payers(
+        &self,
+        since: u64,
+        after: Option<SubscriptionId>,
+        limit: usize,
+    ) -> StoreFuture<'_, Vec<(SubscriptionId, LimitHits)>> {
+        let op = Operation::new("limited_payers", "subscriptions").with_kind(Read);
+        self.run(op, async move {
+            let after = after.map(|id| id.to_string()).unwrap_or_default();
+            let rows: Vec<Row> = self
+                .read_all(LIMITED_PAYERS, &[&after, &since, &limit])
+                .await?;
+            let decode = |row: &Row| Ok((row.get(0)?, decode_hits(row, 1)?));
+            rows.iter().map(decode).collect()
+        })
+    }
+
+    /// Adds to the payers' usage in one transaction, and returns their totals. `added` must be
+    /// sorted by payer, which is the order of locking.
+    pub fn add_usage<'a>(
+        &'a self,
+        added: &'a [(SubscriptionId, RecentUsage)],
+    ) -> StoreFuture<'a, Vec<RecentUsage>> {
+        let op = Operation::new("add_usage", "subscriptions");
+        self.run(op, async move {
+            let now = self.now().await?;
+            let mut totals = Vec::new();
+            let mut tx = self.begin(TransactionKind::Plain).await?;
+            for (payer, added) in added {
+                let mut total = decode_usage(&tx.fetch_one(LOCK_USAGE, &[payer]).await?, now)?;
+                total.add(added);
+                let [egress, writes] = &total.traffic;
+                let params: Params = &[
+                    payer,
+                    &total.hour,
+                    &egress[0],
+                    &egress[1],
+                    &egress[2],
+                    &egress[3],
+                    &writes[0],
+                    &writes[1],
+                    &writes[2],
+                    &writes[3],
+                    &total.cpu,
+                    &total.paid_basis,
+                    &(now * 1_000).saturating_add(total.backlog_ms),
+                    &total.hits.slowed_at,
+                    &total.hits.refused_at,
+                ];
+                tx.execute(WRITE_USAGE, params).await?;
+                totals.push(total);
+            }
+            tx.commit().await?;
+            Ok(totals)
+        })
+    }
+
+    /// Replaces the loads that a worker has reported for its heaviest payers. Also deletes the loads of
+    /// workers that are no longer registered.
+    pub fn report_payer_loads<'a>(
+        &'a self,
+        worker: Holder,
+        loads: &'a [PayerLoad],
+    ) -> StoreFuture<'a, ()> {
+        let op = Operation::new("report_payer_loads", "cluster");
+        self.run(op, async move {
+            let mut tx = self.begin(TransactionKind::Plain).await?;
+            let sql = "DELETE FROM worker_usage
+                WHERE worker = $1 OR worker NOT IN (SELECT id FROM workers)";
+            tx.execute(sql, &[&worker]).await?;
+            for load in loads {
+                let sql = "INSERT INTO worker_usage (worker, id, memory, sockets)
+                    VALUES ($1, $2, $3, $4)";
+                let params: Params = &[&worker, &load.payer, &load.memory, &load.sockets];
+                tx.execute(sql, params).await?;
+            }
+            tx.commit().await
+        })
+    }
+
+    /// Returns at most `limit` payers that use the most of a resource across the cluster, with the
+    /// amounts, largest first.
+    pub fn heaviest_payers(
+        &self,
+        resource: Resource,
+        limit: usize,
+    ) -> StoreFuture<'_, Vec<(SubscriptionId, u64)>> {
+        let op = Operation::new("heaviest_payers", "subscriptions").with_kind(Read);
+        self.run(op, async move {
+            let hour = self.now().await? / 3_600;
+            let (sql, params): (&str, Params) = match resource {
+                Resource::Storage => (TOP_STORAGE, &[&limit]),
+                Resource::Memory => (top_current!("memory"), &[&limit]),
+                Resource::Sockets => (top_current!("sockets"), &[&limit]),
+                Resource::Cpu => (top_recent!("cpu"), &[&limit, &hour]),
+                Resource::BucketWrites => (
+                    top_recent!("personal_writes + shared_writes + joined_writes + public_writes"),
+                    &[&limit, &hour],
+                ),
+                Resource::Egress => (
+                    top_recent!("personal_egress + shared_egress + joined_egress + public_egress"),
+                    &[&limit, &hour],
+                ),
+            };
+            self.read_all(sql, params).await
+        })
+    }
+
+    /// Deletes the usage that has decayed to nothing.
+    pub fn prune_payer_usage(&self) -> StoreFuture<'_, ()> {
+        let op = Operation::new("prune_payer_usage", "maintenance");
+        self.run(op, async move {
+            let hour = (self.now().await? / 3_600).saturating_sub(RecentUsage::HOURS);
+            let sql = "DELETE FROM payer_usage WHERE hour BETWEEN 1 AND $1";
+            self.write(sql, &[&hour]).await.map(drop)
+        })
+    }
+}
+
+/// Decodes [`usage_columns`] at `now`, in seconds since 1970.
+fn decode_usage(row: &Row, now: u64) -> StoreResult<RecentUsage> {
+    let mut usage = RecentUsage {
+        hour: row.get(0)?,
+        traffic: Default::default(),
+        cpu: row.get(9)?,
+        paid_basis: row.get(10)?,
+        backlog_ms: row.get::<u64>(11)?.saturating_sub(now * 1_000),
+        hits: decode_hits(row, 12)?,
+    };
+    for (column, amount) in (1..).zip(usage.traffic.as_flattened_mut()) {
+        *amount = row.get(column)?;
+    }
+    Ok(usage.at(now))
+}
+
+fn decode_hits(row: &Row, column: usize) -> StoreResult<LimitHits> {
+    Ok(LimitHits {
+        slowed_at: row.get(column)?,
+        refused_at: row.get(column + 1)?,
+    })
+}

@@ -1,0 +1,230 @@
+//! The writers and readers of spaces, and their limits.
+
+use std::ops::RangeInclusive;
+
+use minca_hosting::shared_space_limit::{
+    Activity, CATCH_UP_SECONDS, Reasons, SharedSpaceLimit, Stage, day_of,
+};
+use minca_record::content_id::ContentId;
+
+use super::reviews::REQUEST_FOR_SPACE;
+use crate::error::{StoreFuture, StoreResult, corrupt};
+use crate::middleware::Operation;
+use crate::model::{SharedSpaceStatus, UserAction, UserEvent};
+use crate::sql::Store;
+use crate::sql::backend::TransactionKind;
+use crate::sql::param::{Params, id_cursor};
+use crate::sql::row::{FromRow, Row};
+
+/// The stages of a limit. The column `shared_space_limits.stage` is an index into this array.
+const STAGES: [Stage; 4] = [
+    Stage::Notice,
+    Stage::Stopped,
+    Stage::Spent,
+    Stage::Forgotten,
+];
+
+/// Records that a user wrote to (`$1`) or read the space `$2` on the day `$4`. A new user is ignored if
+/// the space already has `$5` users in that role. Unless `$6` is NULL, the event is also ignored if the
+/// space was created after the time `$6`, because the space is then still catching up on its history.
+pub(crate) const RECORD_USER: &str = "INSERT INTO space_users (is_writer, space, hash, day)
+    SELECT $1, $2, $3, $4
+    WHERE (SELECT count(*) FROM space_users WHERE is_writer = $1 AND space = $2 AND hash <> $3) < $5
+        AND ($6 IS NULL OR (SELECT created_at FROM spaces WHERE id = $2) <= $6)
+    ON CONFLICT (is_writer, space, hash) DO UPDATE SET day = excluded.day
+    WHERE space_users.day <> excluded.day";
+
+pub(crate) const REMOVE_WRITER: &str =
+    "DELETE FROM space_users WHERE is_writer = true AND space = $1 AND hash = $2";
+
+/// Deletes up to `$3` users whose last activity is outside the days `$1` to `$2`. The outer `WHERE`
+/// repeats the condition, to spare a row that was refreshed concurrently.
+const EXPIRE_USERS: &str = "DELETE FROM space_users
+    WHERE day NOT BETWEEN $1 AND $2 AND (is_writer, space, hash) IN (
+        SELECT is_writer, space, hash FROM space_users WHERE day < $1
+        UNION ALL
+        SELECT is_writer, space, hash FROM space_users WHERE day > $2
+        LIMIT $3
+    )";
+
+const CANDIDATES: &str = "SELECT space FROM (
+        SELECT space FROM space_users WHERE is_writer = true AND space > $1
+        GROUP BY space HAVING count(*) > 1 ORDER BY space LIMIT $2
+    ) AS shared
+    UNION
+    SELECT space FROM (
+        SELECT space FROM shared_space_limits WHERE space > $1 ORDER BY space LIMIT $2
+    ) AS noticed
+    ORDER BY space LIMIT $2";
+
+pub(crate) const STATUSES: &str = "SELECT requested.id, l.stage, l.since, l.until, l.over_writers,
+        l.over_bytes, l.under_since, l.clearing_since, l.unserved_since,
+        (SELECT count(*) FROM space_users WHERE is_writer = true AND space = requested.id AND day >= $2),
+        (SELECT count(*) FROM space_users WHERE is_writer = false AND space = requested.id AND day >= $2),
+        coalesce(greatest(s.bytes + s.file_bytes - s.outsider_bytes, 0), 0),
+        coalesce(s.is_hosted AND s.ingest_mode <> 1, false),
+        coalesce(s.by_operator, false)
+    FROM unnest($1::bytea[]) AS requested (id)
+    LEFT JOIN spaces s ON s.id = requested.id
+    LEFT JOIN shared_space_limits l ON l.space = requested.id";
+
+pub(crate) const BY_CARRY_SPACE: &str = "SELECT l.space, l.stage, l.since, l.until, l.over_writers,
+        l.over_bytes, l.under_since, l.clearing_since, l.unserved_since
+    FROM passes p INNER JOIN shared_space_limits l ON l.space = p.space
+    WHERE p.carry_space = $1 AND NOT p.is_withdrawn AND coalesce(p.end_cause, '') <> 'removed'";
+
+const INSERT_LIMIT: &str =
+    "INSERT INTO shared_space_limits (space, stage, since, until, over_writers,
+        over_bytes, under_since, clearing_since, unserved_since)
+    VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9)";
+
+/// The writers and readers of spaces, and the state of those that are over the shared-space limit.
+impl Store {
+    /// Applies `events` in order, at `now` in seconds since 1970. A space keeps at most `max_users`
+    /// writers and as many readers; further ones are ignored. Idempotent.
+    pub fn record_users<'a>(
+        &'a self,
+        events: &'a [UserEvent],
+        max_users: u64,
+        now: u64,
+    ) -> StoreFuture<'a, ()> {
+        let op = Operation::new("record_users", "subscriptions");
+        self.run(op, async move {
+            let mut tx = self.begin(TransactionKind::Plain).await?;
+            let day = day_of(now);
+            for event in events {
+                let space = &event.space;
+                let hash = &event.hash;
+                if event.action == UserAction::Remove {
+                    tx.execute(REMOVE_WRITER, &[space, hash]).await?;
+                    continue;
+                }
+                let is_writer = event.action != UserAction::Read;
+                let created_by = (event.action == UserAction::WriteHistory)
+                    .then(|| now.saturating_sub(CATCH_UP_SECONDS));
+                let params: Params = &[&is_writer, space, hash, &day, &max_users, &created_by];
+                tx.execute(RECORD_USER, params).await?;
+            }
+            tx.commit().await
+        })
+    }
+
+    /// Deletes up to `limit` writers and readers whose last activity is outside `days`, and returns
+    /// their number.
+    pub fn expire_users(&self, days: RangeInclusive<u64>, limit: usize) -> StoreFuture<'_, u64> {
+        let op = Operation::new("expire_users", "subscriptions");
+        self.run(op, async move {
+            let params: Params = &[days.start(), days.end(), &limit];
+            self.write(EXPIRE_USERS, params).await
+        })
+    }
+
+    /// Returns a page of the spaces that have a limit or several writers, ordered by the bytes of their
+    /// ids.
+    pub fn shared_space_candidates<'a>(
+        &'a self,
+        after: Option<&'a ContentId>,
+        limit: usize,
+    ) -> StoreFuture<'a, Vec<ContentId>> {
+        let op = Operation::new("shared_space_candidates", "subscriptions");
+        self.run(op, async move {
+            let params: Params = &[&id_cursor(after), &limit];
+            self.read_all(CANDIDATES, params).await
+        })
+    }
+
+    /// Returns the status of each of `spaces`, in no particular order. Only the writers and readers that
+    /// were active on or after `first_day` are counted.
+    pub fn shared_space_statuses<'a>(
+        &'a self,
+        spaces: &'a [ContentId],
+        first_day: u64,
+    ) -> StoreFuture<'a, Vec<SharedSpaceStatus>> {
+        let op = Operation::new("shared_space_statuses", "subscriptions");
+        self.run(op, async move {
+            self.read_all(STATUSES, &[&spaces, &first_day]).await
+        })
+    }
+
+    /// Returns the limits of the spaces that a carry space has passes for.
+    pub fn shared_space_limits_for<'a>(
+        &'a self,
+        carry_space: &'a ContentId,
+    ) -> StoreFuture<'a, Vec<(ContentId, SharedSpaceLimit)>> {
+        let op = Operation::new("shared_space_limits_for", "subscriptions");
+        self.run(op, async move {
+            let rows: Vec<Row> = self.read_all(BY_CARRY_SPACE, &[carry_space]).await?;
+            let decode = |row: &Row| Ok((row.get(0)?, decode_limit(row)?));
+            rows.iter().map(decode).collect()
+        })
+    }
+
+    /// Replaces a space's limit, or deletes it if `limit` is `None`. A limit at [`Stage::Forgotten`] also
+    /// deletes the space's recorded writers. Requests reviews of the accounts with a pass for the space,
+    /// and those reviews apply the change.
+    pub fn write_shared_space_limit<'a>(
+        &'a self,
+        space: &'a ContentId,
+        limit: Option<&'a SharedSpaceLimit>,
+    ) -> StoreFuture<'a, ()> {
+        let op = Operation::new("write_shared_space_limit", "subscriptions");
+        self.run(op, async move {
+            let mut tx = self.begin_hosting().await?;
+            let sql = "DELETE FROM shared_space_limits WHERE space = $1";
+            tx.execute(sql, &[space]).await?;
+            if let Some(limit) = limit {
+                let params: Params = &[
+                    space,
+                    &STAGES.iter().position(|stage| *stage == limit.stage),
+                    &limit.since,
+                    &limit.until,
+                    &limit.reasons.writers,
+                    &limit.reasons.bytes,
+                    &limit.under_since,
+                    &limit.clearing_since,
+                    &limit.unserved_since,
+                ];
+                tx.execute(INSERT_LIMIT, params).await?;
+                if limit.stage == Stage::Forgotten {
+                    let sql = "DELETE FROM space_users WHERE is_writer = true AND space = $1";
+                    tx.execute(sql, &[space]).await?;
+                }
+            }
+            tx.execute(REQUEST_FOR_SPACE, &[space]).await?;
+            tx.commit().await
+        })
+    }
+}
+
+/// Decodes the columns of `shared_space_limits`, which are columns 1 to 8 of the row.
+fn decode_limit(row: &Row) -> StoreResult<SharedSpaceLimit> {
+    let stage = STAGES.get(row.get::<u32>(1)? as usize);
+    Ok(SharedSpaceLimit {
+        stage: *stage.ok_or_else(|| corrupt("a limit has an unknown stage"))?,
+        since: row.get(2)?,
+        until: row.get(3)?,
+        reasons: Reasons {
+            writers: row.get(4)?,
+            bytes: row.get(5)?,
+        },
+        under_since: row.get(6)?,
+        clearing_since: row.get(7)?,
+        unserved_since: row.get(8)?,
+    })
+}
+
+impl FromRow for SharedSpaceStatus {
+    fn from_row(row: Row) -> StoreResult<SharedSpaceStatus> {
+        Ok(SharedSpaceStatus {
+            space: row.get(0)?,
+            limit: (!row.is_null(1)?).then(|| decode_limit(&row)).transpose()?,
+            activity: Activity {
+                writers: row.get(9)?,
+                readers: row.get(10)?,
+                bytes: row.get(11)?,
+                is_served: row.get(12)?,
+                is_exempt: row.get(13)?,
+            },
+        })
+    }
+}
