@@ -1,9 +1,10 @@
-//! Formats numbers for templates. These are methods because templates pass values by reference.
+//! Formats numbers for templates. The formatters are trait methods, because templates pass a function's
+//! arguments by reference.
 
 use std::time::Duration;
 
 /// Formats counts, sizes and times.
-pub(crate) trait FormatNumber {
+pub trait FormatNumber {
     /// With thousands separators: `1,234`.
     fn grouped(self) -> String;
     /// With a noun that forms its plural with `s`: `1 day`, `30 days`.
@@ -51,7 +52,7 @@ impl FormatNumber for u64 {
 }
 
 /// Formats millionths of a dollar.
-pub(crate) trait FormatMoney {
+pub trait FormatMoney {
     /// Rounded to 1 to 6 `decimals`: `−$1,250.50`.
     fn dollars(self, decimals: u32) -> String;
 }

@@ -22,8 +22,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use admin::AdminToken;
 use backon::{ExponentialBuilder, Retryable};
-use control_plane::admin::AdminToken;
 use front::{FrontConfig, Tls};
 use futures::future::BoxFuture;
 use minca_record::did::Did;

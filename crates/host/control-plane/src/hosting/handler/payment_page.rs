@@ -50,7 +50,7 @@ struct PaymentPage<'a> {
     minimum: Money,
     /// The payments that bring offline data back, at any time until its deletion.
     quote: Quote,
-    /// Whether the link names a space, and not the subscription that the payment goes to.
+    /// Whether the link names a space, instead of the subscription that receives the payment.
     is_for_space: bool,
     /// Whether a notice concerns a space that this payment does not bring back.
     has_other_notices: bool,
@@ -58,7 +58,8 @@ struct PaymentPage<'a> {
     checkout_url: Option<String>,
 }
 
-/// The query string that names `id` on the payment page.
+/// Returns the payment page's query string for the subscription `id`, which it contains as an encrypted
+/// token.
 pub(in crate::hosting) fn payment_query(
     id: &SubscriptionId,
     secret: &BucketSecret,
@@ -129,7 +130,10 @@ impl Handler {
                 .await
             {
                 Ok(url) => shown.checkout_url = Some(url),
-                Err(error) => (status, shown.error) = (error.status, Some(error.message)),
+                Err(error) => {
+                    status = error.status;
+                    shown.error = Some(error.message);
+                }
             }
         }
         Ok(page(status, &shown))
@@ -155,7 +159,7 @@ impl Handler {
         self.create_checkout(id, request, client).await
     }
 
-    /// The subscription that the link names, if a payment would keep or restore its service.
+    /// Returns the subscription that the link names, if a payment would keep or restore its service.
     async fn find_payee(&self, payee: Payee, now: u64) -> Result<Subscription, ApiError> {
         let service = &*self.service;
         let from_token = |token: String| {
@@ -164,7 +168,10 @@ impl Handler {
             SubscriptionId::parse(&text).ok()
         };
         let is_lapsed = |found: &Subscription| {
-            (found.lifecycle.stopped).is_some_and(|stop| stop.cause == Cause::Lapsed)
+            found
+                .lifecycle
+                .stopped
+                .is_some_and(|stop| stop.cause == Cause::Lapsed)
         };
         let space = payee.space.and_then(|space| ContentId::parse(&space).ok());
         let named = (payee.t.and_then(from_token)).or(space.map(SubscriptionId::Space));

@@ -25,7 +25,7 @@ impl Handler {
         }
         .unzip();
         let host = self.key.did();
-        let bytes = report.as_ref().map_or(0, |it| it.bytes);
+        let bytes = report.as_ref().map_or(0, |report| report.bytes);
         let mut status = Status::new(id, found.as_ref(), report.as_ref(), policy, host, now);
         if matches!(status.state, State::None | State::Lapsed) {
             self.ensure_verified()?;
@@ -42,13 +42,14 @@ impl Handler {
             SubscriptionId::Account(_) => {
                 let passed = usage.iter().flat_map(|usage| &usage.passed);
                 passed
-                    .filter(|it| it.is_suspended)
-                    .map(|it| it.space)
+                    .filter(|passed| passed.is_suspended)
+                    .map(|passed| passed.space)
                     .collect()
             }
         };
         if status.plan.is_some() {
-            // A paying account keeps its notice for later, but has no quota to report it against.
+            // A paying account keeps its quota notice for when it stops paying. The status omits the
+            // notice while the account has no quota.
             status.full = status.quota.and(usage).and_then(|usage| usage.notice);
         } else if let Some(carry) = found.as_ref().and_then(|found| found.carry.as_ref()) {
             let is_full = report.is_some_and(|report| report.are_files_paused);
@@ -120,7 +121,8 @@ impl Handler {
         }
     }
 
-    /// Sets `quote`, `has_reminders` and, unless the subscription has it, `deleted_at`.
+    /// Sets the status's `quote` and `has_reminders`. Also sets `deleted_at` for a space, or for an
+    /// account whose subscription no longer exists.
     async fn report_outlook(
         &self,
         status: &mut Status,
@@ -137,7 +139,8 @@ impl Handler {
             }
             if is_account && service.sends_reminders() {
                 let addresses = service.progress_of_addresses(&id).await?;
-                status.has_reminders = Some(addresses.iter().any(|it| !it.is_unreachable()));
+                status.has_reminders =
+                    Some(addresses.iter().any(|address| !address.is_unreachable()));
             }
         }
         if subscription.is_none() || !is_account {
@@ -146,7 +149,8 @@ impl Handler {
         Ok(())
     }
 
-    /// Sets `notices` and `offline`. A date that cannot be backed up is left out.
+    /// Sets the status's `notices` and `offline`. A notice is left out if its deletion date cannot be
+    /// backed up.
     async fn report_notices(
         &self,
         status: &mut Status,

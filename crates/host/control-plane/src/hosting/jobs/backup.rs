@@ -15,7 +15,7 @@ struct Context {
     backups: Queue<RecordKey>,
 }
 
-/// Returns the queue that triggers a scan for pending backups.
+/// Spawns the jobs that find and complete pending backups. Returns the queue that triggers a scan.
 pub(super) fn spawn(
     runner: &Runner,
     service: Arc<SubscriptionService>,
@@ -46,13 +46,14 @@ async fn scan(context: Context, (): ()) -> Result<Next, Error> {
             .pending_backups(None, limit, store::BackupFilter::All)
             .await?;
         // Deletions stay pending while the bucket is paused.
-        if pending.iter().any(|it| it.is_deletion) && control.maintenance_permit().await?.is_none()
+        if pending.iter().any(|record| record.is_deletion)
+            && control.maintenance_permit().await?.is_none()
         {
             pending = store
                 .pending_backups(None, limit, store::BackupFilter::WithoutDeletions)
                 .await?;
         }
-        Ok::<_, StoreError>(pending.into_iter().map(|it| it.key).collect())
+        Ok::<_, StoreError>(pending.into_iter().map(|record| record.key).collect())
     };
     // No timer is needed, because the caller's listener already polls.
     Ok(context.backups.refill(Duration::MAX, find).await?)
@@ -60,8 +61,8 @@ async fn scan(context: Context, (): ()) -> Result<Next, Error> {
 
 async fn back_up(context: Context, key: RecordKey) -> Result<Next, Error> {
     let service = &context.service;
-    // The bucket cannot check the leader's term. A stale leader's write affects only superseded
-    // revisions.
+    // Check the lease here, because the bucket cannot check the leader's term. If the lease is lost
+    // after this check, the write affects only superseded revisions.
     service.store.check_leader(&context.lease).await?;
     let pending = service.store.pending_backup(&key).await?;
     if pending.is_some_and(|pending| !pending.is_deletion) {

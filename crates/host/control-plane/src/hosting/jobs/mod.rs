@@ -30,13 +30,23 @@ pub use sweep::SweepReport;
 const SWEEP_INTERVAL: Duration = Duration::from_secs(60 * 60);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(5 * 60);
 
-/// The shared-space limit is reviewed less often than usage, because that scans all recent writers.
+/// The number of billing rounds between two reviews of the shared-space limit. That review is less
+/// frequent, because it scans all recent writers.
 const ROUNDS_PER_SHARED_SPACE_REVIEW: u32 = 5;
 
 /// The retry delay of a sweep that a safety check blocked.
 const BLOCKED_RETRY_DELAY: Duration = Duration::from_secs(30);
 
-/// Starts and stops the singleton jobs as leadership changes. Dropping it cancels them.
+/// Which of the singleton jobs a host runs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum JobSet {
+    /// Every job, on a host with subscriptions.
+    All,
+    /// Only the backup and the scrub of host records, on a host on which hosting is disabled.
+    RecordsOnly,
+}
+
+/// Starts and stops the singleton jobs as leadership changes. Dropping this handle cancels the jobs.
 pub struct LeaderJobs {
     cancel: CancellationToken,
     task: TaskTracker,
@@ -49,7 +59,7 @@ impl LeaderJobs {
         leadership: watch::Receiver<Option<LeaderLease>>,
         metrics: JobMetrics,
     ) -> LeaderJobs {
-        LeaderJobs::spawn(service, leadership, metrics, true)
+        LeaderJobs::spawn(service, leadership, metrics, JobSet::All)
     }
 
     /// Like [`LeaderJobs::start`], for a host on which hosting is disabled. Only backs up and scrubs
@@ -59,14 +69,14 @@ impl LeaderJobs {
         leadership: watch::Receiver<Option<LeaderLease>>,
         metrics: JobMetrics,
     ) -> LeaderJobs {
-        LeaderJobs::spawn(service, leadership, metrics, false)
+        LeaderJobs::spawn(service, leadership, metrics, JobSet::RecordsOnly)
     }
 
     fn spawn(
         service: Arc<SubscriptionService>,
         mut leadership: watch::Receiver<Option<LeaderLease>>,
         metrics: JobMetrics,
-        is_hosting: bool,
+        job_set: JobSet,
     ) -> LeaderJobs {
         let cancel = CancellationToken::new();
         let task = TaskTracker::new();
@@ -80,7 +90,7 @@ impl LeaderJobs {
                     biased;
                     () = stop.cancelled() => false,
                     changed = leadership.wait_for(|current| *current != lease) => changed.is_ok(),
-                    () = run_term(&service, lease, &runner, is_hosting) => false,
+                    () = run_term(&service, lease, &runner, job_set) => false,
                 };
                 runner.stop().await;
             }
@@ -107,10 +117,10 @@ async fn run_term(
     service: &SubscriptionService,
     lease: Option<LeaderLease>,
     runner: &Runner,
-    is_hosting: bool,
+    job_set: JobSet,
 ) {
     let Some(lease) = lease else {
-        if service.shard_leases.is_none() || !is_hosting {
+        if service.shard_leases.is_none() || job_set == JobSet::RecordsOnly {
             return std::future::pending().await;
         }
         let reviews = review::spawn(runner, Arc::new(service.clone()));
@@ -121,7 +131,7 @@ async fn run_term(
         }
     };
     let service = Arc::new(service.fenced(*lease.lease()));
-    let reviews = is_hosting.then(|| spawn_hosting_jobs(runner, &service));
+    let reviews = (job_set == JobSet::All).then(|| spawn_hosting_jobs(runner, &service));
     scrub::spawn(runner, &service);
     let mut changes = service.store.listen(Topic::Subscriptions, POLL_INTERVAL);
     let scans = backup::spawn(runner, service, lease);
@@ -134,7 +144,8 @@ async fn run_term(
     }
 }
 
-/// Returns the queue of the review job.
+/// Spawns the leader's jobs that only a host with subscriptions needs. Returns the queue of the review
+/// job.
 fn spawn_hosting_jobs(runner: &Runner, service: &Arc<SubscriptionService>) -> Queue<review::Run> {
     let job = |name| Job::new(name).backoff(Duration::from_secs(15), MAX_RETRY_DELAY);
 
@@ -188,7 +199,7 @@ fn spawn_hosting_jobs(runner: &Runner, service: &Arc<SubscriptionService>) -> Qu
 async fn run_sweep(service: Arc<SubscriptionService>, (): ()) -> Result<Next, Error> {
     let report = service.sweep().await?;
     if report.held_back {
-        // The data stays until an operator acts, and only a failing job raises an alert.
+        // Fail the job to raise an alert, because the data stays until an operator acts.
         return Err(
             "the sweep kept data that is due, because the bucket is unreachable or has unreadable or \
              misnamed objects; `holdfast restore --dry-run` tells which"
@@ -202,12 +213,14 @@ async fn run_sweep(service: Arc<SubscriptionService>, (): ()) -> Result<Next, Er
     }))
 }
 
-/// Defers one item's error to the end of a scan, so that it does not block the items after it.
+/// Holds the first error of a scan until the scan ends, so that one failing item does not block the
+/// later items.
 #[derive(Default)]
 struct DeferredError(Option<StoreError>);
 
 impl DeferredError {
-    /// Returns an outage or a lost lease immediately, since either would fail every item.
+    /// Keeps the error in `result` for later. A database outage or a lost lease is returned
+    /// immediately, since either would fail every item.
     fn defer(&mut self, result: Result<(), StoreError>) -> Result<(), StoreError> {
         if let Err(StoreError::Unavailable(_) | StoreError::Fenced) = result {
             return result;

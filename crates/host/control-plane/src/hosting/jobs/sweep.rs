@@ -1,8 +1,9 @@
 //! The sweep, which is the only job that ends a subscription's references to its data (08 §8.3,
 //! §15).
 //!
-//! It acts on a notice only if a fresh review still finds it due, after the subscription's backup
-//! and the payment provider's records were merged. Either may hold a payment that the database lacks.
+//! The sweep first merges the subscription's backup and the payment provider's records, because either
+//! may hold a payment that the database lacks. It then acts on a notice only if a fresh review still
+//! finds the notice due.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +20,7 @@ use store::{StoreError, SubscriptionChange, Topic, WriteOutcome, are_references_
 use utoipa::ToSchema;
 
 use super::reconcile::Period;
-use crate::hosting::service::{PAGE_SIZE, Reviewed, SubscriptionService};
+use crate::hosting::service::{PAGE_SIZE, ReviewOutcome, SubscriptionService};
 use crate::payments::PaymentAttempts;
 
 /// The outcome of a sweep.
@@ -40,11 +41,12 @@ pub struct SweepReport {
     pub held_back: bool,
 }
 
-/// Who is trying to pay, according to the payment provider.
+/// The payments that are under way, according to the payment provider.
 #[derive(Default)]
 struct Attempts {
     by_subscription: PaymentAttempts,
-    /// The offline spaces that those payments may bring back, whoever retains them.
+    /// The strongest attempt to pay for each offline space, even if the space is retained by another
+    /// subscription than the payer's.
     by_space: BTreeMap<ContentId, PaymentAttempt>,
 }
 
@@ -75,7 +77,8 @@ impl SubscriptionService {
         }
         let mut has_unclaimed = store.has_unclaimed_spaces().await?;
         let scope = if has_unclaimed {
-            // A misnamed segment may hold the passes of those spaces.
+            // Check the whole bucket, because a misnamed segment may hold the passes of the restored
+            // spaces that nothing references yet.
             Some(StrayScope::Bucket)
         } else {
             let due = store
@@ -123,7 +126,8 @@ impl SubscriptionService {
         Ok(())
     }
 
-    /// Whether `scope` has no misnamed object. One may be anybody's subscription or payment.
+    /// Whether `scope` has no misnamed object. A misnamed object could be the backup of any
+    /// subscription or payment.
     async fn are_names_valid(&self, scope: StrayScope) -> bool {
         match self.bucket.find_strays(scope).await {
             Ok(strays) if strays.misnamed.count == 0 => return true,
@@ -136,8 +140,8 @@ impl SubscriptionService {
         false
     }
 
-    /// Whether every subscription in the bucket is readable and in the database. A missing one may
-    /// reference any restored space.
+    /// Whether every subscription in the bucket is readable and in the database. A missing subscription
+    /// may reference any restored space.
     async fn has_all_subscriptions(&self) -> Result<bool, StoreError> {
         let mut documents = self.bucket.list_subscriptions(&self.secret);
         while let Some(document) = documents.next().await {
@@ -191,8 +195,11 @@ impl SubscriptionService {
     async fn find_attempts(&self, now: u64) -> Result<Attempts, Error> {
         let by_subscription = self.reconcile(Period::Recent).await?.1;
         let mut by_space = BTreeMap::new();
-        // A dispute concerns only its own subscription, because its wait has no limit.
-        for (id, attempt) in (by_subscription.iter()).filter(|it| *it.1 != PaymentAttempt::Dispute)
+        // A dispute delays deletions only for its own subscription, because the wait for a dispute has
+        // no time limit.
+        for (id, attempt) in by_subscription
+            .iter()
+            .filter(|(_, attempt)| **attempt != PaymentAttempt::Dispute)
         {
             let payer = self.store.subscription(id).await?;
             for offline in self.offline_spaces_of(payer.as_ref(), now).await? {
@@ -206,7 +213,8 @@ impl SubscriptionService {
         })
     }
 
-    /// A subscription that changes concurrently is left to the next sweep.
+    /// Acts on the due notices of one subscription: deletes it, detaches it or releases some of its
+    /// spaces. A subscription that changes concurrently is left to the next sweep.
     async fn sweep_one(
         &self,
         id: &SubscriptionId,
@@ -228,10 +236,13 @@ impl SubscriptionService {
             let retained = usage
                 .retained()
                 .filter(|(_, ending)| notice.covers(*ending));
-            let all = (usage.passed.iter()).filter(|_| notice.cause.affects_all_spaces());
+            let all = usage
+                .passed
+                .iter()
+                .filter(|_| notice.cause.affects_all_spaces());
             let spaces = retained
                 .map(|(space, _)| space)
-                .chain(all.map(|it| it.space));
+                .chain(all.map(|passed| passed.space));
             let by_others = spaces.filter_map(|space| attempts.by_space.get(&space));
             let reported = by_others.chain(attempts.by_subscription.get(id)).max();
             reported
@@ -247,11 +258,15 @@ impl SubscriptionService {
         let due: Vec<_> = notices
             .filter(|notice| notice.due_at() <= clocks.passed())
             .collect();
-        let is_releasing =
-            (usage.retained()).any(|(_, at)| due.iter().any(|notice| notice.covers(at)));
-        // A forecast is not enough: the service must have ended, except for an idle account.
+        let is_releasing = usage
+            .retained()
+            .any(|(_, at)| due.iter().any(|notice| notice.covers(at)));
+        // A notice that only forecasts an ending is not enough. The service must really have ended,
+        // unless the account is idle.
         let ending = subscription.lifecycle.ending();
-        let has_ended = (due.iter()).any(|notice| ending.is_some_and(|at| notice.covers(at)));
+        let has_ended = due
+            .iter()
+            .any(|notice| ending.is_some_and(|at| notice.covers(at)));
         let is_idle = due.iter().any(|notice| notice.cause == Cause::Idle);
         let is_lapsed = subscription.state(&self.policy(), clocks.passed()) == State::Lapsed;
         let is_expired = reviewed.expires_at.is_some_and(|at| at <= clocks.passed());
@@ -285,7 +300,8 @@ impl SubscriptionService {
         Ok(())
     }
 
-    /// False if the subscription has changed since it was read.
+    /// Cancels a subscription's monthly payments and deletes the subscription. Returns `false`, without
+    /// deleting it, if the subscription has changed since it was read.
     async fn delete(&self, subscription: &Subscription, clocks: Clocks) -> Result<bool, Error> {
         let Subscription { id, revision, .. } = subscription;
         self.cancel_all_renewals(subscription).await?;
@@ -293,11 +309,14 @@ impl SubscriptionService {
             .store
             .delete_subscription(id, *revision, clocks.passed());
         let is_deleted = deleted.await?;
-        (self.bucket.deletions()).record(DeletionKind::Subscription, is_deleted.into());
+        self.bucket
+            .deletions()
+            .record(DeletionKind::Subscription, is_deleted.into());
         Ok(is_deleted)
     }
 
-    /// Leaves the subscription's revision as it is, so that a concurrent change can be detected.
+    /// Cancels a subscription's monthly payments at the provider. Does not write the subscription, so
+    /// that the caller can still detect a concurrent change by its revision.
     async fn cancel_all_renewals(&self, subscription: &Subscription) -> Result<(), Error> {
         if let Some(provider) = self.provider() {
             for renewal in &subscription.lifecycle.renewals {
@@ -310,7 +329,7 @@ impl SubscriptionService {
     /// Ends the retention of the spaces that the `due` notices cover, and returns their number.
     async fn release_passes(
         &self,
-        reviewed: &Reviewed,
+        reviewed: &ReviewOutcome,
         due: &[Notice],
         clocks: Clocks,
     ) -> Result<u64, StoreError> {

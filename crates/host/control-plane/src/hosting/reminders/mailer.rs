@@ -22,13 +22,13 @@ use crate::smtp::{Email, SmtpClient, SmtpError};
 use crate::web::FormatNumber;
 use backup::Recipient;
 
-/// The values of the `kind` label.
+/// The values of the `kind` label of the mail counter.
 pub(in crate::hosting) const MAIL_KINDS: &[&str] = &["confirmation", "balance", "notice", "limit"];
 
-/// The values of the `outcome` label.
+/// The values of the `outcome` label of the mail counter.
 pub(in crate::hosting) const MAIL_OUTCOMES: &[&str] = &["sent", "rejected", "failed"];
 
-/// Enough of a space's id to tell one person's spaces apart.
+/// How many characters of a space's id a mail shows. This is enough to tell one person's spaces apart.
 const SPACE_PREFIX_CHARACTERS: usize = 8;
 
 /// How many spaces a mail about the quota names.
@@ -48,10 +48,10 @@ pub struct Mailer {
 }
 
 /// The values that every template uses.
-struct Common<'a> {
+struct CommonFields<'a> {
     host_name: &'a str,
     host_url: &'a str,
-    /// This and `privacy` are empty if they are not configured.
+    /// The operator's email address. Like `privacy`, it is empty if it is not configured.
     contact: &'a str,
     privacy: &'a str,
     /// The start of the space's id, or `None` for an account.
@@ -62,7 +62,7 @@ struct Common<'a> {
 #[derive(Template)]
 #[template(path = "mail/confirmation.txt")]
 struct ConfirmationBody<'a> {
-    common: &'a Common<'a>,
+    common: &'a CommonFields<'a>,
     confirm_url: String,
     valid_hours: u64,
 }
@@ -70,29 +70,31 @@ struct ConfirmationBody<'a> {
 #[derive(Template)]
 #[template(path = "mail/reminder.txt")]
 struct ReminderBody<'a> {
-    common: &'a Common<'a>,
-    content: &'a Content<'a>,
+    common: &'a CommonFields<'a>,
+    content: &'a ReminderContent<'a>,
     pay_url: Option<String>,
 }
 
 /// Everything that a reminder states.
-pub(super) struct Content<'a> {
+pub(super) struct ReminderContent<'a> {
     pub(super) reminder: Reminder,
     pub(super) limits: Vec<LimitWarning>,
     pub(super) notices: Vec<StatedNotice>,
-    /// In seconds since 1970.
+    /// The current time, in seconds since 1970.
     pub(super) now: u64,
     pub(super) retention_days: u64,
-    /// Whether a monthly payment works but does not cover the charge.
+    /// Whether the subscription has a working monthly payment.
     pub(super) renews: bool,
     pub(super) has_prices: bool,
     /// Whether a dispute has withdrawn money since the last payment.
     pub(super) is_disputed: bool,
     /// The payment that brings the offline data back, if one is needed.
     pub(super) amount_due: Option<Money>,
-    /// The same for the own subscriptions of spaces that are over the shared-space limit.
+    /// For each space that is over the shared-space limit, the payment to the space's own subscription
+    /// that brings it back online.
     pub(super) space_amounts: HashMap<ContentId, Money>,
-    /// The account's usage and its free quota in bytes, if it has a notice about that.
+    /// The account's usage and its free quota in bytes, if the account has a notice for exceeding that
+    /// quota.
     pub(super) over_quota: Option<(Usage, u64)>,
     /// The query of the payment page, if the host has one and a payment would help.
     pub(super) payment_query: Option<String>,
@@ -101,7 +103,8 @@ pub(super) struct Content<'a> {
 }
 
 impl Mailer {
-    /// `settings` must have a `url`, which the links in mails start with.
+    /// Creates a mailer that sends through `smtp`. `settings` must have a `url`, with which the links
+    /// in mails start.
     pub fn new(smtp: SmtpClient, settings: &Settings) -> Mailer {
         Mailer {
             smtp,
@@ -113,7 +116,7 @@ impl Mailer {
         }
     }
 
-    /// The mail with the confirmation link for `token`.
+    /// Writes the mail with the confirmation link for `token`.
     pub(super) fn confirmation(
         &self,
         recipient: &Recipient,
@@ -135,13 +138,13 @@ impl Mailer {
         })
     }
 
-    /// A reminder. Its `Message-ID` is the same for every attempt, because the recipient's revision
-    /// changes only once the mail is recorded.
+    /// Writes a reminder. The mail's `Message-ID` is the same for every attempt to send it, because the
+    /// recipient's revision changes only once the mail is recorded.
     pub(super) fn reminder(
         &self,
         id: &ContentId,
         recipient: &Recipient,
-        content: &Content<'_>,
+        content: &ReminderContent<'_>,
         secret: &BucketSecret,
     ) -> askama::Result<Email> {
         let common = self.common(recipient, secret);
@@ -208,9 +211,9 @@ impl Mailer {
         })
     }
 
-    fn common(&self, recipient: &Recipient, secret: &BucketSecret) -> Common<'_> {
+    fn common(&self, recipient: &Recipient, secret: &BucketSecret) -> CommonFields<'_> {
         let token = recipient.unsubscribe_token(secret);
-        Common {
+        CommonFields {
             host_name: &self.host_name,
             host_url: &self.host_url,
             contact: &self.contact,
@@ -224,7 +227,7 @@ impl Mailer {
     }
 }
 
-impl Content<'_> {
+impl ReminderContent<'_> {
     /// The paragraph about one notice: its dates, its spaces and the remedy.
     fn paragraph(&self, stated: &StatedNotice) -> String {
         let notice = stated.notice;
@@ -245,7 +248,7 @@ impl Content<'_> {
             Cause::SharedSpaceLimit => (stated
                 .spaces
                 .iter()
-                .filter_map(|it| self.space_amounts.get(it).copied()))
+                .filter_map(|space| self.space_amounts.get(space).copied()))
             .max(),
             _ => self.amount_due,
         };
@@ -307,15 +310,17 @@ impl Content<'_> {
         format!("{description}{spaces} {remedy}")
     }
 
-    /// The account's size, its free quota and its largest spaces, if it has a notice about that.
+    /// Describes the account's size, its free quota and its largest spaces, if the account has a notice
+    /// for exceeding that quota.
     fn sizes(&self) -> Option<String> {
         let (usage, quota) = self.over_quota.as_ref()?;
         let mut spaces = usage.passed.clone();
-        spaces.retain(|it| !it.is_removed && it.self_funded_until <= self.now);
-        spaces.sort_by_key(|it| Reverse(it.bytes));
-        let total = usage.carry_space_bytes + spaces.iter().map(|it| it.bytes).sum::<u64>();
+        spaces.retain(|passed| !passed.is_removed && passed.self_funded_until <= self.now);
+        spaces.sort_by_key(|passed| Reverse(passed.bytes));
+        let total = usage.carry_space_bytes + spaces.iter().map(|passed| passed.bytes).sum::<u64>();
         let largest = spaces.iter().take(LARGEST_SPACES);
-        let largest = largest.map(|it| format!("{}... ({})", prefix(&it.space), it.bytes.size()));
+        let largest =
+            largest.map(|passed| format!("{}... ({})", prefix(&passed.space), passed.bytes.size()));
         Some(format!(
             "The account stores {}, and the free quota is {}. Its largest spaces, by ID: {}.",
             total.size(),
@@ -325,7 +330,7 @@ impl Content<'_> {
     }
 }
 
-impl Common<'_> {
+impl CommonFields<'_> {
     /// The hosted data, as the object of a sentence.
     fn hosted(&self) -> String {
         match &self.space {
@@ -349,7 +354,7 @@ impl SubscriptionService {
     }
 }
 
-/// One of [`MAIL_KINDS`].
+/// Returns the metric label for a reminder, which is one of [`MAIL_KINDS`].
 pub(super) fn kind(reminder: &Reminder) -> &'static str {
     match reminder.notice {
         Some(_) => "notice",

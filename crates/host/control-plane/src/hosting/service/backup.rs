@@ -10,13 +10,13 @@ use tokio::time::timeout;
 
 use super::{SubscriptionService, WAIT_TIMEOUT};
 
-/// Records that a flush backs up concurrently.
+/// How many records a flush backs up concurrently.
 const FLUSH_BATCH_SIZE: usize = 8;
 
 impl SubscriptionService {
-    /// Backs up all pending records. Returns whether that succeeded, and logs the cause if
-    /// not.
-    pub(crate) async fn flush(&self) -> bool {
+    /// Completes all pending backups of host records. Returns whether all succeeded, and logs the cause
+    /// of a failure.
+    pub async fn flush(&self) -> bool {
         let result = self.back_up_pending().await;
         if let Err(error) = &result {
             tracing::warn!(%error, "could not back up all records; check the bucket");
@@ -24,9 +24,9 @@ impl SubscriptionService {
         result.is_ok()
     }
 
-    /// Backs up all pending records, unless another worker remains that will do so as the
-    /// leader. Call it after this process's worker has stopped. Returns false after a failure,
-    /// which it logs.
+    /// Completes all pending backups of host records, unless another worker remains that will do so as
+    /// the leader. Call this after the process's own worker has stopped. Logs a failure and returns
+    /// `false`.
     pub async fn flush_if_last(&self) -> bool {
         let snapshot = self.store.cluster_snapshot().await;
         let workers = snapshot
@@ -46,7 +46,9 @@ impl SubscriptionService {
                 store::BackupFilter::WithoutDeletions,
             );
             let mut batch = batch.await?;
-            let backups = (batch.iter()).map(|it| with_timeout(self.back_up_record(&it.key)));
+            let backups = batch
+                .iter()
+                .map(|pending| with_timeout(self.back_up_record(&pending.key)));
             let results = join_all(backups).await;
             let has_any_succeeded = results.iter().any(Result::is_ok);
             outcome = outcome.and(results.into_iter().collect());
@@ -69,10 +71,11 @@ impl SubscriptionService {
 
     /// Backs up a subscription and its ledger, within a request's timeout. The leader retries a failed
     /// backup.
-    pub(crate) async fn back_up(&self, id: &SubscriptionId) -> Result<(), Error> {
+    pub async fn back_up(&self, id: &SubscriptionId) -> Result<(), Error> {
         with_timeout(Box::pin(async {
             let key = RecordKey::subscription(id);
-            if (self.store.pending_backup(&key).await?).is_some_and(|it| !it.is_deletion) {
+            if (self.store.pending_backup(&key).await?).is_some_and(|pending| !pending.is_deletion)
+            {
                 self.back_up_record(&key).await?;
             }
             let ledger = RecordKey::new(RecordKind::LedgerEntry, format!("{id}/"));
@@ -118,7 +121,7 @@ impl SubscriptionService {
         Ok(())
     }
 
-    /// The host's records under `policy`, at the current time.
+    /// Returns a handle that backs up and merges host records under `policy`, at the current time.
     pub(in crate::hosting) async fn records<'a>(
         &'a self,
         policy: &'a Policy,

@@ -22,20 +22,20 @@ pub(in crate::hosting) enum Settlement {
     /// The subscription or its spaces have changed, for example by this charge. Read them again.
     Changed,
     /// The balance does not cover the charge, and nothing was charged.
-    Short,
+    InsufficientBalance,
 }
 
 impl SubscriptionService {
-    /// The offline spaces that `subscription` asks for. A space's own subscription asks for that space
-    /// even before it has a pass. `now` is in seconds since 1970.
+    /// Returns the offline spaces that `subscription` asks the host to host. A space's own subscription
+    /// asks for that space even before it has a pass. `now` is in seconds since 1970.
     pub(in crate::hosting) async fn offline_spaces_of(
         &self,
         subscription: Option<&Subscription>,
         now: u64,
     ) -> Result<Vec<OfflineSpace>, StoreError> {
-        let root = subscription.and_then(|it| match it.id {
+        let root = subscription.and_then(|subscription| match subscription.id {
             SubscriptionId::Space(space) => Some(space),
-            SubscriptionId::Account(_) => it.referrer_id(),
+            SubscriptionId::Account(_) => subscription.referrer_id(),
         });
         let Some(root) = root.filter(|_| self.policy().pricing.is_some()) else {
             return Ok(Vec::new());
@@ -44,7 +44,8 @@ impl SubscriptionService {
         if let Some(carry) = subscription.and_then(|subscription| subscription.carry.as_ref())
             && spaces.iter().any(|offline| offline.is_new)
         {
-            // The store knows only the passes of the carry spaces that are attached now.
+            // The store knows only the passes of the carry spaces that are attached now. A space that
+            // the account hosted through an earlier carry space is not new either.
             let subscriptions = self.store.subscriptions_of(&carry.account).await?;
             let former: BTreeSet<&String> = subscriptions
                 .iter()
@@ -58,8 +59,8 @@ impl SubscriptionService {
         Ok(spaces)
     }
 
-    /// The offline spaces that go online as soon as `subscription` is in service, and those that do once
-    /// it has attached `attaching`.
+    /// Returns the offline spaces that go online as soon as `subscription` is in service, including the
+    /// spaces that attaching the space `attaching` would add.
     async fn paused_spaces(
         &self,
         subscription: &Subscription,
@@ -70,13 +71,14 @@ impl SubscriptionService {
         if let Some(space) = attaching.filter(|_| self.policy().pricing.is_some()) {
             spaces.extend(self.store.offline_spaces(space, now).await?);
         }
-        spaces.retain(|it| it.is_paused);
-        spaces.sort_by_key(|it| it.space);
-        spaces.dedup_by_key(|it| it.space);
+        spaces.retain(|offline| offline.is_paused);
+        spaces.sort_by_key(|offline| offline.space);
+        spaces.dedup_by_key(|offline| offline.space);
         Ok(spaces)
     }
 
-    /// Charges for all that goes online when the service resumes, or when `attaching` is attached.
+    /// Charges for the time offline of the spaces that go online when the service resumes, or when the
+    /// space `attaching` is attached.
     pub(in crate::hosting) async fn settle_service(
         &self,
         subscription: &Subscription,
@@ -90,8 +92,9 @@ impl SubscriptionService {
         let measured = self.measure(subscription, now).await?;
         let policy = self.policy();
         let tariff = OfflineTariff::new(subscription, &policy, &measured.usage, &measured.limits);
-        let (optional, required): (Vec<_>, Vec<_>) =
-            spaces.iter().partition(|it| tariff.is_optional(it));
+        let (optional, required): (Vec<_>, Vec<_>) = spaces
+            .iter()
+            .partition(|offline| tariff.is_optional(offline));
         let carry_space = subscription.carry.as_ref().map(|carry| carry.space);
         let is_covered = tariff.is_covered(&spaces, Money::ZERO);
         if !is_covered
@@ -100,12 +103,13 @@ impl SubscriptionService {
             && let (Some(ending), Some(carry_space)) =
                 (subscription.lifecycle.ending(), carry_space)
         {
-            // They keep the service's notice, and later reviews resume those that the balance covers.
-            let withhold = |it: &OfflineSpace| {
+            // Leave the optional spaces offline, with the same deletion date. Each resumes once the
+            // balance covers it.
+            let withhold = |offline: &OfflineSpace| {
                 (
-                    it.space,
+                    offline.space,
                     PassChange::Withhold {
-                        bytes: it.bytes,
+                        bytes: offline.bytes,
                         ending,
                     },
                 )
@@ -117,9 +121,10 @@ impl SubscriptionService {
         if let Some(new) =
             attaching.filter(|new| is_covered && carry_space.is_some_and(|old| old != **new))
         {
-            // The old carry space stays offline. Each space is charged for if the new one has its pass.
+            // The carry space is being replaced, so do not charge for the old one, which stays offline.
+            // Each of its spaces is charged for only if the new carry space has a pass for that space.
             spaces = self.store.offline_spaces(new, now).await?;
-            spaces.retain(|it| it.is_paused);
+            spaces.retain(|offline| offline.is_paused);
             if spaces.is_empty() {
                 return Ok(Settlement::Settled);
             }
@@ -127,7 +132,8 @@ impl SubscriptionService {
         self.settle(subscription, &measured, &spaces).await
     }
 
-    /// Charges for as many as possible of the passes that wait only for this.
+    /// Charges for the time offline of the spaces that are withheld only because that time is unpaid.
+    /// Selects as many of these spaces as the balance covers.
     pub(super) async fn settle_passes(
         &self,
         subscription: &Subscription,
@@ -142,7 +148,7 @@ impl SubscriptionService {
         let mut spaces = self
             .offline_spaces_of(Some(subscription), limits.now)
             .await?;
-        spaces.retain(|it| unpaid.contains(&it.space));
+        spaces.retain(|offline| unpaid.contains(&offline.space));
         let mut ledger = Vec::new();
         if spaces.iter().any(|offline| offline.is_new) {
             ledger = self.store.ledger_entries(&subscription.id).await?;
@@ -150,12 +156,14 @@ impl SubscriptionService {
         let spaces =
             OfflineTariff::new(subscription, &self.policy(), usage, limits).select(spaces, &ledger);
         if spaces.is_empty() {
-            return Ok(Settlement::Short);
+            return Ok(Settlement::InsufficientBalance);
         }
         let settlement = self.settle(subscription, measured, &spaces).await?;
-        if spaces.iter().any(|it| it.is_new) {
-            self.update_lifecycle(&subscription.id, |it| it.accepted_charge = Money::ZERO)
-                .await?;
+        if spaces.iter().any(|offline| offline.is_new) {
+            self.update_lifecycle(&subscription.id, |lifecycle| {
+                lifecycle.accepted_charge = Money::ZERO
+            })
+            .await?;
         }
         Ok(settlement)
     }
@@ -173,7 +181,7 @@ impl SubscriptionService {
         // After a rollback, the restored ledger may have the charge already.
         let is_posted = !postings.is_empty() && self.store.has_postings(id, &postings).await?;
         if !is_posted && !tariff.is_covered(spaces, Money::ZERO) {
-            return Ok(Settlement::Short);
+            return Ok(Settlement::InsufficientBalance);
         }
         self.store
             .pay_offline_time(id, &postings, spaces, limits.now)
@@ -192,12 +200,12 @@ impl SubscriptionService {
         let Measurement { usage, limits } = self.measure(subscription, now).await?;
         let policy = self.policy();
         let tariff = OfflineTariff::new(subscription, &policy, &usage, &limits);
-        spaces.retain(|it| !tariff.is_optional(it));
+        spaces.retain(|offline| !tariff.is_optional(offline));
         Ok(tariff.is_covered(&spaces, payment))
     }
 
-    /// The payment into a space's own balance that brings it back by the date of `notice`. The space
-    /// may have yet to go offline.
+    /// Returns the payment to a space's own subscription that brings the space back online at any time
+    /// until `notice` comes due. The space need not be offline yet.
     pub(in crate::hosting) async fn quote_own_payment(
         &self,
         space: &ContentId,
@@ -221,7 +229,8 @@ impl SubscriptionService {
         Ok(quote.amount_due)
     }
 
-    /// The payments that bring back the spaces of `subscription`, and those of `attaching`.
+    /// Quotes the payments that bring the offline spaces of `subscription` back online, including the
+    /// spaces that attaching the space `attaching` would add.
     pub(in crate::hosting) async fn quote(
         &self,
         subscription: &Subscription,
@@ -238,9 +247,9 @@ impl SubscriptionService {
             let excluded = usage
                 .passed
                 .iter()
-                .filter(|it| limits.exclusion(it).is_some());
-            let excluded: BTreeSet<_> = excluded.map(|it| it.space).collect();
-            spaces.retain(|it| !it.is_paused && !excluded.contains(&it.space));
+                .filter(|passed| limits.exclusion(passed).is_some());
+            let excluded: BTreeSet<_> = excluded.map(|passed| passed.space).collect();
+            spaces.retain(|offline| !offline.is_paused && !excluded.contains(&offline.space));
             spaces.extend(self.paused_spaces(subscription, attaching, now).await?);
         }
         measured.limits.now = now;

@@ -13,12 +13,9 @@ use super::{PAGE_SIZE, SubscriptionService, WAIT_TIMEOUT};
 const PAYMENT_PREFIXES: [&str; 4] = ["card:", "refund:", "dispute:", "credit:"];
 
 impl SubscriptionService {
-    /// The subscriptions that a reminder address or a payment id belongs to, ordered by id. They need
-    /// not exist any more. Empty for any other text.
-    pub(crate) async fn find_subscriptions(
-        &self,
-        text: &str,
-    ) -> Result<Vec<SubscriptionId>, Error> {
+    /// Returns the ids of the subscriptions that a reminder address or a payment id belongs to, in
+    /// order. The subscriptions may have been deleted. The result is empty for any other text.
+    pub async fn find_subscriptions(&self, text: &str) -> Result<Vec<SubscriptionId>, Error> {
         let mut ids = Vec::new();
         if let Ok(address) = EmailAddress::try_from(text.to_owned()) {
             let key = Recipient::address_key(&address, &self.secret);
@@ -41,17 +38,14 @@ impl SubscriptionService {
         Ok(ids)
     }
 
-    /// A subscription's reminder addresses.
-    pub(crate) async fn addresses_of(
-        &self,
-        id: &SubscriptionId,
-    ) -> Result<Vec<String>, StoreError> {
+    /// Returns a subscription's confirmed reminder addresses, without those whose rows are unreadable.
+    pub async fn addresses_of(&self, id: &SubscriptionId) -> Result<Vec<String>, StoreError> {
         let rows = self.store.recipients_of(id).await?;
         let recipients = rows
             .iter()
             .filter_map(|row| Recipient::open(&row.id, &row.sealed, &self.secret));
         Ok(recipients
-            .map(|it| it.address.as_str().to_owned())
+            .map(|recipient| recipient.address.as_str().to_owned())
             .collect())
     }
 
@@ -60,7 +54,7 @@ impl SubscriptionService {
     ///
     /// # Errors
     /// The payment provider, the bucket or the database failed. Repeating the call is safe.
-    pub(crate) async fn erase(&self, plan: &ErasurePlan, by: &str) -> Result<bool, Error> {
+    pub async fn erase(&self, plan: &ErasurePlan, by: &str) -> Result<bool, Error> {
         for subscription in &plan.subscriptions {
             if !subscription.lifecycle.renewals.is_empty() && !self.takes_payments() {
                 return Err(
@@ -86,22 +80,23 @@ impl SubscriptionService {
         };
         self.back_up_decision(&key).await;
         for id in &plan.ids {
-            // This stops the charges. The erasure has also queued a review, in case this one fails.
+            // The review stops the charges. Ignore a failure, because the erasure has also queued a
+            // review.
             let _ = self.review_now(id).await;
             let _ = self.back_up(id).await;
         }
         Ok(true)
     }
 
-    /// Backs up a decision or its withdrawal, and wakes the leader for the records that it changed.
-    /// After a failure, the leader keeps trying and reports the cause.
-    pub(crate) async fn back_up_decision(&self, key: &DecisionKey) {
+    /// Backs up an operator's decision or its withdrawal, and wakes the leader to back up the records
+    /// that the decision changed. If the backup fails, the leader keeps trying and reports the cause.
+    pub async fn back_up_decision(&self, key: &DecisionKey) {
         let _ = timeout(WAIT_TIMEOUT, self.back_up_record(&RecordKey::decision(key))).await;
         self.control.publish(Topic::Subscriptions).await;
     }
 
     /// The host's bucket.
-    pub(crate) fn bucket(&self) -> &HostBucket {
+    pub fn bucket(&self) -> &HostBucket {
         &self.bucket
     }
 }

@@ -1,8 +1,8 @@
 //! `holdfast admin credit` and `holdfast admin ledger`.
 
+use admin::{CreditRequest, LedgerEntryView, StatementView, SubscriptionView};
 use anyhow::{Result, anyhow};
 use clap::Args;
-use control_plane::admin::{CreditRequest, LedgerEntryView, StatementView, SubscriptionView};
 use hyper::Method;
 use units::format_time;
 

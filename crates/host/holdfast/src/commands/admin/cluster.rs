@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use admin::{ClusterView, WorkerView};
 use anyhow::{Context, Result, ensure};
-use control_plane::admin::{ClusterView, WorkerView};
 use hyper::Method;
 
 use super::render::Render;

@@ -1,0 +1,173 @@
+//! The operator console: pages on the admin port that call the admin API's operations.
+//!
+//! The console's session cookie is checked only in this module. Browsers send a cookie to every port of
+//! a host name, so the cookie must never authorize the JSON API.
+
+mod accounts;
+mod audit;
+mod erasure;
+mod operators;
+mod overview;
+mod plot;
+mod session;
+mod spaces;
+mod subscription;
+mod subscriptions;
+mod usage;
+
+use askama::Template;
+use axum::body::to_bytes;
+use axum::extract::{DefaultBodyLimit, Request};
+use axum::http::{StatusCode, header};
+use axum::middleware::{Next, from_fn, from_fn_with_state};
+use axum::response::{Redirect, Response};
+use axum::routing::{get, post};
+use axum::{Extension, Router};
+use control_plane::web::{assets, page};
+use store::Role;
+
+use super::access::Authenticator;
+use super::error::AdminError;
+use super::{Admin, export, usage_export};
+use overview::TotalsCache;
+
+/// Rows per page.
+const PAGE_ROWS: usize = 50;
+
+const MAX_FORM_BYTES: usize = 16 << 10;
+
+/// The values that every page needs after login. Handlers receive them as a request extension.
+#[derive(Clone)]
+struct Layout {
+    host_name: String,
+    /// The session's CSRF token, which every form includes.
+    csrf: String,
+    operator: String,
+    role: Role,
+    is_private_host: bool,
+}
+
+impl Layout {
+    /// Whether to show the forms that change accounts and spaces.
+    fn may_change(&self) -> bool {
+        self.role >= Role::Support
+    }
+}
+
+/// A page that lists what an action deletes and asks for confirmation. The page's form posts `fields`
+/// to the page's own URL.
+#[derive(Template)]
+#[template(path = "console/confirm.html")]
+struct ConfirmationPage<'a> {
+    layout: Layout,
+    title: &'a str,
+    effects: Vec<String>,
+    warnings: Vec<String>,
+    fields: Vec<(&'a str, String)>,
+    button: &'a str,
+    /// The page to which cancelling returns.
+    back: String,
+}
+
+#[derive(Template)]
+#[template(path = "console/error.html")]
+struct ErrorPage<'a> {
+    layout: Layout,
+    status: StatusCode,
+    message: &'a str,
+}
+
+/// The routes below `/console`, their assets, and a redirect from `/`.
+pub(super) fn routes(authenticator: Authenticator) -> Router {
+    let to_console = get(async || Redirect::to("/console"));
+    Router::new()
+        .route("/console", get(overview::show))
+        .route("/console/subscriptions", get(subscriptions::show))
+        .route(
+            "/console/subscriptions/{id}",
+            get(subscription::show).post(subscription::submit),
+        )
+        .route(
+            "/console/subscriptions/{id}/erasure",
+            get(erasure::show).post(erasure::submit),
+        )
+        .route(
+            "/console/subscriptions/{id}/export",
+            post(export::export_account),
+        )
+        .route("/console/spaces", get(spaces::list))
+        .route(
+            "/console/spaces/{space}",
+            get(spaces::show).post(spaces::submit),
+        )
+        .route("/console/usage", get(usage::show))
+        .route(
+            "/console/accounts",
+            get(accounts::show).post(accounts::submit),
+        )
+        .route(
+            "/console/operators",
+            get(operators::show).post(operators::submit),
+        )
+        .route("/console/audit", get(audit::show))
+        .route("/console/usage.csv", get(usage_export::export_usage))
+        .route("/console/logout", post(session::log_out))
+        .route_layer(from_fn(render_errors))
+        .route_layer(from_fn_with_state(
+            authenticator.clone(),
+            session::require_session,
+        ))
+        .route(
+            "/console/login",
+            get(session::show_login).post(session::log_in),
+        )
+        .route("/console/", to_console.clone())
+        .route("/", to_console)
+        .merge(assets())
+        .layer(DefaultBodyLimit::max(MAX_FORM_BYTES))
+        .layer(Extension(TotalsCache::default()))
+        .with_state(authenticator)
+}
+
+/// Middleware that turns the plain-text errors of operations and extractors into pages.
+async fn render_errors(
+    Extension(layout): Extension<Layout>,
+    request: Request,
+    next: Next,
+) -> Response {
+    let response = next.run(request).await;
+    let content_type = response.headers().get(header::CONTENT_TYPE);
+    if !content_type.is_some_and(|value| value.as_bytes().starts_with(b"text/plain")) {
+        return response;
+    }
+    let status = response.status();
+    let body = to_bytes(response.into_body(), MAX_FORM_BYTES).await;
+    error_page(
+        layout,
+        status,
+        &String::from_utf8_lossy(&body.unwrap_or_default()),
+    )
+}
+
+fn error_page(layout: Layout, status: StatusCode, message: &str) -> Response {
+    let error = ErrorPage {
+        layout,
+        status,
+        message,
+    };
+    page(status, &error)
+}
+
+/// Truncates `rows` to one page. Returns the page's last row if another page follows, so the caller
+/// must read more than [`PAGE_ROWS`] rows to detect that.
+fn paginate<T>(rows: &mut Vec<T>) -> Option<&T> {
+    let has_more = rows.len() > PAGE_ROWS;
+    rows.truncate(PAGE_ROWS);
+    rows.last().filter(|_| has_more)
+}
+
+/// Returns 64 random bits in hex.
+fn random_id() -> Result<String, AdminError> {
+    let number = getrandom::u64().map_err(AdminError::unavailable)?;
+    Ok(format!("{number:016x}"))
+}

@@ -1,0 +1,163 @@
+//! The page of one subscription, and its forms.
+
+use std::sync::Arc;
+
+use askama::Template;
+use axum::extract::{Path, Query};
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Redirect, Response};
+use axum::{Extension, Form};
+use control_plane::web::{FormatMoney, FormatNumber, page};
+use minca_hosting::subscription::SubscriptionId;
+use serde::Deserialize;
+use store::SuspensionTarget;
+
+use super::plot::Plot;
+use super::{Admin, AdminError, Layout, PAGE_ROWS, paginate, random_id};
+use crate::{CreditRequest, LimitsView, QuotaState, StatementView, SubscriptionView, UsageView};
+
+#[derive(Clone, Copy, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Action {
+    Credit,
+    Suspend,
+    Resume,
+}
+
+#[derive(Default, Deserialize)]
+pub(super) struct PageQuery {
+    /// The last ledger entry number of the previous page.
+    before: Option<usize>,
+    /// The action that has just succeeded. The redirect after a form sets it, so that the page reports
+    /// the success.
+    done: Option<Action>,
+}
+
+#[derive(Deserialize)]
+pub(super) struct ActionForm {
+    action: Action,
+    #[serde(default)]
+    amount: String,
+    #[serde(default)]
+    key: String,
+    #[serde(default)]
+    note: String,
+    #[serde(default)]
+    reason: String,
+}
+
+#[derive(Template)]
+#[template(path = "console/subscription.html")]
+struct SubscriptionPage {
+    layout: Layout,
+    query: PageQuery,
+    subscription: SubscriptionView,
+    usage: Option<UsageView>,
+    limits: Option<LimitsView>,
+    is_suspended: bool,
+    /// Whether the subscription itself, or the space that it belongs to, is suspended.
+    has_own_suspension: bool,
+    /// The account that the subscription names, if that account is suspended.
+    suspended_account: Option<String>,
+    plot: Option<Plot>,
+    /// The cursor of the ledger's next page.
+    next: Option<usize>,
+    statement: StatementView,
+    /// The values of the credit form.
+    credit: CreditRequest,
+    error: Option<String>,
+}
+
+pub(super) async fn show(
+    Extension(admin): Extension<Arc<Admin>>,
+    Extension(layout): Extension<Layout>,
+    Path(id): Path<String>,
+    Query(query): Query<PageQuery>,
+) -> Result<Response, AdminError> {
+    let details = SubscriptionPage::load(&admin, layout, &admin.resolve(&id).await?, query).await?;
+    Ok(page(StatusCode::OK, &details))
+}
+
+/// Runs an action and redirects to the page, or shows the page with the error.
+pub(super) async fn submit(
+    Extension(admin): Extension<Arc<Admin>>,
+    Extension(layout): Extension<Layout>,
+    Path(id): Path<String>,
+    Form(form): Form<ActionForm>,
+) -> Result<Response, AdminError> {
+    let id = admin.resolve(&id).await?;
+    let credit = CreditRequest {
+        amount: form.amount.trim().to_owned(),
+        key: form.key,
+        note: form.note,
+    };
+    let target = suspension_target(id);
+    let reason = Some(form.reason.trim()).filter(|reason| !reason.is_empty());
+    let (done, error) = match form.action {
+        Action::Credit => ("credit", admin.credit(id, &credit).await.err()),
+        Action::Suspend => ("suspend", admin.suspend(target, reason).await.err()),
+        Action::Resume => ("resume", admin.resume(target).await.err()),
+    };
+    let Some(error) = error else {
+        let target = format!("/console/subscriptions/{id}?done={done}");
+        return Ok(Redirect::to(&target).into_response());
+    };
+    let Ok(mut details) = SubscriptionPage::load(&admin, layout, &id, PageQuery::default()).await
+    else {
+        return Err(error);
+    };
+    // After a server error the credit may have been applied, so a retry must use the same key.
+    if error.status.is_server_error() && !credit.key.is_empty() {
+        details.credit.key = credit.key;
+    }
+    details.credit.amount = credit.amount;
+    details.credit.note = credit.note;
+    details.error = Some(error.message);
+    Ok(page(error.status, &details))
+}
+
+/// Returns the target of the page's suspend and resume buttons. The target is never the account,
+/// because other people's subscriptions may name the same account.
+fn suspension_target(id: SubscriptionId) -> SuspensionTarget {
+    match id {
+        SubscriptionId::Account(key) => SuspensionTarget::Subscription(key),
+        SubscriptionId::Space(space) => SuspensionTarget::Space(space),
+    }
+}
+
+impl SubscriptionPage {
+    async fn load(
+        admin: &Admin,
+        layout: Layout,
+        id: &SubscriptionId,
+        query: PageQuery,
+    ) -> Result<SubscriptionPage, AdminError> {
+        let details = admin.details(id).await?;
+        let mut statement = admin.statement(id, query.before, PAGE_ROWS + 1).await?;
+        let history = admin.store.usage_history(id).await?;
+        let subscription = admin.require_subscription(id).await?;
+        let account = subscription.carry.map(|carry| carry.account);
+        let suspended_account = account.filter(|_| subscription.lifecycle.is_suspended);
+        Ok(SubscriptionPage {
+            has_own_suspension: admin.store.is_suspended(&suspension_target(*id)).await?,
+            suspended_account: suspended_account.map(|did| did.to_string()),
+            layout,
+            query,
+            is_suspended: details
+                .usage
+                .as_ref()
+                .is_some_and(|usage| usage.is_suspended),
+            subscription: details.subscription,
+            usage: details.usage,
+            limits: details.limits,
+            plot: Plot::new(&history, (admin.clock)()),
+            next: paginate(&mut statement.entries).map(|last| last.number),
+            statement,
+            credit: CreditRequest {
+                key: random_id()?,
+                ..CreditRequest::default()
+            },
+            error: None,
+        })
+    }
+}

@@ -1,0 +1,315 @@
+//! Erases a subscription at its user's request, after a preview.
+
+use std::sync::Arc;
+
+use axum::extract::Path;
+use axum::{Extension, Json};
+use control_plane::web::{FormatMoney, FormatNumber};
+use minca_hosting::references::Reference;
+use minca_hosting::subscription::SubscriptionId;
+use serde::{Deserialize, Serialize};
+use store::{ErasurePlan, KeepReason, PlannedSpace, Scope};
+use utoipa::ToSchema;
+
+use super::Admin;
+use super::audit_writer::AuditEvent;
+use super::error::AdminError;
+use super::membership::Membership;
+
+const OUT_OF_DATE: &str =
+    "the subscription has changed since the preview, so nothing was erased: read the preview again";
+
+/// What the erasure of a subscription deletes and keeps.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ErasureView {
+    /// The id of the subscription that is deleted, as a list of one.
+    pub subscriptions: Vec<String>,
+    /// The account that the subscription names, if any. This is no proof of who the subscriber is.
+    pub accounts: Vec<String>,
+    /// The reminder addresses that are removed.
+    pub addresses: Vec<String>,
+    /// The number of monthly payments that are cancelled.
+    pub monthly_payments: u64,
+    /// The spaces that the subscription hosts or retains.
+    pub spaces: Vec<ErasedSpaceView>,
+    /// What the operator should know before confirming.
+    pub warnings: Vec<String>,
+    /// The value with which a request confirms this preview.
+    pub confirmation: String,
+}
+
+/// A space in the preview of an erasure.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ErasedSpaceView {
+    /// The space's id.
+    pub space: String,
+    /// The size of its versions and files, in bytes.
+    pub bytes: u64,
+    /// Why the space is kept. Null if it is deleted.
+    pub kept_because: Option<String>,
+}
+
+/// The confirmation of an erasure.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct ErasureRequest {
+    /// The preview's `confirmation`.
+    pub confirmation: String,
+}
+
+/// Shows what erasing a subscription would delete. `id` is anything that the search resolves to one subscription.
+#[utoipa::path(
+    get,
+    path = "/admin/subscriptions/{id}/erasure",
+    responses((status = OK, body = ErasureView), AdminError)
+)]
+pub(super) async fn preview_erasure(
+    Extension(admin): Extension<Arc<Admin>>,
+    Path(id): Path<String>,
+) -> Result<Json<ErasureView>, AdminError> {
+    Ok(Json(admin.plan_erasure(&id).await?.1))
+}
+
+/// Erases a subscription for good, unless it has changed since the preview. Its spaces are deleted in the background.
+#[utoipa::path(
+    post,
+    path = "/admin/subscriptions/{id}/erasure",
+    responses((status = OK, body = ErasureView), AdminError)
+)]
+pub(super) async fn erase(
+    Extension(admin): Extension<Arc<Admin>>,
+    Path(id): Path<String>,
+    Json(request): Json<ErasureRequest>,
+) -> Result<Json<ErasureView>, AdminError> {
+    let (plan, view) = admin.plan_erasure(&id).await?;
+    if request.confirmation != view.confirmation {
+        return Err(AdminError::conflict(OUT_OF_DATE));
+    }
+    let bytes: u64 = plan.deleted_spaces().map(|planned| planned.bytes).sum();
+    let spaces = (plan.deleted_spaces().count() as u64).counted("space");
+    let event = AuditEvent::new("erase").target(view.subscriptions.join(" "));
+    let event = event.detail(format!("{spaces}, {}", bytes.size()));
+    let caller = Arc::clone(&admin);
+    let erased = admin.audited(event, async move {
+        let erased = caller.service()?.erase(&plan, &caller.operator.name).await;
+        if !erased.map_err(AdminError::unavailable)? {
+            return Err(AdminError::conflict(OUT_OF_DATE));
+        }
+        for id in plan.ids {
+            // Ignore a timeout: the erasure is already committed, so the operator cannot retry it.
+            let _ = caller.control.wait_applied(Scope::Subscription(id)).await;
+        }
+        Ok(())
+    });
+    erased.await?;
+    Ok(Json(view))
+}
+
+impl Admin {
+    async fn plan_erasure(&self, text: &str) -> Result<(ErasurePlan, ErasureView), AdminError> {
+        let service = self.service()?;
+        let id = self.resolve(text).await?;
+        if self.store.is_restoring().await? {
+            return Err(AdminError::unavailable(
+                "a restore is running, so the other subscribers of a space are not known yet: try \
+                 again when it has finished",
+            ));
+        }
+        let mut plan = self.store.plan_erasure(&[id]).await?;
+        self.keep_spaces_of_others(&mut plan).await?;
+        if plan.subscriptions.is_empty() && plan.recipients.is_empty() && plan.spaces.is_empty() {
+            return Err(AdminError::not_found(
+                "subscription not found, so there is nothing to erase. To erase one space, take it down. \
+                 To remove a pending or admitted account, deny it",
+            ));
+        }
+        let carries = plan
+            .subscriptions
+            .iter()
+            .flat_map(|subscription| &subscription.carry);
+        let renewals = plan
+            .subscriptions
+            .iter()
+            .map(|subscription| subscription.lifecycle.renewals.len());
+        let mut view = ErasureView {
+            subscriptions: plan.ids.iter().map(ToString::to_string).collect(),
+            accounts: carries.map(|carry| carry.account.to_string()).collect(),
+            addresses: Vec::new(),
+            monthly_payments: renewals.sum::<usize>() as u64,
+            spaces: plan.spaces.iter().map(ErasedSpaceView::from).collect(),
+            warnings: Vec::new(),
+            confirmation: plan.fingerprint().to_string(),
+        };
+        for id in &plan.ids {
+            view.addresses.extend(service.addresses_of(id).await?);
+        }
+        view.warnings = self.erasure_warnings(&plan, &view.addresses).await?;
+        Ok((plan, view))
+    }
+
+    /// Marks the spaces in `plan` that the subscriber has no right to delete early as kept. Those
+    /// spaces stay until their retention period ends.
+    async fn keep_spaces_of_others(&self, plan: &mut ErasurePlan) -> Result<(), AdminError> {
+        let mut account = None;
+        if let Some(carry) = plan
+            .subscriptions
+            .iter()
+            .find_map(|erased| erased.carry.as_ref())
+        {
+            // Anyone with an invite can attach a carry space in an account's name. Trust the account
+            // only if the carry space has or had a pass, which shows that the account uses it.
+            let usage = self.store.usage(&carry.space).await?;
+            let has_pass = !usage.passed.is_empty() || !usage.withdrawn.is_empty();
+            account = has_pass.then_some(carry.account);
+        }
+        let now = (self.clock)();
+        for planned in &mut plan.spaces {
+            if planned.kept_because.is_some() {
+                continue;
+            }
+            let Some(status) = self.store.space_status(&planned.space).await? else {
+                continue;
+            };
+            planned.kept_because = match self.membership(account.as_ref(), &status.row).await? {
+                Membership::OnlyMember => None,
+                Membership::NotAMember => Some(KeepReason::NotAMember),
+                // A running retention period may have been promised to another member, and the host
+                // does not record to whom.
+                Membership::Member | Membership::Unknown => {
+                    (planned.retain_until > now).then_some(KeepReason::Retained)
+                }
+            };
+        }
+        Ok(())
+    }
+
+    async fn erasure_warnings(
+        &self,
+        plan: &ErasurePlan,
+        addresses: &[String],
+    ) -> Result<Vec<String>, AdminError> {
+        let service = self.service()?;
+        let mut warnings = Vec::new();
+        let is_other = |id: &SubscriptionId| !plan.ids.contains(id);
+        for subscription in &plan.subscriptions {
+            let balance = subscription
+                .ledger
+                .balance()
+                .amount((self.clock)())
+                .micros();
+            if balance > 0 {
+                let balance = balance.dollars(2);
+                warnings.push(format!(
+                    "The balance of {balance} is not refunded automatically."
+                ));
+            }
+            if subscription.lifecycle.is_on_hold() {
+                warnings.push(
+                    "The subscription is suspended. Check that its data is not needed as evidence."
+                        .to_owned(),
+                );
+            }
+            if let Some(carry) = &subscription.carry
+                && (self.store.subscriptions_of(&carry.account).await?.iter())
+                    .any(|sibling| is_other(&sibling.id))
+            {
+                warnings.push(
+                    "Other subscriptions name the same account. They remain, and may belong to other people."
+                        .to_owned(),
+                );
+            }
+        }
+        let is_shared =
+            |planned: &&PlannedSpace| planned.kept_because == Some(KeepReason::OtherSubscriber);
+        for PlannedSpace { space, .. } in plan.spaces.iter().filter(is_shared) {
+            let references = self.store.references(space).await?.unwrap_or_default();
+            let own = SubscriptionId::Space(*space);
+            let pays_for_itself =
+                |(reference, _): &(Reference, bool)| *reference == Reference::SelfFunded;
+            if references.by_subscriptions.iter().any(pays_for_itself) && is_other(&own) {
+                warnings.push(format!(
+                    "The space {space} has its own subscription, which remains. Any member may be paying for it."
+                ));
+            }
+        }
+        for address in addresses {
+            let found = service.find_subscriptions(address).await;
+            if found.map_err(AdminError::unavailable)?.iter().any(is_other) {
+                warnings.push(format!(
+                    "{address} also gets reminders for other subscriptions. A link in each of those mails stops them."
+                ));
+            }
+        }
+        warnings.extend([
+            "The account may subscribe again, and its devices would then upload their data again. Ask the user to remove this host in the app.",
+            "The other members of a deleted space lose this host too. To keep the space here, one of them must subscribe first.",
+            "A file that no device has downloaded is lost for good. Offer the user an export first.",
+            "The ledger and the audit log remain.",
+        ].map(str::to_owned));
+        Ok(warnings)
+    }
+}
+
+impl ErasureView {
+    /// Returns one sentence for each thing that the erasure deletes, and then one for each space that
+    /// the erasure keeps.
+    pub fn effects(&self) -> Vec<String> {
+        let mut lines = Vec::new();
+        lines.extend(
+            self.accounts
+                .iter()
+                .map(|did| format!("The subscription names the account {did}.")),
+        );
+        lines.extend(
+            self.subscriptions
+                .iter()
+                .map(|id| format!("Deletes the subscription {id}.")),
+        );
+        if self.monthly_payments > 0 {
+            lines.push(format!(
+                "Cancels {}.",
+                self.monthly_payments.counted("monthly payment")
+            ));
+        }
+        lines.extend(
+            self.addresses
+                .iter()
+                .map(|address| format!("Removes the address {address}.")),
+        );
+        let mut spaces: Vec<_> = self.spaces.iter().collect();
+        spaces.sort_by_key(|planned| planned.kept_because.is_some());
+        lines.extend(
+            spaces
+                .into_iter()
+                .map(|planned| match &planned.kept_because {
+                    None => format!(
+                        "Deletes the space {} ({}).",
+                        planned.space,
+                        planned.bytes.size()
+                    ),
+                    Some(reason) => format!("Keeps the space {}, because {reason}.", planned.space),
+                }),
+        );
+        lines
+    }
+}
+
+impl From<&PlannedSpace> for ErasedSpaceView {
+    fn from(planned: &PlannedSpace) -> ErasedSpaceView {
+        let describe = |reason| match reason {
+            KeepReason::OtherSubscriber => "it has another subscriber, which its page names",
+            KeepReason::AddedByOperator => "the operator added it with `carry add`",
+            KeepReason::Suspended => "it is taken down; erase it separately",
+            KeepReason::NotAMember => {
+                "nothing shows that the subscriber is a member; it is deleted after the retention period"
+            }
+            KeepReason::Retained => {
+                "it may be retained for another member; it is deleted after the retention period"
+            }
+        };
+        ErasedSpaceView {
+            space: planned.space.to_string(),
+            bytes: planned.bytes,
+            kept_because: planned.kept_because.map(describe).map(str::to_owned),
+        }
+    }
+}

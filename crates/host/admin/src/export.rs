@@ -1,0 +1,276 @@
+//! Streams an account's data as an archive that `holdfast import` reads.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
+use std::io::{self, BufWriter};
+use std::sync::Arc;
+
+use axum::body::Body;
+use axum::extract::{Path, Query};
+use axum::http::header;
+use axum::response::{IntoResponse, Response};
+use axum::{BoxError, Extension};
+use backup::{ArchiveWriter, ExportGaps};
+use control_plane::web::FormatNumber;
+use futures::future::BoxFuture;
+use futures::{StreamExt, stream};
+use minca_hosting::pass::pass_key;
+use minca_hosting::quota::PassState;
+use minca_hosting::subscription::{Subscription, SubscriptionId};
+use minca_record::content_id::ContentId;
+use minca_record::did::Did;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use store::{HostedSpace, SpaceReader, SuspensionTarget};
+use tokio::net::unix::pipe::pipe;
+use tokio::runtime::Handle;
+use tokio::sync::{Semaphore, oneshot};
+use tokio_util::io::ReaderStream;
+use utoipa::IntoParams;
+
+use super::Admin;
+use super::audit_writer::AuditEvent;
+use super::error::AdminError;
+use super::membership::Membership;
+
+/// Opens a reader on the host's database.
+pub type OpenReader =
+    Box<dyn Fn() -> BoxFuture<'static, Result<Box<dyn SpaceReader>, BoxError>> + Send + Sync>;
+
+/// Limits concurrent exports, because each holds a thread and two database connections.
+static EXPORT_PERMITS: Semaphore = Semaphore::const_new(2);
+
+const CHUNK_BYTES: usize = 64 << 10;
+
+#[derive(Clone, Copy, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(super) struct ExportQuery {
+    /// Finish the archive even if versions or files are damaged or missing. Its `host/account.json` counts them.
+    #[serde(default)]
+    allow_incomplete: bool,
+}
+
+/// Streams a tar archive of one subscription, with its spaces, ledger and reminder addresses. `id` is as for an erasure. The response is aborted if the export fails or is incomplete, and the audit log has the cause.
+#[utoipa::path(
+    post,
+    path = "/admin/subscriptions/{id}/export",
+    params(ExportQuery),
+    responses((status = OK, body = String, content_type = "application/x-tar"), AdminError)
+)]
+pub(super) async fn export_account(
+    Extension(admin): Extension<Arc<Admin>>,
+    Path(id): Path<String>,
+    Query(query): Query<ExportQuery>,
+) -> Result<Response, AdminError> {
+    let ids = [admin.resolve(&id).await?];
+    let (spaces, description) = admin.describe_account(&ids).await?;
+    let (sender, receiver) = pipe().map_err(AdminError::unavailable)?;
+    let out = File::from(sender.into_blocking_fd().map_err(AdminError::unavailable)?);
+    let disposition = format!(
+        "attachment; filename=\"account-{}.tar\"",
+        (admin.clock)().date()
+    );
+    let event = AuditEvent::new("export");
+    let event = event.target(
+        ids.iter()
+            .map(ToString::to_string)
+            .collect::<Vec<_>>()
+            .join(" "),
+    );
+    let caller = Arc::clone(&admin);
+    let (finished, is_finished) = oneshot::channel();
+    let export = async move {
+        let _permit = EXPORT_PERMITS.acquire().await;
+        // The archive's writes block while the client is not reading.
+        let write = move || {
+            Handle::current().block_on(caller.write_archive(out, spaces, description, query))
+        };
+        let written = tokio::task::spawn_blocking(write).await;
+        let gaps = written
+            .map_err(AdminError::unavailable)?
+            .map_err(AdminError::unavailable)?;
+        if gaps.is_empty() || query.allow_incomplete {
+            // Sending fails only if the client has disconnected.
+            let _ = finished.send(());
+        }
+        if gaps.is_empty() {
+            return Ok(());
+        }
+        Err(AdminError::unavailable(format!(
+            "the export is incomplete: {gaps}"
+        )))
+    };
+    let task = tokio::spawn(async move { admin.audited(event, export).await });
+    // End the stream with an error if the export failed. That aborts the response, so a client cannot
+    // mistake a partial archive for a complete one.
+    let outcome = stream::once(async {
+        // Wait for the task, so that the audit log has the outcome before the response ends.
+        let _ = task.await;
+        is_finished.await
+    });
+    let outcome = outcome.filter_map(async |outcome| {
+        let error = io::Error::other("the export failed; see the audit log");
+        outcome.is_err().then_some(Err(error))
+    });
+    let body = ReaderStream::with_capacity(receiver, CHUNK_BYTES).chain(outcome);
+    let headers = [
+        (header::CONTENT_TYPE, "application/x-tar"),
+        (header::CONTENT_DISPOSITION, &disposition),
+        (header::CACHE_CONTROL, "no-store"),
+    ];
+    Ok((headers, Body::from_stream(body)).into_response())
+}
+
+/// The stored spaces of one subscription, divided by whether the subscriber may read them.
+#[derive(Default)]
+struct SpaceSelection {
+    readable: Vec<ContentId>,
+    /// The ids of the private spaces that the subscriber is not known to have access to.
+    unreadable: Vec<String>,
+}
+
+impl Admin {
+    /// Returns the spaces to export, and a JSON description of each subscription. A description lists
+    /// the spaces that are left out because the subscriber cannot read them.
+    async fn describe_account(
+        &self,
+        ids: &[SubscriptionId],
+    ) -> Result<(BTreeSet<ContentId>, Vec<Value>), AdminError> {
+        let mut spaces = BTreeSet::new();
+        let mut descriptions = Vec::new();
+        for id in ids {
+            let subscription = self.require_subscription(id).await?;
+            let selection = self.select_spaces(&subscription).await?;
+            spaces.extend(selection.readable);
+            descriptions.push(json!({
+                "details": self.details(id).await?,
+                "ledger": self.statement(id, None, usize::MAX).await?,
+                "reminder_addresses": self.service()?.addresses_of(id).await?,
+                "unreadable_spaces": selection.unreadable,
+            }));
+        }
+        Ok((spaces, descriptions))
+    }
+
+    /// Divides a subscription's spaces by whether the subscriber could read them through sync. Leaves
+    /// out the spaces that are taken down, or that the subscription has never hosted.
+    async fn select_spaces(
+        &self,
+        subscription: &Subscription,
+    ) -> Result<SpaceSelection, AdminError> {
+        let mut selection = SpaceSelection::default();
+        let Some(referrer) = subscription.referrer_id() else {
+            return Ok(selection);
+        };
+        let usage = self.store.usage(&referrer).await?;
+        let mut read_keys: BTreeMap<String, String> = self
+            .store
+            .reader_keys(&referrer)
+            .await?
+            .into_iter()
+            .collect();
+        let mut candidates = Vec::new();
+        for passed in &usage.passed {
+            if passed.is_removed {
+                read_keys.remove(&pass_key(&passed.space));
+            }
+            if passed.state != PassState::Waiting {
+                candidates.push(passed.space);
+            }
+        }
+        // Include the spaces of deleted passes, because an app deletes its passes when its user removes
+        // the host.
+        candidates.extend(usage.withdrawn.iter().map(|(space, _)| *space));
+        // Export the carry space only if it has or had a pass, which shows that the account uses it.
+        // Otherwise it may be someone else's space that the subscriber has attached with an invite.
+        if !usage.passed.is_empty() || !usage.withdrawn.is_empty() {
+            candidates.push(referrer);
+        }
+        let account = subscription.carry.as_ref().map(|carry| &carry.account);
+        for space in candidates {
+            let takedown = SuspensionTarget::Space(space);
+            if self.store.is_suspended(&takedown).await? {
+                continue;
+            }
+            let Some(status) = self.store.space_status(&space).await? else {
+                continue;
+            };
+            if status.needs_restore {
+                let message =
+                    "one of the spaces is being restored: try again when that has finished";
+                return Err(AdminError::unavailable(message));
+            }
+            let read_key = read_keys.get(&pass_key(&space));
+            if self.can_read(account, read_key, &status.row).await? {
+                selection.readable.push(space);
+            } else {
+                selection.unreadable.push(space.to_string());
+            }
+        }
+        Ok(selection)
+    }
+
+    /// Whether `space` is public, `read_key` is its current key, or `account` is a member (04 §6.3).
+    async fn can_read(
+        &self,
+        account: Option<&Did>,
+        read_key: Option<&String>,
+        space: &HostedSpace,
+    ) -> Result<bool, AdminError> {
+        let current_key = space.read_key.map(|key| key.to_string());
+        if current_key.is_none() || current_key.as_ref() == read_key {
+            return Ok(true);
+        }
+        match self.membership(account, space).await? {
+            Membership::OnlyMember | Membership::Member => Ok(true),
+            Membership::NotAMember => Ok(false),
+            Membership::Unknown => Err(AdminError::unavailable(format!(
+                "the access history of the space {} is damaged, so its members are not known: run \
+                 `holdfast verify --repair`, and export again",
+                space.space
+            ))),
+        }
+    }
+
+    /// Writes the archive to `out`, and returns what is missing from it. If there are gaps that `query`
+    /// does not allow, the archive gets no manifest, so that no import accepts it.
+    async fn write_archive(
+        &self,
+        out: File,
+        spaces: BTreeSet<ContentId>,
+        subscriptions: Vec<Value>,
+        query: ExportQuery,
+    ) -> Result<ExportGaps, BoxError> {
+        let mut archive = ArchiveWriter::new(BufWriter::new(out), (self.clock)());
+        let mut summaries = Vec::new();
+        let mut gaps = ExportGaps::default();
+        for space in spaces {
+            let mut writer = [0; 16];
+            getrandom::fill(&mut writer)?;
+            // Open new readers for each space, so that no database snapshot is held for the whole
+            // export.
+            let readers = [(self.open_reader)().await?, (self.open_reader)().await?];
+            let Some(versions) = archive.add_stored_space(readers, &space, writer).await? else {
+                continue;
+            };
+            let files = archive
+                .add_files(self.records.bucket(), &space, writer)
+                .await?;
+            gaps += ExportGaps::new(&versions, &files);
+            summaries.push(json!({
+                "space": space.to_string(),
+                "versions": versions.versions,
+                "files": files.files,
+                "damaged_versions": versions.damaged,
+                "damaged_files": files.corrupt,
+                "missing_files": files.missing,
+            }));
+        }
+        let account = json!({ "subscriptions": subscriptions, "spaces": summaries });
+        archive.add_account(&serde_json::to_vec_pretty(&account)?)?;
+        if gaps.is_empty() || query.allow_incomplete {
+            archive.finish()?;
+        }
+        Ok(gaps)
+    }
+}

@@ -1,0 +1,228 @@
+//! The admin API, served on its own port by every process.
+//!
+//! Every request needs an operator's token, whose role decides which routes it may call. Logins and
+//! requests that change or export data are recorded in the audit log. The operator console, on the
+//! same port, offers the common operations to a browser.
+
+mod access;
+mod addresses;
+mod admission;
+mod audit;
+mod audit_writer;
+mod bucket;
+mod cluster;
+mod console;
+mod erasure;
+mod error;
+mod export;
+mod ledger;
+mod membership;
+mod openapi;
+mod operators;
+mod payers;
+mod search;
+mod space_state;
+mod spaces;
+mod subscription_views;
+mod subscriptions;
+mod suspensions;
+mod usage_export;
+
+use std::ops::Deref;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::extract::DefaultBodyLimit;
+use axum::{Extension, Router, middleware};
+use control_plane::explanation::SpaceLimits;
+use control_plane::hosting::SubscriptionService;
+use store::{DecisionContent, Operator, Store};
+use utoipa::openapi::OpenApi;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+use access::Authenticator;
+use error::AdminError;
+
+pub use self::bucket::RepairProgress;
+pub use access::AdminToken;
+pub use addresses::AddressList;
+pub use admission::AccountView;
+pub use audit::AuditView;
+pub use cluster::{ClusterView, LeaseView, WorkerView};
+pub use erasure::{ErasureRequest, ErasureView};
+pub use export::OpenReader;
+pub use ledger::{CreditRequest, LedgerEntryView, StatementView};
+pub use operators::{OperatorRequest, OperatorView};
+pub use payers::{PayerView, Ranking, SignUpsView, TopView};
+pub use search::SearchView;
+pub use space_state::{ReferenceView, SharedSpaceView, SpaceDataView, SpaceView, StalledView};
+pub use spaces::{CarriedView, CarryRequest};
+pub use subscription_views::{
+    AllowanceView, LimitsView, NoticeView, QuotaNoticeView, QuotaState, SpaceUsageView,
+    SubscriptionDetails, SubscriptionView, UsageView,
+};
+pub use subscriptions::{PaidUntilRequest, QuotaRequest};
+pub use suspensions::{SuspendedKind, SuspendedView, TakedownRequest};
+
+/// The maximum number of entries in a response.
+const PAGE_SIZE: usize = 500;
+
+/// The limit on a request's body. The largest request, a constitution and a read key, fits.
+const MAX_BODY_BYTES: usize = 2 << 20;
+
+/// The state behind the admin routes.
+pub struct AdminContext {
+    /// Passes changes to the workers.
+    pub control: store::Control,
+    /// The suspended client addresses.
+    pub addresses: Arc<AddressList>,
+    /// The subscription operations. `None` if hosting is disabled.
+    pub service: Option<Arc<SubscriptionService>>,
+    /// The service that backs up the operators' decisions. Unlike `service`, it exists even if hosting
+    /// is disabled.
+    pub records: Arc<SubscriptionService>,
+    /// Opens a reader on the database, for an export.
+    pub open_reader: OpenReader,
+    /// The workers' limits per space.
+    pub space_limits: SpaceLimits,
+    /// Returns the current time, in seconds since 1970.
+    pub clock: fn() -> u64,
+    /// The database.
+    pub store: Arc<Store>,
+    /// The host's display name.
+    pub host_name: String,
+    /// The console reports the backup as late when a change has waited longer than this.
+    pub max_backup_lag: Duration,
+}
+
+/// Performs admin operations on behalf of one authenticated operator. Handlers receive this handle as a
+/// request extension, which only [`Admin::authorize`] adds.
+struct Admin {
+    context: Arc<AdminContext>,
+    operator: Operator,
+}
+
+impl Deref for Admin {
+    type Target = AdminContext;
+
+    fn deref(&self) -> &AdminContext {
+        &self.context
+    }
+}
+
+impl Admin {
+    /// Stores an operator's decision, such as a suspension, and backs it up.
+    async fn decide(&self, content: &DecisionContent) -> Result<(), AdminError> {
+        let by = &self.operator.name;
+        let at = (self.clock)();
+        self.store.decide(content, by, at).await?;
+        self.records.back_up_decision(&content.key()).await;
+        Ok(())
+    }
+
+    /// Withdraws an operator's decision, and backs up the withdrawal. Returns whether the decision was
+    /// in force.
+    async fn withdraw(&self, content: &DecisionContent) -> Result<bool, AdminError> {
+        let was_in_force = self.store.withdraw(content).await?;
+        self.records.back_up_decision(&content.key()).await;
+        Ok(was_in_force)
+    }
+
+    fn service(&self) -> Result<&Arc<SubscriptionService>, AdminError> {
+        let disabled = || {
+            AdminError::not_found(
+                "subscriptions are disabled on this host; set `hosting.enabled` to enable them",
+            )
+        };
+        self.service.as_ref().ok_or_else(disabled)
+    }
+}
+
+/// Returns the routes of the admin port: the API below `/admin`, and the console below `/console`.
+pub fn routes(context: AdminContext, bootstrap: AdminToken) -> Router {
+    let (router, document) = router_and_document();
+    let context = Arc::new(context);
+    let authenticator = Authenticator { context, bootstrap };
+    let console = console::routes(authenticator.clone());
+    router
+        .layer(Extension(Arc::new(document)))
+        .layer(DefaultBodyLimit::max(MAX_BODY_BYTES))
+        .route_layer(middleware::from_fn_with_state(
+            authenticator,
+            access::require_token,
+        ))
+        .merge(console)
+}
+
+/// The OpenAPI document that `/admin/openapi.json` serves.
+pub fn openapi_document() -> OpenApi {
+    router_and_document().1
+}
+
+/// The router and its OpenAPI document.
+fn router_and_document() -> (Router, OpenApi) {
+    let (router, document) = OpenApiRouter::with_openapi(openapi::base_document())
+        .routes(routes!(spaces::list_spaces, spaces::add_space))
+        .routes(routes!(space_state::get_space, spaces::remove_space))
+        .routes(routes!(space_state::explain_space))
+        .routes(routes!(space_state::list_stalled))
+        .routes(routes!(suspensions::take_down))
+        .routes(routes!(search::search))
+        .routes(routes!(erasure::preview_erasure, erasure::erase))
+        .routes(routes!(export::export_account))
+        .routes(routes!(admission::list_accounts))
+        .routes(routes!(admission::allow_account, admission::deny_account))
+        .routes(routes!(operators::list_operators, operators::add_operator))
+        .routes(routes!(operators::revoke_operator))
+        .routes(routes!(spaces::import_space))
+        .routes(routes!(bucket::flush))
+        .routes(routes!(bucket::request_repair, bucket::get_repair))
+        .routes(routes!(bucket::pause_bucket, bucket::resume_bucket))
+        .routes(routes!(subscriptions::list_subscriptions))
+        .routes(routes!(subscriptions::get_subscription))
+        .routes(routes!(
+            subscriptions::set_quota,
+            subscriptions::reset_quota
+        ))
+        .routes(routes!(
+            subscriptions::set_allowances,
+            subscriptions::reset_allowances
+        ))
+        .routes(routes!(subscriptions::list_limited))
+        .routes(routes!(subscriptions::set_paid_until))
+        .routes(routes!(ledger::get_ledger))
+        .routes(routes!(ledger::add_credit))
+        .routes(routes!(usage_export::export_usage))
+        .routes(routes!(payers::get_top))
+        .routes(routes!(payers::get_sign_ups, payers::set_sign_ups))
+        .routes(routes!(suspensions::list_suspensions))
+        .routes(routes!(suspensions::suspend, suspensions::lift_suspension))
+        .routes(routes!(subscriptions::sweep))
+        .routes(routes!(subscriptions::reconcile))
+        .routes(routes!(cluster::get_cluster))
+        .routes(routes!(cluster::drain_worker, cluster::undrain_worker))
+        .routes(routes!(audit::list_audit_entries))
+        .routes(routes!(openapi::get_openapi))
+        .split_for_parts();
+    (router, openapi::with_roles(document))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn the_document_has_every_path_of_the_router() {
+        let (router, document) = router_and_document();
+        // axum exposes its paths only through `Debug`.
+        let debug = format!("{router:?}");
+        let routed = debug.split('"').filter(|part| part.starts_with("/admin"));
+        let routed: BTreeSet<&str> = routed.collect();
+        let documented = document.paths.paths.keys().map(String::as_str);
+        assert_eq!(routed, documented.collect());
+        assert!(routed.len() > 10);
+    }
+}

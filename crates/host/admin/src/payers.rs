@@ -1,0 +1,189 @@
+//! The heaviest payers, and the cap on new free accounts.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::extract::Query;
+use axum::{Extension, Json};
+use control_plane::web::FormatNumber;
+use serde::{Deserialize, Serialize};
+use store::{DecisionContent, Resource};
+use utoipa::{IntoParams, ToSchema};
+
+use super::audit_writer::AuditEvent;
+use super::error::AdminError;
+use super::{Admin, PAGE_SIZE};
+
+/// How many payers are listed for each resource by default.
+const LISTED_PAYERS: usize = 10;
+
+/// The payers that use the most of each resource across the cluster, largest first.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct TopView {
+    /// Bytes stored. Under a ceiling, this includes retained and waiting data.
+    pub storage: Vec<PayerView>,
+    /// Bytes of the spaces that are open now.
+    pub memory: Vec<PayerView>,
+    /// Sockets that are open now.
+    pub sockets: Vec<PayerView>,
+    /// Estimated microseconds of CPU time in about 30 days.
+    pub cpu: Vec<PayerView>,
+    /// Writes to the bucket in about 30 days.
+    pub bucket_writes: Vec<PayerView>,
+    /// Bytes sent in about 30 days.
+    pub egress: Vec<PayerView>,
+}
+
+/// What one payer uses of a resource.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct PayerView {
+    /// A subscription's DID, or the id of a space that pays for itself or that the operator added.
+    pub payer: String,
+    /// The amount, in the resource's unit.
+    pub amount: u64,
+}
+
+/// The cap on new free accounts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct SignUpsView {
+    /// New free accounts per day, across the cluster. 0 pauses sign-ups, and null removes the cap.
+    #[serde(deserialize_with = "Option::deserialize")]
+    pub per_day: Option<u32>,
+}
+
+/// A resource by which payers are ranked, and how to show it.
+#[derive(Clone, Copy)]
+pub struct Ranking {
+    /// The name in commands and queries.
+    pub name: &'static str,
+    /// The heading of a list.
+    pub title: &'static str,
+    /// Formats an amount with its unit.
+    pub format: fn(u64) -> String,
+    resource: Resource,
+}
+
+impl Ranking {
+    /// All rankings, in the order of the fields of [`TopView`].
+    pub const ALL: [Ranking; 6] = [
+        Ranking::new("storage", "Storage", u64::size, Resource::Storage),
+        Ranking::new("memory", "Memory", u64::size, Resource::Memory),
+        Ranking::new("sockets", "Sockets", u64::grouped, Resource::Sockets),
+        Ranking::new("cpu", "CPU time in 30 days", format_micros, Resource::Cpu),
+        Ranking::new(
+            "bucket-writes",
+            "Bucket writes in 30 days",
+            u64::grouped,
+            Resource::BucketWrites,
+        ),
+        Ranking::new("egress", "Egress in 30 days", u64::size, Resource::Egress),
+    ];
+
+    const fn new(
+        name: &'static str,
+        title: &'static str,
+        format: fn(u64) -> String,
+        resource: Resource,
+    ) -> Ranking {
+        Ranking {
+            name,
+            title,
+            format,
+            resource,
+        }
+    }
+
+    pub(super) fn parse(name: &str) -> Result<Ranking, AdminError> {
+        let found = Ranking::ALL
+            .into_iter()
+            .find(|ranking| ranking.name == name);
+        let names = Ranking::ALL.map(|ranking| ranking.name).join(", ");
+        found.ok_or_else(|| AdminError::invalid(format!("expected one of {names}")))
+    }
+}
+
+fn format_micros(micros: u64) -> String {
+    format!("{:.1} s", Duration::from_micros(micros).as_secs_f64())
+}
+
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(super) struct TopQuery {
+    /// Fill only this list: `storage`, `memory`, `sockets`, `cpu`, `bucket-writes` or `egress`.
+    #[serde(default)]
+    pub(super) by: Option<String>,
+    /// The length of each list: 10 by default, and at most 500.
+    #[serde(default)]
+    count: Option<usize>,
+}
+
+/// Lists the heaviest payers of each resource. Workers report every few seconds.
+#[utoipa::path(get, path = "/admin/top", params(TopQuery), responses((status = OK, body = TopView), AdminError))]
+pub(super) async fn get_top(
+    Extension(admin): Extension<Arc<Admin>>,
+    Query(query): Query<TopQuery>,
+) -> Result<Json<TopView>, AdminError> {
+    let only = query.by.as_deref().map(Ranking::parse).transpose()?;
+    let count = query.count.unwrap_or(LISTED_PAYERS).min(PAGE_SIZE);
+    let mut lists: [Vec<PayerView>; 6] = Default::default();
+    for (ranking, list) in Ranking::ALL.into_iter().zip(&mut lists) {
+        if only.is_none_or(|only| only.name == ranking.name) {
+            *list = admin.heaviest(ranking, count).await?;
+        }
+    }
+    let [storage, memory, sockets, cpu, bucket_writes, egress] = lists;
+    Ok(Json(TopView {
+        storage,
+        memory,
+        sockets,
+        cpu,
+        bucket_writes,
+        egress,
+    }))
+}
+
+/// Returns the cap on new free accounts.
+#[utoipa::path(get, path = "/admin/sign-ups", responses((status = OK, body = SignUpsView), AdminError))]
+pub(super) async fn get_sign_ups(
+    Extension(admin): Extension<Arc<Admin>>,
+) -> Result<Json<SignUpsView>, AdminError> {
+    admin.service()?;
+    let per_day = admin.store.free_sign_ups_per_day().await?;
+    Ok(Json(SignUpsView { per_day }))
+}
+
+/// Caps or pauses new free accounts. Existing and paying accounts are unaffected.
+#[utoipa::path(put, path = "/admin/sign-ups", responses((status = OK, body = SignUpsView), AdminError))]
+pub(super) async fn set_sign_ups(
+    Extension(admin): Extension<Arc<Admin>>,
+    Json(cap): Json<SignUpsView>,
+) -> Result<Json<SignUpsView>, AdminError> {
+    admin.service()?;
+    let detail = cap
+        .per_day
+        .map_or("unlimited".to_owned(), |count| format!("{count} a day"));
+    let caller = Arc::clone(&admin);
+    let update = admin.audited(AuditEvent::new("sign-ups").detail(detail), async move {
+        match cap.per_day {
+            Some(count) => caller.decide(&DecisionContent::SignUpCap(count)).await?,
+            None => drop(caller.withdraw(&DecisionContent::SignUpCap(0)).await?),
+        }
+        Ok(Json(cap))
+    });
+    update.await
+}
+
+impl Admin {
+    pub(super) async fn heaviest(
+        &self,
+        by: Ranking,
+        count: usize,
+    ) -> Result<Vec<PayerView>, AdminError> {
+        let payers = self.store.heaviest_payers(by.resource, count).await?;
+        let views = payers.into_iter().map(|(payer, amount)| PayerView {
+            payer: payer.to_string(),
+            amount,
+        });
+        Ok(views.collect())
+    }
+}

@@ -1,0 +1,329 @@
+//! The admin API's representations of a subscription.
+
+use control_plane::web::FormatNumber;
+use minca_hosting::allowances::Traffic;
+use minca_hosting::limits_report::LimitsReport;
+use minca_hosting::policy::Policy;
+use minca_hosting::quota::{BlockingLimit, PassState, QuotaReport};
+use minca_hosting::retention::Notice;
+use minca_hosting::subscription::Subscription;
+use serde::{Deserialize, Serialize};
+use store::Usage;
+use utoipa::ToSchema;
+
+/// A subscription's summary.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct SubscriptionView {
+    /// A DID, or `space:<id>` for a space's own subscription.
+    pub id: String,
+    /// `active`, `grace` or `lapsed`.
+    pub state: String,
+    /// `free` or `paid`; null unless the free tier applies.
+    pub plan: Option<String>,
+    /// The later of the date that the operator set and the date when the balance runs out, in
+    /// seconds since 1970; 0 before any payment.
+    pub paid_until: u64,
+    /// The balance in millionths of a dollar, negative if overdrawn; null on a host without prices.
+    pub balance: Option<i64>,
+    /// The cost of one day in millionths of a dollar; null on a host without prices.
+    pub daily_rate: Option<i64>,
+    /// The creation time, in seconds since 1970.
+    pub created_at: u64,
+    /// The size of its spaces at its last review, in bytes. Only lists and search results have it.
+    pub bytes: Option<u64>,
+    /// The storage quota in bytes; null if unlimited.
+    pub quota: Option<u64>,
+    /// Whether the quota overrides the host's default.
+    pub has_custom_quota: bool,
+    /// The account that attached a carry space, if any.
+    pub account: Option<String>,
+    /// That account's carry space.
+    pub carry_space: Option<String>,
+    /// Whether a monthly payment is set up and has not failed.
+    pub renews: bool,
+    /// The earliest deletion date of its notices, in seconds since 1970; null without a notice.
+    pub delete_at: Option<u64>,
+    /// The ends of service that the subscriber is told about.
+    pub notices: Vec<NoticeView>,
+}
+
+/// An end of service and its deletion date. Times are in seconds since 1970.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct NoticeView {
+    /// `lapsed`, `left`, `notAllowed`, `idle`, `quota`, `sharedSpaceLimit`, `removed` or
+    /// `passDeleted`.
+    pub cause: String,
+    /// When the service ends or ended.
+    pub ends_at: u64,
+    /// The data is kept until this time, which never moves earlier.
+    pub delete_at: u64,
+    /// The notice as the subscriber reads it.
+    pub text: String,
+}
+
+impl SubscriptionView {
+    pub(super) fn new(subscription: &Subscription, policy: &Policy, now: u64) -> SubscriptionView {
+        let carry = subscription.carry.as_ref();
+        let balance = policy.pricing.map(|_| subscription.ledger.balance());
+        let retention = &subscription.lifecycle.retention;
+        let view = |notice: Notice| NoticeView {
+            cause: notice.cause.as_str().to_owned(),
+            ends_at: notice.ends_at,
+            delete_at: notice.delete_at,
+            text: notice.describe(now, u64::date),
+        };
+        SubscriptionView {
+            id: subscription.id.to_string(),
+            state: subscription.state(policy, now).as_str().to_owned(),
+            plan: subscription
+                .plan(policy, now)
+                .map(|plan| plan.as_str().to_owned()),
+            paid_until: subscription.effective_paid_until(now),
+            balance: balance.map(|balance| balance.amount(now).micros()),
+            daily_rate: balance.map(|balance| balance.daily_rate().micros()),
+            created_at: subscription.created_at,
+            bytes: None,
+            quota: subscription.quota(policy, now),
+            has_custom_quota: subscription.quota.is_some(),
+            account: carry.map(|carry| carry.account.to_string()),
+            carry_space: carry.map(|carry| carry.space.to_string()),
+            renews: subscription.lifecycle.renews(),
+            delete_at: retention.delete_at(),
+            notices: retention.notices().map(view).collect(),
+        }
+    }
+}
+
+/// A subscription and its storage usage.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct SubscriptionDetails {
+    /// The subscription.
+    pub subscription: SubscriptionView,
+    /// The usage; null if neither a carry space nor a space's own pass is attached.
+    pub usage: Option<UsageView>,
+    /// The use of its limits; null if it has none, or is not in service.
+    pub limits: Option<LimitsView>,
+}
+
+/// A payer's use of its limits.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct LimitsView {
+    /// The storage ceiling, if there is one, and each allowance.
+    pub allowances: Vec<AllowanceView>,
+    /// The bytes per second that all slowed traffic shares.
+    pub minimum_rate: u64,
+    /// The size in bytes for which the operator has raised the allowances, if any.
+    pub raised_to: Option<u64>,
+    /// The limits that are reached or close, as the subscriber reads them.
+    pub warnings: Vec<String>,
+    /// Whether a limit affects the service now.
+    pub is_limited: bool,
+}
+
+/// One limit and its use.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct AllowanceView {
+    /// What is counted, such as "downloads in shared spaces".
+    pub name: String,
+    /// Whether the amounts are writes to the bucket, and not bytes.
+    pub is_count: bool,
+    /// The amount stored now, or transferred in about 30 days.
+    pub used: u64,
+    /// The amount from which writes are refused or traffic is slowed.
+    pub limit: u64,
+}
+
+impl LimitsView {
+    pub(super) fn new(report: &LimitsReport, subscription: &Subscription) -> LimitsView {
+        let storage = report.storage.iter().flat_map(|storage| {
+            let kept = storage.used.saturating_add(storage.retained);
+            [
+                ("storage", storage.used),
+                ("storage with retained data", kept),
+            ]
+            .map(|(name, used)| AllowanceView {
+                name: name.to_owned(),
+                is_count: false,
+                used,
+                limit: storage.limit,
+            })
+        });
+        let traffic = report.traffic.iter().map(|allowance| AllowanceView {
+            name: allowance.name(),
+            is_count: allowance.kind == Traffic::BucketWrites,
+            used: allowance.used,
+            limit: allowance.limit,
+        });
+        let warnings = report.warnings();
+        LimitsView {
+            allowances: storage.chain(traffic).collect(),
+            minimum_rate: report.minimum_rate,
+            raised_to: subscription.lifecycle.allowance_size,
+            is_limited: warnings.iter().any(|warning| warning.is_reached()),
+            warnings: warnings.iter().map(ToString::to_string).collect(),
+        }
+    }
+}
+
+impl QuotaState {
+    /// Describes the state and its reason in a few words.
+    pub fn describe(self) -> &'static str {
+        match self {
+            QuotaState::Hosted => "hosted",
+            QuotaState::Suspended => "taken down by the operator",
+            QuotaState::Withheld => "withheld: the account is over its quota",
+            QuotaState::OverSharedSpaceLimit => {
+                "withheld: the space is over the shared-space limit"
+            }
+            QuotaState::Removed => "withheld: the account was removed from the space",
+            QuotaState::Unpaid => "withheld: its time offline is not paid for",
+            QuotaState::Retained => "not hosted",
+            QuotaState::QuotaReached => "waiting: the storage quota is used up",
+            QuotaState::SpaceLimitReached => "waiting: the limit on spaces is reached",
+        }
+    }
+}
+
+impl AllowanceView {
+    /// Formats the amount used and the limit with their unit, such as "1.2 GB of 5 GB".
+    pub fn amounts(&self) -> String {
+        if self.is_count {
+            format!(
+                "{} of {} bucket writes",
+                self.used.grouped(),
+                self.limit.grouped()
+            )
+        } else {
+            format!("{} of {}", self.used.size(), self.limit.size())
+        }
+    }
+}
+
+/// A subscription's storage usage and quota.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct UsageView {
+    /// Whether the subscribing account or space is suspended.
+    pub is_suspended: bool,
+    /// Bytes that count against the quota.
+    pub bytes: u64,
+    /// The quota in bytes; null if unlimited. If several subscriptions share the carry space, the
+    /// largest quota applies.
+    pub quota: Option<u64>,
+    /// Whether a further space would have to wait for quota.
+    pub is_full: bool,
+    /// Whether the quota blocks new files.
+    pub files_paused: bool,
+    /// The account's notice for exceeding the free quota, if any.
+    pub notice: Option<QuotaNoticeView>,
+    /// Bytes of the carry space itself, if there is one.
+    pub carry_space_bytes: u64,
+    /// The spaces named by passes, in the order they were first seen.
+    pub spaces: Vec<SpaceUsageView>,
+}
+
+/// A notice that an account has exceeded the free quota. Times are in seconds since 1970.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct QuotaNoticeView {
+    /// When the quota was first exceeded.
+    pub since: u64,
+    /// From this time, the largest spaces are withheld until the rest fit.
+    pub until: u64,
+}
+
+/// The usage of one space that a subscription references.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct SpaceUsageView {
+    /// The space's id.
+    pub space: String,
+    /// Bytes stored.
+    pub bytes: u64,
+    /// The quota's effect.
+    pub state: QuotaState,
+    /// The deletion date of a space that is retained but not hosted, in seconds since 1970.
+    pub keep_until: Option<u64>,
+}
+
+/// The effect of a subscription's quota on one space.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum QuotaState {
+    /// The space is hosted normally.
+    Hosted,
+    /// Not hosted, because the operator has suspended the space or taken it down.
+    Suspended,
+    /// No longer hosted, because the account is over its quota and its notice has ended.
+    Withheld,
+    /// Not hosted for this account, because the shared-space limit has stopped the space.
+    OverSharedSpaceLimit,
+    /// Not hosted for this account, because the space's access history has removed it.
+    Removed,
+    /// Not hosted, because nobody has paid for the time that it was offline.
+    Unpaid,
+    /// Only retained, because the pass was deleted or the subscription's service has ended.
+    Retained,
+    /// Not hosted yet, because the byte quota is used up.
+    QuotaReached,
+    /// Not hosted yet, because the limit on the number of spaces is reached.
+    SpaceLimitReached,
+}
+
+impl UsageView {
+    pub(super) fn new(
+        report: &QuotaReport,
+        usage: &Usage,
+        subscription: &Subscription,
+    ) -> UsageView {
+        let lifecycle = &subscription.lifecycle;
+        let date = |ending| Some(lifecycle.retention.notice_for(ending)?.delete_at);
+        let state = |space| {
+            let is_match = |(blocked, _): &&(_, BlockingLimit)| *blocked == space;
+            let withheld = report.withheld.iter().find(is_match);
+            match withheld.or(report.waiting.iter().find(is_match)) {
+                Some((_, BlockingLimit::SharedSpaceLimit)) => QuotaState::OverSharedSpaceLimit,
+                Some((_, BlockingLimit::Removed)) => QuotaState::Removed,
+                Some((_, BlockingLimit::Unpaid)) => QuotaState::Unpaid,
+                Some(_) if withheld.is_some() => QuotaState::Withheld,
+                Some((_, BlockingLimit::Bytes)) => QuotaState::QuotaReached,
+                Some((_, BlockingLimit::Spaces)) => QuotaState::SpaceLimitReached,
+                None if lifecycle.ending().is_some() => QuotaState::Retained,
+                None => QuotaState::Hosted,
+            }
+        };
+        let spaces = usage.passed.iter().map(|requested| SpaceUsageView {
+            space: requested.space.to_string(),
+            bytes: requested.bytes,
+            state: if requested.is_suspended {
+                QuotaState::Suspended
+            } else {
+                state(requested.space)
+            },
+            keep_until: match requested.state {
+                PassState::Withheld { retained } => retained.and_then(date),
+                PassState::Hosted => lifecycle.ending().and_then(date),
+                PassState::Waiting => None,
+            },
+        });
+        let withdrawn = usage
+            .retained()
+            .filter(|(space, _)| usage.withdrawn.iter().any(|pass| pass.0 == *space));
+        let withdrawn = withdrawn.map(|(space, ending)| SpaceUsageView {
+            space: space.to_string(),
+            bytes: 0,
+            state: QuotaState::Retained,
+            keep_until: date(ending),
+        });
+        UsageView {
+            is_suspended: lifecycle.is_on_hold(),
+            bytes: report.bytes,
+            quota: report.quota,
+            is_full: report.is_full,
+            files_paused: report.are_files_paused,
+            notice: usage.notice.map(|notice| QuotaNoticeView {
+                since: notice.since,
+                until: notice.until,
+            }),
+            carry_space_bytes: usage.carry_space_bytes,
+            spaces: spaces.chain(withdrawn).collect(),
+        }
+    }
+}

@@ -1,0 +1,371 @@
+//! The routes that list, inspect, update and sweep subscriptions.
+
+use std::sync::Arc;
+
+use axum::extract::{Path, Query};
+use axum::{Extension, Json};
+use control_plane::hosting::{Period, ReconcileReport, SweepReport};
+use minca_hosting::policy::Policy;
+use minca_hosting::subscription::{Subscription, SubscriptionId};
+use minca_record::json::MAX_SAFE_INTEGER;
+use serde::{Deserialize, Serialize};
+use store::{SubscriptionChange, SubscriptionSearch, WriteOutcome, limits_report, quota_usage};
+use utoipa::{IntoParams, ToSchema};
+
+use super::audit_writer::AuditEvent;
+use super::error::AdminError;
+use super::spaces::parse_space;
+use super::subscription_views::{
+    LimitsView, QuotaState, SubscriptionDetails, SubscriptionView, UsageView,
+};
+use super::{Admin, PAGE_SIZE};
+
+/// How many limited payers are read at a time. The page is small, because describing each payer takes
+/// several queries.
+const LIMITED_PAGE_SIZE: usize = 50;
+
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(super) struct ListSubscriptionsQuery {
+    /// The last subscription id of the previous page.
+    #[serde(default)]
+    after: Option<String>,
+}
+
+/// A subscription's new storage quota, or the size for which its allowances are raised.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct QuotaRequest {
+    /// The size in bytes.
+    pub bytes: u64,
+}
+
+/// The new end of a subscription's paid period.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct PaidUntilRequest {
+    /// The end of the paid period, in seconds since 1970.
+    pub paid_until: u64,
+}
+
+/// Lists up to 500 subscriptions, ordered by id.
+#[utoipa::path(
+    get,
+    path = "/admin/subscriptions",
+    params(ListSubscriptionsQuery),
+    responses((status = OK, body = Vec<SubscriptionView>), AdminError)
+)]
+pub(super) async fn list_subscriptions(
+    Extension(admin): Extension<Arc<Admin>>,
+    Query(query): Query<ListSubscriptionsQuery>,
+) -> Result<Json<Vec<SubscriptionView>>, AdminError> {
+    let search = SubscriptionSearch {
+        after: query.after.as_deref().map(parse_id).transpose()?,
+        ..SubscriptionSearch::default()
+    };
+    admin.search(&search, PAGE_SIZE).await.map(Json)
+}
+
+/// Returns a subscription and its storage usage. `id` is anything that the search resolves to one subscription.
+#[utoipa::path(
+    get,
+    path = "/admin/subscriptions/{id}",
+    responses((status = OK, body = SubscriptionDetails), AdminError)
+)]
+pub(super) async fn get_subscription(
+    Extension(admin): Extension<Arc<Admin>>,
+    Path(id): Path<String>,
+) -> Result<Json<SubscriptionDetails>, AdminError> {
+    admin.details(&admin.resolve(&id).await?).await.map(Json)
+}
+
+/// Sets a subscription's storage quota.
+#[utoipa::path(
+    put,
+    path = "/admin/subscriptions/{id}/quota",
+    responses((status = OK, body = SubscriptionView), AdminError)
+)]
+pub(super) async fn set_quota(
+    Extension(admin): Extension<Arc<Admin>>,
+    Path(id): Path<String>,
+    Json(request): Json<QuotaRequest>,
+) -> Result<Json<SubscriptionView>, AdminError> {
+    let bytes = safe_integer(request.bytes)?;
+    admin.update_quota(&id, Some(bytes)).await
+}
+
+/// Resets a subscription's quota to the host's default.
+#[utoipa::path(
+    delete,
+    path = "/admin/subscriptions/{id}/quota",
+    responses((status = OK, body = SubscriptionView), AdminError)
+)]
+pub(super) async fn reset_quota(
+    Extension(admin): Extension<Arc<Admin>>,
+    Path(id): Path<String>,
+) -> Result<Json<SubscriptionView>, AdminError> {
+    admin.update_quota(&id, None).await
+}
+
+/// Raises a subscription's allowances, on any plan, to those of a paid plan that stores this many
+/// bytes. Its quota does not change.
+#[utoipa::path(
+    put,
+    path = "/admin/subscriptions/{id}/allowances",
+    responses((status = OK, body = SubscriptionDetails), AdminError)
+)]
+pub(super) async fn set_allowances(
+    Extension(admin): Extension<Arc<Admin>>,
+    Path(id): Path<String>,
+    Json(request): Json<QuotaRequest>,
+) -> Result<Json<SubscriptionDetails>, AdminError> {
+    let bytes = safe_integer(request.bytes)?;
+    admin.update_allowances(&id, Some(bytes)).await
+}
+
+/// Resets a subscription's allowances to those of its plan.
+#[utoipa::path(
+    delete,
+    path = "/admin/subscriptions/{id}/allowances",
+    responses((status = OK, body = SubscriptionDetails), AdminError)
+)]
+pub(super) async fn reset_allowances(
+    Extension(admin): Extension<Arc<Admin>>,
+    Path(id): Path<String>,
+) -> Result<Json<SubscriptionDetails>, AdminError> {
+    admin.update_allowances(&id, None).await
+}
+
+/// Lists the subscriptions that a limit affects now, ordered by id. An empty page is the last.
+#[utoipa::path(
+    get,
+    path = "/admin/limited",
+    params(ListSubscriptionsQuery),
+    responses((status = OK, body = Vec<SubscriptionDetails>), AdminError)
+)]
+pub(super) async fn list_limited(
+    Extension(admin): Extension<Arc<Admin>>,
+    Query(query): Query<ListSubscriptionsQuery>,
+) -> Result<Json<Vec<SubscriptionDetails>>, AdminError> {
+    admin.service()?;
+    let mut after = query.after.as_deref().map(parse_id).transpose()?;
+    let mut limited = Vec::new();
+    loop {
+        let page = admin
+            .store
+            .limited_payers(1, after, LIMITED_PAGE_SIZE)
+            .await?;
+        for (id, _) in &page {
+            if admin.store.subscription(id).await?.is_some() {
+                let details = admin.details(id).await?;
+                let is_limited = details
+                    .limits
+                    .as_ref()
+                    .is_some_and(|limits| limits.is_limited);
+                limited.extend(is_limited.then_some(details));
+            }
+        }
+        match page.last() {
+            Some((last, _)) if limited.is_empty() => after = Some(*last),
+            _ => return Ok(Json(limited)),
+        }
+    }
+}
+
+/// Extends or shortens the paid period, creating the subscription if necessary.
+#[utoipa::path(
+    put,
+    path = "/admin/subscriptions/{id}/paid-until",
+    responses((status = OK, body = SubscriptionView), AdminError)
+)]
+pub(super) async fn set_paid_until(
+    Extension(admin): Extension<Arc<Admin>>,
+    Path(id): Path<String>,
+    Json(request): Json<PaidUntilRequest>,
+) -> Result<Json<SubscriptionView>, AdminError> {
+    let paid_until = safe_integer(request.paid_until)?;
+    let event = AuditEvent::new("paid-until").detail(paid_until);
+    let change = move |subscription: &mut Subscription| subscription.paid_until = paid_until;
+    admin
+        .update_subscription(&id, event, IfMissing::Create, change)
+        .await
+}
+
+/// Releases the data whose deletion date has passed, without waiting for the leader's next sweep.
+#[utoipa::path(
+    post,
+    path = "/admin/sweep",
+    responses((status = OK, body = SweepReport), AdminError)
+)]
+pub(super) async fn sweep(
+    Extension(admin): Extension<Arc<Admin>>,
+) -> Result<Json<SweepReport>, AdminError> {
+    let service = Arc::clone(admin.service()?);
+    let swept = admin.audited(AuditEvent::new("sweep"), async move {
+        service.sweep().await.map_err(AdminError::unavailable)
+    });
+    Ok(Json(swept.await?))
+}
+
+/// Compares all ledgers with the payment provider's records, and adds the missing entries.
+#[utoipa::path(
+    post,
+    path = "/admin/reconcile",
+    responses((status = OK, body = ReconcileReport), AdminError)
+)]
+pub(super) async fn reconcile(
+    Extension(admin): Extension<Arc<Admin>>,
+) -> Result<Json<ReconcileReport>, AdminError> {
+    let service = Arc::clone(admin.service()?);
+    if !service.takes_payments() {
+        let message = "this process takes no payments: set the secrets in `[stripe]`";
+        return Err(AdminError::not_found(message));
+    }
+    let reconciled = admin.audited(AuditEvent::new("reconcile"), async move {
+        let result = service.reconcile(Period::All).await;
+        result.map_err(AdminError::unavailable)
+    });
+    Ok(Json(reconciled.await?.0))
+}
+
+/// How an update treats a subscription that does not exist.
+#[derive(Clone, Copy)]
+enum IfMissing {
+    Create,
+    Reject,
+}
+
+impl Admin {
+    pub(super) async fn details(
+        &self,
+        id: &SubscriptionId,
+    ) -> Result<SubscriptionDetails, AdminError> {
+        let service = self.service()?;
+        let policy = &service.policy();
+        let now = service.subscription_time().await?;
+        let found = self.require_subscription(id).await?;
+        let usage = self.usage(&found, policy).await?;
+        let bytes = usage.as_ref().map_or(0, |usage| usage.bytes);
+        let limits = limits_report(&self.store, policy, &found, bytes, now).await?;
+        Ok(SubscriptionDetails {
+            usage,
+            limits: limits.map(|report| LimitsView::new(&report, &found)),
+            subscription: SubscriptionView::new(&found, policy, now),
+        })
+    }
+
+    pub(super) async fn require_subscription(
+        &self,
+        id: &SubscriptionId,
+    ) -> Result<Subscription, AdminError> {
+        let found = self.store.subscription(id).await?;
+        found.ok_or_else(|| AdminError::not_found("subscription not found"))
+    }
+
+    pub(super) async fn usage(
+        &self,
+        subscription: &Subscription,
+        policy: &Policy,
+    ) -> Result<Option<UsageView>, AdminError> {
+        let Some(referrer_id) = subscription.referrer_id() else {
+            return Ok(None);
+        };
+        let (usage, report) =
+            quota_usage(&self.store, policy, &referrer_id, (self.clock)()).await?;
+        let mut view = UsageView::new(&report, &usage, subscription);
+        // The usage has no size for a space whose pass was deleted.
+        for space in view
+            .spaces
+            .iter_mut()
+            .filter(|space| space.state == QuotaState::Retained && space.bytes == 0)
+        {
+            space.bytes = self.store.stored_size(&parse_space(&space.space)?).await?;
+        }
+        Ok(Some(view))
+    }
+
+    async fn update_quota(
+        self: Arc<Self>,
+        id: &str,
+        quota: Option<u64>,
+    ) -> Result<Json<SubscriptionView>, AdminError> {
+        let detail = quota.map_or("default".to_owned(), |bytes| bytes.to_string());
+        let event = AuditEvent::new("quota").detail(detail);
+        let change = move |subscription: &mut Subscription| subscription.quota = quota;
+        self.update_subscription(id, event, IfMissing::Reject, change)
+            .await
+    }
+
+    async fn update_allowances(
+        self: Arc<Self>,
+        id: &str,
+        basis: Option<u64>,
+    ) -> Result<Json<SubscriptionDetails>, AdminError> {
+        let detail = basis.map_or("default".to_owned(), |bytes| bytes.to_string());
+        let event = AuditEvent::new("allowances").detail(detail);
+        let change =
+            move |subscription: &mut Subscription| subscription.lifecycle.allowance_size = basis;
+        let update = Arc::clone(&self).update_subscription(id, event, IfMissing::Reject, change);
+        drop(update.await?);
+        self.details(&self.resolve(id).await?).await.map(Json)
+    }
+
+    /// Updates a subscription, retrying on concurrent modification.
+    async fn update_subscription(
+        self: Arc<Self>,
+        id: &str,
+        event: AuditEvent,
+        if_missing: IfMissing,
+        change: impl Fn(&mut Subscription) + Send + 'static,
+    ) -> Result<Json<SubscriptionView>, AdminError> {
+        let service = Arc::clone(self.service()?);
+        let id = self.resolve(id).await?;
+        let admin = Arc::clone(&self);
+        let changed = self.audited(event.target(id), async move {
+            loop {
+                let now = (admin.clock)();
+                let before = match if_missing {
+                    IfMissing::Reject => Some(admin.require_subscription(&id).await?),
+                    IfMissing::Create => admin.store.subscription(&id).await?,
+                };
+                let expected_revision = before.as_ref().map(|before| before.revision);
+                let mut subscription = before.unwrap_or_else(|| Subscription::new(id, now));
+                let paid_until = subscription.paid_until;
+                change(&mut subscription);
+                if subscription.paid_until < paid_until {
+                    // Finish any pending backup before shortening the paid period. A backup that is
+                    // written but not yet recorded looks like a database rollback, and merging it
+                    // would undo this change.
+                    let _ = service.back_up(&id).await;
+                }
+                subscription.revision += 1;
+                let next = SubscriptionChange::new(&subscription, expected_revision);
+                if admin.store.write_subscription(&next).await? != WriteOutcome::Conflict {
+                    service.review_now(&id).await?;
+                    // Ignore a failed backup: the change is committed, and the leader retries the
+                    // backup.
+                    let _ = service.back_up(&id).await;
+                    service.wait_applied(&id).await?;
+                    let subscription = admin.require_subscription(&id).await?;
+                    return Ok(SubscriptionView::new(&subscription, &service.policy(), now));
+                }
+            }
+        });
+        Ok(Json(changed.await?))
+    }
+}
+
+/// Parses a subscription id. The `space:` prefix is optional.
+pub(super) fn parse_id(text: &str) -> Result<SubscriptionId, AdminError> {
+    let space = parse_space(text).map(SubscriptionId::Space);
+    space.or_else(|_| SubscriptionId::parse(text).map_err(AdminError::invalid))
+}
+
+/// Rejects numbers that clients cannot represent exactly (02 §1).
+fn safe_integer(number: u64) -> Result<u64, AdminError> {
+    if number > MAX_SAFE_INTEGER {
+        let message = format!("expected a number up to {MAX_SAFE_INTEGER}");
+        return Err(AdminError::invalid(message));
+    }
+    Ok(number)
+}
