@@ -38,7 +38,9 @@ pub use archive::{
 pub use delete::delete_space;
 pub use error::BackupError;
 pub use files::{FILE_PART_BYTES, ListedFile, delete_dropped_files};
-pub use history::{HISTORY_PAGE_BYTES, HistoryError, HistoryStep, load_history, load_stored_history};
+pub use history::{
+    HISTORY_PAGE_BYTES, HistoryError, HistoryStep, load_history, load_stored_history,
+};
 pub use host_bucket::{
     AddressReader, BucketGuard, BucketProbe, CheckpointStatus, DatabaseSharing, DeletionKind,
     DeletionLog, FolderIdentity, HostBucket, Installation, LastRun, OwnerRecord, StorageLocation,

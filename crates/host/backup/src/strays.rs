@@ -13,9 +13,8 @@ use minca_record::segment::SegmentName;
 use serde::Serialize;
 
 use crate::error::BucketError;
-use crate::host_bucket::{HostBucket, ReadOutcome, decode_with_checksum};
+use crate::host_bucket::{HostBucket, OwnerRecord, ReadOutcome, decode_with_checksum};
 use crate::keys::{self, WriterId, below};
-use crate::metadata::OwnerRecord;
 use crate::records::{is_revision_key, parse_document_id, parse_reference_token};
 
 /// The number of names that a [`NameSample`] keeps.

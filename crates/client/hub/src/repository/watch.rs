@@ -120,21 +120,14 @@ pub(crate) async fn watch(login: &Login, report: &dyn Fn(Event)) -> Result<()> {
         login,
         report,
         monitor: Monitor::new(login),
-        /// The backoff for resuming an interrupted checkout.
         resume_backoff: Backoff::new(Duration::from_secs(2), Duration::from_secs(30)),
-        /// The backoff for [`Watcher::maintain`].
         maintenance_backoff: Backoff::new(Duration::from_secs(2), Duration::from_secs(30)),
-        /// The backoff for recording local changes.
         record_backoff: Backoff::new(Duration::from_secs(2), Duration::from_secs(30)),
-        /// The backoff for merging and checking out head.
         update_backoff: Backoff::new(Duration::from_secs(2), Duration::from_secs(30)),
         outdated_paths_backoff: Backoff::new(Duration::from_secs(2), Duration::from_secs(30)),
-        /// The backoff for downloading the missing contents.
         download_backoff: Backoff::new(Duration::from_millis(50), Duration::from_secs(5)),
-        /// The backoff for waiting until the host confirms this device's packs.
         upload_backoff: Backoff::new(Duration::from_millis(250), Duration::from_secs(2)),
         host_check_backoff: Backoff::new(Duration::from_millis(250), Duration::from_secs(30)),
-        /// The backoff for connecting to a host.
         connect_backoff: ReconnectBackoff::default(),
         next_connect_at: now,
         next_exchange_at: now,
@@ -168,17 +161,24 @@ struct Watcher<'a> {
     login: &'a Login,
     report: &'a dyn Fn(Event),
     monitor: Monitor,
+    /// The backoff for resuming an interrupted checkout.
     resume_backoff: Backoff,
+    /// The backoff for [`Watcher::maintain`].
     maintenance_backoff: Backoff,
+    /// The backoff for recording local changes.
     record_backoff: Backoff,
+    /// The backoff for merging and checking out head.
     update_backoff: Backoff,
     /// The backoff for checkouts whose only purpose is to retry paths that an earlier checkout left
     /// outdated.
     outdated_paths_backoff: Backoff,
+    /// The backoff for downloading the missing contents.
     download_backoff: Backoff,
+    /// The backoff for waiting until the host confirms this device's packs.
     upload_backoff: Backoff,
     /// The backoff for asking a host again which files it lacks.
     host_check_backoff: Backoff,
+    /// The backoff for connecting to a host.
     connect_backoff: ReconnectBackoff,
     /// The earliest time of the next connection attempt.
     next_connect_at: Instant,

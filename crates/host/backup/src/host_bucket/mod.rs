@@ -28,6 +28,7 @@ pub use guard::{AddressReader, BucketGuard, LastRun};
 pub use installation::{FolderIdentity, Installation, StorageLocation};
 pub use owner::OwnerRecord;
 pub use probe::BucketProbe;
+pub(crate) use small_objects::decode_with_checksum;
 
 /// The size limit of an object that is read into memory.
 pub(crate) const MAX_OBJECT_BYTES: u64 = 256 * 1024 * 1024;

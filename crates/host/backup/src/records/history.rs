@@ -401,7 +401,7 @@ pub(crate) fn random<const N: usize>() -> Result<[u8; N], BucketError> {
     Ok(bytes)
 }
 
-fn valid<T>(outcome: ReadOutcome<T>) -> Option<T> {
+fn into_valid<T>(outcome: ReadOutcome<T>) -> Option<T> {
     match outcome {
         ReadOutcome::Valid(value) => Some(value),
         ReadOutcome::Missing | ReadOutcome::Corrupt => None,

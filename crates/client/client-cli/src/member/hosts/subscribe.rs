@@ -147,7 +147,7 @@ async fn print_exclusive_files(member: &mut Member, url: &str, out: Output<'_>) 
             space.files.len(),
             display_name(&space.entry),
             space.entry.space.id(),
-            DecimalBytes(space.files.iter().map(|file| file.size).sum())
+            describe_size(space.files.iter().map(|file| file.size).sum())
         )?;
         if space.is_guest {
             writeln!(out, "They stay there while another member subscribes.")?;

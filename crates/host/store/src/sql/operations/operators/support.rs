@@ -3,12 +3,12 @@
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 
-use super::spaces;
 use crate::error::{StoreFuture, StoreResult};
 use crate::middleware::Operation;
 use crate::middleware::OperationKind::Read;
 use crate::model::{SpaceFacts, SpaceStatus, StalledSpace};
 use crate::sql::Store;
+use crate::sql::operations::spaces::lifecycle;
 use crate::sql::row::{FromRow, Row, impl_from_row};
 
 const FACTS: &str =
@@ -63,7 +63,7 @@ impl Store {
     ) -> StoreFuture<'a, Option<SpaceStatus>> {
         let op = Operation::new("space_status", "lookup").with_kind(Read);
         self.run(op, async move {
-            self.read_optional(spaces::STATUS, &[space]).await
+            self.read_optional(lifecycle::STATUS, &[space]).await
         })
     }
 
