@@ -14,7 +14,7 @@ use serde::Serialize;
 
 use crate::space::SpaceError;
 
-/// A progress bar appears only after its step has run for this long.
+/// A progress bar appears only after the work that it tracks has run for this long.
 const PROGRESS_DELAY: Duration = Duration::from_millis(300);
 
 pub(crate) const NOT_ADMITTED: &str = "This account was probably removed from the shared folder, or its invite \
@@ -33,7 +33,8 @@ const DAMAGED_UPLOAD: &str = "Changes that depend on it cannot reach other devic
 #[derive(Clone, Debug)]
 pub(crate) struct Console {
     json: bool,
-    /// The flags that point `hub member` at this working directory's account.
+    /// The `--folder` and `--state` flags that select this working directory's account. They are inserted
+    /// into the `hub member` commands that messages suggest.
     member_flags: Arc<OnceLock<String>>,
 }
 
@@ -88,7 +89,8 @@ impl Console {
             Some(MemberError::Offline { .. } | MemberError::Deleted { .. }) => {
                 (add_hint(error), None)
             }
-            // The usual hint for this error is to leave the space, which would delete the folder's history.
+            // Do not call `add_hint` for this error. Its hint tells the user to leave the space, which
+            // would delete the folder's history.
             Some(cause) if cause.is_admission_denied() || cause.is_former_member() => {
                 (error, Some(NOT_ADMITTED))
             }
@@ -169,7 +171,8 @@ impl Progress {
     }
 }
 
-/// Abbreviates a version id. Twelve digits are almost always unique, even among millions of ops.
+/// Abbreviates the id of a folder version to twelve digits. That is almost always unique, even in a history
+/// with millions of operations.
 pub(crate) fn short(id: impl Display) -> String {
     format!("{id:.12}")
 }

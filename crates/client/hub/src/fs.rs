@@ -30,7 +30,8 @@ pub enum StateError {
     },
 }
 
-/// Reads a file that [`write_state`] wrote with the same `format` tag, or `None` if it is missing.
+/// Reads a file that [`write_state`] wrote with the same `format` tag. Returns `None` if the file is
+/// missing.
 pub fn read_state<T: DeserializeOwned>(path: &Path, format: &str) -> Result<Option<T>, StateError> {
     let bytes = match fs::read(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -45,7 +46,8 @@ pub fn read_state<T: DeserializeOwned>(path: &Path, format: &str) -> Result<Opti
         .ok_or_else(|| StateError::Damaged { path: path.into() })
 }
 
-/// Replaces a state file. `format` is a tag such as `hub/index/1`. Writers of one path must hold a lock.
+/// Atomically replaces the state file at `path` with `value`. `format` is a tag such as `hub/index/1`. The
+/// caller must hold a lock that excludes other writers of `path`.
 pub fn write_state<T: Serialize>(path: &Path, format: &str, value: &T) -> Result<(), StateError> {
     let mut bytes = postcard::to_extend(value, format!("{format}\n").into_bytes())
         .map_err(|error| io_error(path)(io::Error::other(error)))?;

@@ -5,7 +5,8 @@ use std::process::ExitCode;
 use clap::Parser;
 use hub::commands::{Cli, run};
 
-/// Opening a large repository makes several small allocations per file.
+/// hub uses mimalloc for speed, because opening a large repository makes several small allocations per
+/// file.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

@@ -200,7 +200,8 @@ pub(super) enum Command {
     /// Manage the account: its members, keys, hosts and recovery. See `hub member --help`.
     #[command(disable_help_flag = true)]
     Member {
-        // Parsed separately, because its arguments share names with hub's global ones.
+        // `hub member` parses these arguments with its own parser, because some of its flags have the same
+        // names as hub's global flags.
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<OsString>,
     },

@@ -100,7 +100,8 @@ fn edited(repository: &Repository, changes: Vec<Change>) -> RecordReport {
     }
 }
 
-/// Names the first file at or below `scope` that still waits for its content.
+/// Returns a message about the first file at or below the path `scope` whose content is not downloaded yet,
+/// or `None` if there is no such file.
 fn not_downloaded(repository: &Repository, scope: &str) -> Option<String> {
     let mut paths = repository.index().unmaterialized();
     let (path, reason) = paths.find(|(path, reason)| {

@@ -1,4 +1,5 @@
-//! `diff`.
+//! The `hub diff` command, which compares two versions of the folder, or one version with the files on
+//! disk.
 
 use std::collections::{BTreeMap, HashMap};
 use std::io::Read;
@@ -19,9 +20,9 @@ pub(super) struct Diff {
 
 #[derive(Serialize)]
 struct FileDiff {
-    /// `None` for a new file.
+    /// The file's path before the change, or `None` for a new file.
     from: Option<String>,
-    /// `None` for a deleted file.
+    /// The file's path after the change, or `None` for a deleted file.
     to: Option<String>,
     /// The hunks in the unified format. `None` if a content is binary, or too large to compare.
     hunks: Option<String>,
@@ -45,7 +46,8 @@ impl fmt::Display for Diff {
                 .as_deref()
                 .unwrap_or("The contents differ, and are binary or too large to compare.");
             for line in hunks.lines() {
-                // Another member's text must not control the terminal.
+                // Escape control characters, because another member may have written this text to
+                // manipulate the terminal.
                 writeln!(
                     f,
                     "{}",
@@ -64,7 +66,7 @@ impl fmt::Display for Diff {
 struct Side {
     path: String,
     node: Option<NodeId>,
-    /// `None` if the content is on disk and not recorded.
+    /// The hash of the file's content, or `None` if the content is on disk and not recorded.
     blob: Option<BlobId>,
 }
 
@@ -167,7 +169,9 @@ fn files_of(repository: &mut Repository, version: &Frontier) -> Result<Vec<Side>
         .collect())
 }
 
-/// Pairs the files by node, and the remaining ones by path. The result is sorted by path.
+/// Pairs each old file with its new counterpart. Files are matched by node id, which survives a rename, and
+/// the remaining files by path. An added or deleted file has `None` on one side. The result is sorted by
+/// path.
 fn pair(old: Vec<Side>, new: Vec<Side>) -> Vec<[Option<Side>; 2]> {
     let mut by_node: HashMap<_, _> = old.into_iter().map(|side| (side.node, side)).collect();
     let mut by_path = BTreeMap::new();
@@ -187,7 +191,8 @@ fn pair(old: Vec<Side>, new: Vec<Side>) -> Vec<[Option<Side>; 2]> {
     replaced
 }
 
-/// Returns the content of a side, or `None` if it is too large. An absent file is empty.
+/// Returns the content of the file on one side of a comparison, or `None` if it exceeds `MAX_TEXT_BYTES` or
+/// its recorded content is unreadable. If `side` is `None`, the content is empty.
 fn read(repository: &mut Repository, side: &Option<Side>) -> Result<Option<Vec<u8>>> {
     let mut content = Vec::new();
     match side {
@@ -207,7 +212,7 @@ fn read(repository: &mut Repository, side: &Option<Side>) -> Result<Option<Vec<u
 
 fn hunks(old: &[u8], new: &[u8]) -> Option<String> {
     let patch = is_comparable(old, new).then(|| diffy::create_patch_bytes(old, new).to_bytes())?;
-    // The first two lines are the library's own header.
+    // Skip the first two lines, which are the `---` and `+++` header that `diffy` adds.
     Some(
         String::from_utf8_lossy(&patch)
             .split_inclusive('\n')

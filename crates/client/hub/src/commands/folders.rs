@@ -24,7 +24,7 @@ pub(super) struct Folders {
 
 #[derive(Serialize)]
 pub(super) struct Folder {
-    /// `None` if the folder has not been synced to this device yet.
+    /// The folder's name, or `None` if the name has not been synced to this device yet.
     pub(super) name: Option<String>,
     pub(super) space: String,
 }
@@ -85,7 +85,8 @@ pub(super) async fn sync_records(member: &mut Member, session: &Session<'_>) -> 
     Ok(())
 }
 
-/// Returns the flags that select the account: those given, or else those of the working directory.
+/// Returns the flags that select the account. A flag that the command line omits is taken from the working
+/// directory's configuration, unless the command line has `--folder`.
 fn account_flags(session: &Session<'_>) -> Result<FolderArgs> {
     let flags = session.account;
     let location = Location::discover().ok().filter(|_| flags.folder.is_none());

@@ -22,7 +22,8 @@ const MAX_BUFFERED_BYTES: u64 = 32 << 20;
 /// The maximum number of changes that `log` prints per entry. The JSON output lists all changes.
 const MAX_LOGGED_CHANGES: usize = 10;
 
-/// Returns the state of a version argument, which defaults to the version that is checked out.
+/// Returns the file tree of the folder version that the argument `version` names. `None` selects the
+/// version that is checked out.
 fn tree_at(repository: &mut Repository, version: Option<&str>) -> Result<Arc<Tree>> {
     match version {
         Some(name) => repository.tree(&repository.resolve(name)?),
@@ -70,7 +71,8 @@ pub(super) fn list(repository: &mut Repository, version: Option<&str>) -> Result
     })
 }
 
-/// A verified blob that can be printed without the repository.
+/// A file's content whose hash has been verified. It is buffered, so it can be printed after the repository
+/// is closed.
 pub(super) struct Content {
     blob: BlobId,
     size: u64,
@@ -149,7 +151,9 @@ pub(super) struct Log {
     entries: Vec<LogEntry>,
 }
 
-/// A batch of ops, or a labelled version that ends no batch, such as a merge.
+/// One entry of `hub log`. It is usually a batch: the file operations that a device recorded together. A
+/// folder version that no single batch produced, such as a merge, gets an entry if it has a ref or a
+/// checkpoint.
 #[derive(Default, Serialize)]
 struct LogEntry {
     version: String,
@@ -161,8 +165,8 @@ struct LogEntry {
     withdrawn: bool,
     /// Whether a change in this entry is the losing side of an open conflict.
     conflicted: bool,
-    /// The entry's changes. Each has the most recent path of its node, not the path at the time of the
-    /// change.
+    /// The entry's changes. Each change shows the most recent path of its file or directory, not the path
+    /// at the time of the change.
     changes: Vec<Change>,
     labels: Vec<String>,
 }
@@ -257,8 +261,9 @@ pub(super) fn log(repository: &mut Repository, path: Option<&Path>) -> Result<Lo
     Ok(Log { entries })
 }
 
-/// Returns the changes of each batch, limited to the `selected` nodes if given. Several ops of the same
-/// kind on one node count as one change.
+/// Returns the changes of each batch (the operations that were recorded together), keyed by the batch's
+/// replica id. If `selected` is given, only the files and directories in it are included. Several
+/// operations of the same kind on one file count as one change.
 fn changes_by_batch(
     repository: &Repository,
     tree: &Tree,
@@ -285,7 +290,7 @@ fn changes_by_batch(
     changes
 }
 
-/// Returns the nodes at or below `path`, including deleted ones.
+/// Returns the ids of the files and directories at or below `path`, including deleted ones.
 fn nodes_at(repository: &Repository, tree: &Tree, path: &Path) -> Result<HashSet<NodeId>> {
     let path = repository.location().relative(path)?;
     let is_inside = |other: String| Path::new(&other).starts_with(&path);

@@ -1,4 +1,5 @@
-//! Moves the folders' contents along when `hub member host` adds or leaves a host.
+//! Copies the file contents of the account's folders between hosts when `hub member host` adds or leaves a
+//! host.
 
 use std::io::{stderr, stdout};
 
@@ -34,7 +35,8 @@ pub(super) async fn add(
     fail_for(&Box::pin(repository.supply_added_host(url)).await?)
 }
 
-/// Runs `hub member host leave`, after handing over the account's folders.
+/// Runs `hub member host leave`. First copies the file contents that only the host at `url` has to the
+/// account's other hosts.
 pub(super) async fn leave(
     session: &Session<'_>,
     args: MemberArgs,
@@ -72,7 +74,7 @@ async fn hand_over(
     departure: Departure,
 ) -> Result<()> {
     let console = &session.console;
-    // Other devices may have added folders and changes.
+    // Sync first, because other devices may have added folders and changes that must be copied too.
     Box::pin(sync_records(&mut member, session)).await?;
     let (node, mut spaces) = member.carried_spaces(url)?;
     spaces.retain(is_folder);

@@ -1,4 +1,5 @@
-//! `hub member`: the command-line client, so that a hub user needs no server binary.
+//! The `hub member` command. It embeds the command-line client of `holdfast member`, so that a hub user
+//! does not need the server binary.
 
 use std::ffi::OsString;
 use std::io::stdout;
@@ -39,7 +40,8 @@ pub(super) async fn run(session: &Session<'_>, arguments: &[OsString]) -> Result
     ));
     let location = Location::discover().ok().filter(|_| !args.has_folder());
     if let Some(location) = &location {
-        // A damaged configuration is an error, because the default account may be another one.
+        // Fail if the working directory's configuration is damaged. A fallback to the default account could
+        // run the command on the wrong account.
         let config = location.config()?;
         member::set_default_space(config.space);
         let account = (!args.adds_account()).then_some(config.account);

@@ -1,5 +1,6 @@
-//! The `hub` commands. Each returns a report, which is printed as text or JSON once the lock is
-//! released, so that a slow reader holds up no other command.
+//! The `hub` commands. Each command returns a report, which is printed as text or JSON. Printing happens
+//! after the working directory's lock is released, so that a slow reader of the output does not block other
+//! commands.
 
 mod args;
 mod changes;
@@ -108,7 +109,8 @@ fn fail_for(problems: &[String]) -> Result<()> {
 #[error("{0}")]
 struct IncompleteError(String);
 
-/// Runs `command`, updates the caches even if it failed, and releases the lock.
+/// Runs `command`, saves the repository's cache files even if the command failed, and releases the working
+/// directory's lock.
 async fn finish<T>(
     mut repository: Repository,
     command: impl AsyncFnOnce(&mut Repository) -> Result<T>,
@@ -139,7 +141,7 @@ async fn dispatch(command: &Command, session: &Session<'_>) -> Result<()> {
                 .await?,
         )
     };
-    // A macro, because each report has its own type.
+    // This is a macro and not a closure, because each command's report has a different type.
     macro_rules! print_locked {
         ($command:expr) => {
             console.print(&session.with_repository($command).await?)

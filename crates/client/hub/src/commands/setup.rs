@@ -25,12 +25,12 @@ pub(super) struct SetupReport {
     root: String,
     space: String,
     account: String,
-    /// The recovery code, if the account is new. Only the JSON output uses this field, because the code was
-    /// already printed with its warning.
+    /// The account's recovery code, if the account is new. The text output omits this field, because the
+    /// code was already printed when the account was created.
     recovery_code: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     version: Option<String>,
-    /// The hosts of a new space.
+    /// The URLs of the hosts that will store the new space. Only `hub init` fills this list.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     hosts: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -210,7 +210,8 @@ pub(super) async fn clone(
     })
 }
 
-/// Returns the space of the account's folder with this name. Returns `None` if there is no account.
+/// Returns the space id of the account's folder with this name. Returns `None` if no folder has the name,
+/// or if the folders cannot be listed, for example because there is no account.
 async fn folder_named(session: &Session<'_>, name: &str) -> Result<Option<ContentId>> {
     let folders = super::folders::list(session)
         .await
@@ -240,7 +241,8 @@ fn warn_if_nested(location: &Location, console: &Console) {
     }
 }
 
-/// Returns the canonical path of `directory`, which defaults to the current one.
+/// Creates `directory` if it is missing, and returns its canonical path. `None` means the current
+/// directory.
 fn create_directory(directory: Option<&Path>) -> Result<PathBuf> {
     let directory = directory.unwrap_or(Path::new("."));
     let created = fs::create_dir_all(directory).and_then(|()| directory.canonicalize());

@@ -33,7 +33,7 @@ pub(super) struct Status {
     waiting: usize,
     unmaterialized: Vec<PathProblem>,
     skipped: Vec<PathProblem>,
-    /// Empty without `--ignored`.
+    /// The paths that the ignore rules exclude. The list is empty unless `--ignored` is given.
     ignored: Vec<String>,
     hidden_by_defaults: usize,
     tracked_but_ignored: Vec<String>,
@@ -130,7 +130,8 @@ fn section(f: &mut fmt::Formatter<'_>, title: &str, lines: &[impl Display]) -> f
     lines.try_for_each(|line| writeln!(f, "  {line}"))
 }
 
-/// Runs `hub status`. Takes the lock and unlocks the account only if the cached summary must be rebuilt.
+/// Runs `hub status`. The command normally reads the cached `Summary`. It locks the working directory and
+/// unlocks the account only if that cache must be rebuilt.
 pub(super) async fn status(session: &Session<'_>, list_ignored: bool) -> Result<Status> {
     let location = Location::discover()?;
     location.config()?;
@@ -138,7 +139,8 @@ pub(super) async fn status(session: &Session<'_>, list_ignored: bool) -> Result<
     let mut index = worktree.load_index()?;
     let summary = match Summary::load(&location) {
         Some(summary) if !summary.is_outdated && summary.target.version == *index.base() => summary,
-        // Another command has changed the index, and will update the summary next.
+        // The cached summary is outdated, but another command holds the lock and will update it. Use the
+        // summary instead of waiting for that command.
         Some(mut summary) if location.is_locked() => {
             if summary.head == summary.target.version && !index.is_pinned() {
                 summary.head = index.base().clone();

@@ -23,7 +23,8 @@ const MAX_LISTED_CONFLICTS: usize = 5;
 
 #[derive(Serialize)]
 pub(super) struct SyncReport {
-    /// Whether there is a host, and the hosts and this device have every change and every current file.
+    /// Whether the sync is complete. This requires at least one host, and that all hosts and this device
+    /// have every change and every current file.
     synced: bool,
     version: String,
     recorded: usize,
@@ -31,7 +32,8 @@ pub(super) struct SyncReport {
     deleted: usize,
     merged: usize,
     updated: usize,
-    /// The number of paths that are not recorded, or not updated.
+    /// The number of paths that the sync could not record, plus the number that it could not update on
+    /// disk.
     skipped: usize,
     pinned: bool,
     rescued: usize,
@@ -95,7 +97,7 @@ fn describe_deleted(files: usize) -> String {
     }
 }
 
-/// Writes the first conflicts with their commands.
+/// Writes up to `MAX_LISTED_CONFLICTS` conflicts, each with the commands that show and resolve it.
 pub(super) fn list_conflicts(
     f: &mut fmt::Formatter<'_>,
     conflicts: &[ConflictReport],
@@ -278,8 +280,8 @@ pub(super) async fn invite(
     let create = async |member: &mut Member| {
         if !long {
             match Box::pin(member.invite_link(space, role, lifetime)).await {
-                // Fall back to a long invite only if no expiry was requested, because a long invite cannot
-                // expire.
+                // Fall back to a long (self-contained) invite only if no expiry was requested, because a
+                // long invite cannot expire.
                 Err(error @ (MemberError::NoMailbox(_) | MemberError::LinkTooLarge(_)))
                     if expires.is_none() =>
                 {
@@ -301,8 +303,8 @@ pub(super) async fn invite(
     let (invite, is_link) = created?;
     let mut failure = None;
     if !is_link {
-        // A long invite works only once the host has the record that authorizes it, so upload that record
-        // now.
+        // A long (self-contained) invite works only once the host has the record that authorizes it, so
+        // upload that record now.
         (repository, failure) = repository.exchange_records(&options).await?;
     }
     repository.save_caches()?;

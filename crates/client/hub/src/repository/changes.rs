@@ -1,5 +1,6 @@
-//! Records the changes in the working directory, and checks out versions. After either operation, the files
-//! match the projection of the checked-out version (hub §1.5).
+//! Records the changes in the working directory, and checks out versions of the folder. After either
+//! operation, the files match the *projection* of the checked-out version, which is its mapping from paths
+//! to contents (hub §1.5).
 
 use std::fs::File;
 use std::time::Duration;
@@ -95,7 +96,8 @@ pub(super) type Deferral<'a> = &'a mut dyn FnMut(&str, u64, Duration) -> bool;
 /// The options of recording the working directory.
 #[derive(Default)]
 pub(crate) struct RecordOptions<'a> {
-    /// Also record a mass deletion, and accept changed mounts.
+    /// Whether to record the deletion of most files, or of files that a changed mount point hides. Without
+    /// this confirmation, such deletions stay unrecorded.
     confirm_deletions: bool,
     /// The number of files whose deletion was recorded just before. They count towards a [mass
     /// deletion](worktree::Scan::mass_deletion).
@@ -121,7 +123,7 @@ pub(crate) struct Recording {
     pub(crate) skipped: Vec<SkippedPath>,
     /// A mass deletion that was not recorded, because the user has not confirmed it.
     pub(crate) withheld: Option<MassDeletion>,
-    /// The Minca records that the recording wrote.
+    /// The signed Minca versions that were written to the space to store `changes`.
     pub(super) records: Vec<Version>,
 }
 
@@ -242,15 +244,17 @@ impl Repository {
             .commit(&mut self.replica, batch, UnixTime::now())?;
         worktree.promote_index(&recorded.index)?;
         self.index = recorded.index;
-        // The new ops may have changed the suffixes of colliding names, so update the files to match.
+        // Files with colliding names are told apart by a suffix. The recorded changes may have altered
+        // those suffixes, so update the files on disk to match.
         self.apply(&self.target(), LocalChanges::Keep)?;
         recording.changes = changes.into_iter().map(Change::from).collect();
         recording.deleted_files = deleted_files;
         Ok(recording)
     }
 
-    /// Makes the files show `version`, or head, as far as their contents are downloaded. Returns the number of
-    /// files written, moved or removed.
+    /// Updates the files on disk to `version`, or to the folder's latest version if `version` is `None`. A
+    /// file whose content is not downloaded is not updated. Returns the number of files written, moved or
+    /// removed.
     pub(crate) fn checkout(
         &mut self,
         version: Option<Frontier>,
@@ -258,7 +262,8 @@ impl Repository {
     ) -> Result<usize> {
         let resumed = self.resume_checkout()?;
         self.check_base()?;
-        // If the account was removed, head lacks its last changes, and a checkout of head would undo them.
+        // If the account was removed from the space, the latest version (head) lacks the account's last
+        // changes. A checkout of head would undo those changes on disk.
         let follows_head = version.is_none() && !self.index.is_pinned();
         ensure!(!(follows_head && self.is_removed()), REMOVED);
         let history = self.store.history();
@@ -269,8 +274,9 @@ impl Repository {
         let is_shrinking = !pinned && !self.index.is_pinned() && !history.includes(head, base)?;
         let previous = short_id(base);
         if is_shrinking {
-            // Add a checkpoint, because withdrawn changes survive a rebuild of the caches only if a label
-            // refers to them.
+            // The checkout will remove withdrawn changes from the files. Add a checkpoint of the current
+            // version first, because withdrawn changes survive a rebuild of the caches only if a checkpoint
+            // or ref refers to them.
             self.add_checkpoint("before changes were withdrawn")?;
         }
         let updated = self.apply(&Target { version, pinned }, local_changes)?;
@@ -284,7 +290,7 @@ impl Repository {
         Ok(resumed + updated)
     }
 
-    /// Returns the version that the files show.
+    /// Returns the folder version that is checked out, and whether the working directory is pinned to it.
     pub(super) fn target(&self) -> Target {
         Target {
             version: self.index.base().clone(),
@@ -292,7 +298,8 @@ impl Repository {
         }
     }
 
-    /// Completes an interrupted checkout.
+    /// Completes an interrupted checkout, if there is one. Returns the number of files written, moved or
+    /// removed.
     pub(super) fn resume_checkout(&mut self) -> Result<usize> {
         let target = self.location().worktree().interrupted_checkout()?;
         target.map_or(Ok(0), |target| self.apply(&target, LocalChanges::Keep))
@@ -366,7 +373,8 @@ pub(super) fn split(path: &str) -> (&str, &str) {
     path.rsplit_once('/').unwrap_or(("", path))
 }
 
-/// Returns the node of the directory at `path`, which is empty for the root.
+/// Returns the id of the directory at `path`, or `None` if there is no such directory. The empty path means
+/// the root.
 pub(super) fn directory_at(paths: &Projection, path: &str) -> Option<NodeId> {
     let entry = paths
         .get(path)

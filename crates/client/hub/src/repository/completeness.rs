@@ -1,7 +1,8 @@
 //! Decides whether a folder is synced: every host has every current file, and this device has every change.
 //!
-//! Each check asks the host which packs it has. An earlier confirmation is not enough: it may have come
-//! from another host, or the host may have lost the pack since.
+//! File contents are uploaded in encrypted bundles called *packs*. Each check asks the host which packs it
+//! has. An earlier confirmation is not enough: it may have come from another host, or the host may have
+//! lost the pack since.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::time::Duration;
@@ -27,7 +28,8 @@ const FORMAT: &str = "hub/missing-packs/1";
 /// The maximum number of files that a message names. `hub status` lists all files.
 const MAX_NAMED_FILES: usize = 20;
 
-/// The packs that each host lacked when it was last asked, by node URL. A host that was never asked has no entry.
+/// The packs (encrypted bundles of file contents) that each host lacked when it was last asked, by node
+/// URL. A host that was never asked has no entry.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct MissingPacks(BTreeMap<String, BTreeSet<[u8; 32]>>);
 
@@ -38,7 +40,8 @@ impl MissingPacks {
         loaded.ok().flatten().unwrap_or_default()
     }
 
-    /// Forgets the hosts other than `nodes`, and writes the file if it differs.
+    /// Removes the entries of all hosts whose URLs are not in `nodes`. Then saves the list, unless the
+    /// saved list is already equal.
     pub(super) fn save(&mut self, location: &Location, nodes: &[String]) -> Result<(), StateError> {
         self.0
             .retain(|known, _| nodes.iter().any(|node| is_same_node(known, node)));
@@ -62,8 +65,8 @@ impl MissingPacks {
     }
 }
 
-/// The hosts to repair during a sync. A repair stores the files that a host lacks again, in new packs if
-/// necessary.
+/// The hosts to repair during a sync. To repair a host is to upload the current file contents that it
+/// lacks, as new copies if necessary.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub(crate) enum Repair {
     #[default]
@@ -73,8 +76,8 @@ pub(crate) enum Repair {
     AllHosts,
 }
 
-/// What the preceding exchange with the hosts showed about their packs. [`Repository::check_hosts`] uses
-/// this to skip needless requests and uploads.
+/// What the preceding sync with the hosts showed about which packs (bundles of file contents) they store.
+/// [`Repository::check_hosts`] uses this to skip needless requests and uploads.
 pub(super) enum ExchangeOutcome {
     Nothing,
     /// Each host has confirmed these packs.
@@ -83,7 +86,8 @@ pub(super) enum ExchangeOutcome {
     Refused(HashSet<FileId>),
 }
 
-/// A file of head whose content a host lacks, or that no host has confirmed.
+/// A file in the folder's latest version whose content may be missing on a host. Either a host has reported
+/// the content as missing, or no host has confirmed it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct UnsentFile {
     path: String,
@@ -97,13 +101,14 @@ impl std::fmt::Display for UnsentFile {
     }
 }
 
-/// The files of head that the hosts lack. Each list has the largest file first.
+/// The files in the folder's latest version that the hosts lack. Each list has the largest file first.
 #[derive(Default)]
 pub(super) struct UnsentReport {
     pub(super) all: Vec<UnsentFile>,
-    /// The files that a host has not stored, although this device offers their packs for upload.
+    /// The files that a host has not stored, although this device offers their contents for upload.
     offered: Vec<UnsentFile>,
-    /// For each host, the files whose packs this device cannot send.
+    /// For each host's URL, the files that the host lacks and that this device cannot upload, because it
+    /// has no complete copy of the packs that hold them.
     unsendable: Vec<(String, Vec<UnsentFile>)>,
 }
 
@@ -122,7 +127,8 @@ impl UnsentReport {
         problems
     }
 
-    /// Returns a sentence for each host that needs a repair.
+    /// Returns a warning for each host that lacks files which this device cannot upload as they are stored.
+    /// The warning suggests `hub sync --repair`.
     pub(super) fn describe_unsendable(&self) -> Vec<String> {
         let describe = |(node, files): &(String, Vec<UnsentFile>)| {
             format!(
@@ -162,8 +168,8 @@ impl Repository {
         }
     }
 
-    /// Returns the repair to run after subscribing to the host `node`. A host that was checked before is
-    /// not new, and is not repaired automatically.
+    /// Decides whether to upload the current files again after subscribing to the host `node`. Returns
+    /// `Repair::Host` only for a new host, which this device has never asked about missing files.
     pub(super) fn repair_for_added(&self, node: String) -> Repair {
         match self.missing_packs.at(&node) {
             None => Repair::Host(node),
@@ -171,9 +177,9 @@ impl Repository {
         }
     }
 
-    /// Uploads the packs of head that each host lacks, repairs the hosts that `repair` selects, and stores
-    /// what each host still lacks in `missing_packs`. A failure at one host does not stop the work on the
-    /// others.
+    /// Uploads to each host the packs (bundles of file contents) of the latest version that it lacks. The
+    /// hosts that `repair` selects also get new copies where necessary. Stores what each host still lacks
+    /// in `missing_packs`. A failure at one host does not stop the work on the others.
     pub(super) async fn check_hosts(
         &mut self,
         exchanged: ExchangeOutcome,
@@ -203,7 +209,9 @@ impl Repository {
             }
         }
         let mut packs = self.store.packs_of(&blobs);
-        // With several hosts, the first one lacks the records that the exchange received from the others.
+        // A host is known to have all of this device's records only if it is the sole host and the repair
+        // added none. With several hosts, the first host lacks the records that this device then received
+        // from the others.
         let mut is_level = nodes.len() == 1 && self.replica.store().len() == known;
         let mut refused = HashSet::new();
         match exchanged {
@@ -234,7 +242,8 @@ impl Repository {
         result
     }
 
-    /// Asks a connected host which packs of head it lacks, and stores the answer in `missing_packs`.
+    /// Asks a connected host which packs (bundles of file contents) of the folder's latest version it
+    /// lacks, and stores the answer in `missing_packs`.
     pub(super) async fn check_connected_host(
         &mut self,
         node: &str,
@@ -264,7 +273,8 @@ impl Repository {
         Ok(contents_of(&tree))
     }
 
-    /// Returns the files of head that a host lacked when it was last asked, or that no host has confirmed.
+    /// Returns the files in the folder's latest version that a host lacked when it was last asked, or that
+    /// no host has confirmed.
     pub(super) fn unsent(&mut self) -> Result<UnsentReport> {
         let unconfirmed = self.store.unsent_packs(&self.replica);
         let mut missing_sets = Vec::new();
@@ -315,7 +325,8 @@ impl Repository {
         Ok(nodes.iter().map(describe).collect())
     }
 
-    /// Returns whether a change needs a newer version of hub.
+    /// Returns whether a received change cannot be applied because only a newer version of hub knows its
+    /// format.
     pub(super) fn needs_upgrade(&self) -> bool {
         let waiting = self.store.waiting();
         waiting
@@ -350,14 +361,15 @@ impl Repository {
         problems
     }
 
-    /// Returns whether the files show all of head, or of the pinned version.
+    /// Returns whether every file on disk has been updated to the folder's latest version or, if the
+    /// working directory is pinned to another version, to that version.
     pub(super) fn is_checked_out(&self) -> bool {
         (self.index.is_pinned() || self.index.base() == self.store.head())
             && self.index.unmaterialized().len() == 0
     }
 }
 
-/// Returns the files of a version whose content is selected, largest first.
+/// Returns the files in `tree` for whose content hash `is_selected` returns `true`, largest first.
 pub(super) fn files_where(
     tree: &Tree,
     store: &Store,
@@ -383,7 +395,7 @@ pub(super) fn list_files(files: &[UnsentFile]) -> String {
 
 fn name_files(files: &[UnsentFile], limit: usize) -> String {
     let named: Vec<_> = files.iter().take(limit).map(ToString::to_string).collect();
-    // A line break in a path would otherwise start a new line of the message.
+    // Escape control characters, because a line break in a path would start a new line of the message.
     let named = escape_control(&named.join(", "));
     match files.len().saturating_sub(limit) {
         0 => named,

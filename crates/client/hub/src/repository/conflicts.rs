@@ -1,4 +1,5 @@
-//! Describes open conflicts with the commands that show and resolve them, and settles them.
+//! Describes open conflicts for the user, together with the commands that show and resolve them. Also
+//! implements `hub resolve`.
 
 use std::fmt;
 
@@ -108,8 +109,9 @@ pub(super) fn describe_ref(name: &str, state: &PublishedRef) -> ConflictReport {
     }
 }
 
-/// Adds the ops that resolve the conflicts at `path` without changing any path or content. Conflicts of
-/// deleted nodes that once had this path are resolved only if the live node at the path has no conflict.
+/// Adds operations to `draft` that resolve the conflicts at `path` without changing any path or content. If
+/// the file or directory that is now at `path` has conflicts, only those are resolved. Otherwise the
+/// conflicts of deleted entries that last had this path are resolved.
 pub(super) fn settle(tree: &Tree, path: &str, draft: &mut Draft) -> Result<(), DraftError> {
     let open = tree.conflicts().iter().filter(|conflict| !conflict.settled);
     let (live, deleted): (Vec<_>, Vec<_>) = open
@@ -122,7 +124,8 @@ pub(super) fn settle(tree: &Tree, path: &str, draft: &mut Draft) -> Result<(), D
             &conflict.kind,
             live_node(tree, conflict).and_then(|node| node.parent),
         ) {
-            // Resolve a name collision by renaming the node to its displayed name, including the suffix.
+            // Resolve a name collision by renaming the entry to the name under which it is displayed,
+            // including the suffix that tells it apart.
             (ConflictKind::NameCollision { .. }, Some(parent)) => {
                 let projected = tree.path(conflict.node).unwrap_or_default();
                 draft.move_to(conflict.node, parent, split(&projected).1)?;
@@ -133,14 +136,15 @@ pub(super) fn settle(tree: &Tree, path: &str, draft: &mut Draft) -> Result<(), D
     Ok(())
 }
 
-/// Returns the path by which `hub resolve` selects a conflict. A command-line argument cannot contain NUL,
-/// so a conflict at such a path is selected by the root path.
+/// Returns the path by which `hub resolve` selects a conflict at `path`. This is `path` itself unless it
+/// contains NUL. A command-line argument cannot contain NUL, so such a conflict is selected by the root
+/// path, which is empty.
 fn settling_path(path: &str) -> &str {
     if path.contains('\0') { "" } else { path }
 }
 
-/// Returns the node that a conflict affects, or `None` if the node is deleted or the conflict is an invalid
-/// op.
+/// Returns the file or directory that a conflict affects. Returns `None` if that entry is deleted, or if
+/// the conflict reports an invalid operation.
 fn live_node<'a>(tree: &'a Tree, conflict: &Conflict) -> Option<Node<'a>> {
     let is_invalid = matches!(conflict.kind, ConflictKind::InvalidOp { .. });
     tree.node(conflict.node)
@@ -175,13 +179,14 @@ impl Describer<'_> {
             .collect();
         let cat = |blob: BlobId| format!("hub cat --blob {blob}");
         let take = |blob| {
-            // The first record saves any edit that the redirection would overwrite.
-            // The first `cat` downloads the content, so that a failure leaves the file alone.
+            // The first `hub record` saves any edit that the redirection would overwrite. The first
+            // `hub cat` only downloads the content, so that a failed download does not truncate the file.
             let command = format!(
                 "hub record && {0} > /dev/null && {0} > {word} && hub record",
                 cat(blob)
             );
-            // A redirection would follow a symlink that blocks the path.
+            // Offer the command only if the conflicting file is really on disk at this path. If a symlink
+            // is there instead, the shell's redirection would overwrite the symlink's target.
             let is_safe = self.index.node_at(&path) == Some(conflict.node);
             is_safe.then(|| step("take the other side", command))
         };
@@ -251,8 +256,8 @@ impl Describer<'_> {
         }
     }
 
-    /// Returns the path to which `op` moves its node, or `None` if `op` is not a move or its destination
-    /// has no path.
+    /// Returns the path to which the operation `op` moves a file or directory. Returns `None` if `op` is
+    /// not a move, or if the destination directory has no path.
     fn destination(&self, op: OpId) -> Option<String> {
         let Payload::Move { parent, name, .. } = &self.history.get(op)?.payload else {
             return None;
@@ -261,8 +266,8 @@ impl Describer<'_> {
         Some(path.trim_start_matches('/').to_owned())
     }
 
-    /// Returns whether a file could be created at `path`. The name is checked too, because the path may
-    /// come from another member's op and be unusable on this device.
+    /// Returns whether a file could be created at `path`. This includes a check of the name, because
+    /// another member may have chosen a name that is unusable on this device.
     fn is_free(&self, path: &str) -> bool {
         let parent = split(path).0;
         let is_directory = directory_at(&self.paths, parent).is_some();

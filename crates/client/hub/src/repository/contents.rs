@@ -1,4 +1,5 @@
-//! Moves contents between this device and the hosts: downloads on demand, and handles refused uploads.
+//! Transfers file contents between this device and the hosts. Downloads contents on demand, and handles
+//! uploads that a host refuses.
 
 use std::collections::{HashMap, HashSet};
 use std::os::unix::fs::MetadataExt;
@@ -18,18 +19,20 @@ use crate::console::Progress;
 use crate::space::SpaceError;
 use crate::worktree::{LocalChanges, Reason};
 
-/// Large contents leave this much disk space free, so that the index and small changes can still be written.
+/// The disk space that stays free when large file contents are stored, so that the index and small changes
+/// can still be written.
 const RESERVED_BYTES: u64 = 1 << 20;
 const RESERVED_BYTES_PER_FILE: u64 = 256;
-/// A content of up to this many bytes may be written to the disk space that is otherwise kept free.
+/// The maximum size of a file that is downloaded even if this uses the disk space that `RESERVED_BYTES`
+/// keeps free.
 const SMALL_CONTENT_BYTES: u64 = 256 << 10;
 
 /// The free space on the file system of the working directory or of the data folder, whichever is less.
 #[derive(Clone, Copy)]
 pub(super) struct DiskSpace {
     free: u64,
-    /// The number of copies of each pack on the file system: one in `.hub`, and a second if the data folder
-    /// is on the same file system.
+    /// How many times each pack (bundle of file contents) is stored on the file system. One copy is in
+    /// `.hub`. A second copy counts if the data folder is on the same file system.
     copies: u64,
 }
 
@@ -54,7 +57,8 @@ impl Repository {
         let folder = self.login.data_folder();
         let device = |path: &std::path::Path| path.metadata().map(|metadata| metadata.dev()).ok();
         let free = |path: &std::path::Path| {
-            // Some network file systems report no blocks at all.
+            // Some network file systems report a total size of zero blocks. Treat their free space as
+            // unlimited.
             let status = rustix::fs::statvfs(path)
                 .ok()
                 .filter(|status| status.f_blocks > 0);
@@ -127,7 +131,8 @@ impl Repository {
         Ok(())
     }
 
-    /// Downloads contents, and fails unless this device then has all of them.
+    /// Downloads the file contents with the hashes `blobs`. Fails if this device still lacks any of them
+    /// afterwards.
     pub(crate) async fn require(&mut self, blobs: Vec<BlobId>) -> Result<()> {
         let downloaded = self
             .download(blobs.clone(), SyncOptions::default().timeout)
@@ -182,8 +187,8 @@ impl Repository {
             .await?)
     }
 
-    /// Marks all unconfirmed packs of this device as refused. Call this when the host has stopped fetching
-    /// them.
+    /// Marks as refused every pack (bundle of file contents) that this device has written and no host has
+    /// confirmed. Call this when the host has stopped fetching these packs.
     pub(super) fn note_refused_packs(&mut self) {
         self.refused = self.store.unsent_packs(&self.replica);
     }
@@ -194,8 +199,8 @@ impl Repository {
         }
     }
 
-    /// Returns the refused packs that head does not need. This device still offers them to the hosts, but a
-    /// sync does not wait for their upload.
+    /// Returns the packs (bundles of file contents) that the host has refused and that no current file
+    /// needs. This device still offers them to the hosts, but a sync does not wait for their upload.
     pub(super) fn dispensable_packs(&mut self) -> Result<HashSet<FileId>> {
         self.forget_confirmed_packs();
         let mut packs = self.refused.clone();
@@ -207,7 +212,9 @@ impl Repository {
         Ok(packs)
     }
 
-    /// Moves the contents of head out of refused packs that mostly hold older contents. Returns the new records.
+    /// Copies the contents of current files into new packs (bundles of file contents), if the host has
+    /// refused their old packs and at least a quarter of such a pack is no longer needed. Returns the new
+    /// records.
     ///
     /// A stalled upload looks like a refusal, and the host may still accept the old pack, which would then
     /// use the quota twice. A pack is therefore replaced only if the user asks, or if every host reports
@@ -233,7 +240,8 @@ impl Repository {
         let entry = self.member.folder().space(self.replica.space().id())?;
         let mut largest_quota = None;
         for node in self.nodes()? {
-            // A guest uses the inviter's quota, about which the guest's own subscription says nothing.
+            // An account that knows this host only from an invite uses the inviter's quota. The account's
+            // own subscription does not show how much of that quota remains.
             if is_guest_at(&entry, &self.replica, &node) {
                 return Ok(HashSet::new());
             }
@@ -247,7 +255,8 @@ impl Repository {
         Ok(oversized.map(|pack| pack.id).collect())
     }
 
-    /// Returns the contents of head, or none if no pack was refused.
+    /// Returns the content hashes of all current files if the host has refused any upload, and otherwise an
+    /// empty set.
     fn blobs_if_refused(&mut self) -> Result<HashSet<BlobId>> {
         if self.refused.is_empty() {
             return Ok(HashSet::new());
@@ -260,7 +269,8 @@ impl Repository {
         self.describe_outdated(Reason::is_failure)
     }
 
-    /// Returns a sentence for each of the selected reasons why paths are not updated.
+    /// Describes the paths that a checkout could not update. Returns one sentence for each reason for which
+    /// `is_selected` returns `true`.
     pub(super) fn describe_outdated(&self, is_selected: fn(Reason) -> bool) -> Vec<String> {
         let mut first: Vec<(&str, Reason, usize)> = Vec::new();
         for (path, reason) in self

@@ -70,7 +70,8 @@ impl Repository {
         Ok(changes)
     }
 
-    /// Records the working directory, and warns of what stays unrecorded.
+    /// Records the changes in the working directory and returns them. Prints a warning for changes that
+    /// stay unrecorded until the user acts.
     pub(super) fn record_with_warnings(&mut self) -> Result<Vec<Change>> {
         let recording = self.record(RecordOptions::default())?;
         recording
@@ -80,8 +81,8 @@ impl Repository {
         Ok(recording.changes)
     }
 
-    /// Commits ops that a command or a merge has drafted. Returns the resulting version and the new
-    /// records, or `None` if there are no ops.
+    /// Commits the file operations that a command or a merge has drafted. Returns the resulting folder
+    /// version and the Minca versions that store the operations, or `None` if `ops` is empty.
     pub(super) fn commit(
         &mut self,
         batch: BatchWriter,
@@ -142,7 +143,8 @@ impl Repository {
         written.with_context(|| format!("cannot add a rule to {file:?}"))
     }
 
-    /// Returns the parent and the name for a new node at `path`.
+    /// Returns the parent directory and the name for a new file or directory at `path`. Fails if the parent
+    /// is not tracked, the path exists, or the name is unusable on this device.
     fn parent_and_name_for_new_node<'a>(
         &self,
         paths: &Projection,

@@ -18,7 +18,7 @@ use super::{Repair, Repository, UnsentFile};
 use crate::console::Console;
 use crate::space::{Store, folder_name};
 
-/// The contents that a handover copies.
+/// Which file contents are copied to the other hosts before the account leaves a host.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Handover {
     CurrentFiles,
@@ -29,7 +29,7 @@ pub(crate) enum Handover {
 struct ExclusiveContents {
     packs: Vec<FileRef>,
     files: Vec<UnsentFile>,
-    /// The other hosts that answered.
+    /// The URLs of the space's other hosts that answered when asked which contents they lack.
     reached: Vec<String>,
 }
 
@@ -121,7 +121,8 @@ impl HostUploader<'_> {
             let description = exclusive.describe(leaving, &name);
             console.notify(&format!("{description}. Copying to the other hosts."));
         }
-        // Repair the other hosts, which also gives them the current files that the old host has lost.
+        // Give the other hosts the current files that they lack. This includes files that the old host has
+        // lost but this device still has.
         for node in &exclusive.reached {
             Box::pin(self.repair(node, &blobs)).await?;
         }
@@ -142,8 +143,8 @@ impl HostUploader<'_> {
         Ok((!exclusive.packs.is_empty()).then(|| exclusive.describe(leaving, &name)))
     }
 
-    /// Finds the contents that the host `leaving` has and no other host has. If the space has no other
-    /// host, finds the contents that this device lacks.
+    /// Finds the file contents that the host `leaving` has and no other host has. If the space has no other
+    /// host, finds the contents that `leaving` has and this device lacks.
     async fn exclusive(&mut self, leaving: &str, tree: &Tree) -> Result<ExclusiveContents> {
         let mut packs = self.replica.complete_files();
         packs.extend(self.replica.absent_files());

@@ -1,4 +1,5 @@
-//! Asks hosts which packs they lack, and supplies them. This needs no working directory.
+//! Asks hosts which packs (encrypted bundles of file contents) they lack, and uploads those packs. This
+//! needs no working directory.
 //!
 //! Uploading an existing pack again is harmless. A new pack counts towards the quota permanently, so only a
 //! [repair](HostUploader::repair) writes new packs, and only for contents that the host has reported as missing.
@@ -30,7 +31,7 @@ pub(super) struct HostUploader<'a> {
     pub(super) member: &'a mut Member,
     pub(super) replica: &'a mut Replica,
     pub(super) store: &'a mut Store,
-    /// The path of a file in the working directory, for each content that is checked out.
+    /// Maps the hash of each checked-out content to a file in the working directory that has this content.
     pub(super) working_files: HashMap<BlobId, PathBuf>,
     /// How long to wait for a host that makes no progress.
     pub(super) timeout: Duration,
@@ -58,9 +59,9 @@ impl HostUploader<'_> {
         Ok(ids(&missing.map_err(sync_error)?))
     }
 
-    /// Asks a host which of `packs` it lacks, and uploads the missing packs that `blobs` need. Skips the
-    /// `refused` packs, and packs of which this device has only a part. Returns the packs that the host
-    /// still lacks.
+    /// Asks the host `node` which of `packs` (bundles of file contents) it lacks. Uploads the missing packs
+    /// that are needed to read the contents `blobs`, except the `refused` packs and those of which this
+    /// device has only a part. Returns the packs that the host still lacks.
     pub(super) async fn resend(
         &mut self,
         node: &str,
@@ -78,8 +79,9 @@ impl HostUploader<'_> {
         self.missing(node, packs).await
     }
 
-    /// Makes `blobs` available from a host, as far as possible. Copies the packs that other hosts have, and writes
-    /// new packs for the remaining contents. The caller must then [resend](HostUploader::resend) to every host.
+    /// Makes the file contents `blobs` available from the host `node`, as far as possible. Copies the packs
+    /// (bundles of contents) that other hosts have, and writes new packs for the remaining contents. The
+    /// caller must then [resend](HostUploader::resend) to every host, which uploads the new packs.
     pub(super) async fn repair(&mut self, node: &str, blobs: &HashSet<BlobId>) -> Result<()> {
         let packs = self.store.packs_of(blobs);
         let missing = self.missing(node, &packs).await?;
@@ -88,7 +90,8 @@ impl HostUploader<'_> {
             return Ok(());
         }
         let unavailable = Box::pin(self.copy(node, &wanted)).await?;
-        // A copy can take long, and a host that is restoring may have found the packs meanwhile.
+        // Ask the host again. Copying can take a long time, and a host that is restoring its backup may
+        // have recovered the packs meanwhile.
         let missing = self.missing(node, &packs).await?;
         let mut avoided = &missing & &unavailable;
         if remaining_quota(self.member, node).await.is_some() {
@@ -183,7 +186,8 @@ impl HostUploader<'_> {
         }
     }
 
-    /// Returns the packs in `missing` that hold a blob of `blobs` which cannot be read from other packs.
+    /// Returns the packs in `missing` that a host needs in order to serve the file contents `blobs`. A
+    /// content needs none of them if it also has a complete copy in other packs.
     fn packs_to_supply(&self, blobs: &HashSet<BlobId>, missing: &HashSet<FileId>) -> Vec<FileRef> {
         let affected = blobs
             .iter()
@@ -212,7 +216,7 @@ impl HostUploader<'_> {
     }
 }
 
-/// Returns the contents of a version's files.
+/// Returns the content hashes of the files in `tree`, except deleted files.
 pub(super) fn contents_of(tree: &Tree) -> HashSet<BlobId> {
     let live = tree.nodes().filter(|node| node.live);
     live.map(|node| node.blob).collect()
@@ -254,7 +258,8 @@ pub(super) async fn with_upload_progress<T>(
     }
 }
 
-/// Splits packs into groups of at most [`COPY_GROUP_BYTES`], or of one larger pack.
+/// Splits `packs` into consecutive groups whose total size is at most [`COPY_GROUP_BYTES`]. A larger pack
+/// forms a group of its own.
 fn groups(packs: &[FileRef]) -> Vec<&[FileRef]> {
     let mut groups = Vec::new();
     let mut start = 0;

@@ -1,4 +1,5 @@
-//! Checkpoints, refs, and the resolution of version arguments (hub §3.4, §3.8).
+//! Labels, which name versions of the folder. A *checkpoint* attaches a message to a version, and a *ref*
+//! is a movable name. This module also resolves the version arguments of commands (hub §3.4, §3.8).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,8 +19,8 @@ const FORMAT: &str = "hub/labels/1";
 const HEAD: &str = "head";
 const PUBLISHED: &str = "published/";
 
-/// Returns the versions that have a private label. A damaged labels file counts as empty here, because the
-/// commands that use labels report the damage.
+/// Returns the folder versions that have an unpublished checkpoint or ref. A damaged `labels` file counts
+/// as empty here, because the commands that use checkpoints and refs report the damage.
 pub(super) fn private_versions(location: &Location) -> Vec<Frontier> {
     let private = read_state::<PrivateLabels>(&location.state_path(FILE), FORMAT);
     let private = private.ok().flatten().unwrap_or_default();
@@ -27,7 +28,8 @@ pub(super) fn private_versions(location: &Location) -> Vec<Frontier> {
 }
 
 impl Repository {
-    /// Resolves `head`, a ref, a checkpoint's message or a version id, in that order.
+    /// Returns the folder version that `name` refers to. Tries `name` as the word `head`, a ref, a
+    /// checkpoint's message and a version id, in that order.
     pub(crate) fn resolve(&self, name: &str) -> Result<Frontier> {
         if name == HEAD {
             return Ok(self.store.head().clone());
@@ -65,7 +67,7 @@ impl Repository {
         }
     }
 
-    /// Describes the refs and checkpoints of each labelled version.
+    /// Returns the ref names and checkpoint messages of each folder version that has any.
     pub(crate) fn label_names(&self) -> Result<BTreeMap<Frontier, Vec<String>>> {
         let mut names = BTreeMap::<_, Vec<_>>::new();
         for (name, version) in self.refs()? {
@@ -82,7 +84,8 @@ impl Repository {
         Ok(names)
     }
 
-    /// Lists the private refs, and then the published ones with their prefix.
+    /// Lists each ref's name and target. The private refs come first. The published refs follow, with the
+    /// prefix `published/`.
     pub(crate) fn refs(&self) -> Result<Vec<(String, Frontier)>> {
         let labels = self.labels()?;
         let published = labels.published_refs(self.store.history()).into_iter();
@@ -125,8 +128,8 @@ impl Repository {
         self.save_labels(&labels)
     }
 
-    /// Publishes a private ref, or the checkpoints with this message or version. Returns the kind of
-    /// label and its version.
+    /// Shares a ref or a checkpoint with the other members. `name` is a private ref, or the message or
+    /// version of a checkpoint. Returns `"ref"` or `"checkpoint"`, and the folder version that it names.
     pub(crate) fn publish(&mut self, name: &str) -> Result<(&'static str, Frontier)> {
         let labels = self.labels()?;
         if let Some(target) = labels.local_refs().get(name) {
@@ -149,7 +152,8 @@ impl Repository {
         Ok(("checkpoint", version))
     }
 
-    /// Returns the published labels together with the private ones.
+    /// Returns all checkpoints and refs: those published in the space, and this working directory's private
+    /// ones.
     fn labels(&self) -> Result<Labels> {
         let private = match read_state(&self.location().state_path(FILE), FORMAT) {
             Err(error @ StateError::Damaged { .. }) => Err(anyhow!(

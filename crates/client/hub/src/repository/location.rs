@@ -58,7 +58,7 @@ pub(crate) struct Location {
 }
 
 impl Location {
-    /// Refers to the absolute, canonical path `root`.
+    /// Creates the location of the working directory at `root`, which must be an absolute, canonical path.
     pub(crate) fn new(root: PathBuf) -> Location {
         Location {
             worktree: Worktree::new(root),
@@ -97,7 +97,7 @@ impl Location {
         self.state_directory().join(name)
     }
 
-    /// Returns whether a command holds the lock.
+    /// Returns whether a hub command holds this working directory's lock.
     pub(crate) fn is_locked(&self) -> bool {
         matches!(Lock::try_acquire(&self.state_path("lock")), Ok(None))
     }
@@ -289,7 +289,8 @@ impl Login {
         self.config.space = space.to_string();
     }
 
-    /// Opens the account with this working directory's own device key. The caller must hold the lock.
+    /// Opens the account with this working directory's own device key. The caller must hold the working
+    /// directory's lock.
     pub(super) fn member(&self) -> Result<Member> {
         let console = self.console.clone();
         let data = DataFolder::new(&self.config.folder, &self.location.state_path("state"))?
@@ -298,7 +299,8 @@ impl Login {
         Ok(Member::new(data.open(&summary, self.account.clone())?))
     }
 
-    /// Writes the configuration if it has changed. The caller must hold the lock.
+    /// Writes `.hub/config` if the configuration has changed. The caller must hold the working directory's
+    /// lock.
     pub(super) fn save_config(&self) -> Result<()> {
         if self.location.read_config()?.as_ref() != Some(&self.config) {
             let text = serde_json::to_string_pretty(&self.config)? + "\n";

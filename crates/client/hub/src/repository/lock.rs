@@ -60,8 +60,8 @@ impl Lock {
         }
     }
 
-    /// Waits for the lock on the file at `path`. This polls, because a signal could not cancel a blocking
-    /// call.
+    /// Waits for the lock on the file at `path`. This polls instead of blocking, so that a signal such as
+    /// SIGINT can cancel the wait.
     async fn wait_for(path: &Path) -> Result<Lock> {
         loop {
             if let Some(lock) = Lock::try_acquire(path)? {

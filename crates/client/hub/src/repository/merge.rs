@@ -20,7 +20,7 @@ pub(crate) const MAX_TEXT_BYTES: u64 = 16 << 20;
 /// number.
 const MAX_CHANGED_LINES: usize = 20_000;
 
-/// An open conflict between two edits of a live file.
+/// An unresolved conflict between two concurrent edits of a file that is not deleted.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub(super) struct ContentConflict {
     node: NodeId,
@@ -32,13 +32,14 @@ pub(super) struct ContentConflict {
 }
 
 impl ContentConflict {
-    /// The contents that a merge reads.
+    /// Returns the hashes of the file contents that are needed to merge this conflict.
     pub(super) fn blobs(&self) -> Vec<BlobId> {
         [self.patches.as_flattened(), &[self.winner, self.loser]].concat()
     }
 }
 
-/// Returns the divergences of a tree, sorted by node.
+/// Returns the unresolved conflicts between concurrent edits of the visible files in `tree`, sorted by the
+/// file's node id.
 pub(super) fn content_conflicts(tree: &Tree) -> impl Iterator<Item = ContentConflict> {
     tree.conflicts()
         .iter()
@@ -63,8 +64,9 @@ pub(super) fn content_conflicts(tree: &Tree) -> impl Iterator<Item = ContentConf
 }
 
 impl Repository {
-    /// Records a merge for each file of head whose concurrent edits are downloaded and do not overlap. Returns the
-    /// number of merged files and the new records. Does nothing without write access.
+    /// Merges the concurrent edits of each current file, if the edits are downloaded and do not overlap,
+    /// and records the result. Returns the number of merged files and the new records. Does nothing if the
+    /// account may not write.
     pub(super) fn merge(&mut self) -> Result<(usize, Vec<Version>)> {
         let tree = self.tree(&self.store.head().clone())?;
         let open: Vec<_> = content_conflicts(&tree)
@@ -132,7 +134,8 @@ impl Repository {
 pub(crate) fn is_comparable(old: &[u8], new: &[u8]) -> bool {
     let start = lines(old).zip(lines(new)).take_while(|(a, b)| a == b);
     let start: usize = start.map(|(line, _)| line.len()).sum();
-    // A single insertion or deletion is cheap at any size.
+    // A diff of one contiguous insertion or deletion is fast at any size, so `MAX_CHANGED_LINES` does not
+    // apply to it.
     let is_one_change =
         old[start..].ends_with(&new[start..]) || new[start..].ends_with(&old[start..]);
     let old_lines = count_lines(old);
@@ -184,8 +187,8 @@ fn merge_adjacent(base: &[u8], ours: &[u8], theirs: &[u8]) -> Option<Vec<u8>> {
         .filter(|line| *line != SEPARATOR)
         .collect::<Vec<_>>()
         .concat();
-    // All separators look alike, so the merge may duplicate a line that both sides added. Reject such a
-    // result.
+    // The inserted separator lines are all equal, so the merge may misalign them and duplicate a line that
+    // both sides added. Reject a result in which a line occurs more often than on either side.
     let ours = count_lines(ours);
     let theirs = count_lines(theirs);
     let is_expected = |(line, count)| ours.get(line).max(theirs.get(line)) >= Some(count);
@@ -193,8 +196,8 @@ fn merge_adjacent(base: &[u8], ours: &[u8], theirs: &[u8]) -> Option<Vec<u8>> {
     is_sound.then_some(merged)
 }
 
-/// Merges two ignore files by appending to `ours` the lines that only `theirs` has. Losing an ignore rule
-/// could publish private files.
+/// Merges two ignore files by appending to `ours` the lines that only `theirs` has. The merge keeps every
+/// line, because losing an ignore rule could publish private files.
 fn union_of_lines(ours: &[u8], theirs: &[u8]) -> Vec<u8> {
     let known: HashSet<_> = lines(ours).map(<[u8]>::trim_ascii_end).collect();
     let added = lines(theirs).filter(|line| !known.contains(line.trim_ascii_end()));
@@ -218,7 +221,8 @@ fn count_lines(text: &[u8]) -> HashMap<&[u8], usize> {
 mod tests {
     use super::*;
 
-    /// Each letter is a line. A final `!` removes the last line break.
+    /// Builds a text with one line for each character of `letters`. A final `!` removes the last line
+    /// break.
     fn text(letters: &str) -> Vec<u8> {
         let text: String = letters.chars().flat_map(|letter| [letter, '\n']).collect();
         text.replace("\n!\n", "").into_bytes()

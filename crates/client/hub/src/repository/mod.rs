@@ -63,16 +63,20 @@ pub(crate) struct Repository {
     store: Store,
     index: Index,
     trees: TreeCache,
-    /// The summary as last loaded or computed.
+    /// The summary that this process last read from or wrote to `.hub/summary`. `None` if that file was
+    /// missing or damaged, and has not been written since.
     summary: Option<Summary>,
-    /// The packs that the host has stopped fetching, usually because they exceed the quota.
+    /// The packs (bundles of file contents) that the host has stopped fetching from this device, usually
+    /// because they exceed the quota.
     refused: HashSet<FileId>,
     missing_packs: MissingPacks,
-    /// Whether the host refused to admit this account at the last exchange that reached it.
+    /// Whether the host denied this account access to the space during a sync, and no sync has succeeded
+    /// since.
     is_denied: bool,
     /// The concurrent edits that this process has failed to merge, and does not try again.
     unmergeable: HashSet<merge::ContentConflict>,
-    // Dropped in this order, so that the lock is released last.
+    // Fields are dropped in the order of their declaration. `_lock` must stay last, so that the lock is
+    // released only after `replica` and `member` are closed.
     replica: Replica,
     member: Member,
     _lock: Lock,
@@ -170,8 +174,8 @@ impl Repository {
         Ok(repository)
     }
 
-    /// Loads the index. If a recording was interrupted, first adopts or discards the index that it had
-    /// prepared.
+    /// Loads the index, which lists the tracked files. An interrupted recording may have left a prepared
+    /// index. That index replaces the old one if the history has its version, and is otherwise discarded.
     fn load_index(&mut self) -> Result<(), worktree::Error> {
         let worktree = self.login.location.worktree();
         worktree.recover_index(|base| self.store.history().has_version(base))?;
@@ -191,7 +195,7 @@ impl Repository {
         &self.index
     }
 
-    /// Returns the state of a version.
+    /// Returns the file tree of a version of the folder.
     pub(crate) fn tree(&mut self, version: &Frontier) -> Result<Arc<Tree>> {
         let TreeCache { fold, last } = &mut self.trees;
         if let Some(tree) = last.as_ref().filter(|tree| tree.version() == version) {
@@ -206,7 +210,7 @@ impl Repository {
         Ok(Arc::clone(last.insert(Arc::new(fold.tree(history)))))
     }
 
-    /// Returns the state of the version that the files show.
+    /// Returns the file tree of the folder version that is checked out.
     pub(crate) fn base_tree(&mut self) -> Result<Arc<Tree>> {
         self.check_base()?;
         self.tree(&self.index.base().clone())
@@ -255,8 +259,8 @@ impl Repository {
     }
 }
 
-/// Returns the ops that this working directory's state files refer to. The store must keep these ops even
-/// if they are withdrawn.
+/// Returns the ids of the file operations that the state files in `.hub` refer to, such as those of the
+/// checked-out version. The `Store` must keep these operations even if they are withdrawn.
 fn retained_ops(location: &Location, summary: Option<&Summary>) -> Vec<OpId> {
     let worktree = location.worktree();
     let interrupted = worktree.interrupted_checkout().ok().flatten();

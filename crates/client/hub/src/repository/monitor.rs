@@ -19,11 +19,11 @@ const MAX_DEBOUNCE: Duration = Duration::from_millis(500);
 const RESCAN_INTERVAL: Duration = Duration::from_secs(60);
 /// The interval between scans if the system cannot provide file system events.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
-/// The capacity of the queue of changed paths. If the queue overflows, a scan runs without a check of each
-/// path.
+/// The capacity of the queue of paths from file system events. If the queue overflows, the working
+/// directory is scanned without first checking whether the queued paths have really changed.
 const MAX_PATHS: usize = 4096;
 
-/// A file below this size is recorded without waiting for a quiet period.
+/// A changed file below this size is recorded at once. A larger file must first stay unchanged for a while.
 const MIN_DEFERRED_BYTES: u64 = 256 << 10;
 /// How long a large file must stay unchanged before it is recorded. If the file is written repeatedly, the
 /// period grows with its size.
@@ -40,7 +40,7 @@ pub(super) struct Monitor {
     failure: Arc<OnceLock<String>>,
     paths: Receiver<PathBuf>,
     has_lost_events: Arc<AtomicBool>,
-    /// The times of the first and the last change since the last scan.
+    /// The times of the first and the last change since the last scan, or `None` if no scan is pending.
     pending: Option<(Instant, Instant)>,
     not_before: Instant,
     /// The number of times that the pending scan was postponed.
@@ -50,7 +50,7 @@ pub(super) struct Monitor {
 }
 
 impl Monitor {
-    /// Starts monitoring. The first scan is pending.
+    /// Starts monitoring the working directory for changes, and schedules an initial scan.
     pub(super) fn new(login: &Login) -> Monitor {
         let (sender, paths) = sync_channel(MAX_PATHS);
         let has_lost_events = Arc::new(AtomicBool::new(false));
@@ -76,7 +76,7 @@ impl Monitor {
             });
             lost.fetch_or(!is_queued, Ordering::Relaxed);
         };
-        // Without access events, reading files causes no scan.
+        // Do not subscribe to access events, so that merely reading a file triggers no scan.
         let config = Config::default()
             .with_event_kinds(EventKindMask::CORE)
             .with_follow_symlinks(false);
@@ -141,8 +141,8 @@ impl Monitor {
         self.not_before = Instant::now() + delay.clamp(4 * DEBOUNCE, RESCAN_INTERVAL);
     }
 
-    /// Marks the pending scan as done, and schedules the next periodic scan. The next scan comes early if
-    /// this one deferred files.
+    /// Marks the pending scan as done, and schedules the next periodic scan. `has_deferred` says whether
+    /// the scan skipped files that are still being written. If so, the next scan comes early.
     pub(super) fn scanned(&mut self, has_deferred: bool) {
         self.deferrals = 0;
         self.pending = None;
@@ -180,7 +180,8 @@ struct ChangingFile {
 }
 
 impl QuietPeriods {
-    /// Returns whether a changed file of `size` bytes, last written `age` before `now`, waits for a later scan.
+    /// Returns whether to postpone recording the changed file at `path`, because it may still be being
+    /// written. `size` is its size in bytes, and `age` is the time from its last write to `now`.
     pub(super) fn is_deferred(
         &mut self,
         path: &str,

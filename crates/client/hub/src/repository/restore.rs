@@ -13,8 +13,9 @@ use super::{Change, Repository};
 use crate::worktree::LocalChanges;
 
 impl Repository {
-    /// Restores `path`, which is empty for everything, as it was in `version`. Without a version, it undoes
-    /// unrecorded deletions, and restores a deleted path as it last was.
+    /// Restores `path` as it was in `version`, and returns the changes. The empty path means the whole
+    /// folder. If `version` is `None`, undoes the unrecorded deletions at or below `path`, and restores
+    /// `path` to its last state if its deletion was recorded.
     pub(crate) async fn restore(
         &mut self,
         path: &str,
@@ -71,8 +72,8 @@ impl Repository {
         let worktree = self.login.location.worktree();
         let parent = split(path).0;
         if self.index.node_at(parent).is_some() {
-            // Recreate only the parent directory, not its other deleted files. If this fails, the checkout
-            // reports the path.
+            // Recreate the parent directory in case it was deleted too, without the other files that it
+            // had. Ignore a failure, because the checkout below then reports the path.
             std::fs::create_dir_all(worktree.root().join(parent)).ok();
         }
         let index = worktree.scan(&self.index)?.index_without_deleted(path);
@@ -93,8 +94,9 @@ impl Repository {
     }
 }
 
-/// Returns a deleted node whose last path was `path`. A node with an open conflict is preferred. Otherwise,
-/// if no live node has the path (`is_free`), returns the node that was changed last.
+/// Returns a deleted file or directory whose last path was `path`. An entry with an open conflict is
+/// preferred. If there is none and `is_free` is true, returns the entry that was changed last. `is_free`
+/// says that nothing has the path now.
 fn deleted_node(tree: &Tree, history: &History, path: &str, is_free: bool) -> Option<NodeId> {
     let had_path = |id: &NodeId| {
         tree.node(*id)
@@ -125,11 +127,12 @@ fn make_directories(
     draft.create(parent, name, Kind::Directory)
 }
 
-/// Gives each entry of `source` at or below `scope` its path, content and executable bit again.
+/// Adds operations to `draft` that restore the files and directories of the earlier version `source` at or
+/// below the path `scope`. Each entry gets back its path, content and executable bit.
 ///
-/// A node that has moved within `scope` is moved back, and a node that has moved out of `scope` is copied.
-/// A deleted directory is created anew, because restoring its node would also bring back files that
-/// `source` does not have.
+/// An entry that has moved within `scope` is moved back, and an entry that has moved out of `scope` is
+/// copied. A deleted directory is created anew, because undeleting the original would also bring back files
+/// that `source` does not have.
 fn restore_entries(
     draft: &mut Draft<'_>,
     current: &Projection,

@@ -1,4 +1,5 @@
-//! The summary: a cache that lets `status` run without the lock and without unlocking the account.
+//! The summary is a cache of the space's state. It lets `hub status` run without locking the working
+//! directory and without unlocking the account.
 
 use std::collections::BTreeSet;
 
@@ -43,8 +44,9 @@ pub(crate) struct Summary {
     /// The open conflicts of `target`.
     tree_conflicts: Vec<ConflictReport>,
     ref_conflicts: Vec<ConflictReport>,
-    /// Recent heads whose version ids could not be resolved otherwise, oldest first: merges, which have no
-    /// op of their own, and versions with withdrawn changes.
+    /// Recent versions of the folder, oldest first, that are remembered so that commands can still find
+    /// them by id. The list has two kinds that the history cannot identify: merges, which have no operation
+    /// of their own, and versions with withdrawn changes.
     pub(super) past_versions: Vec<Frontier>,
     /// Whether a different version of hub wrote the summary. That version may have derived a different
     /// state from the same records.
@@ -74,7 +76,8 @@ impl Summary {
 }
 
 impl Repository {
-    /// Saves the summary and the snapshot where necessary. A failure to write only causes a warning.
+    /// Saves the cache files in `.hub` (`summary`, `snapshot` and `missing-packs`) if they need an update,
+    /// and returns the current summary. A failure to write only causes a warning.
     pub(crate) fn save_caches(&mut self) -> Result<Summary> {
         self.print_notices();
         let summary = self.summarize()?;
@@ -145,8 +148,8 @@ impl Repository {
         let is_shut_out = self.is_removed() || self.is_denied;
         if !is_shut_out {
             warnings.extend(unsent.describe_unsendable());
-            // Omit this warning if there are unsynced records, because `hub status` then already asks for a
-            // sync.
+            // Warn about hosts that were never checked only if all records are synced. Otherwise
+            // `hub status` already asks for a sync.
             if unsynced == 0 && !head.is_empty() {
                 warnings.extend(self.describe_unchecked_hosts()?);
             }

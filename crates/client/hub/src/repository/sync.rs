@@ -1,4 +1,5 @@
-//! Exchanges records and packs with the hosts, and repairs the effects of copied devices.
+//! Exchanges records and file contents with the hosts. Also restores the changes that were withdrawn
+//! because a copy of this device wrote with the same key.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -22,8 +23,9 @@ use crate::worktree::{IGNORE_FILE, LocalChanges, Reason};
 pub(super) const REMOVED: &str = "this account was removed from the shared folder, so it no longer \
     syncs. The files and the history on this device remain readable";
 
-/// The maximum number of exchanges in one sync. A rescue, a recording or a merge writes records that need a
-/// further exchange, which can in turn bring more work.
+/// The maximum number of exchanges with the hosts in one sync. After an exchange, the sync may record,
+/// merge or restore changes. The resulting records need another exchange, which can in turn bring more
+/// changes.
 const MAX_ROUNDS: usize = 5;
 
 /// The options of an exchange with the hosts.
@@ -33,9 +35,10 @@ pub(crate) struct SyncOptions {
     pub(crate) host: Option<HostInfo>,
     /// How long to wait for a host that makes no progress.
     pub(crate) timeout: Duration,
-    /// Also record a mass deletion.
+    /// Whether to record the deletion of most files, or of files that a changed mount point hides.
     pub(crate) confirm_deletions: bool,
-    /// The hosts to repair. A host that this sync adds is repaired even with [`Repair::NoHost`].
+    /// The hosts that get new copies of the current files that they lack. A host that this sync adds gets
+    /// them even with [`Repair::NoHost`].
     pub(crate) repair: Repair,
 }
 
@@ -58,26 +61,30 @@ pub(crate) struct SyncResult {
     pub(crate) updated: usize,
     /// The number of files whose concurrent edits this device merged.
     pub(crate) merged: usize,
-    /// The number of this device's withdrawn batches that returned to head.
+    /// The number of this device's withdrawn batches (recorded sets of changes) that the sync brought back
+    /// into the folder's latest version.
     pub(crate) rescued: usize,
     /// A sentence for each failure that affects only some paths.
     pub(crate) problems: Vec<String>,
-    /// Whether there are no problems, every change is recorded, and the files show all of their version.
+    /// Whether `problems` is empty, every local change is recorded, and the checkout has updated every
+    /// file.
     pub(crate) is_complete: bool,
     pub(crate) hosts: Vec<String>,
     pub(crate) summary: Summary,
 }
 
 impl Repository {
-    /// Exchanges with the hosts, records, checks out head and uploads the result. A pinned tree only
-    /// exchanges. Each step runs even if an earlier one failed.
+    /// Syncs the folder: exchanges records with the hosts, records local changes, checks out the latest
+    /// version, and uploads the result. If the working directory is pinned to a version, it is neither
+    /// recorded nor updated. Each step runs even if an earlier step failed.
     pub(crate) async fn sync(mut self, options: &SyncOptions) -> Result<(Repository, SyncResult)> {
         let mut options = options.clone();
         let mut synced = SyncResult::default();
         let mut recorded = Ok(());
         let mut updated = Ok(());
         let mut failure = None;
-        // The first exchange does not wait for uploads, so that a refused pack delays no other step.
+        // The first exchange with the hosts does not wait for uploads of file contents, so that an upload
+        // that a host refuses delays no other step.
         let mut unawaited = self.store.unsent_packs(&self.replica);
         if let Some(host) = options
             .host
@@ -89,7 +96,8 @@ impl Repository {
         let mut exchanged = ExchangeOutcome::Nothing;
         for round in 0..MAX_ROUNDS {
             let awaited = &ids(&self.replica.complete_files()) - &unawaited;
-            // Exchange first, so that nothing is encrypted with a key that a removed member has.
+            // Sync with the hosts before recording, to receive any new space key. Otherwise new changes
+            // could be encrypted with a key that a removed member has.
             (self, failure) = Box::pin(self.exchange(&options, unawaited.clone())).await?;
             options.host.take_if(|_| failure.is_none());
             let refusal = failure
@@ -115,7 +123,8 @@ impl Repository {
                     .map(|recording| synced.recording = recording);
                 self.save_caches().ok();
             }
-            // Skip the checkout if the account was removed, because head lacks the account's last changes.
+            // Skip the checkout if the account was removed from the space. The latest version then lacks
+            // the account's last changes, so a checkout would undo them.
             let is_behind = round == 0 || self.index.base() != self.store.head();
             if is_behind && !self.index.is_pinned() && !self.is_removed() {
                 let head = self.store.head().clone();
@@ -129,8 +138,9 @@ impl Repository {
                     Ok(())
                 });
             }
-            // Repack only after a refusal in this round, or on request: the host may since have accepted a
-            // pack that it refused earlier.
+            // Copy contents into new packs only if a host refused a pack in this iteration, or if the user
+            // asked for a repair. An earlier refusal is not enough, because the host may since have
+            // accepted that pack.
             if refusal.is_some() || options.repair == Repair::AllHosts {
                 failure = failure.or(Box::pin(self.repack(&options.repair)).await.err());
             }
@@ -146,7 +156,8 @@ impl Repository {
             }
             unawaited = dispensable;
         }
-        // A host that is gone must not prevent the repair of the others.
+        // If a repair is wanted, run it even after a failure, so that an unreachable host does not prevent
+        // the repair of the other hosts.
         if !self.is_removed() && (failure.is_none() || options.repair != Repair::NoHost) {
             let checked = self.check_hosts(exchanged, &options.repair, options.timeout);
             failure = failure.or(Box::pin(checked).await.err());
@@ -159,8 +170,8 @@ impl Repository {
         synced.problems.extend(self.describe_unreceived());
         let unsent = self.unsent()?;
         match &failure {
-            // Omit the packs that this device offers, because the failure already explains why the host
-            // lacks them.
+            // Report only the files that this device cannot upload. The failed sync already explains why
+            // the host lacks the other files.
             Some(_) => synced.problems.extend(unsent.describe_unsendable()),
             None if summary.as_ref().is_ok_and(|summary| !summary.has_host) => {}
             None => synced.problems.extend(unsent.problems()),
@@ -226,8 +237,9 @@ impl Repository {
         self.record(RecordOptions::new(options.confirm_deletions))
     }
 
-    /// Before the first record of a clone, matches the files that the directory already has with those of head.
-    /// Equal files then need neither an upload nor a download, and head's ignore rules apply to the others.
+    /// Matches the files that a newly cloned directory already has with the files of the folder's latest
+    /// version. Call this before recording. Equal files then need neither an upload nor a download, and the
+    /// folder's ignore rules apply to the other files.
     pub(super) fn adopt_files(&mut self) -> Result<()> {
         let root = self.location().root().to_owned();
         if !self.index.base().is_empty()
@@ -242,8 +254,8 @@ impl Repository {
             .unmaterialized()
             .any(|outdated| outdated == (IGNORE_FILE, Reason::Unrecorded))
         {
-            // A file named `.hubignore~SUFFIX` also supplies rules, so both the local rules and head's
-            // rules apply.
+            // Rename the local `.hubignore` to make way for the folder's. A file named `.hubignore~SUFFIX`
+            // also supplies rules, so the rules of both files apply.
             let aside = format!("{IGNORE_FILE}~{}", UnixTime::now().seconds());
             std::fs::rename(root.join(IGNORE_FILE), root.join(&aside))?;
             self.login.console.warn(format!(
@@ -254,9 +266,9 @@ impl Repository {
         Ok(())
     }
 
-    /// Syncs the account and the space's records, and waits until the hosts have all packs except
-    /// `unawaited`. A host's failure is returned beside the repository, so that the caller can continue
-    /// offline.
+    /// Syncs the account and the space's records, and waits until the hosts have all packs (bundles of file
+    /// contents) except `unawaited`. A failure to sync with a host is returned as the second value of the
+    /// tuple, so that the caller keeps the repository and can continue offline.
     pub(crate) async fn exchange(
         mut self,
         options: &SyncOptions,
@@ -274,7 +286,8 @@ impl Repository {
             Err(MemberError::NoHost) => None,
             result => result.err().filter(|_| outcome.space == space),
         };
-        // Prefer any other error to a refusal of packs, because callers tolerate a refusal.
+        // If there are several errors, report `FilesNotStored` only if there is no other kind. Callers
+        // tolerate that error, so it would hide the others.
         let is_refusal = |error: &MemberError| matches!(error, MemberError::FilesNotStored);
         let mut error = outcomes.map_or_else(Some, |all| {
             all.into_iter()
@@ -289,8 +302,8 @@ impl Repository {
         }
         let is_incomplete = repository.member.notices().iter().any(Notice::is_failure);
         error.take_if(|error| is_incomplete && is_refusal(error));
-        // An unreachable host also fails the sync of the account. Skip the messages that only repeat the
-        // error.
+        // Skip the messages that only repeat the returned error. They arise because an unreachable host
+        // fails the sync of the account as well as the sync of the space.
         let cause = error.as_ref().map(ToString::to_string);
         for message in take_messages(&mut repository.member) {
             if cause.as_ref().is_none_or(|cause| !message.contains(cause)) {
@@ -301,7 +314,8 @@ impl Repository {
         Ok((repository, error.map(Error::from).or_else(incomplete)))
     }
 
-    /// Like [`exchange`](Repository::exchange), without waiting for new packs.
+    /// Like [`exchange`](Repository::exchange), but does not wait for the upload of file contents that no
+    /// host has confirmed yet.
     pub(crate) async fn exchange_records(
         self,
         options: &SyncOptions,
@@ -360,8 +374,9 @@ impl Repository {
         history.is_former_member(&account) && !history.is_member(&account)
     }
 
-    /// Returns whether a copy of this device has made its key unusable. A revoked key is replaced
-    /// only on request, since the revocation was deliberate.
+    /// Returns whether the device key must be replaced because a copy of this device has written with it.
+    /// Returns `false` for a revoked key, which is replaced only on request because the revocation was
+    /// deliberate.
     pub(super) fn is_key_forked(&self) -> bool {
         let key = self.replica.device().did();
         let account = self.replica.device().account();
@@ -370,8 +385,10 @@ impl Repository {
         needs_new_key && history.revoked(&key, &account.did()).is_empty()
     }
 
-    /// Replaces a forked key, rescues the batches that the fork withdrew, and adopts packs. Returns
-    /// the number of rescued batches and the new records. Disconnect first if the key is forked.
+    /// Recovers from a fork, in which a copy of this device wrote with the same key. Replaces the key, and
+    /// restores the batches of changes that the fork withdrew. Also attaches the file contents of withdrawn
+    /// batches that the folder still needs to a new record. Returns the number of restored batches and the
+    /// new records. If the key is forked, the caller must disconnect first.
     pub(super) fn recover_withdrawn(&mut self) -> Result<(usize, Vec<Version>)> {
         if self.is_removed() {
             return Ok((0, Vec::new()));
@@ -395,8 +412,9 @@ impl Repository {
         Ok((plan.batches.len(), records))
     }
 
-    /// Switches to a new device key, and optionally rescues all of this device's withdrawn batches.
-    /// Returns the key and the number of batches.
+    /// Switches to a new device key. If `rescue` is true, also restores all of this device's withdrawn
+    /// batches of changes. Returns the DID of the device key and the number of restored batches. A
+    /// `dry_run` changes nothing, and so returns the old key.
     pub(crate) fn reid(&mut self, rescue: bool, dry_run: bool) -> Result<(String, usize)> {
         let mut plan = self.store.rescue_plan(&self.replica);
         plan.batches.retain(|_| rescue);

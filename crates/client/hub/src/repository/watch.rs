@@ -1,8 +1,9 @@
-//! Continuous sync: records on file system events, and stays connected to one host.
+//! `hub watch`, which syncs continuously. It records changes when file system events arrive, and stays
+//! connected to one host.
 //!
-//! A session opens the repository and holds its lock. The session is cancelled at an `await` when another
-//! command wants the lock or a signal arrives. It also ends on any local error, so that the next session
-//! reloads the state from the disk.
+//! The work runs in *sessions*, each of which opens the repository and holds its lock. A session is
+//! cancelled at an `await` when another command wants the lock or a signal arrives. It also ends on any
+//! local error, so that the next session reloads the state from the disk.
 
 use std::collections::{BTreeMap, HashSet};
 use std::convert::Infallible;
@@ -42,10 +43,11 @@ const HELLO_INTERVAL: Duration = Duration::from_secs(30);
 const HELLO_RETRY_INTERVAL: Duration = Duration::from_secs(3);
 /// The interval between syncs of the account, which also reach the space's other hosts.
 const EXCHANGE_INTERVAL: Duration = Duration::from_secs(3600);
-/// With several hosts, the shortest interval between the exchanges that take new records to all of them.
+/// The shortest interval between syncs that send new records to all hosts. It applies only if the space has
+/// several hosts, because `watch` stays connected to just one.
 const OTHER_HOSTS_INTERVAL: Duration = Duration::from_secs(20);
-/// How long one iteration of the session waits for the host to confirm packs. The upload continues
-/// afterwards.
+/// How long one iteration of the main loop waits for the host to confirm uploaded file contents. The upload
+/// continues after this time.
 const CONFIRM_WAIT: Duration = Duration::from_millis(150);
 const EXCHANGE_RETRY_INTERVAL: Duration = Duration::from_secs(60);
 /// The interval between checks whether a space without a host has gained a host.
@@ -63,7 +65,7 @@ const PROBLEMS_FILE: &str = "watch-problems";
 const PINNED: &str = "not recording while pinned: return to head with `hub checkout`";
 const REOPEN_DELAY: Duration = Duration::from_secs(1);
 
-/// An occurrence that `watch` reports.
+/// An event that `hub watch` reports to the user.
 pub(crate) enum Event {
     /// The working directory is being monitored.
     Ready,
@@ -77,12 +79,13 @@ pub(crate) enum Event {
     Updated(Frontier, usize),
     /// New conflicts have appeared. The fields are the number of all open conflicts, and the new conflicts.
     Conflicts(usize, Vec<ConflictReport>),
-    /// Every host has all records and current files, and the files show them.
+    /// Every host has all records and current files, and the files on disk are up to date. The field is the
+    /// folder's latest version.
     Synced(Frontier),
     /// Nothing is in progress, but something is missing on a host or on this device.
     PartlySynced(Frontier),
     Error(String),
-    /// Some changes are held back until the user acts.
+    /// A warning for the user, for example that some changes are held back until the user acts.
     Problem(String),
 }
 
@@ -156,7 +159,8 @@ pub(crate) async fn watch(login: &Login, report: &dyn Fn(Event)) -> Result<()> {
     }
 }
 
-/// The state of `hub watch` that is kept between sessions, while the repository is closed.
+/// The state of `hub watch` that outlives the open repository. `watch` closes and reopens the repository
+/// after an error, and to let another command take the lock.
 struct Watcher<'a> {
     login: &'a Login,
     report: &'a dyn Fn(Event),
@@ -167,14 +171,14 @@ struct Watcher<'a> {
     maintenance_backoff: Backoff,
     /// The backoff for recording local changes.
     record_backoff: Backoff,
-    /// The backoff for merging and checking out head.
+    /// The backoff for merging concurrent edits and checking out the folder's latest version.
     update_backoff: Backoff,
     /// The backoff for checkouts whose only purpose is to retry paths that an earlier checkout left
     /// outdated.
     outdated_paths_backoff: Backoff,
     /// The backoff for downloading the missing contents.
     download_backoff: Backoff,
-    /// The backoff for waiting until the host confirms this device's packs.
+    /// The backoff for waiting until the host confirms the file contents that this device uploads.
     upload_backoff: Backoff,
     /// The backoff for asking a host again which files it lacks.
     host_check_backoff: Backoff,
@@ -184,8 +188,8 @@ struct Watcher<'a> {
     next_connect_at: Instant,
     /// When the next exchange with all hosts is due.
     next_exchange_at: Instant,
-    /// The time of the last exchange with all hosts, and the number of records that this device then had.
-    /// `None` if that exchange failed.
+    /// The time of the last sync with all hosts, and the number of records that this device then had.
+    /// `None` if that sync failed, or before the first one.
     last_exchange: Option<(Instant, usize)>,
     /// The number of failed connection attempts. Modulo the number of hosts, it selects the next host to
     /// try.
@@ -197,11 +201,12 @@ struct Watcher<'a> {
     version_before_deletions: Frontier,
     /// Whether a mass deletion waits for its confirmation.
     is_deletion_pending: bool,
-    /// Whether the last scan recorded every change that it did not defer.
+    /// Whether the last scan recorded every change, apart from files that it postponed because they were
+    /// still being written.
     is_fully_recorded: bool,
     /// Whether the last scan deferred a file that is still changing.
     has_deferred: bool,
-    /// The contents to download.
+    /// The hashes of the file contents that this device still has to download.
     missing_blobs: Vec<BlobId>,
     /// Whether contents have arrived since the last checkout.
     has_new_contents: bool,
@@ -211,13 +216,14 @@ struct Watcher<'a> {
     conflicts: Vec<ConflictReport>,
     /// Whether [`Event::Ready`] has been reported.
     is_ready: bool,
-    /// Whether an exchange with the hosts has been attempted. Recording waits for the first attempt, which
-    /// may bring a new space key.
+    /// Whether `watch` has attempted a sync with the hosts. No change is recorded before the first attempt,
+    /// because that sync may bring a new space key.
     has_exchanged: bool,
-    /// Whether the last connection event was `Connected` or `Disconnected`. `None` before the first such
-    /// event.
+    /// `Some(true)` if the last connection event was `Connected`, and `Some(false)` if it was
+    /// `Disconnected`. `None` before the first such event.
     is_connected: Option<bool>,
-    /// The version that was last reported as synced or as partly synced, and whether it was complete.
+    /// The folder version in the last report of the sync's outcome, with `true` for `Event::Synced` and
+    /// `false` for `Event::PartlySynced`. `None` before the first report and after a disconnection.
     reported_outcome: Option<(Frontier, bool)>,
     /// The error that was reported last. The same error is not reported twice in a row.
     last_error: Option<String>,
@@ -230,18 +236,20 @@ struct HostConnection {
     url: String,
     has_other_hosts: bool,
     last_hello: Instant,
-    /// When this device last got a new record, or connected.
+    /// When this device last wrote or received a record. The initial value is the time at which the
+    /// connection opened.
     changed_at: Instant,
-    /// A sentence for each reason why hosts lack files of head. `None` until the upload has ended and the
-    /// host has been asked.
+    /// A sentence for each reason why hosts lack current files. `None` until the upload has ended and this
+    /// host has been asked which files it lacks.
     host_problems: Option<Vec<String>>,
     /// The number of chunks uploaded, and when the host last asked for one or received a record.
     upload_progress: (usize, Instant),
 }
 
 impl Watcher<'_> {
-    /// Runs one session after another. Fails only if the first session cannot open the repository, or if
-    /// `.hub` is gone.
+    /// Opens the repository and runs `session` on it, and starts over after an error or after another
+    /// command has taken the lock. Fails only if the repository cannot be opened on the first attempt, or
+    /// if `.hub` is gone.
     async fn run(&mut self) -> Result<Infallible> {
         let login = self.login;
         loop {
@@ -286,8 +294,9 @@ impl Watcher<'_> {
                 repository.store.refresh(&repository.replica)?;
                 self.find_missing(&mut repository)?;
             }
-            // Maintenance and resuming a checkout may need data from the host. Both back off after a
-            // failure, so that the next session gets as far as connecting.
+            // The next two steps, `maintain` and `resume_checkout`, may fail for lack of data from the
+            // host. A failure restarts this function. Each step therefore backs off after a failure, so
+            // that the next run skips the step and connects to the host.
             if (is_changed || self.maintenance_backoff.has_failed())
                 && self.maintenance_backoff.start()
             {
@@ -303,8 +312,9 @@ impl Watcher<'_> {
                 repository.resume_checkout()?;
                 self.resume_backoff.reset();
             }
-            // Recording and updating also resume the interrupted checkout. They would fail in the same way,
-            // and end the session before it can download the missing pack.
+            // Skip `record` and `update` while an interrupted checkout cannot be resumed. Both would try to
+            // resume it too. Their failure would restart this function before it can download the missing
+            // contents.
             if !self.resume_backoff.has_failed() {
                 records.extend(self.record(&mut repository)?);
                 records.extend(self.update(&mut repository, link.is_some())?);
@@ -363,8 +373,8 @@ impl Watcher<'_> {
         }
     }
 
-    /// Writes the records that received records make necessary, such as a key change or a rescue, and
-    /// returns them.
+    /// Reacts to received records, for example by changing the space key or by restoring withdrawn changes.
+    /// Returns the records that it wrote.
     fn maintain(&mut self, repository: &mut Repository, is_online: bool) -> Result<Vec<Version>> {
         let mut records = Vec::new();
         if is_online {
@@ -373,8 +383,8 @@ impl Watcher<'_> {
                 .member
                 .maintain(&mut entry, &mut repository.replica)?;
             if !written.is_empty() {
-                // Exchange now, because the hosts need a new pass after a key change. Refresh the store,
-                // because a fork proof changes which batches stand.
+                // Sync the account now, because the hosts need a new pass after a key change. Also refresh
+                // the store, because the new records may include a fork proof, which withdraws changes.
                 self.next_exchange_at = Instant::now();
                 repository.store.refresh(&repository.replica)?;
                 records.extend(written);
@@ -417,7 +427,8 @@ impl Watcher<'_> {
         repository.adopt_files()?;
         let recording = match repository.record(options) {
             Err(error) if error.is::<UnstablePathError>() => None,
-            // A read-only member keeps the session open, to receive updates.
+            // If the account is read-only, report the error without failing, so that `watch` stays
+            // connected and receives updates.
             Err(error) if matches!(error.downcast_ref(), Some(SpaceError::ReadOnly)) => {
                 self.report_error(self.login.console.explain(error));
                 return Ok(Vec::new());
@@ -484,8 +495,9 @@ impl Watcher<'_> {
         Ok(())
     }
 
-    /// Merges and checks out head, once local changes have been recorded or have failed to be. Also retries the
-    /// paths that an earlier checkout left outdated. Returns the records of the merge.
+    /// Merges concurrent edits and checks out the folder's latest version. This waits until the recording
+    /// of local changes has succeeded or failed, up to `MAX_RECORD_WAIT`. Also retries the paths that an
+    /// earlier checkout left outdated. Returns the records that the merge wrote.
     fn update(&mut self, repository: &mut Repository, is_online: bool) -> Result<Vec<Version>> {
         let index = &repository.index;
         let is_behind = index.base() != repository.store.head() || self.has_new_contents;
@@ -528,8 +540,8 @@ impl Watcher<'_> {
             // The checkout found an unrecorded edit, whose file system event has probably not arrived yet.
             self.monitor.request_scan();
         }
-        // Recompute the missing contents: the checkout may have freed disk space, or removed a damaged
-        // pack.
+        // Recompute the list of contents to download. The checkout may have freed disk space for more
+        // downloads, or removed a damaged download that must be repeated.
         self.find_missing(repository)?;
         self.set_problems(Task::Update, repository.checkout_problems());
         Ok(records)
@@ -606,7 +618,8 @@ impl Watcher<'_> {
             repository.replica.sync_mut().reduce_message_size();
         }
         if error.is_admission_denied() {
-            // The host may lack the pass for a new key.
+            // Sync the account now. The host may have denied access because it lacks the pass with the
+            // space's new key.
             self.next_exchange_at = Instant::now();
         }
         self.next_connect_at = Instant::now() + self.connect_backoff.next_delay(reason);
@@ -625,7 +638,8 @@ impl Watcher<'_> {
         }
     }
 
-    /// Pushes `records`, transfers packs, and handles messages for one tick.
+    /// Pushes `records` to the host. Then downloads missing contents, uploads contents, or handles the
+    /// host's messages for up to one `TICK`, whichever is due.
     async fn drive(
         &mut self,
         link: &mut HostConnection,
@@ -679,8 +693,9 @@ impl Watcher<'_> {
         }
     }
 
-    /// Waits briefly for the host to confirm this device's packs. Once the host has confirmed them or has
-    /// stopped fetching them, asks the host which files of head it lacks.
+    /// Waits briefly for the host to confirm the packs (bundles of file contents) that this device uploads.
+    /// Once the host has confirmed them or has stopped fetching them, asks the host which current files it
+    /// lacks.
     async fn upload(
         &mut self,
         link: &mut HostConnection,
@@ -721,8 +736,8 @@ impl Watcher<'_> {
         }
         (repository.check_connected_host(&link.url, &mut link.connection, FETCH_TIMEOUT)).await?;
         let unsent = repository.unsent()?;
-        // Schedule an early exchange: another device may upload the missing files, and only an exchange
-        // asks the other hosts again.
+        // Schedule an early sync with all hosts. Another device may upload the missing files, and only such
+        // a sync checks the hosts to which `watch` is not connected.
         if let Some((time, _)) = self.last_exchange.filter(|_| link.has_other_hosts)
             && !unsent.describe_unsendable().is_empty()
         {
@@ -790,8 +805,8 @@ impl Watcher<'_> {
     /// the file that `hub status` reads.
     fn store_problems(&mut self, task: Task, problems: Vec<String>) -> Vec<String> {
         let old = self.problems.insert(task, problems).unwrap_or_default();
-        // Only these two tasks' problems go into the file, because `hub status` detects the other problems
-        // itself.
+        // Only the problems of `Task::Monitor` and `Task::Connect` go into the file, because `hub status`
+        // detects the other problems itself.
         if old != self.problems[&task] && matches!(task, Task::Monitor | Task::Connect) {
             let lines = [Task::Monitor, Task::Connect]
                 .into_iter()
@@ -825,7 +840,8 @@ async fn close(link: &mut Option<HostConnection>, repository: &mut Repository) {
     }
 }
 
-/// Extracts an error of the connection. Local errors are returned as `Err`.
+/// Returns `Ok` with the connection error that `error` holds. Returns `Err` for a local error, such as a
+/// failed write to the journal.
 fn connection_error(error: anyhow::Error) -> Result<ConnectionError> {
     let error = match error.downcast::<SpaceError>() {
         Ok(SpaceError::Fetch(FetchError::Connection(error))) => error,

@@ -1,4 +1,5 @@
-//! Errors of the store, and warnings about the records of other members.
+//! Errors of hub's `Store`, which decodes a folder's history, and warnings about the records of other
+//! members.
 
 use std::{fmt, io};
 
@@ -16,38 +17,38 @@ use super::format::RecordId;
 /// A local failure. An invalid record of another member causes a [`Warning`] instead.
 #[derive(Debug, Error)]
 pub enum SpaceError {
-    /// No applied batch has the blob.
+    /// No applied change includes a file content with this hash.
     #[error("the content {0} is not in this repository")]
     UnknownBlob(BlobId),
-    /// This device lacks a part of the blob.
+    /// This device has not downloaded all of the file content.
     #[error("the content has not been downloaded, and no host that was reached has it")]
     NotDownloaded,
-    /// A blob cannot be decoded or does not match its id.
+    /// A stored file content cannot be decoded or does not match its hash.
     #[error("stored content does not match its hash")]
     InvalidBlob,
-    /// The local copy of a pack is unreadable. The copy has been removed, unless no host may have the pack
-    /// yet.
+    /// The local copy of a pack (a bundle of file contents) is unreadable. The copy has been removed,
+    /// unless this device wrote the pack and no host has confirmed it yet.
     #[error("the local copy of the pack {0} is damaged; repeat the command to download it again")]
     DamagedPack(FileId),
-    /// The base of a new batch has an op that the history lacks.
+    /// The folder version on which a new change builds includes an operation that the local history lacks.
     #[error(transparent)]
     UnknownBase(#[from] MissingOp),
-    /// A label cannot be published.
+    /// A checkpoint or a ref cannot be published.
     #[error(transparent)]
     Label(#[from] LabelError),
-    /// Other members would exclude the new batch, so it was not written.
+    /// The new batch of changes was not written, because other members would reject it as invalid.
     #[error("the change was not recorded because {0}")]
     InvalidBatch(#[from] Defect),
     /// The account has no role that allows writing, as after a view-only invite.
     #[error("nothing was recorded, because this account has read-only access")]
     ReadOnly,
-    /// A record could not be written for another reason.
+    /// A record could not be written, for a reason other than read-only access.
     #[error(transparent)]
     Write(WriteError),
-    /// A pack could not be stored.
+    /// A pack (a bundle of file contents) could not be stored on this device.
     #[error(transparent)]
     File(#[from] FileError),
-    /// A pack could not be downloaded.
+    /// A pack (a bundle of file contents) could not be downloaded.
     #[error(transparent)]
     Fetch(#[from] FetchError),
     /// The random number generator failed.
@@ -76,50 +77,57 @@ impl From<WriteError> for SpaceError {
     }
 }
 
-/// The reason that every member excludes a batch.
+/// The reason why a batch (a set of changes that were recorded together) is invalid. Every member finds the
+/// same defect, and excludes the batch from the folder's history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Defect {
     /// The record cannot be decoded.
     #[error("it is malformed")]
     Malformed,
-    /// The record has an unknown format version, op or field. Its batch is not excluded, but waits for an
-    /// upgrade of hub.
+    /// The record has an unknown format version, operation or field. Unlike the other defects, this one
+    /// does not exclude the record's changes for good: they wait for an upgrade of hub.
     #[error("it has an unknown format, which may need a newer version of hub")]
     UnknownFormat,
     /// The record lacks `retain`, so an edit could erase it.
     #[error("its record is not retained")]
     NotRetained,
-    /// A ref move's stamp does not have the replica id of its batch.
+    /// The batch moves a published ref, but the id of that move (its *stamp*) has a replica id other than
+    /// the batch's own.
     #[error("it uses a replica id that belongs to another change")]
     ForeignReplicaId,
-    /// A counter is not above those of its dependencies (hub §4.5).
+    /// An operation's Lamport counter is not above the counters of the operations that it depends on
+    /// (hub §4.5).
     #[error("its counter is not above those of its dependencies")]
     LamportViolation,
-    /// A counter is too far above those of its dependencies.
+    /// An operation's Lamport counter is too far above the counters of the operations that it depends on.
     #[error("its counter is implausibly high")]
     CounterTooHigh,
-    /// An op or a label refers to an op outside the batch's declared dependencies.
+    /// An operation, checkpoint or ref in the batch refers to an operation that is not in the batches which
+    /// it declares as dependencies.
     #[error("it builds on an operation that it does not declare")]
     UndeclaredDependency,
-    /// A dependency is excluded.
+    /// The batch depends on another batch that is invalid.
     #[error("it builds on a change that is ignored")]
     ExcludedDependency,
-    /// A pack is not in the `files` of the batch's records, so no host would store it.
+    /// The batch uses a pack (a bundle of file contents) that its records do not list in `files`, so no
+    /// host would store the pack.
     #[error("its content is not attached")]
     UnattachedPack,
-    /// A blob has an invalid location or size.
+    /// The batch states an invalid location or size for a file content.
     #[error("its content is invalid")]
     InvalidBlob,
 }
 
-/// A problem that does not stop the store. Accounts are DIDs.
+/// A problem that does not prevent the `Store` from decoding the rest of the folder's history. Each
+/// `author` field is an account's DID.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Warning {
-    /// The snapshot was damaged or did not match the replica.
+    /// The cache of the decoded history (`.hub/snapshot`) was ignored, because it was damaged or did not
+    /// match this device's records.
     SnapshotIgnored,
-    /// A batch is invalid.
+    /// A batch of changes is invalid, and is left out of the folder's history.
     Excluded {
         /// The batch's last record.
         record: RecordId,
@@ -131,7 +139,8 @@ pub enum Warning {
     /// A batch cannot be applied, and its author has lost access. The missing input may never arrive, so a
     /// sync does not wait for the batch.
     Abandoned(WaitingBatch),
-    /// An account's batches are withdrawn, and head no longer includes them.
+    /// Batches of changes by an account are withdrawn, so the folder's latest version no longer includes
+    /// them.
     Withdrawn {
         /// The account.
         author: String,
@@ -166,7 +175,8 @@ impl fmt::Display for Warning {
     }
 }
 
-/// A standing batch, or a dependency of one, that cannot be applied yet.
+/// A batch of changes that belongs in the folder's history but cannot be applied yet. Either the batch
+/// itself stands, or a standing batch depends on it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WaitingBatch {
     /// The batch's last record.
@@ -177,13 +187,13 @@ pub struct WaitingBatch {
     pub missing: MissingInput,
 }
 
-/// An input that a batch waits for.
+/// What this device lacks in order to apply a received batch of changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum MissingInput {
     /// The key that decrypts the record.
     Key,
-    /// Another record of a split batch.
+    /// Another record of the same batch. A large batch is split into several records.
     Part,
     /// Another batch on which the waiting batch depends.
     Dependency,

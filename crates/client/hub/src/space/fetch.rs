@@ -1,4 +1,5 @@
-//! Downloads the parts of packs that hold the wanted blobs.
+//! Downloads file contents (*blobs*). Blobs are stored in bundles (*packs*), and a download fetches the
+//! chunks of a pack that hold the wanted blobs.
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -15,10 +16,10 @@ use minca_record::files::{CHUNK_SIZE, FileRef};
 use super::pack::Block;
 use super::{SpaceError, Store};
 
-/// A blob that this device cannot read yet.
+/// A file content that this device cannot read until it downloads more data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MissingBlob {
-    /// The blob.
+    /// The hash of the content.
     pub id: BlobId,
     /// The size of its content, in bytes.
     pub size: u64,
@@ -26,8 +27,9 @@ pub struct MissingBlob {
     pub missing_bytes: u64,
 }
 
-/// The maximum number of chunks that [`BorrowedPack::release`] holds in memory and writes back. If this
-/// device already had more chunks of the pack, the whole pack is kept.
+/// [`BorrowedPack::release`] deletes a downloaded pack, and writes back the chunks that this device had
+/// before the download. This is the maximum number of such chunks, which are held in memory meanwhile. If
+/// there are more, the whole pack is kept.
 const MAX_RESTORED_CHUNKS: usize = 64;
 
 /// A pack that this device downloads completely only in order to upload it to another host.
@@ -161,8 +163,8 @@ impl Store {
             for (pack, chunks) in ranges {
                 let report = |bytes| on_progress(done + bytes, total);
                 match fetch_chunks(connection, replica, pack, &chunks, timeout, report).await {
-                    // Skip the pack, because another member can cause both errors: by not uploading the
-                    // pack, or by stating a wrong size.
+                    // Skip the pack instead of failing the whole download. Another member can cause either
+                    // error, by not uploading the pack or by stating a wrong size.
                     Err(FetchError::Transfer(TransferError::Missing | TransferError::Corrupt)) => {}
                     result => result?,
                 }
@@ -181,7 +183,8 @@ impl Store {
         Ok(())
     }
 
-    /// Returns the chunks to fetch for `blocks`, those of the smallest pack first.
+    /// Returns the ranges of chunks to download in order to read `blocks`, each with the pack that holds
+    /// it. The ranges of the smallest pack come first.
     fn missing_ranges<'a>(
         &self,
         replica: &mut Replica,

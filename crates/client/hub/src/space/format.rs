@@ -1,4 +1,5 @@
-//! The format of hub's records, and the checks that need no other batch.
+//! The format of hub's records. A *batch* is a set of changes that is stored in one or more records. This
+//! module also has the checks that validate a batch without looking at other batches.
 //!
 //! A record's body is a base64url string: a format version, then a [`Record`] in postcard. The
 //! `data` of a batch's records, concatenated, is a [`Manifest`] in postcard.
@@ -53,13 +54,15 @@ impl fmt::Display for RecordId {
     }
 }
 
-/// Returns the id that stands for a batch's own replica id within its manifest.
+/// Returns the placeholder that a batch uses for its own replica id in its manifest. The real id cannot
+/// appear there, because it is derived from a hash of the manifest.
 pub(super) fn provisional_id(signer: &str, salt: &[u8; 16]) -> ReplicaId {
     let hasher = Sha256::new_with_prefix("hub/provisional-id/1\n");
     truncate(hasher.chain_update(signer).chain_update(salt))
 }
 
-/// Derives a batch's replica id from its signer and contents, so that no other ops can have it.
+/// Derives a batch's replica id, which is part of the id of each of its operations. The id is a hash of the
+/// batch's signer and contents, so a different batch cannot have the same id.
 pub(super) fn derive_replica_id(
     provisional: ReplicaId,
     manifest: &[u8],
@@ -91,7 +94,8 @@ pub(super) struct Record {
     /// In a batch's last record, the ids of its earlier records in order. `None` in the earlier records.
     pub(super) parts: Option<Vec<RecordId>>,
     pub(super) data: Vec<u8>,
-    /// The batch's inline pack. Empty except in the last record.
+    /// The batch's new file contents, if they are small enough to be stored in a record instead of a
+    /// separate file. Empty except in the batch's last record.
     pub(super) inline: Vec<u8>,
 }
 
@@ -146,10 +150,11 @@ pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Defect> {
     }
 }
 
-/// The contents of a batch.
+/// The contents of a batch: file operations that were recorded together, and the locations of the file
+/// contents that they write.
 ///
-/// The ops have the batch's replica id and consecutive counters. The first depends on `base`, and
-/// each of the others on its predecessor.
+/// The id of each operation consists of a counter and the batch's replica id. The counters are consecutive.
+/// The first operation depends on `base`, and each of the others depends on its predecessor.
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Manifest {
     /// The batches that this batch depends on, each identified by its last record.
@@ -160,12 +165,15 @@ pub(super) struct Manifest {
     pub(super) replicas: Vec<ReplicaId>,
     pub(super) ops: Vec<CompactOp>,
     pub(super) packs: Vec<PackFile>,
-    /// Every blob that `ops` write, or that the batch stores again. The inline pack has the index `packs.len()`.
+    /// The hash and the blocks of every file content that `ops` write, or of which the batch stores a new
+    /// copy. A block names its pack by an index into `packs`. The index `packs.len()` means the pack inside
+    /// the batch's last record.
     pub(super) blobs: Vec<(BlobId, Vec<Block>)>,
     pub(super) label: Option<Label>,
 }
 
-/// A published label. Its batch has no ops.
+/// A checkpoint or a move of a ref that is shared with the other members. A batch with a label has no file
+/// operations.
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) enum Label {
     Checkpoint(Checkpoint),
@@ -173,8 +181,9 @@ pub(super) enum Label {
 }
 
 impl Label {
-    /// Returns the labelled version. The label's batch must depend on this version, so that the version
-    /// stays in head.
+    /// Returns the folder version that the label names, which is empty for the deletion of a ref. The
+    /// label's batch must depend on this version, so that the version stays in the history even if its
+    /// changes are withdrawn.
     pub(super) fn target(&self) -> &[OpId] {
         match self {
             Label::Checkpoint(checkpoint) => &checkpoint.frontier,
@@ -183,27 +192,32 @@ impl Label {
     }
 }
 
-/// A node id as a counter and an index into [`Manifest::replicas`].
+/// The compact id of a file, directory or operation: a counter, and an index into [`Manifest::replicas`].
 type CompactId = (u64, u32);
 
-/// A payload with interned ids.
+/// The stored form of a file operation. It replaces replica ids and the hash of a new content by indexes
+/// into the lists of the `Manifest`.
 #[derive(Serialize, Deserialize)]
 pub(super) enum CompactOp {
-    /// The kind, parent and name.
+    /// Creates a file or directory. The fields are its kind, its parent directory and its name.
     Create(Kind, CompactId, String),
-    /// The node, parent and name.
+    /// Moves or renames a file or directory. The fields are its id, its new parent directory and its new
+    /// name.
     Move(CompactId, CompactId, String),
     Delete(CompactId),
-    /// The node, an index into [`Manifest::blobs`], and the replaced contents.
+    /// Sets a file's content. The fields are the file's id, the new content's index in [`Manifest::blobs`],
+    /// and the hashes of the replaced contents.
     SetContent(CompactId, u32, Vec<BlobId>),
     Untrack(CompactId),
     SetExecutable(CompactId, bool),
-    /// The node and the losing op.
+    /// Resolves a conflict. The fields are the id of the affected file or directory, and the id of the
+    /// operation that lost the conflict.
     Resolve(CompactId, CompactId),
 }
 
 impl Manifest {
-    /// Encodes the payloads, and returns the blobs that the caller must list in `blobs`, in order.
+    /// Stores `ops` in the manifest in compact form. Returns the hashes of the file contents that they
+    /// write. The caller must list these contents in `blobs` in the same order.
     pub(super) fn set_ops(&mut self, ops: &[Op]) -> Vec<BlobId> {
         let mut replicas = Interner::default();
         let mut blobs = Interner::default();
@@ -232,7 +246,7 @@ impl Manifest {
         blobs.values
     }
 
-    /// Replaces the provisional id with the replica id.
+    /// Replaces the placeholder `provisional` with the batch's real id `replica` throughout the manifest.
     pub(super) fn resolve(&mut self, provisional: ReplicaId, replica: ReplicaId) {
         let stamp = match &mut self.label {
             Some(Label::Move(record)) => Some(&mut record.stamp.replica),
@@ -243,7 +257,8 @@ impl Manifest {
             .for_each(|id| *id = replica);
     }
 
-    /// Checks the counters, and decodes the ops.
+    /// Decodes the batch's file operations, and checks that their Lamport counters are valid. `replica` is
+    /// the batch's replica id.
     pub(super) fn decode_ops(&self, replica: ReplicaId) -> Result<Vec<Op>, Defect> {
         if self.ops.is_empty() {
             let is_valid = self.base.is_empty();

@@ -1,9 +1,10 @@
-//! A repository's log in a Minca space: batches of ops, packs of blobs, and published labels.
+//! A folder's history, stored in a Minca space. The history consists of *batches* of file operations
+//! (*ops*), *packs* that bundle file contents (*blobs*), and published checkpoints and refs (*labels*).
 //!
-//! Every change is a *batch* of one or more retained records, of which only the first versions are
-//! read. A batch lists the batches that it depends on, and attaches every pack that its blobs are
-//! in. [`Store`] decodes them into a state that does not depend on their order of arrival. A batch
-//! applies without its packs, which are downloaded only when a content is needed.
+//! A batch is stored in one or more records with the `retain` flag. Only the first version of each record
+//! is read. A batch lists the batches that it depends on, and attaches every pack that holds its blobs.
+//! [`Store`] decodes the batches into a state that does not depend on their order of arrival. A batch can
+//! be applied without its packs, which are downloaded only when a content is needed.
 
 mod error;
 mod fetch;
@@ -44,17 +45,19 @@ use pack::{BlobIndex, ChunkCache, PackFile};
 pub struct Store {
     snapshot_path: PathBuf,
     is_snapshot_ignored: bool,
-    /// The cost of decoding the records that the snapshot does not cover, in units of replaying one op.
+    /// An estimate of the decoding work that saving the cache file at `snapshot_path` now would spare the
+    /// next process. One unit is the cost of replaying one file operation.
     unsaved_work: u64,
     limits: write::Limits,
-    /// The replica ids of the batches that local state refers to. These batches are applied even if they
-    /// are withdrawn.
+    /// The ids of the batches that the working directory still refers to, for example as its checked-out
+    /// version. These batches are applied even if they are withdrawn.
     retained: Vec<ReplicaId>,
     state: State,
     history: History,
     /// Decoded batches that wait for a dependency.
     pending: BTreeMap<RecordId, receive::PendingBatch>,
-    /// The records of an unknown format. They are not in the snapshot, so an upgrade decodes them again.
+    /// The records whose format this version of hub does not know. The set is not saved in the cache file,
+    /// so that a newer version of hub tries to decode them again.
     unknown: HashSet<RecordId>,
     head: Frontier,
     labels: Labels,
@@ -62,21 +65,22 @@ pub struct Store {
     waiting: Vec<WaitingBatch>,
 }
 
-/// The part of a [`Store`] that the snapshot holds, besides the history.
+/// The part of a [`Store`] that is saved in its cache file (the *snapshot*), together with the history's
+/// operations.
 #[derive(Default, Serialize, Deserialize)]
 struct State {
     /// The applied batches.
     batches: BTreeMap<RecordId, Batch>,
-    /// The invalid batches. They are validated again after the snapshot is loaded, because another version
-    /// of hub may have written the snapshot.
+    /// The invalid batches. They are validated again after this state is loaded from the cache file,
+    /// because another version of hub may have written that file.
     excluded: BTreeMap<RecordId, Defect>,
-    /// The withdrawn batches that were not applied because nothing depends on them. The value says whether
-    /// the batch has ops or a label.
+    /// The withdrawn batches that were not applied because nothing depends on them. The value is `true` if
+    /// the batch has file operations, a checkpoint or a move of a ref.
     skipped: BTreeMap<RecordId, bool>,
     /// The records that are not the last of their batch.
     parts: HashSet<RecordId>,
-    /// The batch for each replica id, preferring an applied batch to a skipped batch. Batches with the same
-    /// replica id are identical.
+    /// Maps the replica id in a batch's operations to the batch's last record. If several batches have the
+    /// same replica id, their contents are identical, and an applied batch is preferred to a skipped one.
     by_replica: HashMap<ReplicaId, RecordId>,
     index: BlobIndex,
     /// The ids of the access changes and the number of space keys when the batches' verdicts were last
@@ -84,7 +88,9 @@ struct State {
     access: (Vec<RecordId>, usize),
 }
 
-/// An applied batch: the ops of one recording, a published label, or a rescue.
+/// A set of changes that has been applied to the folder's history. It holds the file operations of one
+/// recording, or a published checkpoint or ref, or only references that keep other batches or their
+/// contents available.
 #[derive(Serialize, Deserialize)]
 pub struct Batch {
     id: RecordId,
@@ -108,12 +114,12 @@ impl Batch {
         self.id
     }
 
-    /// Returns all records, in order.
+    /// Returns the ids of all records that store this batch, in the order in which they were written.
     pub fn records(&self) -> impl Iterator<Item = RecordId> {
         self.parts.iter().copied().chain([self.id])
     }
 
-    /// Returns the replica id of the ops.
+    /// Returns the batch's replica id, which is part of the id of each of its file operations.
     pub fn replica(&self) -> ReplicaId {
         self.replica
     }
@@ -123,22 +129,23 @@ impl Batch {
         &self.author
     }
 
-    /// Returns the time according to the author's clock, in whole seconds.
+    /// Returns when the batch was written, according to the author's clock and in whole seconds.
     pub fn time(&self) -> UnixTime {
         UnixTime::from_milliseconds(self.unix_seconds.saturating_mul(1000))
     }
 
-    /// Returns the version on which the ops were authored.
+    /// Returns the folder version on which the author made this batch's changes.
     pub fn base(&self) -> &Frontier {
         &self.base
     }
 
-    /// Returns the version that ends with the last op.
+    /// Returns the folder version that results from this batch's last operation. It is empty if the batch
+    /// has no operations.
     pub fn frontier(&self) -> Frontier {
         self.last_op.into_iter().collect()
     }
 
-    /// Returns the number of ops.
+    /// Returns the number of file operations in the batch.
     pub fn op_count(&self) -> usize {
         self.op_count
     }
@@ -148,12 +155,14 @@ impl Batch {
         self.is_standing
     }
 
-    /// Returns whether the batch stands, or a standing batch depends on it.
+    /// Returns whether the folder's latest version (*head*) includes the batch. It does if the batch
+    /// stands, or if a standing batch depends on it.
     pub fn is_in_head(&self) -> bool {
         self.is_in_head
     }
 
-    /// Returns `false` for a batch that only attaches packs or depends on other batches.
+    /// Returns whether the batch has file operations, a checkpoint or a move of a ref. Other batches exist
+    /// only to keep earlier batches or file contents available.
     fn has_content(&self) -> bool {
         self.op_count > 0 || self.label.is_some()
     }
@@ -168,27 +177,29 @@ pub fn check_writable(replica: &mut Replica) -> Result<(), SpaceError> {
     Ok(replica.prepare(write, UnixTime::now()).map(drop)?)
 }
 
-/// The effect of a [`refresh`](Store::refresh) on head.
+/// The effect of a [`refresh`](Store::refresh) on the folder's latest version (*head*).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HeadChanges {
-    /// Head is a different version.
+    /// Whether the folder's latest version has changed.
     pub head_changed: bool,
-    /// Head has lost ops, for a reason that the [warnings](Store::warnings) give.
+    /// Whether the folder's latest version has lost operations that it had before. The
+    /// [warnings](Store::warnings) give the reason.
     pub head_shrank: bool,
 }
 
 impl Store {
-    /// Returns the ops of all applied batches, which may include [withdrawn ones](Store::open).
+    /// Returns the file operations of all applied batches, which may include [withdrawn ones](Store::open).
     pub fn history(&self) -> &History {
         &self.history
     }
 
-    /// Returns the version that consists of the standing batches and their dependencies.
+    /// Returns the folder's latest version, which consists of the standing batches and their dependencies.
     pub fn head(&self) -> &Frontier {
         &self.head
     }
 
-    /// Returns the published labels. The private part is empty.
+    /// Returns the checkpoints and refs that members have published. The result has no private checkpoints
+    /// or refs.
     pub fn labels(&self) -> &Labels {
         &self.labels
     }
@@ -214,20 +225,22 @@ impl Store {
         snapshot.into_iter().chain(self.warnings.clone()).collect()
     }
 
-    /// Returns the batches that belong in head, but cannot be applied yet. A batch that is needed only by
-    /// authors who have lost access is reported in the [warnings](Store::warnings) instead.
+    /// Returns the batches of changes that belong in the folder's latest version but cannot be applied yet.
+    /// If only authors who have lost access wrote or depend on a batch, it is reported in the
+    /// [warnings](Store::warnings) instead.
     pub fn waiting(&self) -> Vec<WaitingBatch> {
         self.waiting.clone()
     }
 
-    /// Returns the size in bytes that a batch states for a blob, or `None` if no batch has the blob.
+    /// Returns the size in bytes of the file content with the hash `id`, as its author stated it. Returns
+    /// `None` if no applied batch has the content.
     pub fn blob_size(&self, id: &BlobId) -> Option<u64> {
         let blocks = self.state.index.locations(id).next();
         let size = blocks.map(|blocks| blocks.iter().map(|block| u64::from(block.length)).sum());
         size.or((*id == BlobId::EMPTY).then_some(0))
     }
 
-    /// Returns a reader of blobs.
+    /// Returns a reader of the file contents that this device has.
     pub fn reader<'a>(&'a self, replica: &'a mut Replica) -> BlobReader<'a> {
         BlobReader {
             index: &self.state.index,

@@ -1,8 +1,8 @@
-//! Blob storage, and reading. A blob is a list of individually compressed blocks, and a pack is a
-//! concatenation of blocks, stored as a Minca file or inline in a record.
+//! Stores and reads file contents (*blobs*). A blob is a list of individually compressed blocks. A *pack*
+//! is a concatenation of blocks, stored as a Minca file or inline in a record.
 //!
-//! A batch only claims where its blobs are. A blob can therefore have several locations, and every read
-//! verifies the blob's hash.
+//! Each batch of changes states where its blobs are stored, and that statement may be false. A blob can
+//! therefore have several locations, and every read verifies the blob's hash.
 
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, VecDeque};
@@ -21,7 +21,8 @@ use sha2::{Digest, Sha256};
 use super::SpaceError;
 use super::format::{Record, RecordId};
 
-/// The limits on the uncompressed size of a block. A blob's last block may be smaller.
+/// The minimum uncompressed size, in bytes, of the blocks into which a file content is split. A content's
+/// last block may be smaller.
 pub(super) const MIN_BLOCK_SIZE: usize = 32 << 10;
 pub(super) const MAX_BLOCK_SIZE: usize = 256 << 10;
 
@@ -66,7 +67,8 @@ impl PackFile {
         chunks_for_range(self.size, &(start..start + u64::from(block.stored_length)))
     }
 
-    /// Returns whether the replica has a chunk of a file with the stated size.
+    /// Returns whether this device has the chunk `index` of this pack. A stored file counts only if its
+    /// size equals `self.size`, which the pack's author stated.
     pub(super) fn has_chunk(&self, replica: &mut Replica, index: u32) -> io::Result<bool> {
         let files = replica.sync_mut().files_mut();
         let id = self.reference().id;
@@ -99,8 +101,8 @@ impl PackFile {
             Ok(()) => Ok(plaintext),
             Err(OpenError::Io(error)) => Err(error.into()),
             Err(OpenError::Missing(_)) => Err(self.discard_damaged(replica)?),
-            // If the chunk matches its hash, the author has stated a wrong key. Otherwise the local copy is
-            // damaged.
+            // Decryption failed. If the chunk matches its hash, the pack's author has stated a wrong key.
+            // Otherwise the local copy is damaged.
             Err(OpenError::Decrypt(index)) => {
                 let files = replica.sync_mut().files_mut();
                 match files.chunk_list(&id)?.zip(files.chunk(&id, index)?) {
@@ -138,23 +140,25 @@ pub(super) enum Pack {
 /// otherwise.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub(super) struct Block {
-    /// The position of the block's pack in the list of packs of the manifest, index or packer that holds
-    /// the block.
+    /// The pack that holds this block, as an index into the `packs` list of the `Manifest`, `BlobIndex` or
+    /// `Packer` that owns this value.
     pub(super) pack: u32,
     pub(super) offset: u32,
     pub(super) stored_length: u32,
     pub(super) length: u32,
-    /// A short hash of the content, used to find candidates for deduplication. 0 if the block is its blob's
-    /// only block.
+    /// A short hash of the block's content, used to find candidates for deduplication. It is 0 if the file
+    /// consists of only this block.
     pub(super) fingerprint: u64,
 }
 
-/// The locations that the applied batches state for their blobs.
+/// Maps the hash of each file content to the blocks and packs that store it, as stated by the applied
+/// batches.
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct BlobIndex {
     packs: Vec<Pack>,
     blobs: HashMap<BlobId, Vec<Block>>,
-    /// The later locations of the blobs that have several, oldest first.
+    /// For each file content that is stored more than once, the locations other than the first, oldest
+    /// first. The first location is in `blobs`.
     alternatives: HashMap<BlobId, Vec<Vec<Block>>>,
 }
 
@@ -164,7 +168,8 @@ impl BlobIndex {
         self.packs[block.pack as usize]
     }
 
-    /// Returns the pack of an indexed block, unless that is inline.
+    /// Returns the pack file that holds a block of this index, or `None` if the block is stored inline in a
+    /// record.
     pub(super) fn file(&self, block: &Block) -> Option<PackFile> {
         match self.pack(block) {
             Pack::File(file) => Some(file),
@@ -172,13 +177,14 @@ impl BlobIndex {
         }
     }
 
-    /// Returns the locations of a blob, newest first.
+    /// Returns the stored copies of the file content `id`, newest first. Each copy is a list of blocks.
     pub(super) fn locations(&self, id: &BlobId) -> impl Iterator<Item = &[Block]> + use<'_> {
         let alternatives = self.alternatives.get(id).into_iter().flatten().rev();
         alternatives.chain(self.blobs.get(id)).map(Vec::as_slice)
     }
 
-    /// Returns the blocks of all locations, with repetitions.
+    /// Returns the blocks of every stored copy of every file content. A block that several copies share is
+    /// returned once for each of them.
     pub(super) fn blocks(&self) -> impl Iterator<Item = &Block> {
         let alternatives = self.alternatives.values().flatten();
         self.blobs.values().chain(alternatives).flatten()
@@ -241,14 +247,15 @@ impl<'a> BlobReader<'a> {
         self.read_blocks(id, blocks, out)
     }
 
-    /// Returns the newest location of a blob that this device has, after verifying it.
+    /// Returns the blocks of the newest copy of the file content `id` that this device can read and that
+    /// matches the hash.
     pub(super) fn intact_location(&mut self, id: &BlobId) -> Result<&'a [Block], SpaceError> {
         let mut failure = SpaceError::UnknownBlob(*id);
         for blocks in self.index.locations(id) {
             match self.read_blocks(id, blocks, &mut io::sink()) {
                 Ok(_) => return Ok(blocks),
-                // Keep `NotDownloaded` as the error, because downloading that location may still yield the
-                // blob.
+                // If an earlier copy failed with `NotDownloaded`, keep that error, because downloading that
+                // copy may still yield the content.
                 Err(_) if matches!(failure, SpaceError::NotDownloaded) => {}
                 Err(error) => failure = error,
             }
@@ -289,7 +296,7 @@ impl<'a> BlobReader<'a> {
         inflated.ok_or(SpaceError::InvalidBlob)
     }
 
-    /// Returns a block as it is stored.
+    /// Returns a block's bytes after decryption, without decompressing them.
     fn read_stored(&mut self, block: &Block) -> Result<Vec<u8>, SpaceError> {
         let pack = self.index.pack(block);
         let length = block.stored_length as usize;
@@ -311,7 +318,8 @@ impl<'a> BlobReader<'a> {
         if !cache.chunks.contains_key(&key) {
             let chunk = match pack {
                 Pack::File(file) => file.decrypt(self.replica, index)?,
-                // An inline pack is smaller than a chunk.
+                // A pack that is inline in a record is smaller than a chunk, so return all of it as one
+                // chunk.
                 Pack::Inline(id) => {
                     let record = Record::load(self.replica, id).ok().flatten();
                     record.ok_or(SpaceError::InvalidBlob)?.inline

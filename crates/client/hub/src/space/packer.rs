@@ -1,4 +1,5 @@
-//! Turns contents into blocks and packs, and stores only the blocks that this device does not have.
+//! Splits file contents into blocks, and concatenates the blocks into *packs* for upload. Blocks that this
+//! device already has are not stored again.
 //!
 //! Block boundaries depend on the content, so an edit changes only the blocks around it. The boundaries
 //! also depend on a secret, so that a host cannot recognize a known edit of a known file by the size of the
@@ -20,9 +21,9 @@ use super::pack::{BlobIndex, BlobReader, Block, MAX_BLOCK_SIZE, MIN_BLOCK_SIZE, 
 
 const AVERAGE_BLOCK_SIZE: usize = 128 << 10;
 
-/// The minimum size of a content that gets packs of its own, unless it is small relative to the rest of the
-/// batch. A host stores or refuses a pack as a whole, so a large content in a shared pack could hold back
-/// the other contents.
+/// The minimum size in bytes at which a file gets packs (upload bundles) of its own, unless the file is
+/// small relative to the rest of the batch. A host stores or refuses a pack as a whole, so a large file in
+/// a shared pack could hold back the other files.
 const OWN_PACK_SIZE: u64 = 1 << 20;
 const OWN_PACK_BATCH_RATIO: u64 = 8;
 
@@ -43,29 +44,34 @@ struct OpenPack {
     bytes: Vec<u8>,
 }
 
-/// Collects the blobs of one batch.
+/// Collects the file contents of one batch of changes, and bundles them into packs for upload.
 pub(super) struct Packer {
     pack_size: usize,
     seed: u64,
-    /// The packs that the blocks in `blobs` refer to. An open pack has `None`.
+    /// The packs that the blocks in `blobs` refer to. An entry is `None` while its pack is still being
+    /// filled.
     packs: Vec<Option<PackFile>>,
     shared: OpenPack,
     blobs: HashMap<BlobId, Vec<Block>>,
     /// The blocks that this batch has stored for multi-block blobs, by their SHA-256. A repeated block is
     /// stored once.
     new_blocks: HashMap<BlobId, Block>,
-    /// The newest indexed block for each fingerprint. Built on first use.
+    /// For each fingerprint (a short hash of a block), the newest block of earlier batches that has it.
+    /// `None` until the first lookup.
     known_blocks: Option<HashMap<u64, Block>>,
-    /// The packs whose blocks are copied instead of reused.
+    /// The existing packs that the new batch must not refer to, for example because a host lacks them.
+    /// Their blocks are copied into new packs.
     pub(super) avoided: HashSet<FileId>,
     stored_bytes: u64,
-    /// The limit on `stored_bytes`. Only the blocks of multi-block blobs are checked against the limit.
+    /// The limit on `stored_bytes`, which protects the free disk space. A file that fits into one block is
+    /// stored even beyond this limit.
     pub(super) max_stored_bytes: u64,
 }
 
 impl Packer {
     pub(super) fn new(replica: &Replica, pack_size: usize) -> Packer {
-        // Every member has the space's first key, so all of them cut at the same boundaries.
+        // Derive the seed for block boundaries from the space's first key. Every member has that key, so
+        // all members split a file at the same boundaries.
         let first_key = replica.space().space_keys().next();
         let hasher = Sha256::new_with_prefix("hub/chunking/1\n");
         let secret = hasher.chain_update(first_key.map_or(&[0; 32], |key| key.bytes()));
@@ -110,9 +116,9 @@ impl Packer {
         Ok(id)
     }
 
-    /// Adds a blob that this device has already stored or downloaded, unless the batch has it. The blob's
-    /// packs are attached again, so that the blob stays available even if the batch that first stored it is
-    /// withdrawn.
+    /// Adds a file content that this device has already stored or downloaded, unless the new batch has it.
+    /// The new batch also attaches the packs that hold the content, so that the content stays available
+    /// even if the batch that first stored it is withdrawn.
     pub(super) fn add_known(
         &mut self,
         reader: &mut BlobReader<'_>,
@@ -135,8 +141,9 @@ impl Packer {
         Ok(())
     }
 
-    /// Lists `blobs` and their packs in a manifest, and returns its inline pack. If there are blobs, the
-    /// manifest must have no packs yet.
+    /// Writes the locations of the file contents `blobs`, and the packs that hold them, to `manifest`.
+    /// Returns the remaining bytes, which are few enough to be stored inline in a record. Unless `blobs` is
+    /// empty, `manifest.packs` must be empty.
     pub(super) fn finish(
         mut self,
         replica: &mut Replica,
@@ -155,7 +162,8 @@ impl Packer {
             }
             manifest.blobs.push((*id, blocks));
         }
-        // The index of the inline pack is known only now.
+        // Blocks of the inline pack have the placeholder index `u32::MAX` so far. Replace it with the real
+        // index, which is the number of pack files.
         for block in manifest.blobs.iter_mut().flat_map(|(_, blocks)| blocks) {
             block.pack = block.pack.min(files.values.len() as u32);
         }
@@ -257,8 +265,8 @@ impl Packer {
         Ok(block)
     }
 
-    /// Returns a copy of an indexed block for use in this batch, or `None` if the block's pack is inline or
-    /// avoided.
+    /// Returns a reference to an already stored block for use in the new batch. Returns `None` if the block
+    /// must be stored again, because its pack is inline in a record or is in `avoided`.
     fn reuse(&mut self, index: &BlobIndex, block: &Block) -> Option<Block> {
         let file = index.file(block);
         let file = file.filter(|file| !self.avoided.contains(&file.reference().id))?;
@@ -267,7 +275,8 @@ impl Packer {
         Some(Block { pack, ..*block })
     }
 
-    /// Appends a block to `own`, or to the shared pack.
+    /// Appends a block to a pack, and returns its location. The pack is `own` if the file has a pack of its
+    /// own, and otherwise the pack that the batch's files share.
     fn store(
         &mut self,
         replica: &mut Replica,

@@ -1,4 +1,5 @@
-//! Decodes, checks and applies new records, and derives head from the verdicts.
+//! Decodes, checks and applies new records. Derives the folder's latest version (*head*) from the verdicts
+//! of those records.
 //!
 //! Whether a batch is valid depends only on the set of records, so all members agree on it. A withdrawn
 //! batch is applied only if something depends on it, so that a removed member's batches stop costing memory
@@ -23,11 +24,12 @@ use super::{
     Batch, Defect, HeadChanges, MissingInput, RecordId, SpaceError, Store, WaitingBatch, Warning,
 };
 
-/// The rough cost of decoding a record, in units of replaying one op. The value only affects when a
-/// snapshot is due.
+/// The rough cost of decoding one record, where replaying one file operation costs 1. The value only
+/// affects how soon the cache of the decoded history is saved.
 const WORK_PER_RECORD: u64 = 32;
 
-/// A complete batch that has passed the checks that need no other batch.
+/// A batch of changes that is decoded but not applied yet. It has passed every check except those that
+/// involve its dependencies.
 pub(super) struct PendingBatch {
     replica: ReplicaId,
     parts: Vec<RecordId>,
@@ -40,7 +42,8 @@ pub(super) struct PendingBatch {
 type BlockedBatches = BTreeMap<RecordId, MissingInput>;
 
 impl Store {
-    /// Applies the records that have arrived, and updates head, labels and warnings. Needs no packs.
+    /// Applies the records that have arrived. Updates the folder's latest version, the published
+    /// checkpoints and refs, and the warnings. This needs no file contents to be downloaded.
     ///
     /// # Errors
     /// [`SpaceError::InvalidBatch`] if the history refuses a checked op. Invalid records only cause warnings.
@@ -50,7 +53,8 @@ impl Store {
         self.decode_new_records(replica, &mut blocked);
         self.load_needed(replica);
         let applied = self.apply_pending(replica, &mut blocked);
-        // Update head even after an error, so that head matches the history.
+        // Update the folder's latest version even after an error, so that it matches the batches that were
+        // applied before the error.
         let changes = self.update_head();
         self.update_reports(replica, &blocked);
         applied.map(|()| changes)
@@ -104,7 +108,8 @@ impl Store {
         }
     }
 
-    /// Returns the retained batches and the direct dependencies of the pending ones.
+    /// Returns the batches that must be applied even if they are withdrawn: those in `self.retained`, and
+    /// the direct dependencies of the batches in `self.pending`.
     fn required_batches(&self) -> Vec<RecordId> {
         let retained = self
             .retained
@@ -114,8 +119,8 @@ impl Store {
         retained.chain(deps).copied().collect()
     }
 
-    /// Decodes the skipped batches that are now retained or depended on, and adds them to the pending
-    /// batches.
+    /// Decodes the withdrawn batches that were skipped earlier, but that the working directory or another
+    /// batch now needs. Adds them to `self.pending`.
     fn load_needed(&mut self, replica: &Replica) {
         let mut queue = self.required_batches();
         while let Some(id) = queue.pop() {
@@ -130,7 +135,8 @@ impl Store {
         }
     }
 
-    /// Returns whether an applied batch would be skipped if it arrived now.
+    /// Returns whether the history has a withdrawn batch from another device that neither the working
+    /// directory nor any needed batch refers to.
     pub(super) fn has_unneeded_batches(&self, replica: &Replica) -> bool {
         let batches = &self.state.batches;
         let withdrawn = || (batches.values().filter(|batch| !batch.is_in_head)).map(Batch::id);
@@ -161,8 +167,8 @@ impl Store {
     }
 
     fn recheck_verdicts(&mut self, replica: &Replica) {
-        // Compare all access changes. The heads of the access history are not enough, because they omit
-        // revocations and fork proofs.
+        // Compare the ids of all access changes with those at the last check. The heads of the access
+        // history are not enough, because they omit revocations and fork proofs.
         let changes = replica.gatekeeper().history().ids();
         let changes = changes.into_iter().map(RecordId::from).collect();
         let access = (changes, replica.space().space_keys().count());
@@ -187,7 +193,8 @@ impl Store {
         replica: &Replica,
         blocked: &mut BlockedBatches,
     ) -> Result<(), SpaceError> {
-        // Each batch is queued with the number of its dependencies that are known to be settled.
+        // Each batch is queued with the number of its leading dependencies that are known to be applied or
+        // excluded, so that those are not checked again.
         let mut queue: Vec<(RecordId, usize)> = self.pending.keys().map(|id| (*id, 0)).collect();
         let mut dependents: HashMap<RecordId, Vec<(RecordId, usize)>> = HashMap::new();
         while let Some((id, settled)) = queue.pop() {
@@ -257,7 +264,8 @@ impl Store {
         self.add_unsaved_work(WORK_PER_RECORD + ops.len() as u64);
         self.history.reserve(ops.len());
         for op in ops {
-            // The earlier checks cover every reason for a rejection.
+            // This insertion should not fail, because `decode_ops` and `check_deps` have ruled out every
+            // reason for which the history rejects an operation.
             self.history.insert(op).map_err(|_| Defect::Malformed)?;
         }
         self.state.by_replica.insert(batch.replica, id);
@@ -294,8 +302,9 @@ impl Store {
                 None => {}
             }
         }
-        // Head consists of the last ops that no other batch builds on. Checking the bases is enough,
-        // because only a batch's first op can depend on another batch.
+        // The folder's latest version consists of each batch's last operation, unless another batch builds
+        // on that operation. Checking the batches' bases is enough, because only a batch's first operation
+        // can depend on another batch.
         last_ops.retain(|op| !bases.contains(op));
         let previous = std::mem::replace(&mut self.head, last_ops.into());
         let is_kept = |op: &OpId| replicas.contains(&op.replica);
@@ -353,7 +362,8 @@ impl Store {
     }
 }
 
-/// Joins the records of a batch and checks it. Returns `None` if a part is missing.
+/// Joins the records that store one batch, and validates the batch. `last` is the batch's last record, and
+/// `record` is its decoded body. Returns `None` if an earlier record is missing or cannot be decrypted yet.
 fn assemble(
     replica: &Replica,
     last: &Version,
@@ -367,8 +377,9 @@ fn assemble(
         let Some((version, part)) = version.zip(Record::load(replica, *id)?) else {
             return Ok(None);
         };
-        // The parts directly precede the last record in its signer's log. Otherwise small records
-        // could repeat or share large parts, and cost any amount of memory.
+        // Require that the batch's earlier records directly precede its last record in the signer's line.
+        // Otherwise a small record could list the same large records many times, or share them with other
+        // batches, and use unbounded memory.
         if version.author() != last.author()
             || part.parts.is_some()
             || last.log().n.checked_sub(distance) != Some(version.log().n)

@@ -1,5 +1,6 @@
-//! Keeps withdrawn batches available: rescue returns this device's own to head, and adoption
-//! attaches the packs of those that head depends on.
+//! Keeps withdrawn batches of changes available. A *rescue* returns this device's withdrawn batches to the
+//! folder's latest version. An *adoption* attaches the file contents of withdrawn batches that this version
+//! depends on to a new record, so that hosts store them.
 
 use std::collections::HashSet;
 
@@ -25,18 +26,19 @@ pub enum WithdrawalCause {
     Removal,
 }
 
-/// This device's batches that are withdrawn and outside head.
+/// This device's withdrawn batches of changes that the folder's latest version no longer includes, and that
+/// `Store::rescue` can bring back.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RescuePlan {
-    /// Each batch with its number of ops, and the cause.
+    /// For each batch: its last record, its number of file operations, and the reason why it was withdrawn.
     pub batches: Vec<(RecordId, usize, WithdrawalCause)>,
     /// The device key can no longer write, and must be replaced before the rescue.
     pub needs_new_key: bool,
 }
 
 impl RescuePlan {
-    /// Keeps the batches that a fork withdrew. The others were withdrawn deliberately, so they are
-    /// rescued only on request.
+    /// Reduces the plan to the batches that a fork withdrew. A revocation or a removal is deliberate, so
+    /// the batches that it withdrew are restored only on request.
     pub fn only_forks(mut self) -> RescuePlan {
         self.batches
             .retain(|(_, _, cause)| *cause == WithdrawalCause::Fork);
@@ -64,9 +66,10 @@ impl Store {
             let version = replica.store().get(&batch.id.version())?;
             let key = Did::parse(version.author().as_str()?).ok()?;
             let cause = cause(&key, version.log().n).unwrap_or(WithdrawalCause::Removal);
-            // After a fork, also rescue the other copy's batches, because that copy may be a lost disk.
-            // After a revocation or a removal, rescue only this device's own batches, because the key's
-            // other user may be a thief.
+            // Another copy of this device may have signed the batch with the same key. After a fork,
+            // restore that copy's batches too, because the copy may be on a lost disk. After a revocation
+            // or a removal, restore only the batches that this device wrote, because a thief may have the
+            // other copy.
             let is_wanted = cause == WithdrawalCause::Fork || replica.store().is_own(&version.id());
             is_wanted.then_some((batch.id, batch.op_count, cause))
         };
@@ -83,8 +86,9 @@ impl Store {
         }
     }
 
-    /// Brings the plan's batches back into head by writing an empty batch that depends on them, and
-    /// [adopts](Store::adopt) their packs. Returns the new records.
+    /// Brings the plan's withdrawn batches back into the folder's latest version, by writing an empty batch
+    /// that depends on them. Then [adopts](Store::adopt) their file contents, so that hosts store them.
+    /// Returns the new records.
     ///
     /// # Errors
     /// [`SpaceError::ReadOnly`], or [`SpaceError::Write`] if the device key cannot write.
@@ -107,9 +111,10 @@ impl Store {
         Ok(versions)
     }
 
-    /// Attaches the packs that head needs and no standing batch attaches, since hosts do not fetch
-    /// the files of withdrawn versions. Returns the new records: none if there are no such packs, or
-    /// if this device is not allowed to write.
+    /// Writes a batch that attaches the packs (bundles of file contents) which the folder's history needs
+    /// but only withdrawn batches attach. Hosts do not fetch the files of withdrawn versions, so they would
+    /// otherwise lack these packs. Returns the new records: none if there are no such packs, or if this
+    /// device is not allowed to write.
     ///
     /// # Errors
     /// [`SpaceError::Write`].

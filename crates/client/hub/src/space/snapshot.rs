@@ -1,4 +1,5 @@
-//! Opens a [`Store`] from its snapshot, a cache that saves decoding (hub A.2.3).
+//! Opens a [`Store`] from its *snapshot*, a cache file with the decoded history. The snapshot avoids
+//! decoding every record again (hub A.2.3).
 
 use std::collections::{BTreeMap, HashSet};
 use std::path::PathBuf;
@@ -12,13 +13,15 @@ use crate::fs::{StateError, read_state, write_state};
 
 const FORMAT: &str = "hub/snapshot/1";
 
-/// The minimum unsaved work, in units of replaying one op, at which a snapshot is due. For a large history,
-/// the threshold is 1/16 of the number of ops.
+/// The cache of the decoded history is saved once it lags behind by this much decoding work. One unit is
+/// the cost of replaying one file operation. If 1/16 of the number of operations in the history is larger,
+/// that value is the threshold instead.
 const MIN_UNSAVED_WORK: u64 = 4096;
 
 impl Store {
-    /// Loads the snapshot and [refreshes](Store::refresh). A snapshot that is damaged or does not
-    /// match the replica is ignored with a warning. Writes no snapshot.
+    /// Loads the snapshot (the cache file with the decoded history) and [refreshes](Store::refresh). A
+    /// snapshot that is damaged or does not match the replica is ignored with a warning. This function
+    /// writes no snapshot.
     ///
     /// The history omits the withdrawn batches of other devices, unless head or the ops in `retained`
     /// depend on them. Pass the versions that local state refers to, such as the working tree's base.
@@ -67,12 +70,12 @@ impl Store {
     /// # Errors
     /// The errors of [`refresh`](Store::refresh).
     pub fn without_snapshot(replica: &Replica) -> Result<Store, SpaceError> {
-        // The empty path names no file.
+        // No file has the empty path, so `open` finds no snapshot and decodes every record.
         Store::open(PathBuf::new(), replica, &[])
     }
 
-    /// Writes the snapshot if enough has changed, and returns whether it did. The caller must hold
-    /// the repository's lock.
+    /// Writes the cache file with the decoded history if enough has changed since the last write. Returns
+    /// whether it wrote the file. The caller must hold the repository's lock.
     ///
     /// # Errors
     /// [`StateError`]. No data is lost, but the next open is slower.
@@ -91,11 +94,11 @@ impl Store {
     }
 }
 
-/// Rebuilds the state and the history from a snapshot. Returns `None` if the replica lacks a record that
-/// the snapshot refers to, or if an op is invalid.
+/// Rebuilds the state and the history from the contents of the cache file. Returns `None` if the replica
+/// lacks a record that `state` refers to, or if an operation in `ops` is invalid.
 fn restore(mut state: State, ops: Vec<Op>, replica: &Replica) -> Option<(State, History)> {
-    // Validate the excluded batches again: version 0.1.0 also excluded batches of an unknown format, and
-    // every batch that depends on them.
+    // Forget which batches were excluded as invalid, so that they are validated again. hub 0.1.0 also
+    // excluded batches of an unknown format, and every batch that depends on them.
     state.excluded.clear();
     let mut records = state
         .batches

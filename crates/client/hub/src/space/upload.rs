@@ -1,4 +1,5 @@
-//! Finds the contents that a host lacks, and stores them again in new packs.
+//! Finds the file contents that a host lacks, and stores them again in new packs (encrypted bundles of
+//! contents).
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fs::File;
@@ -30,19 +31,21 @@ impl Store {
             .collect()
     }
 
-    /// Returns the members of `packs` that are needed to read the blob. If the blob has several locations,
-    /// uses the location with the fewest blocks in `packs`.
+    /// Returns those of `packs` that are needed to read the file content `blob`. If the content is stored
+    /// more than once, the result is for the copy with the fewest blocks in `packs`.
     pub fn packs_needed(&self, blob: &BlobId, packs: &HashSet<FileId>) -> Vec<FileId> {
         let blocks = self.blocks_in(blob, packs).into_iter();
         blocks.map(|(file, _)| file.reference().id).collect()
     }
 
-    /// Returns whether the blob cannot be read without `packs`: each of its locations uses one of them.
+    /// Returns whether the file content `blob` cannot be read without `packs`. That is the case if every
+    /// stored copy of the content has a block in one of them.
     pub fn depends_on(&self, blob: &BlobId, packs: &HashSet<FileId>) -> bool {
         !packs.is_empty() && !self.blocks_in(blob, packs).is_empty()
     }
 
-    /// Returns the packs of all locations of `blobs`, each once.
+    /// Returns every pack file that holds a part of any stored copy of the file contents `blobs`, without
+    /// duplicates.
     pub fn packs_of<'a>(&self, blobs: impl IntoIterator<Item = &'a BlobId>) -> Vec<FileRef> {
         let index = &self.state.index;
         let mut packs = BTreeMap::new();
@@ -56,8 +59,9 @@ impl Store {
         packs.into_values().collect()
     }
 
-    /// Returns the `refused` packs that `blobs` need but use less than three quarters of. A new pack with
-    /// only these blobs may fit into the quota although the old pack did not.
+    /// Returns each `refused` pack in which the file contents `blobs` take up some space, but less than
+    /// three quarters. A new pack with only these contents may fit into the quota although the old pack did
+    /// not.
     pub fn sparse_packs(
         &self,
         blobs: &HashSet<BlobId>,

@@ -1,4 +1,4 @@
-//! Writes batches of ops and publishes labels.
+//! Writes batches of file operations to the space, and publishes checkpoints and refs.
 
 use std::io::Read;
 
@@ -22,8 +22,8 @@ use super::{Batch, Defect, RecordId, SpaceError, Store};
 #[derive(Clone, Copy)]
 pub(super) struct Limits {
     pub(super) pack_size: usize,
-    /// The amount of manifest data per record. A Minca version is limited to 1 MiB, and the data is
-    /// base64-encoded twice.
+    /// The maximum number of bytes of a batch's encoded manifest that one record holds. The value must
+    /// leave room for two rounds of base64 encoding within the 1 MiB limit of a Minca version.
     pub(super) record_size: usize,
 }
 
@@ -48,12 +48,14 @@ pub struct BatchWriter {
 }
 
 impl BatchWriter {
-    /// Returns the replica id to draft the ops with. [Sealing](Store::seal) replaces it.
+    /// Returns the placeholder replica id to use in the ids of the batch's operations.
+    /// [Sealing](Store::seal) replaces it with the final id.
     pub fn provisional_id(&self) -> ReplicaId {
         provisional_id(&self.signer.to_string(), &self.salt)
     }
 
-    /// Returns the greatest known counter, for [`Draft::new`](hub_core::Draft::new).
+    /// Returns the greatest Lamport counter that the history had when the batch began. Pass it to
+    /// [`Draft::new`](hub_core::Draft::new).
     pub fn counter_floor(&self) -> u64 {
         self.counter_floor
     }
@@ -84,7 +86,7 @@ impl SealedBatch {
 }
 
 impl Store {
-    /// Starts a batch of ops on `base`.
+    /// Starts a batch of file operations that build on the folder version `base`.
     ///
     /// # Errors
     /// [`SpaceError::UnknownBase`] or [`SpaceError::Randomness`].
@@ -120,11 +122,13 @@ impl Store {
 
     /// Completes a batch, which determines its replica id.
     ///
-    /// `ops` must come from one [`Draft`](hub_core::Draft) with the batch's base and provisional id.
-    /// Each content that they write must have been added, or be downloaded.
+    /// `ops` must come from one [`Draft`](hub_core::Draft) with the batch's base and provisional id. Each
+    /// file content that the operations write must have been added with `add_blob`, or must already be on
+    /// this device.
     ///
     /// # Errors
-    /// [`SpaceError::InvalidBatch`] for other ops or none, or an error of reading or storing blobs.
+    /// [`SpaceError::InvalidBatch`] if `ops` is empty or does not come from such a draft, or an error of
+    /// reading or storing file contents.
     pub fn seal(
         &self,
         replica: &mut Replica,
@@ -139,8 +143,8 @@ impl Store {
             ..Manifest::default()
         };
         let blobs = manifest.set_ops(&ops);
-        // Check that the ops survive encoding: the format can express only consecutive ops with the batch's
-        // own replica id.
+        // Check that decoding yields the same operations again. The format can express only operations that
+        // have consecutive counters and the batch's own replica id.
         manifest.blobs = blobs.iter().map(|id| (*id, Vec::new())).collect::<Vec<_>>();
         if manifest.decode_ops(batch.provisional_id())? != ops {
             return Err(Defect::Malformed.into());
@@ -149,7 +153,8 @@ impl Store {
         self.seal_manifest(replica, batch, manifest)
     }
 
-    /// Stores the contents that `manifest` lists, and replaces their entries by their locations.
+    /// Completes a batch. Stores the file contents that `manifest.blobs` lists, fills in their locations,
+    /// and encodes the manifest.
     fn seal_manifest(
         &self,
         replica: &mut Replica,
@@ -212,8 +217,8 @@ impl Store {
         let mut labels = self.labels.clone();
         let record =
             labels.move_published_ref(&self.history, name, target, batch.provisional_id())?;
-        // Depend on the target and on the superseded moves, so that this move stays valid even if they are
-        // withdrawn.
+        // Make the batch depend on the ref's new target and on the earlier moves of the ref that it
+        // supersedes. This move then stays valid even if those are withdrawn.
         let mut deps = self.batches_of(&record.supersedes)?;
         deps.extend(self.batches_of(record.target.as_deref().unwrap_or_default())?);
         let manifest = Manifest {
@@ -224,13 +229,14 @@ impl Store {
         self.write_batch(replica, batch, manifest, now)
     }
 
-    /// Returns the batches of these ops or stamps.
+    /// Returns, for each id, the last record of the batch that contains it. An id refers to a file
+    /// operation or to a move of a published ref.
     fn batches_of(&self, ids: &[OpId]) -> Result<Vec<RecordId>, MissingOp> {
         let batch = |id: &OpId| self.batch(id.replica).map(Batch::id).ok_or(MissingOp(*id));
         ids.iter().map(batch).collect()
     }
 
-    /// Seals and commits a batch without ops.
+    /// Completes and commits a batch that has no file operations, and returns its records.
     pub(super) fn write_batch(
         &mut self,
         replica: &mut Replica,
