@@ -22,14 +22,15 @@ use super::{Admin, AdminContext};
 /// The name of the bootstrap token's holder in the audit log.
 pub(super) const BOOTSTRAP_ACTOR: &str = "bootstrap";
 
-/// The name of a caller whose token was refused.
+/// The name that the audit log shows for a caller whose token was refused.
 pub(super) const UNKNOWN_ACTOR: &str = "unknown";
 
-/// The limit on failed logins across the cluster. Further failures get 429 and no audit entry. A valid
-/// token always works, because otherwise anyone who can reach the port could lock the operators out.
+/// The hourly limit on failed logins across the cluster. Further failures get HTTP 429 and no audit entry.
+/// The limit never blocks a valid token, because otherwise anyone who can reach the admin port could lock
+/// the operators out.
 const FAILED_LOGINS_PER_HOUR: u32 = 20;
 
-/// The routes with which the role `support` changes accounts and spaces.
+/// The routes that change accounts and spaces, and that an operator with the role `support` may call.
 const SUPPORT_PATHS: [&str; 13] = [
     "/admin/accounts/{account}",
     "/admin/spaces/{space}/takedown",
@@ -52,7 +53,7 @@ pub(super) fn required_role(method: &Method, path: &str) -> Role {
     match path {
         "/admin/operators" | "/console/operators" => Role::Admin,
         "/console/logout" => Role::Viewer,
-        // Even reading needs this role, because an erasure's preview shows email addresses.
+        // Even a GET needs the role `support`, because an erasure's preview shows email addresses.
         _ if path.ends_with("/{id}/erasure") => Role::Support,
         _ if method.is_safe() => Role::Viewer,
         _ if SUPPORT_PATHS.contains(&path) => Role::Support,
@@ -65,7 +66,7 @@ pub(super) fn required_role(method: &Method, path: &str) -> Role {
 pub struct AdminToken(ContentId);
 
 impl AdminToken {
-    /// Accepts requests that carry `token`, which must not be empty.
+    /// Hashes `token` as the bootstrap token. `token` must not be empty.
     pub fn new(token: &str) -> AdminToken {
         AdminToken(ContentId::of(token.as_bytes()))
     }
@@ -88,10 +89,12 @@ impl Authenticator {
         Ok(found.filter(|operator| (self.context.clock)() < operator.expires_at))
     }
 
-    /// Returns the operator who holds `token`. A refusal is recorded in the audit log.
+    /// Returns the operator who holds `token`. A refusal is recorded in the audit log, unless the limit on
+    /// failed logins is exceeded.
     ///
     /// # Errors
-    /// 401 if the token is not valid, or 429 if too many were not.
+    /// HTTP 401 if the token is not valid, or 429 if it is not valid and too many logins have failed
+    /// recently.
     pub(super) async fn authenticate(&self, token: &str) -> Result<Operator, AdminError> {
         let hash = ContentId::of(token.as_bytes());
         if are_equal(hash.digest(), self.bootstrap.0.digest()) {
@@ -143,9 +146,11 @@ impl Authenticator {
 }
 
 impl Admin {
-    /// Checks that the operator's role allows the route of `request`, and adds this handle to the
-    /// request as an extension. Also refuses most changes while the process has not verified its
-    /// database against the bucket.
+    /// Checks that the operator's role allows the route of `request`, and adds `self` to the request as an
+    /// extension.
+    ///
+    /// Also refuses changes, except those below `/admin/cluster`, if this process has not reached the
+    /// bucket since it started. Its database may then be out of date.
     pub(super) fn authorize(self: Arc<Self>, request: &mut Request) -> Result<(), AdminError> {
         let path = request.extensions().get().map_or("", MatchedPath::as_str);
         let required = required_role(request.method(), path);

@@ -8,7 +8,8 @@ use limits::AddressKey;
 use store::{Listener, Store, StoreError, Topic};
 use tokio::sync::Mutex;
 
-/// How often the list is reloaded without a notification, in case one was lost.
+/// How often the suspended addresses are reloaded even without a change notification, in case a
+/// notification was lost.
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Passes the suspended addresses to this process's front-end.

@@ -123,8 +123,9 @@ mod tests {
         }
     }
 
-    /// Audits `work` while the operation `failing` fails. Returns the result and the recorded
-    /// outcomes.
+    /// Runs `work` as an audited request, on a store whose operation named `failing` always fails. Returns
+    /// the result and the outcome of each audit entry: `None` if unfinished, `Some(None)` for a success,
+    /// and otherwise the error message.
     async fn run_audited(
         failing: &'static str,
         work: impl Future<Output = Result<(), AdminError>> + Send + 'static,

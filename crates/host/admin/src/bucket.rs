@@ -1,4 +1,5 @@
-//! Flushing to the bucket, repairing it and pausing its maintenance, on all workers.
+//! The routes that flush to the bucket, repair the bucket and pause its maintenance. Each acts on all
+//! workers.
 
 use std::sync::Arc;
 

@@ -13,8 +13,8 @@ use super::Admin;
 use super::audit_writer::AuditEvent;
 use super::error::AdminError;
 
-/// The minimum length of an id prefix that selects a worker. A shorter prefix could match a mistyped
-/// name.
+/// The minimum length of an id prefix that selects a worker. If shorter prefixes were allowed, a mistyped
+/// worker name could match another worker's id by accident.
 const MIN_ID_PREFIX: usize = 4;
 const UNKNOWN_WORKER: &str = "no live worker has this name, address or id prefix (at least 4 \
     characters); `holdfast admin cluster` lists the workers";

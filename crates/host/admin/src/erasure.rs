@@ -146,8 +146,8 @@ impl Admin {
         Ok((plan, view))
     }
 
-    /// Marks the spaces in `plan` that the subscriber has no right to delete early as kept. Those
-    /// spaces stay until their retention period ends.
+    /// Excludes from the erasure the spaces that may belong to other people, by setting their
+    /// `kept_because` in `plan`. Those spaces stay until their retention period ends.
     async fn keep_spaces_of_others(&self, plan: &mut ErasurePlan) -> Result<(), AdminError> {
         let mut account = None;
         if let Some(carry) = plan
@@ -172,8 +172,8 @@ impl Admin {
             planned.kept_because = match self.membership(account.as_ref(), &status.row).await? {
                 Membership::OnlyMember => None,
                 Membership::NotAMember => Some(KeepReason::NotAMember),
-                // A running retention period may have been promised to another member, and the host
-                // does not record to whom.
+                // Keep a space whose retention period has not ended. The host may have promised that period
+                // to another member, and does not record to whom it promised it.
                 Membership::Member | Membership::Unknown => {
                     (planned.retain_until > now).then_some(KeepReason::Retained)
                 }

@@ -10,7 +10,8 @@ use utoipa::openapi::response::{Response as ResponseSpec, ResponseBuilder};
 use utoipa::openapi::{ContentBuilder, RefOr};
 use utoipa::{IntoResponses, PartialSchema};
 
-/// A failed request. The message may identify a tenant, because only the operator reads it.
+/// A failed admin request. The message may identify a user's account or space, because only operators read
+/// it.
 #[derive(Clone, Debug)]
 pub(super) struct AdminError {
     pub(super) status: StatusCode,

@@ -81,7 +81,8 @@ pub(super) async fn export_account(
     let (finished, is_finished) = oneshot::channel();
     let export = async move {
         let _permit = EXPORT_PERMITS.acquire().await;
-        // The archive's writes block while the client is not reading.
+        // Write the archive on a blocking thread, because writes to the pipe block while the client is not
+        // reading.
         let write = move || {
             Handle::current().block_on(caller.write_archive(out, spaces, description, query))
         };
@@ -210,7 +211,8 @@ impl Admin {
         Ok(selection)
     }
 
-    /// Whether `space` is public, `read_key` is its current key, or `account` is a member (04 §6.3).
+    /// Whether a subscriber may read `space`. That is so if the space is public, if the subscriber's
+    /// `read_key` is the space's current read key, or if the subscriber's `account` is a member (04 §6.3).
     async fn can_read(
         &self,
         account: Option<&Did>,
@@ -232,8 +234,9 @@ impl Admin {
         }
     }
 
-    /// Writes the archive to `out`, and returns what is missing from it. If there are gaps that `query`
-    /// does not allow, the archive gets no manifest, so that no import accepts it.
+    /// Writes the archive to `out`, and returns the counts of damaged or missing versions and files. If
+    /// there are any and `query.allow_incomplete` is false, the archive gets no manifest, so that no import
+    /// accepts it.
     async fn write_archive(
         &self,
         out: File,

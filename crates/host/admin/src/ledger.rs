@@ -166,8 +166,8 @@ impl Admin {
         })
     }
 
-    /// Adds a credit to a subscription's ledger, unless the credit's key is already there, and backs up
-    /// the ledger.
+    /// Adds a credit to a subscription's ledger, and backs up the ledger. Adds nothing if the ledger
+    /// already has a credit with the request's idempotency key.
     pub(super) async fn credit(
         self: &Arc<Self>,
         id: SubscriptionId,
@@ -190,7 +190,8 @@ impl Admin {
         let event = AuditEvent::new("credit")
             .target(id)
             .detail(detail.trim_end());
-        // On a host without a payment provider, a credit is the only way to pay.
+        // On a host without a payment provider, a credit is the only way to pay. There the whole credit may
+        // pay for the time offline of spaces that the subscription did not host before.
         let purpose = PaymentPurpose {
             started_at: u64::MAX,
             offer: (!service.takes_payments()).then(|| posting.event.amount()),
@@ -217,7 +218,8 @@ impl Admin {
         credited.await
     }
 
-    /// Fails if `id` is an account's DID. A credit would go to a new subscription that nobody uses.
+    /// Fails if `id` is the DID of an account instead of the id of that account's subscription. Crediting
+    /// the DID would create a new subscription that nobody uses.
     async fn reject_account(&self, id: &SubscriptionId) -> Result<(), AdminError> {
         let resolved = self.resolve(&id.to_string()).await?;
         if resolved != *id {
@@ -227,7 +229,8 @@ impl Admin {
         Ok(())
     }
 
-    /// Fails if the ledger has the posting's key with another amount.
+    /// Fails if the ledger of subscription `id` already has an entry with the same idempotency key as
+    /// `posting`, but with a different amount.
     async fn check_repetition(
         &self,
         id: &SubscriptionId,

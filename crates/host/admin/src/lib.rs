@@ -68,7 +68,8 @@ pub use suspensions::{SuspendedKind, SuspendedView, TakedownRequest};
 /// The maximum number of entries in a response.
 const PAGE_SIZE: usize = 500;
 
-/// The limit on a request's body. The largest request, a constitution and a read key, fits.
+/// The size limit of a request's body. It leaves room for the largest request, which contains a
+/// constitution and a read key.
 const MAX_BODY_BYTES: usize = 2 << 20;
 
 /// The state behind the admin routes.
@@ -84,7 +85,7 @@ pub struct AdminContext {
     pub records: Arc<SubscriptionService>,
     /// Opens a reader on the database, for an export.
     pub open_reader: OpenReader,
-    /// The workers' limits per space.
+    /// The limits that the workers apply to each space.
     pub space_limits: SpaceLimits,
     /// Returns the current time, in seconds since 1970.
     pub clock: fn() -> u64,

@@ -8,7 +8,7 @@ use store::HostedSpace;
 use super::Admin;
 use super::error::AdminError;
 
-/// An account's position in a space's access history.
+/// Whether an account is a member of a space, according to the space's access history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Membership {
     /// The account is a member, and the history names no other account.
@@ -17,7 +17,7 @@ pub(super) enum Membership {
     Member,
     /// The account is not a current member.
     NotAMember,
-    /// The history or the constitution is damaged.
+    /// Membership cannot be determined, because the space's access history or constitution is damaged.
     Unknown,
 }
 

@@ -1,4 +1,5 @@
-//! The heaviest payers, and the cap on new free accounts.
+//! The routes that list the payers with the highest usage, and that read and set the cap on new free
+//! accounts.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -54,9 +55,9 @@ pub struct SignUpsView {
 /// A resource by which payers are ranked, and how to show it.
 #[derive(Clone, Copy)]
 pub struct Ranking {
-    /// The name in commands and queries.
+    /// The resource's name in CLI commands and URL queries, such as `bucket-writes`.
     pub name: &'static str,
-    /// The heading of a list.
+    /// The heading of the list of payers that use the most of this resource.
     pub title: &'static str,
     /// Formats an amount with its unit.
     pub format: fn(u64) -> String,

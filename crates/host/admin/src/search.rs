@@ -118,11 +118,13 @@ impl Admin {
         Ok(found.await?.iter().map(view).collect())
     }
 
-    /// Resolves a complete identifier to the id of one subscription, which need not exist. A space id
-    /// resolves to the space's own subscription.
+    /// Resolves `text` to the id of one subscription, which need not exist. `text` is a complete
+    /// subscription id, account DID, space id, payment id or reminder address. A space id resolves to the
+    /// space's own subscription.
     ///
-    /// An account's DID never resolves to several subscriptions, because they may belong to different
-    /// people: anyone with one of the account's view-only invites can subscribe in the account's name.
+    /// If several subscriptions name an account, its DID is rejected as ambiguous. They may belong to
+    /// different people, because anyone with one of the account's view-only invites can subscribe in the
+    /// account's name.
     ///
     /// # Errors
     /// The identifier matches nothing, or several subscriptions.

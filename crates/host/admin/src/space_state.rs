@@ -1,4 +1,4 @@
-//! Reports a space's state and its reason, and lists the stalled spaces.
+//! The routes that report what state a space is in and why, and that list the stalled spaces.
 
 use std::sync::Arc;
 
@@ -21,7 +21,8 @@ use super::error::AdminError;
 use super::spaces::parse_space;
 use super::{Admin, PAGE_SIZE, SuspendedView};
 
-/// The maximum number of subscribers in a [`SpaceView`]. Describing each takes several queries.
+/// The maximum number of subscribers that a [`SpaceView`] lists. The list is limited because describing
+/// each subscriber takes several queries.
 const LISTED_SUBSCRIBERS: usize = 50;
 
 /// The largest access history that the API explains. Replaying a larger history would take too much

@@ -20,8 +20,8 @@ use super::subscription_views::{
 };
 use super::{Admin, PAGE_SIZE};
 
-/// How many limited payers are read at a time. The page is small, because describing each payer takes
-/// several queries.
+/// The page size for listing the payers that have reached a limit. The page is small, because describing
+/// each payer takes several queries.
 const LIMITED_PAGE_SIZE: usize = 50;
 
 #[derive(Deserialize, IntoParams)]
@@ -273,7 +273,7 @@ impl Admin {
         let (usage, report) =
             quota_usage(&self.store, policy, &referrer_id, (self.clock)()).await?;
         let mut view = UsageView::new(&report, &usage, subscription);
-        // The usage has no size for a space whose pass was deleted.
+        // `quota_usage` reports no size for a space whose pass was deleted, so look up the size separately.
         for space in view
             .spaces
             .iter_mut()
@@ -333,9 +333,10 @@ impl Admin {
                 let paid_until = subscription.paid_until;
                 change(&mut subscription);
                 if subscription.paid_until < paid_until {
-                    // Finish any pending backup before shortening the paid period. A backup that is
-                    // written but not yet recorded looks like a database rollback, and merging it
-                    // would undo this change.
+                    // Finish any pending backup of the subscription before shortening its paid period. A
+                    // backup that is in the bucket but not yet recorded in the database looks like a
+                    // database rollback. The host would then merge that backup into the subscription, which
+                    // would restore the longer period.
                     let _ = service.back_up(&id).await;
                 }
                 subscription.revision += 1;

@@ -20,7 +20,8 @@ use super::error::AdminError;
 use super::spaces::parse_space;
 use super::{Admin, PAGE_SIZE, SpaceView};
 
-/// Marks a DID as the key of a subscription. A bare DID is always an account.
+/// In a suspension's target, this prefix marks a DID as a subscription's id. A DID without the prefix
+/// always means an account.
 const SUBSCRIPTION_PREFIX: &str = "subscription:";
 
 const MAX_REASON_LENGTH: usize = 500;
@@ -269,8 +270,9 @@ impl Admin {
         update.await.map(|()| view)
     }
 
-    /// Waits until a change to the suspension of `target` is in effect. Callers wait even if they
-    /// changed nothing, because an earlier request may have timed out here.
+    /// Applies a stored suspension of `target`, or its lifting, and waits until it is in effect. Callers
+    /// call this even if they stored no change, because an earlier request may have stored the change and
+    /// then timed out in this function.
     async fn propagate(&self, target: SuspensionTarget) -> Result<(), AdminError> {
         let own = async |id| {
             let found = self.store.subscription(&id).await;
@@ -298,8 +300,8 @@ impl Admin {
         Ok(self.control.wait_applied(scope).await?)
     }
 
-    /// Reviews and backs up subscriptions that an operator's decision affects, which stops or resumes
-    /// their service and their charges.
+    /// Reviews and backs up `subscriptions` after an operator's decision that affects them. The review
+    /// stops or resumes their service and their charges.
     pub(super) async fn review_all(
         &self,
         subscriptions: Vec<Subscription>,
@@ -307,15 +309,15 @@ impl Admin {
         if let Some(service) = &self.service {
             for subscription in subscriptions {
                 service.review_now(&subscription.id).await?;
-                // The leader retries a backup that fails.
+                // Ignore a failed backup, because the leader retries it.
                 let _ = service.back_up(&subscription.id).await;
             }
         }
         Ok(())
     }
 
-    /// Refuses a subscription's DID that was given as an account, and a subscription that does not
-    /// exist. Suspending such a target would have no effect.
+    /// Fails if `target` is an account whose DID actually belongs to a subscription, or is a subscription
+    /// that does not exist. Suspending such a target would have no effect.
     async fn check_kind(&self, target: SuspensionTarget) -> Result<(), AdminError> {
         let (SuspensionTarget::Account(did) | SuspensionTarget::Subscription(did)) = target else {
             return Ok(());

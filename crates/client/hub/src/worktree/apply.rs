@@ -1,7 +1,10 @@
-//! Applies a checkout plan. A step that fails leaves its path as it was, and affects no other path.
+//! Applies a checkout plan to the working tree. If a step fails, its path stays as it was, and the checkout
+//! continues with the other paths.
 //!
-//! This order makes a checkout crash-safe: stage all contents, flush, write the marker, change the tree by
-//! atomic renames, flush, save the index, remove the marker.
+//! A checkout is crash-safe because it works in this order. It writes all new contents to a staging
+//! directory and syncs them to disk. It writes the marker file, which shows that a checkout is in progress.
+//! It changes the tree by atomic renames and syncs those to disk. Finally it saves the index and removes
+//! the marker file.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fs::{self, DirBuilder, File, Metadata, Permissions};
@@ -24,7 +27,7 @@ use super::stat::Stat;
 use super::{BlobSource, Checkout, Error, INDEX, Index, MARKER, Reason, Worktree};
 
 const STAGING: &str = "tmp/checkout";
-/// The name in the staging directory of the file that was removed last.
+/// The name that a file gets when a checkout removes it by moving it into the staging directory.
 const REMOVED: &str = "removed";
 const CREATE: OFlags = OFlags::WRONLY
     .union(OFlags::CREATE)
@@ -96,7 +99,8 @@ pub(super) fn apply(
     Ok(checkout)
 }
 
-/// Adds the old entries of the `outdated` paths to the new index, with those of their directories.
+/// Copies the entries of the `outdated` paths, which the checkout did not update, from the `old` index to
+/// the new one. Also copies the entries of their parent directories, if the new index lacks them.
 fn keep_old_entries(checkout: &mut Checkout, old: &Index, outdated: &[String]) {
     let index = &mut checkout.index;
     let mut kept = BTreeMap::new();
@@ -142,7 +146,8 @@ impl Staging {
 
 impl Drop for Staging {
     fn drop(&mut self) {
-        // Frees the space after a failure. If this fails too, the next checkout retries.
+        // Delete any staged files that are left, to free their disk space. If the deletion fails, the next
+        // checkout tries again.
         fs::remove_dir_all(&self.path).ok();
     }
 }
@@ -299,7 +304,8 @@ impl Applier<'_> {
             io::copy(&mut staged, &mut copy)?;
             inherit_permissions(&copy, &staged.metadata()?, None).ok();
             copy.sync_all()?;
-            // Copying takes time, so the old file is checked again.
+            // The user may have edited the destination file during the copy, so check it again before
+            // replacing it.
             match replaces.map_or(Ok(None), |old| self.verify(old))? {
                 Some(_) => renameat(&directory, COPY_NAME, &directory, final_name)?,
                 None => rename_new(directory.as_fd(), COPY_NAME, directory.as_fd(), final_name)?,
@@ -309,7 +315,9 @@ impl Applier<'_> {
         copy_file().inspect_err(|_| _ = unlinkat(&directory, COPY_NAME, AtFlags::empty()))
     }
 
-    /// Returns the stat of a tracked file that has its recorded content, or `None` if no file is there.
+    /// Checks that the file at `old.path` still has the content that the index entry `old` records, and
+    /// returns the file's stat. Returns `None` if something other than a regular file is at the path. Fails
+    /// with `Reason::Unrecorded` if the file has changed or is missing.
     fn verify(&mut self, old: &Entry) -> Result<Option<Stat>, Reason> {
         match Occupant::of(&mut self.cursor, &old.path, Some(old))? {
             Occupant::File { stat, blob } if Some(blob) == old.blob => Ok(Some(stat)),
@@ -380,7 +388,8 @@ impl Applier<'_> {
         }
     }
 
-    /// Caches the stat of a path that was just created.
+    /// Stores the current stat of a newly created file or directory in its entry, which is at `position` in
+    /// the new index.
     fn cache_stat(&mut self, position: usize) {
         let entry = &mut self.checkout.index.entries[position];
         let time = SystemTime::now();
@@ -391,8 +400,8 @@ impl Applier<'_> {
         };
     }
 
-    /// Removes the entries at and below the failed paths from the new index, and marks their paths as
-    /// unmaterialized. Returns those paths.
+    /// Removes the entries at and below the failed paths from the new index, and lists their paths as
+    /// unmaterialized (not up to date on disk). Returns those paths.
     fn remove_failed_entries(&mut self) -> Vec<String> {
         let index = &mut self.checkout.index;
         let failed = &mut self.failed;
@@ -408,7 +417,8 @@ impl Applier<'_> {
         failed.keys().cloned().collect()
     }
 
-    /// Makes the directory changes of `steps` durable or, with `flush_all`, everything.
+    /// Syncs the paths that `steps` changed, and their parent directories, to disk. If `flush_all` is set,
+    /// syncs the whole file system instead.
     fn flush(&mut self, steps: &[Step]) -> io::Result<()> {
         if self.flush_all {
             return flush_file_system(self.staging);
@@ -421,7 +431,8 @@ impl Applier<'_> {
     }
 }
 
-/// Whether a file that has just left the tree still has the `stat` with which it was verified.
+/// Whether the file `name`, which was just moved from the tree to the `staging` directory, still matches
+/// `stat`. The comparison ignores the ctime, which the move itself changes.
 fn is_staged_as(staging: &File, name: &str, stat: Stat) -> bool {
     let metadata = openat(staging, name, READ, Mode::empty())
         .map(File::from)
@@ -436,7 +447,8 @@ fn with_executable(mode: u32, executable: bool) -> u32 {
     mode & 0o666 | if executable { (mode & 0o444) >> 2 } else { 0 }
 }
 
-/// Gives `file` the owner, group and permissions of `old`, and the executable bit if one is given.
+/// Gives `file` the owner, group and permissions of `old`, as far as that is allowed. If `executable` is
+/// `Some`, it sets or clears the execute bits instead of copying them.
 fn inherit_permissions(file: &File, old: &Metadata, executable: Option<bool>) -> io::Result<()> {
     let mut mode = executable.map_or(old.mode() & 0o777, |executable| {
         with_executable(old.mode(), executable)

@@ -13,7 +13,8 @@ use rustix::io::Errno;
 
 use super::names::split;
 
-/// Up to this many paths are flushed individually, because `syncfs` also waits for other programs' writes.
+/// The maximum number of paths that are synced to disk with one `fsync` each. For more paths, the whole
+/// file system is synced. That is slower for a few paths, because it also waits for other programs' writes.
 pub(super) const MAX_FSYNCS: usize = 16;
 /// The flags for opening a file to read it. `NONBLOCK` keeps a FIFO from blocking the call.
 pub(super) const READ: OFlags = OFlags::RDONLY
@@ -37,7 +38,7 @@ impl Cursor {
         })
     }
 
-    /// Opens the directory that contains `path`, and returns it with the last name.
+    /// Opens the directory that contains `path`. Returns that directory and the last component of `path`.
     pub(super) fn parent<'p>(&mut self, path: &'p str) -> Result<(BorrowedFd<'_>, &'p str), Errno> {
         let (parent, name) = split(path);
         if self.current.as_ref().map_or("", |(path, _)| path) != parent {

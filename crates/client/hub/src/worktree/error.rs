@@ -7,7 +7,8 @@ use crate::fs::StateError;
 /// An error from a caller's callback.
 pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
-/// A failed scan, record or checkout. Messages escape paths.
+/// A failure to scan the working tree, record its changes or check out a version. Paths in the messages
+/// have their special characters escaped.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// A state file could not be read or written.
@@ -32,13 +33,14 @@ pub enum Error {
         list(.0)
     )]
     UnrecordedChanges(Vec<String>),
-    /// These paths cannot be recorded; see [`BlockedPath`](super::BlockedPath).
+    /// These paths cannot be recorded, because each differs only in case from synced paths that this file
+    /// system cannot hold. See [`BlockedPath`](super::BlockedPath).
     #[error("unmaterialized paths collide with {}; rename or remove the local files", list(.0))]
     Blocked(Vec<String>),
-    /// The tree is between two versions.
+    /// A checkout was interrupted, so the working tree may mix files of the old and the new version.
     #[error("a checkout was interrupted; run `hub checkout` to finish it")]
     CheckoutInterrupted,
-    /// The record callback failed.
+    /// The callback that stores a file's content during `Scan::record` failed.
     #[error("cannot store {path:?}")]
     Store {
         /// The file being recorded.
@@ -46,7 +48,7 @@ pub enum Error {
         /// The cause.
         source: BoxError,
     },
-    /// The draft rejected an op.
+    /// The draft, which collects the changes being recorded, rejected the operation for one path.
     #[error(
         "cannot record {path:?}, because the index does not match its version; remove .hub/index and run `hub checkout`"
     )]

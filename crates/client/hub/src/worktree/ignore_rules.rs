@@ -28,7 +28,7 @@ const DEFAULTS: [&str; 14] = [
     ".DS_Store",
     "Thumbs.db",
     "desktop.ini",
-    // Downloads in progress. Not in hub §1.6.
+    // Browsers use these suffixes for downloads in progress. The list in hub §1.6 does not include them.
     "*.part",
     "*.crdownload",
     // Not in hub §1.6. `.git` is a reserved name and never synced. Ignoring it keeps `hub status` from
@@ -38,7 +38,8 @@ const DEFAULTS: [&str; 14] = [
 const MAX_EMACS_LOCK: u64 = 256;
 /// The size limit of `.hubignore`, in bytes.
 pub(super) const MAX_RULES: u64 = 64 * 1024;
-/// An editor's temporary copy that is older than this is a leftover, not a save in progress.
+/// The maximum age of an editor's temporary copy that counts as a save in progress. An older copy is
+/// treated as a leftover.
 const MAX_SAVE_SECONDS: u64 = 2;
 
 /// The source of the rule that ignores a path.
@@ -66,7 +67,8 @@ impl<'a> IgnoreRules<'a> {
             }
             result => result.ok(),
         };
-        // An empty file may have been truncated by a save in progress.
+        // Detect a local edit of `.hubignore`. An empty file does not count as edited, because an editor
+        // may have truncated it in the middle of a save.
         let edited = bytes.as_ref().is_some_and(|bytes| {
             !bytes.is_empty() && index.blob_at(FILE_NAME) != Some(BlobId::of(bytes))
         });
@@ -84,7 +86,8 @@ impl<'a> IgnoreRules<'a> {
         self.patterns.is_some()
     }
 
-    /// The rule that ignores `path` itself. The caller checks its ancestors.
+    /// Returns the kind of rule that ignores `path`, or `None` if no rule does. The caller must check
+    /// separately whether a parent directory is ignored.
     pub(super) fn rule(&self, path: &str, is_directory: bool) -> Option<Rule> {
         let Some(patterns) = &self.patterns else {
             return (path != FILE_NAME).then_some(Rule::User);
@@ -98,7 +101,8 @@ impl<'a> IgnoreRules<'a> {
         }
     }
 
-    /// Whether `path` has been ignored since the last local edit of the rules.
+    /// Whether `.hubignore` has ignored `path` at any time since the user last edited that file on this
+    /// device. Such a path stays ignored even if no rule matches it now.
     pub(super) fn is_withheld(&self, path: &str) -> bool {
         self.withheld
             .binary_search_by(|withheld| withheld.as_str().cmp(path))
@@ -135,7 +139,8 @@ impl<'a> IgnoreRules<'a> {
     }
 }
 
-/// Whether `path` is missing while an editor's recent temporary copy of it exists.
+/// Whether an editor seems to be saving `path`: the file is missing, and a temporary copy of it has just
+/// been created or changed.
 pub(super) fn is_being_saved(root: &Path, path: &str) -> bool {
     let metadata = |suffix: &str| fs::symlink_metadata(root.join([path, suffix].concat()));
     let now = UNIX_EPOCH.elapsed().map_or(0, |time| time.as_secs() as i64);
@@ -146,8 +151,8 @@ pub(super) fn is_being_saved(root: &Path, path: &str) -> bool {
             .any(|copy| copy.ctime().abs_diff(now) <= MAX_SAVE_SECONDS)
 }
 
-/// Returns the rules in the files named `.hubignore~SUFFIX`, which lost a name collision with `.hubignore`.
-/// Negated rules (`!`) are left out.
+/// Returns the rules in the files named `.hubignore~SUFFIX`, except negated rules (`!`). Such a file
+/// appears when two synced files are both named `.hubignore`, and one of them gets a suffix.
 fn colliding_rules(root: &Path) -> String {
     let prefix = format!("{FILE_NAME}~");
     let names = fs::read_dir(root)

@@ -1,4 +1,5 @@
-//! The index: the version that the tree shows, and the node and cached metadata of each path on disk.
+//! The index of a working tree. It records which version of the repository is checked out. For each tracked
+//! path, it has the node (the stable identity of the file or directory) and cached file metadata.
 
 use std::collections::HashSet;
 use std::ops::Range;
@@ -17,7 +18,7 @@ use super::stat::Stat;
 pub(super) const MOUNT_CHANGED: &str = "a file system was mounted or unmounted here; undo that, or accept \
     what is there now with `hub sync --confirm-deletions`";
 
-/// Why the disk differs from the base version at a path.
+/// Why a path on disk does not match the version that is checked out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reason {
     /// The path differs only in case from another path, and the file system is case-insensitive.
@@ -45,7 +46,8 @@ pub enum Reason {
 }
 
 impl Reason {
-    /// Whether the update of the path failed, as opposed to waiting or being impossible on this device.
+    /// Whether the reason is an error that occurred while updating the path. Returns `false` if the update
+    /// is only postponed, or if this device cannot hold the path's name.
     pub fn is_failure(self) -> bool {
         use Reason::{InvalidContent, MountChanged, NoSpace, Unwritable};
         matches!(
@@ -114,8 +116,8 @@ pub(super) struct Entry {
     pub(super) node: NodeId,
     /// `None` for a directory.
     pub(super) blob: Option<BlobId>,
-    /// The recorded executable bit. On a file system without permissions, it can differ from the bit in
-    /// `stat`.
+    /// The executable bit as recorded in the repository. On a file system without permissions, it can
+    /// differ from the bit on disk, which is in `stat`.
     pub(super) executable: bool,
     pub(super) stat: Stat,
 }
@@ -131,10 +133,12 @@ impl Entry {
     }
 }
 
-/// The state of the tree at its last record or checkout. The default is an empty tree at the empty version.
+/// The state of the working tree when changes were last recorded or a version was last checked out. That
+/// version is the *base*. The default value is an empty tree at the empty version.
 ///
-/// The entries describe the disk. They differ from the base version at the unmaterialized paths, where an entry may be
-/// absent, or have an outdated content, an outdated place or a deleted node.
+/// The entries describe what is on disk. They match the base except at the *unmaterialized* paths, which a
+/// checkout could not update. At such a path, the entry may be absent, have outdated content, be in an
+/// outdated location, or belong to a node that the base has deleted.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Index {
     pub(super) target: Target,
@@ -144,13 +148,13 @@ pub struct Index {
     /// The deleted directories that a checkout could not remove because they were not empty. Sorted.
     pub(super) kept: Vec<String>,
     /// The untracked paths that `.hubignore` has ignored since it was last edited on this device, sorted.
-    /// These paths stay ignored until the next local edit, so that losing the file or receiving other rules
-    /// never publishes them.
+    /// They stay ignored until the next local edit. This keeps them from being synced by accident if
+    /// `.hubignore` is lost, or if another device changes its rules.
     pub(super) withheld: Vec<String>,
     /// The directories that were mount points when recorded.
     pub(super) mounts: Vec<String>,
-    /// Whether a mass deletion awaits the user's confirmation. The confirmation is still required if the
-    /// deleted files later stop being the majority.
+    /// Whether the user has yet to confirm a mass deletion, such as that of most tracked files. While this
+    /// is set, deletions need confirmation even if they no longer affect most files.
     pub(super) is_deletion_pending: bool,
     /// The permissions of removed files and directories that were not readable by everyone, oldest first. A
     /// node that is restored gets its permissions back.
@@ -158,7 +162,7 @@ pub struct Index {
 }
 
 impl Index {
-    /// The version that the tree shows.
+    /// The version of the repository that is checked out in the working tree.
     pub fn base(&self) -> &Frontier {
         &self.target.version
     }
@@ -179,26 +183,27 @@ impl Index {
         }
     }
 
-    /// Whether the tree stays at its base instead of following head.
+    /// Whether the working tree stays at the checked-out version instead of following the latest version.
     pub fn is_pinned(&self) -> bool {
         self.target.pinned
     }
 
-    /// The paths at which the disk does not show the base version. The difference is never recorded as a change, and
-    /// every checkout retries them.
+    /// The paths that a checkout could not bring up to date on disk, each with the reason. Their outdated
+    /// state is never recorded as a user's change, and every checkout tries to update them again.
     pub fn unmaterialized(&self) -> impl ExactSizeIterator<Item = (&str, Reason)> {
         self.unmaterialized
             .iter()
             .map(|(path, reason)| (path.as_str(), *reason))
     }
 
-    /// Directories that a checkout could not remove because they were not empty. They are not recorded again unless
-    /// they contain something to record.
+    /// The deleted directories that a checkout could not remove from disk because they were not empty. Such
+    /// a directory is recorded as new only once it contains something that can be recorded.
     pub fn kept_directories(&self) -> &[String] {
         &self.kept
     }
 
-    /// The node that is on disk at `path`.
+    /// The node id of the tracked file or directory at `path`, or `None` if the index has no entry for
+    /// `path`.
     pub fn node_at(&self, path: &str) -> Option<NodeId> {
         Some(self.entries[self.find_any(path)?].node)
     }
@@ -222,7 +227,8 @@ impl Index {
             .filter_map(|entry| Some((&*entry.path, entry.blob?)))
     }
 
-    /// Accepts the present mounts, so that the next scan reports the files that they hide as deleted.
+    /// Records the tracked directories that are mount points now as the expected ones. The next scan then
+    /// reports files that a mount or unmount has hidden as deleted, instead of skipping their directory.
     pub fn accept_mounts(&mut self, root: &Path) {
         self.mounts.clear();
         for entry in self.entries.iter_mut().filter(|entry| entry.is_directory()) {

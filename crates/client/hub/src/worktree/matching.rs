@@ -1,8 +1,10 @@
-//! Rename detection: pairs the items on disk with index entries.
+//! Rename detection: pairs the files and directories found on disk (*items*) with index entries.
 //!
-//! The evidence, strongest first: a file's position (its directory and name), the inode, identical content, and for a
-//! directory its children. Position beats a file's inode because editors save by renaming, unless the inode has moved
-//! to a name that no editor would give a backup.
+//! The evidence for a pair is, strongest first: the same directory and name (for files), the same inode,
+//! identical content, and the same children (for directories). A file's directory and name outrank its
+//! inode, because editors often save by renaming the old file and writing a new one. The exception is an
+//! old file that was renamed to a name that does not look like an editor's backup. That counts as a real
+//! rename.
 
 use std::collections::{HashMap, HashSet};
 
@@ -12,7 +14,8 @@ use super::names::{join, split};
 use super::walk::Item;
 use super::{Index, parallel};
 
-/// A one-to-one pairing of items and entries of the same kind, by their positions in their lists.
+/// A one-to-one pairing of the items found on disk with index entries. Files pair with files, and
+/// directories with directories. Items and entries are identified by their positions in their lists.
 pub(super) struct Matching {
     pub(super) entry_of: Vec<Option<usize>>,
     pub(super) item_of: Vec<Option<usize>>,
@@ -174,8 +177,8 @@ impl Matching {
         }
     }
 
-    /// Treats a new directory as a renamed missing directory if a child has moved from the missing
-    /// directory to the new one under the same name.
+    /// Detects renamed directories by their children. If a child has kept its name but moved from a
+    /// directory that is now missing to a new directory, the two directories are paired.
     fn pair_by_children(&mut self, index: &Index, items: &[Item]) {
         for (position, item) in items.iter().enumerate().rev() {
             if let (Some(entry), Some(parent)) = (self.entry_of[position], item.parent)
@@ -191,7 +194,7 @@ impl Matching {
     }
 }
 
-/// Whether `moved` has a path that an editor could give the previous content of `file`.
+/// Whether `moved` looks like an editor's backup of `file`, judging by its directory and name.
 fn is_backup(moved: &Item, file: &Item) -> bool {
     let name = split(&moved.path).1;
     let original = split(&file.path).1;

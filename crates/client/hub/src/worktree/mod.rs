@@ -8,9 +8,10 @@
 //! - Deleting a directory also deletes the children whose names this device cannot hold. They remain in the history.
 //! - If a checkout changes paths below a directory that a symlink has replaced, they become unmaterialized, and
 //!   moving the directory back records it as new.
-//! - Rebuilding the index, or renaming a parent directory here, releases paths that only lost ignore rules had matched.
+//! - A path normally stays ignored after its ignore rule is lost. It may stop being ignored if the index is
+//!   rebuilt, or if a parent directory is renamed on this device.
 //! - A symlink that replaces a directory during a scan can expose names outside the tree, but no contents.
-//! - A large record flushes only the root's file system.
+//! - Recording many changes at once syncs only the root's file system to disk, not those mounted below it.
 
 mod apply;
 mod directory;
@@ -54,29 +55,32 @@ pub const STATE_DIRECTORY: &str = ".hub";
 const INDEX: &str = "index";
 const NEXT_INDEX: &str = "index.next";
 const INDEX_FORMAT: &str = "hub/index/1";
-/// A copy of the index's target, for rebuilding a damaged index.
+/// The name of the state file with a copy of the index's `Target`, which says what version is checked out.
+/// The copy is used to rebuild a damaged index.
 const BASE: &str = "base";
 const BASE_FORMAT: &str = "hub/base/1";
 const MARKER: &str = "checkout-in-progress";
 const MARKER_FORMAT: &str = "hub/checkout/1";
 
-/// The version that a checkout shows.
+/// The version of the repository that a checkout puts in the working tree.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Target {
     /// The version.
     pub version: Frontier,
-    /// Whether the tree stays at this version instead of following head.
+    /// Whether the working tree stays at this version instead of following the latest version.
     pub pinned: bool,
 }
 
 /// How a checkout treats the unrecorded changes that it would overwrite or remove.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LocalChanges {
-    /// The changed paths stay as they are on disk, and are marked as unmaterialized.
+    /// The changed paths stay as they are on disk, and the index lists them as not updated
+    /// (unmaterialized).
     Keep,
     /// Nothing changes, and the error is [`Error::UnrecordedChanges`].
     Refuse,
-    /// All changes to tracked paths are discarded. New files are kept, and set aside if they are in the way.
+    /// All changes to tracked paths are discarded. New files are kept, but are renamed if the checkout
+    /// needs their path.
     Discard,
 }
 
@@ -138,11 +142,13 @@ impl Worktree {
         fs::read_state(&self.state_path(BASE), BASE_FORMAT).ok()?
     }
 
-    /// Saves a new index for a tree that shows `target`, without changing the tree. Files that differ from
-    /// `projection` then appear as modified, and missing ones are unmaterialized rather than deleted.
+    /// Saves a new index for a working tree in which `target` is checked out, without changing any file.
+    /// `projection` lists the files of `target`. Files that differ from it then appear as modified. Missing
+    /// files count as not yet written rather than deleted.
     ///
-    /// Unless `target` is [`Self::last_target`], the tree becomes pinned: the differences may be outdated files, and
-    /// recording them would revert newer work. Let the user review them before the next checkout.
+    /// Unless `target` is [`Self::last_target`], the tree becomes pinned to `target`. The reason is that
+    /// the differing files may be outdated, so recording them would revert newer work. Let the user review
+    /// the differences before the next checkout.
     pub fn rebuild_index(&self, target: &Target, projection: &Projection) -> Result<Index, Error> {
         let mut index = plan::rebuild_index(self, target, projection)?;
         let last = self
@@ -169,7 +175,8 @@ impl Worktree {
         Ok(())
     }
 
-    /// Writes the index of a record whose ops are about to be committed.
+    /// Writes `index` to a separate file, before the recorded changes that it reflects are committed. After
+    /// the commit, `promote_index` makes it the current index.
     pub fn prepare_index(&self, index: &Index) -> Result<(), Error> {
         Ok(fs::write_state(
             &self.state_path(NEXT_INDEX),
@@ -178,13 +185,15 @@ impl Worktree {
         )?)
     }
 
-    /// Makes the prepared `index` current, once its ops are committed.
+    /// Makes `index`, which `prepare_index` wrote, the current index. Call this once the recorded changes
+    /// are committed.
     pub fn promote_index(&self, index: &Index) -> Result<(), Error> {
         fs::rename(&self.state_path(NEXT_INDEX), &self.state_path(INDEX))?;
         self.save_base(index)
     }
 
-    /// After an interrupted record, promotes the prepared index if its base was committed, and otherwise discards it.
+    /// Handles an index that `prepare_index` left behind when recording was interrupted. That index becomes
+    /// current if `is_committed` returns true for its version, and is deleted otherwise.
     pub fn recover_index(&self, is_committed: impl FnOnce(&Frontier) -> bool) -> Result<(), Error> {
         let path = self.state_path(NEXT_INDEX);
         match fs::read_state::<Index>(&path, INDEX_FORMAT) {
@@ -238,22 +247,25 @@ impl Worktree {
         names::unusable(&self.root, path)
     }
 
-    /// The target of an interrupted checkout. Call [`Self::checkout`] with it before recording or
-    /// checking out another version.
+    /// Returns the target of an interrupted checkout, or `None` if no checkout was interrupted. Finish that
+    /// checkout by calling [`Self::checkout`] with the target, before recording changes or checking out
+    /// another version.
     pub fn interrupted_checkout(&self) -> Result<Option<Target>, Error> {
         match fs::read_state(&self.state_path(MARKER), MARKER_FORMAT) {
-            // With a damaged marker, the files are somewhere between the index and an unknown version.
+            // The marker named the version being checked out. Without that version, the files on disk are
+            // in an unknown state, so the index cannot be trusted.
             Err(StateError::Damaged { .. }) => Err(Error::DamagedIndex),
             result => Ok(result?),
         }
     }
 
-    /// Updates the files to match `projection`, which must be the projection of `target`, and saves the new
-    /// index.
+    /// Updates the files on disk to match `projection`, which must be the file tree of `target`, and saves
+    /// the new index.
     ///
-    /// Unrelated unrecorded changes are kept. After an interrupted checkout, those that are in the way are set aside.
-    /// Ignored files, symlinks and special files are never changed, but they move with their directory. A path that
-    /// cannot be updated stays as it is, and is [unmaterialized](Index::unmaterialized) until a later checkout succeeds.
+    /// Unrecorded changes at paths that the checkout does not touch are kept. When an interrupted checkout
+    /// is resumed, changed files that are in its way are renamed. Ignored files, symlinks and special files
+    /// are never changed, but they move with their directory. A path that cannot be updated stays as it is,
+    /// and is [unmaterialized](Index::unmaterialized) until a later checkout succeeds.
     pub fn checkout(
         &self,
         index: &Index,
@@ -273,7 +285,8 @@ impl Worktree {
         )
     }
 
-    /// Makes the tree show `wanted`. Tests interrupt it through `between_steps`.
+    /// Changes the working tree from the state in `index` to the state in `wanted`. Tests simulate an
+    /// interruption by returning an error from `between_steps`.
     fn update(
         &self,
         index: &Index,

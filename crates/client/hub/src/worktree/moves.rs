@@ -1,8 +1,10 @@
-//! The first phase of a checkout: renames each file and directory whose node has another path in the target.
+//! The first phase of a checkout: renames each file and directory that has another path in the target
+//! version.
 //!
-//! A rename keeps what hub does not sync: permissions, times, open descriptors and the ignored files in a directory.
-//! Targets are visited parents first, so a renamed path is final and no directory moves into itself. After an
-//! interruption the same renames are repeated, except those whose source no longer has the recorded inode.
+//! Renaming, unlike rewriting, keeps what hub does not sync: permissions, times, open descriptors and the
+//! ignored files in a directory. The destination paths are visited parents first, so a path is final once
+//! it is renamed, and no directory moves into itself. A resumed checkout repeats the renames, but skips
+//! those whose source no longer has the inode that the index records.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::os::unix::fs::MetadataExt;
@@ -19,7 +21,7 @@ use super::{Error, Index, Reason, Worktree};
 
 /// The state of the tree after the first phase of a checkout, which renames files and directories.
 pub(super) struct RenamedTree {
-    /// The index with the renames applied. Its target is still the old version.
+    /// The index with the renames applied. It still names the version from before the checkout.
     pub(super) index: Index,
     /// The paths at and below which the checkout must change nothing.
     pub(super) blocked: HashMap<String, Reason>,
@@ -155,8 +157,8 @@ impl Mover<'_> {
             .or(from.and_then(|path| self.blocked(path)))
             .map_or(Ok(()), Err);
         let occupant = self.entries.get(to);
-        // A new node needs no rename if a deleted node has its path: the second phase overwrites the file,
-        // as for an edit.
+        // A new file needs no rename if its path is free, or holds a file that the target version deletes.
+        // The second phase of the checkout overwrites such a file, as it does for an edit.
         let is_needed =
             from.is_some() || occupant.is_some_and(|entry| self.wanted_nodes.contains(&entry.node));
         if !is_needed {
@@ -184,8 +186,8 @@ impl Mover<'_> {
         ancestors(path).find_map(|path| self.moved.blocked.get(path).copied())
     }
 
-    /// Frees `path` by giving the tracked file or directory there a temporary name. A later step moves or
-    /// removes it.
+    /// Frees `path` by giving the tracked file or directory there a temporary name. A later step of the
+    /// checkout moves or removes the renamed file or directory.
     fn vacate(&mut self, path: &str) -> Result<Result<(), Reason>, Error> {
         let Some(occupant) = self.entries.get(path) else {
             return Ok(Ok(()));
@@ -250,14 +252,16 @@ impl Mover<'_> {
         Ok(Ok(()))
     }
 
-    /// Renames the entry of `target`'s node to its final path.
+    /// Moves the tracked file or directory with the node id `target.node` from its current path to
+    /// `target.path`.
     fn arrive(&mut self, target: &Entry) -> Result<Result<(), Reason>, Error> {
         let from = self.paths[&target.node].clone();
         let is_kept = target.is_directory() && self.moved.index.kept.contains(&target.path);
         match self.rename(&from, &target.path)? {
             Ok(()) => self.moved.count += 1,
-            // The rename is impossible, so a directory's contents are moved one by one, and a file is
-            // written again.
+            // The destination is on another file system, or is a leftover directory. Later steps instead
+            // move a directory's contents one by one, or write a file again. Remember the permissions for
+            // those steps.
             Err(error) if error == Errno::XDEV || (error == Errno::EXIST && is_kept) => {
                 let mode = self
                     .cursor

@@ -6,7 +6,7 @@ use super::{Reason, STATE_DIRECTORY};
 
 /// The temporary name of a file being copied to another file system.
 pub(super) const COPY_NAME: &str = ".hub.copy";
-/// `NAME_MAX`, in bytes.
+/// The maximum length of a file name in bytes (POSIX `NAME_MAX`).
 pub(super) const MAX_NAME: usize = 255;
 const PATH_MAX: usize = if cfg!(target_os = "linux") {
     4096

@@ -1,7 +1,8 @@
-//! Plans the second phase of a checkout from the index, the disk and the target, without changing anything.
+//! Plans the second phase of a checkout, which writes and removes files after the first phase has renamed
+//! them. Planning reads the index, the disk and the target version, and changes nothing.
 //!
-//! Only the paths that differ between the index and the target are examined. A file that already has its target
-//! content is adopted, so planning again after an interruption yields the remaining steps.
+//! Only the paths that differ between the index and the target are examined. A file that already has its
+//! target content needs no write, so planning again after an interruption yields just the remaining steps.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::io;
@@ -21,7 +22,7 @@ use super::stat::{self, Identity, Stat};
 use super::walk::walk;
 use super::{Error, Index, LocalChanges, Reason, Target, Worktree};
 
-/// One change to the tree. A number is a position in the new index's entries.
+/// One change to the working tree. Each `usize` is the position of an entry in the new index.
 pub(super) enum Step {
     RemoveFile(Entry),
     RemoveDirectory(String),
@@ -52,7 +53,8 @@ impl Step {
 pub(super) struct Plan {
     /// The new index. Applying a step fills in its entry's stat.
     pub(super) index: Index,
-    /// Removals, children first; then additions, parents first.
+    /// The steps in order of execution. Removals come first, with children before their parents. Additions
+    /// follow, with parents before their children.
     pub(super) steps: Vec<Step>,
     pub(super) resumed: bool,
     /// The index before the steps. A path that cannot be updated keeps its entry from this index.
@@ -64,7 +66,8 @@ pub(super) struct Plan {
 }
 
 impl Plan {
-    /// Plans the steps from `moved` to `wanted`, the result of [`wanted_index`].
+    /// Plans the steps that turn `moved`, the tree after the checkout's renames, into `wanted`, which comes
+    /// from [`wanted_index`].
     pub(super) fn new(
         worktree: &Worktree,
         moved: RenamedTree,
@@ -132,7 +135,9 @@ impl Plan {
     }
 }
 
-/// The index of a projection, without stats, and without the paths that this file system cannot hold.
+/// Returns the index that a complete checkout of `projection`, the file tree of `target`, would produce.
+/// The entries have no stats yet. Paths that this file system cannot hold get no entry, and are listed as
+/// unmaterialized. `folds_case` is true if the file system is case-insensitive.
 pub(super) fn wanted_index(
     root: &Path,
     target: &Target,
@@ -200,7 +205,8 @@ fn index_of_disk(worktree: &Worktree, index: &Index) -> Result<Index, Error> {
     })
 }
 
-/// An index of the projection's paths that exist on disk. The next scan hashes every file.
+/// Builds an index of those paths in `projection` that exist on disk. Its stats are marked as untrusted, so
+/// the next scan compares every file by content.
 pub(super) fn rebuild_index(
     worktree: &Worktree,
     target: &Target,
@@ -236,7 +242,8 @@ pub(super) enum Occupant {
 }
 
 impl Occupant {
-    /// Examines `path`. A file is hashed unless it has the stat of `entry`.
+    /// Returns what is on disk at `path`. A file is hashed to identify its content, unless its stat equals
+    /// the one cached in the index entry `entry`.
     pub(super) fn of(cursor: &mut Cursor, path: &str, entry: Option<&Entry>) -> io::Result<Self> {
         match cursor.file_type(path)? {
             None => return Ok(Self::Missing),
@@ -279,7 +286,8 @@ struct Planner<'a> {
     old: &'a Index,
     cursor: Cursor,
     rules: IgnoreRules<'a>,
-    /// The paths that the last checkout found obstructed.
+    /// The paths that the last checkout could not write because an ignored or untracked file was in the
+    /// way.
     obstructed: HashSet<&'a str>,
     blocked: &'a HashMap<String, Reason>,
     /// The inodes of the files and directories that the plan removes. Paths would not do, because a
@@ -414,8 +422,9 @@ impl Planner<'_> {
             .push((path.to_owned(), reason));
     }
 
-    /// Whether an interrupted checkout may have removed `entry` from the disk. This can affect an entry
-    /// that is the same in both versions, because a forced checkout also rewrites such entries.
+    /// Whether this checkout resumes an interrupted one, and `entry` is no longer on disk. The interrupted
+    /// checkout may have removed even an entry that is the same in the old and the target version, because
+    /// a forced checkout also rewrites such entries.
     fn was_removed(&mut self, entry: &Entry) -> bool {
         self.plan.resumed
             && self
@@ -462,9 +471,9 @@ impl Planner<'_> {
         }
     }
 
-    /// Plans to rename the unrecorded file at `path` out of the way, and returns whether that is allowed.
-    /// It is allowed for a forced checkout, and for a resumed checkout, which cannot tell which content the
-    /// user has edited.
+    /// Plans to rename the file at `path`, which has unrecorded changes, out of the checkout's way. Returns
+    /// `false`, and plans nothing, unless the checkout is forced or resumed. A resumed checkout may rename
+    /// the file because it cannot tell whether the user edited the old or the new content.
     fn set_aside(&mut self, path: &str) -> bool {
         let is_allowed = self.local_changes == LocalChanges::Discard || self.plan.resumed;
         self.plan

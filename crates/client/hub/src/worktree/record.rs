@@ -1,4 +1,5 @@
-//! Turns a scan into ops and the next index.
+//! Records the changes that a scan found: turns them into operations on the repository's file tree (ops),
+//! and builds the next index.
 
 use std::collections::HashSet;
 use std::fs::File;
@@ -17,23 +18,26 @@ use super::{BoxError, Error, Index, Scan, SkipReason, SkippedPath, Target};
 /// The result of [`Scan::record`].
 #[derive(Debug)]
 pub struct RecordOutcome {
-    /// The index to use once the draft's ops are committed. Even if there are no ops, its cached metadata
-    /// may be newer than the old index's.
+    /// The index to use once the recorded changes are committed. Even if nothing changed, its cached
+    /// metadata may be newer than the old index's.
     ///
-    /// The ops may change collision suffixes, so follow with a checkout of its base (hub §1.5).
+    /// The changes may alter the suffixes that distinguish files with the same name. The caller should
+    /// therefore check out this index's version afterwards (hub §1.5).
     pub index: Index,
-    /// The paths that could not be recorded, including the scan's.
+    /// The paths that could not be recorded, including those that the scan had already skipped.
     pub skipped: Vec<SkippedPath>,
 }
 
 impl Scan<'_> {
-    /// Adds the changes to `draft`, whose base must be the index's.
+    /// Adds the scan's changes to `draft`, which must be based on the same version as the scanned index.
     ///
-    /// `store` gets each new or modified file that is not empty, once and in path order, with its size in bytes. It
-    /// reads the file to its end, stores the content and returns its id. If it fails with
-    /// [`io::ErrorKind::StorageFull`], only that file is skipped.
+    /// `store` is called once for each new or modified file that is not empty, in path order, with the file
+    /// and its size in bytes. It must read the file to its end, store the content and return the content's
+    /// id. If it fails with [`io::ErrorKind::StorageFull`], that file is skipped and the others are still
+    /// recorded.
     ///
-    /// If a deletion or rename is still in progress, nothing is recorded and its path is [`SkipReason::Unstable`].
+    /// If a deletion or rename seems to be still in progress, nothing is recorded, and the affected path is
+    /// reported as [`SkipReason::Unstable`].
     pub fn record(
         &self,
         draft: &mut Draft<'_>,
@@ -165,7 +169,8 @@ impl Scan<'_> {
         Ok(RecordOutcome { index, skipped })
     }
 
-    /// Creates or moves the node of an item, if necessary. `old` is the entry whose node the item keeps.
+    /// Adds the creation or move of the scanned item at `position` to `draft`, if either is needed, and
+    /// returns the item's node id. `old` is the item's index entry, or `None` if the item needs a new node.
     fn place(
         &self,
         draft: &mut Draft<'_>,
@@ -193,9 +198,10 @@ impl Scan<'_> {
         })
     }
 
-    /// Returns the positions of the items that need new nodes. Such an item's node was deleted, a checkout
-    /// could not remove the item, and the user has since changed the item or something below it. Ops on the
-    /// deleted node would have no visible effect.
+    /// Returns the positions of the scanned items that must be recorded as new although they have an index
+    /// entry. This happens if the repository has deleted the item, a checkout could not remove it from
+    /// disk, and the user has since changed it or something below it. A change to the deleted node would
+    /// have no visible effect.
     fn recreated_items(&self, base: &Tree) -> HashSet<usize> {
         let mut recreated = HashSet::new();
         let mut has_new_child = HashSet::new();
@@ -218,8 +224,8 @@ impl Scan<'_> {
         recreated
     }
 
-    /// Returns the entries whose nodes are to be deleted. Unmaterialized paths and their directories are
-    /// spared, because they have pending changes that the user has not seen.
+    /// Returns the index entries whose deletion is to be recorded. Leaves out the paths that a checkout has
+    /// yet to update, and their parent directories, because those have changes that the user has not seen.
     fn deletions(&self) -> Vec<&Entry> {
         let pending = self
             .index
@@ -271,7 +277,8 @@ fn write_file(
     Ok(())
 }
 
-/// Passes a file to `store`. The inner error affects only this file.
+/// Passes the file at `path` to `store`, and returns the content's id and the stat to cache. The inner
+/// error means that this file is skipped. The outer error aborts the whole recording.
 fn read(
     cursor: &mut Cursor,
     path: &str,

@@ -46,23 +46,23 @@ pub enum ChangeKind {
     },
 }
 
-/// A path on disk that cannot be recorded, because it differs only in case from paths that already clash
-/// with each other (hub §1.5).
+/// A path on disk that cannot be recorded. The repository already has several paths that differ from it
+/// only in case, and this case-insensitive file system cannot hold them (hub §1.5).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BlockedPath {
     /// The path on disk.
     pub path: String,
-    /// The clashing paths.
+    /// The repository's paths that differ from `path` only in case, and are therefore not on disk.
     pub unmaterialized: Vec<String>,
 }
 
-/// How an item's content compares with its entry's.
+/// How the content of a file on disk compares with the content that the index records.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Content {
     Same,
     /// Modified or new.
     Different,
-    /// The file is unreadable or deferred, so its last recorded state is kept.
+    /// The file is unreadable, or the caller has postponed recording it. Its last recorded state is kept.
     Skipped,
 }
 
@@ -95,12 +95,13 @@ pub struct Scan<'a> {
     pub(super) matching: Matching,
     /// The result of the content comparison for each item of `listing`.
     pub(super) contents: Vec<Content>,
-    /// The top-most deleted entries.
+    /// The index entries that were deleted from disk, without those inside a deleted directory.
     pub(super) deleted: Vec<&'a Entry>,
     /// The entries that the scan did not find but does not treat as deleted, for example below an
     /// unreadable directory. Their paths reflect any renamed parents.
     pub(super) unseen: Vec<Entry>,
-    /// Whether missing entries count as unseen instead of deleted.
+    /// Whether deletions are left unrecorded. If true, entries that are missing on disk go to `unseen`
+    /// instead of `deleted`.
     pub(super) withholds_deletions: bool,
 }
 
@@ -169,9 +170,12 @@ impl<'a> Scan<'a> {
                 .count()
     }
 
-    /// Returns the deletions if they need the user's confirmation: most files are deleted, a mount point is
-    /// deleted, or earlier deletions are still unconfirmed. `recent` is the number of files whose deletion
-    /// was recorded just before, and probably belongs to the same command.
+    /// Returns the counts of deleted and tracked files if the deletions need the user's confirmation, and
+    /// otherwise `None`. They need it if most files are deleted, a mount point is deleted, or earlier
+    /// deletions are still unconfirmed.
+    ///
+    /// `recent` is the number of files whose deletion was recorded shortly before this scan. They count
+    /// toward "most files", because the same shell command probably deleted them.
     pub fn mass_deletion(&self, recent: usize) -> Option<MassDeletion> {
         let deleted = self.deleted_files();
         let total = self.index.files().count();
@@ -304,8 +308,9 @@ impl<'a> Scan<'a> {
         blocked
     }
 
-    /// The deleted and renamed paths that a second scan does not confirm. A walk is not atomic, so it can miss a
-    /// path that is being saved or moved.
+    /// Scans the tree again, and returns the paths whose deletion or rename differs between `changes` and
+    /// the second scan, or that an editor is saving. A scan is not atomic, so it can miss a file that is
+    /// being saved or moved.
     pub(super) fn unconfirmed(&self, changes: &[Change]) -> Result<BTreeSet<String>, Error> {
         fn departures(changes: &[Change]) -> BTreeSet<(&String, Option<&String>)> {
             changes
@@ -338,7 +343,8 @@ impl<'a> Scan<'a> {
         Ok(paths)
     }
 
-    /// The entry that is paired with an item.
+    /// The index entry that is paired with the file or directory at position `item` of the listing. Returns
+    /// `None` if that file or directory is new.
     pub(super) fn entry(&self, item: usize) -> Option<&'a Entry> {
         self.matching.entry_of[item].map(|entry| &self.index.entries[entry])
     }
@@ -351,7 +357,7 @@ impl<'a> Scan<'a> {
                 .is_some_and(|old| ![old.stat.executable, old.executable].contains(&executable))
     }
 
-    /// The entries that no item is paired with.
+    /// The index entries for which the scan found no file or directory on disk, even under another name.
     pub(super) fn missing_entries(&self) -> impl Iterator<Item = &'a Entry> {
         let entries = self.index.entries.iter().zip(&self.matching.item_of);
         entries.filter_map(|(entry, item)| item.is_none().then_some(entry))

@@ -58,10 +58,12 @@ impl Stat {
         }
     }
 
-    /// The stat to cache for contents that were read after `time`.
+    /// Returns the stat to cache for a file whose contents were read after `time`.
     ///
-    /// A second write within one tick of the file system's clock leaves the timestamps unchanged, so a file modified
-    /// around `time` is not trusted. A whole-second mtime suggests a coarse clock.
+    /// Two writes within one tick of the file system's clock give a file the same timestamps, so the second
+    /// could go unnoticed. If the file was modified around `time`, the result is therefore marked as
+    /// untrusted, which makes the next scan hash the file. If the mtime is a whole second, the tick is
+    /// assumed to be two seconds.
     pub(super) fn cached_at(self, time: SystemTime) -> Self {
         let tick = if self.mtime % SECOND == 0 {
             2 * SECOND
@@ -73,7 +75,8 @@ impl Stat {
         if racy { self.untrusted() } else { self }
     }
 
-    /// The time since the last write. A time in the future counts as long ago.
+    /// The time since the file was last modified. Returns a very long duration if the mtime is in the
+    /// future.
     pub(super) fn age(&self) -> Duration {
         let age = nanoseconds(SystemTime::now()).saturating_sub(self.mtime);
         Duration::from_nanos(age.try_into().unwrap_or(u64::MAX))

@@ -97,9 +97,11 @@ pub(super) struct Listing {
     /// The paths that cannot be recorded. A tracked path at or below a skipped path does not count as
     /// deleted.
     pub(super) skipped: Vec<SkippedPath>,
-    /// The next value of [`Index::withheld`].
+    /// The ignored paths that must stay ignored even if their rule disappears. They become the next
+    /// [`Index::withheld`].
     pub(super) withheld: Vec<String>,
-    /// The index's kept directories that still contain nothing to record. They are not in `items`.
+    /// The deleted directories that a checkout could not remove, and that still contain nothing to record.
+    /// They are not in `items`.
     pub(super) kept: Vec<String>,
 }
 
@@ -180,7 +182,7 @@ struct Walker<'a> {
     root: &'a Path,
     index: &'a Index,
     rules: IgnoreRules<'a>,
-    /// The indexed path of each tracked directory.
+    /// The path that each tracked directory has in the index, keyed by the directory's inode.
     directories: HashMap<Identity, &'a str>,
 }
 

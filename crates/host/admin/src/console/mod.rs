@@ -48,7 +48,8 @@ struct Layout {
 }
 
 impl Layout {
-    /// Whether to show the forms that change accounts and spaces.
+    /// Whether the operator's role allows changes to accounts and spaces. Pages show the forms for those
+    /// changes only if it does.
     fn may_change(&self) -> bool {
         self.role >= Role::Support
     }
@@ -158,8 +159,8 @@ fn error_page(layout: Layout, status: StatusCode, message: &str) -> Response {
     page(status, &error)
 }
 
-/// Truncates `rows` to one page. Returns the page's last row if another page follows, so the caller
-/// must read more than [`PAGE_ROWS`] rows to detect that.
+/// Truncates `rows` to one page. Returns the page's last row if rows were cut off, and `None` if this is
+/// the last page. The caller must therefore fetch more than [`PAGE_ROWS`] rows, if that many exist.
 fn paginate<T>(rows: &mut Vec<T>) -> Option<&T> {
     let has_more = rows.len() > PAGE_ROWS;
     rows.truncate(PAGE_ROWS);

@@ -21,7 +21,7 @@ const TOTALS_TTL_SECONDS: u64 = 60;
 /// How long a request waits for new totals before it shows the previous ones.
 const TOTALS_WAIT: Duration = Duration::from_millis(100);
 
-/// Missing files are counted up to this number.
+/// The overview page stops counting the files that the bucket lacks at this number.
 const MAX_FILES: u64 = 1_000;
 
 #[derive(Template)]
@@ -29,7 +29,8 @@ const MAX_FILES: u64 = 1_000;
 struct OverviewPage {
     layout: Layout,
     has_subscriptions: bool,
-    /// The totals, and when they were counted.
+    /// The host's totals, and when they were counted, in seconds since 1970. `None` until the first count
+    /// has finished.
     totals: Option<(Totals, u64)>,
     cluster: ClusterView,
     lag: BackupLag,
@@ -49,8 +50,8 @@ pub(super) async fn show(
     let cluster = ClusterView::from(&store.cluster_snapshot().await?);
     let shards: Vec<Shard> = (0..).map(Shard).take(cluster.shards).collect();
     let lag = store.backup_lag(&shards, MAX_FILES as usize).await?;
-    // Skip the audit entries, which sort first. The entry for the operator's own login may still await
-    // its backup.
+    // Look for host records that await their backup, but skip the audit entries, which sort first.
+    // Otherwise the entry for the operator's own login could make the page report a pending backup.
     let after = RecordKey::new(RecordKind::AuditEntry, "~");
     let pending = store
         .pending_backups(Some(&after), 1, store::BackupFilter::WithoutDeletions)

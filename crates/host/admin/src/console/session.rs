@@ -1,7 +1,8 @@
 //! Login, the session cookie and CSRF protection.
 //!
-//! A cookie is `<operator>.<256 random bits>`. The database has a hash of the cookie and the operator's
-//! token hash, so a session works on every process, and ends when that token expires or is revoked.
+//! A cookie is `<operator>.<256 random bits>`. The database stores each session under one hash, computed
+//! from the cookie and the hash of the operator's token. A session therefore works on every process, and
+//! ends when that token expires or is revoked.
 
 use std::sync::Arc;
 
@@ -123,7 +124,8 @@ pub(super) async fn log_out(
 }
 
 fn redirect_with_cookie(target: &str, value: &str, max_age: u64, headers: &HeaderMap) -> Response {
-    // The admin port has no TLS, but a proxy in front of it may.
+    // Mark the cookie `Secure` only if the browser uses HTTPS. The admin port has no TLS itself, but a
+    // proxy in front of it may.
     let is_https = text(headers, "origin").is_some_and(|origin| origin.starts_with("https://"));
     let secure = if is_https { "; Secure" } else { "" };
     let cookie = format!(
@@ -132,8 +134,9 @@ fn redirect_with_cookie(target: &str, value: &str, max_age: u64, headers: &Heade
     ([(header::SET_COOKIE, cookie)], Redirect::to(target)).into_response()
 }
 
-/// Middleware that redirects to the login page without a session, and rejects a forged form or an
-/// insufficient role. Adds the [`Layout`], the [`SessionId`] and the [`Admin`] to the request.
+/// Middleware that requires a console session, and redirects a request without one to the login page. It
+/// rejects a forged form, and an operator whose role does not allow the route. It adds the [`Layout`], the
+/// [`SessionId`] and the [`Admin`] to the request.
 pub(super) async fn require_session(
     State(authenticator): State<Authenticator>,
     mut request: Request,
@@ -199,7 +202,8 @@ fn is_same_origin(headers: &HeaderMap) -> bool {
 impl Authenticator {
     /// Returns the operator and the session cookie, if `headers` has the cookie of a current session.
     async fn session(&self, headers: &HeaderMap) -> Result<Option<(Operator, String)>, AdminError> {
-        // Other programs on this host name may have set cookies that are not ASCII.
+        // Split the header as bytes, because other programs on this host name may have set cookies that are
+        // not ASCII.
         let lines = headers.get_all(header::COOKIE).iter();
         let mut cookies = lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
         let found = cookies.find_map(|cookie| {

@@ -16,7 +16,8 @@ use crate::spaces::parse_space;
 use crate::suspensions::{self, ListSuspensionsQuery};
 use crate::{SpaceView, StalledView, SuspendedKind, SuspendedView, TakedownRequest, space_state};
 
-/// The largest access history that a space's page replays. The limit keeps the page fast.
+/// The size of the largest access history that the console replays to explain a space. The limit keeps the
+/// space's page fast.
 const MAX_EXPLAINED_BYTES: u64 = 256 << 10;
 
 #[derive(Template)]
@@ -34,7 +35,8 @@ struct SpacesPage {
 struct SpacePage {
     layout: Layout,
     space: SpaceView,
-    /// The output of `explain`, or why there is none. `None` unless the space is hosted.
+    /// The overview that `holdfast explain` prints, or the error that prevented it. `None` if the space is
+    /// not hosted.
     explanation: Option<String>,
 }
 
@@ -130,7 +132,8 @@ pub(super) async fn submit(
         }
         Action::Lift => {
             admin.resume(SuspensionTarget::Space(id)).await?;
-            // The takedown may have been the host's last record of the space.
+            // If the host knew the space only through the takedown, the space's page no longer exists.
+            // Redirect to the list of spaces instead.
             if admin.store.references(&id).await?.is_none() {
                 return Ok(Redirect::to("/console/spaces").into_response());
             }

@@ -55,7 +55,8 @@ struct SubscriptionPage {
     usage: Option<UsageView>,
     limits: Option<LimitsView>,
     is_suspended: bool,
-    /// Whether the subscription itself, or the space that it belongs to, is suspended.
+    /// Whether the subscription itself is suspended, as opposed to its account. For a self-funded space's
+    /// subscription, whether the space is suspended.
     has_own_suspension: bool,
     /// The account that the subscription names, if that account is suspended.
     suspended_account: Option<String>,
@@ -78,7 +79,8 @@ pub(super) async fn show(
     Ok(page(StatusCode::OK, &details))
 }
 
-/// Runs an action and redirects to the page, or shows the page with the error.
+/// Credits, suspends or resumes the subscription, as the form requests. Redirects to the subscription's
+/// page on success, and otherwise shows that page with the error.
 pub(super) async fn submit(
     Extension(admin): Extension<Arc<Admin>>,
     Extension(layout): Extension<Layout>,
@@ -106,7 +108,8 @@ pub(super) async fn submit(
     else {
         return Err(error);
     };
-    // After a server error the credit may have been applied, so a retry must use the same key.
+    // After a server error the credit may have been applied. Keep the form's idempotency key, so that a
+    // retry does not apply the credit twice.
     if error.status.is_server_error() && !credit.key.is_empty() {
         details.credit.key = credit.key;
     }
@@ -116,8 +119,9 @@ pub(super) async fn submit(
     Ok(page(error.status, &details))
 }
 
-/// Returns the target of the page's suspend and resume buttons. The target is never the account,
-/// because other people's subscriptions may name the same account.
+/// Returns what the suspend and resume buttons act on: the subscription `id` itself or, if it is a space's
+/// own subscription, the space. They never act on the account, because other people's subscriptions may
+/// name the same account.
 fn suspension_target(id: SubscriptionId) -> SuspensionTarget {
     match id {
         SubscriptionId::Account(key) => SuspensionTarget::Subscription(key),

@@ -18,7 +18,7 @@ use crate::payers::TopQuery;
 struct UsagePage {
     layout: Layout,
     ranking: Ranking,
-    /// Each payer with its formatted amount.
+    /// Each payer's id, and its usage of the ranked resource, formatted for display.
     payers: Vec<(String, String)>,
 }
 

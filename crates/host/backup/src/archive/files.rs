@@ -1,7 +1,7 @@
 //! Exports files to an archive and imports them from one.
 //!
-//! Each chunk list precedes its file, so an import can verify chunks while streaming. An export
-//! verifies them too, because the source host may be gone by the time of the import.
+//! In an archive, each chunk list precedes its file, so an import can verify the chunks while streaming. An
+//! export verifies the chunks too, so that damage is noticed while the exporting host still exists.
 
 use std::collections::BTreeSet;
 use std::io::{Read, Write};
@@ -43,8 +43,9 @@ impl<W: Write> ArchiveWriter<W> {
         !self.referenced_files.is_empty()
     }
 
-    /// Adds the files of the most recently added space, under the same store writer. Includes only
-    /// files that its versions reference and the bucket contains. Buffers one byte range at a time.
+    /// Adds the files of `space`, which must be the space that was added to the archive last. `writer` must
+    /// be the store writer under which its versions were added. A file is included only if those versions
+    /// reference it and `bucket` contains it. Only one byte range of a file is in memory at a time.
     ///
     /// # Errors
     /// [`ArchiveError`]. The partial archive must be discarded.
@@ -55,7 +56,8 @@ impl<W: Write> ArchiveWriter<W> {
         writer: WriterId,
     ) -> Result<FileExportStats, ArchiveError> {
         let referenced = std::mem::take(&mut self.referenced_files);
-        // Versions may reference one id with different sizes, of which only one is correct.
+        // Track files by id alone. Several versions may reference one file id with different sizes, of
+        // which only one is correct.
         let mut missing: BTreeSet<FileId> = referenced.iter().map(|file| file.id).collect();
         let mut corrupt = BTreeSet::new();
         let mut entries = 0;
@@ -104,8 +106,9 @@ impl<W: Write> ArchiveWriter<W> {
         Ok(stats)
     }
 
-    /// Copies a file verbatim and returns whether it is intact. The tar header is written before
-    /// the content is read, so a corrupt file cannot be omitted afterwards.
+    /// Copies a file from the bucket to the archive, and returns whether it matches its chunk list. A
+    /// corrupt file is copied too, because its tar header is already written by the time the damage is
+    /// found.
     async fn copy_file(
         &mut self,
         bucket: &HostBucket,
@@ -158,8 +161,8 @@ async fn read_verified_range(
     Ok((bytes, false))
 }
 
-/// Uploads a file from an archive together with its chunk list. Returns false, and stores nothing,
-/// if the two do not match.
+/// Uploads a file from an archive to the bucket, together with its chunk list. Returns `true` on success.
+/// Returns `false`, and stores nothing, if the file does not match the chunk list.
 pub(super) async fn import_file(
     bucket: &HostBucket,
     location: &FileLocation,
@@ -184,7 +187,8 @@ pub(super) async fn import_file(
         match put_parts(bucket, location, &upload, &mut parts).await {
             Ok(true) => {}
             failure => {
-                // Best effort: report the original failure, which likely affects the abort too.
+                // Ignore a failure to abort the upload. It probably has the same cause as the upload's own
+                // failure, which is the one to report.
                 let _ = bucket.abort_upload(location, &upload).await;
                 return failure;
             }

@@ -57,7 +57,8 @@ pub enum ArchiveError {
     Bucket(#[from] BucketError),
 }
 
-/// The parsed path of an archive entry. Raw paths are untrusted and are only ever parsed.
+/// The parsed path of an archive entry. An entry's raw path is untrusted, so an import never uses it as a
+/// file name or bucket key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum EntryPath {
     /// The list of the archive's contents.
@@ -74,7 +75,7 @@ enum EntryPath {
 impl EntryPath {
     fn parse(path: &[u8]) -> Option<EntryPath> {
         let path = std::str::from_utf8(path).ok()?;
-        // Repacking a bucket folder with `tar` adds this prefix.
+        // Accept a leading `./`, which `tar` adds when someone repacks a bucket folder.
         let path = path.strip_prefix("./").unwrap_or(path);
         let parts: Vec<&str> = path.split('/').collect();
         match parts[..] {

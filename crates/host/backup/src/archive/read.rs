@@ -38,8 +38,8 @@ pub struct ArchivedSpace {
 }
 
 impl ArchivedSpace {
-    /// Returns the row with which to host this space. It has the space's initial read key, because later
-    /// keys come from the access history.
+    /// Returns the database row that is needed to host this space. The row has the constitution's initial
+    /// read key. The host learns any later read key from the access history.
     pub fn to_new_space(&self) -> NewSpace {
         NewSpace::from(&self.constitution)
     }
