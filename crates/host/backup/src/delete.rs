@@ -2,8 +2,8 @@
 //! (08 §16).
 //!
 //! Only objects of the host's own store writers are deleted. A purge marker stays in the bucket until the
-//! deletion is complete. `begin_deleting` is called again before each request because it checks the
-//! lease, so a paused process cannot damage a space that is hosted again.
+//! deletion is complete. `Store::begin_deleting` checks the lease, so it is called again before each delete
+//! request. A process that was frozen and lost its lease thus cannot damage a space that is hosted again.
 
 use minca_record::content_id::ContentId;
 use store::{Lease, PendingDeletion, SegmentKey, Store, StoreError};
@@ -14,10 +14,12 @@ use crate::host_bucket::{DeletionKind, HostBucket};
 use crate::keys::FileLocation;
 use crate::metadata::Writers;
 
-/// Objects deleted per lease check. Matches the size limit of a bulk delete request.
+/// The number of objects that are deleted after each check of the shard's lease. It is the most that one
+/// bulk delete request accepts.
 const DELETE_BATCH_SIZE: usize = 1_000;
 
-/// Bounds the list-and-delete loops, because a stale listing keeps returning deleted objects.
+/// The maximum number of times that a deletion lists a space's objects and deletes those that remain. The
+/// limit is needed because a stale listing can keep returning objects that are already deleted.
 const MAX_LISTINGS: usize = 3;
 
 /// Deletes all data of a space for which [`store::Store::begin_deleting`] was called. Safe to
@@ -33,7 +35,8 @@ pub async fn delete_space(
 ) -> Result<bool, BackupError> {
     match store.pending_deletion(lease, space).await {
         Ok(Some(PendingDeletion::Space)) => {}
-        // Delete only the rows, without reading them: a quarantined copy may be too damaged to decode.
+        // Only a quarantined copy of the space's rows is to be deleted. Delete those rows without reading
+        // them, because they may be too damaged to decode.
         Ok(Some(PendingDeletion::QuarantinedCopy)) => {
             while !store.delete_rows(lease, space).await? {}
             store.finish_deleting(lease, space).await?;
@@ -43,8 +46,9 @@ pub async fn delete_space(
         Ok(None) | Err(StoreError::NotHosted) => return Ok(false),
         Err(error) => return Err(error.into()),
     }
-    // After a database rollback, an unreadable metadata backup may be the only evidence that the space is
-    // hosted again, so stop. Without a rollback, that backup is just another object to delete.
+    // Stop if the database was rolled back and the metadata backup is unreadable. That backup may be the
+    // only evidence that the space is hosted again. If there was no rollback, an unreadable backup is
+    // deleted like any other object.
     if let Err(error @ BucketError::InvalidDocument(_)) = bucket.get_metadata(space).await
         && store.needs_restore(space).await?
     {
@@ -58,7 +62,8 @@ pub async fn delete_space(
     }
     let own = &(&writers.own | &writers.deleted) | &writers.undecided;
     bucket.put_purge_marker(space, own.iter(), now).await?;
-    // The metadata is normally deleted when hosting stops, but that process may have exited first.
+    // The metadata backup is normally deleted when the host stops hosting the space. Delete it here too,
+    // because the responsible process may have exited before it did so.
     store.begin_deleting(lease, space).await?;
     bucket.delete_metadata(space).await?;
     bucket.delete_quarantined_metadata(space).await?;
@@ -90,7 +95,7 @@ pub async fn delete_space(
         if remaining.is_empty() {
             break;
         }
-        // Each file is two objects, counting its chunk list.
+        // Halve the batch size, because each file has two objects: its content and its chunk list.
         for batch in remaining.chunks(DELETE_BATCH_SIZE / 2) {
             store.begin_deleting(lease, space).await?;
             bucket.delete_files(batch).await?;

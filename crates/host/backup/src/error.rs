@@ -15,8 +15,8 @@ pub enum BackupError {
     Bucket(#[from] BucketError),
 }
 
-/// Lets a bucket write report a failure of the database queries that precede it (the ownership check and
-/// the checkpoint).
+/// Converts the error so that a bucket write can report a database failure. A bucket write queries the
+/// database first, to check that this installation owns the bucket and to advance the checkpoint.
 impl From<BackupError> for BucketError {
     fn from(error: BackupError) -> BucketError {
         match error {

@@ -7,13 +7,14 @@ use store::{HostedSpace, Store, StoreError};
 
 use crate::scrub::metadata::parse_constitution;
 
-/// The size limit of one page of access versions, in bytes. A larger version gets a page of its own.
+/// The size limit in bytes of one page of access changes that is read from the database. A larger access
+/// change gets a page of its own.
 pub const HISTORY_PAGE_BYTES: usize = 1 << 20;
 
 const PAGE_VERSIONS: usize = 500;
 
-/// The replay budget of one [`HistoryStep`], in the engine's cost units. This much work takes a few
-/// milliseconds.
+/// The amount of replay work that one [`HistoryStep`] may do, in steps (the unit in which the engine meters
+/// a replay). This much work takes a few milliseconds.
 const REPLAY_STEPS: u64 = 200_000;
 
 /// A short piece of CPU-bound work that loads or replays part of an access history. Returns the updated
@@ -67,7 +68,8 @@ where
             let last = page
                 .last()
                 .and_then(|last| requested.iter().position(|id| *id == last.id));
-            // Access versions disappear only with their space.
+            // An empty page means that the space was deleted, because access changes are never deleted
+            // individually.
             remaining = &remaining[last.ok_or(StoreError::NotHosted)? + 1..];
         }
         let page = std::mem::take(&mut page);
@@ -87,7 +89,8 @@ where
     Ok(*judge)
 }
 
-/// [`load_history`] for a space that is hosted or retained, with the steps on blocking threads.
+/// Calls [`load_history`] for a hosted or retained space, and runs the CPU-bound work on Tokio's blocking
+/// threads.
 ///
 /// # Errors
 /// [`HistoryError`]. A damaged constitution counts as [`HistoryError::Corrupt`].

@@ -36,16 +36,18 @@ pub(crate) const WRITERS: &str = "host/writers";
 /// Ledger entries, by subscription.
 pub(crate) const LEDGER: &str = "host/ledger";
 
-/// Heartbeats. Each object is named after a time at which the host was running.
+/// The folder of the heartbeat objects. Each is named after a time at which the host was running.
 pub(crate) const HEARTBEATS: &str = "host/heartbeats";
 
-/// The reference host's balances, by subscription.
+/// The folder in which the protocol's reference implementation stores each subscription's balance.
 pub(crate) const FUNDS: &str = "host/funds";
 
-/// The payments that the reference host has credited. Each object contains a subscription id.
+/// The folder in which the protocol's reference implementation records the payments that it has credited.
+/// Each object stands for one payment, and contains a subscription id.
 pub(crate) const SPENT_PAYMENTS: &str = "host/wallet/spent";
 
-/// The key of a marker that exists while a reference host's bucket is being converted.
+/// The key of a marker that exists while a bucket of the protocol's reference implementation is being
+/// converted to Holdfast's layout.
 pub(crate) const MIGRATION: &str = "host/migration";
 
 /// Revisions of reminder recipients, in a folder per recipient.
@@ -57,7 +59,7 @@ pub(crate) const DECISIONS: &str = "host/decisions";
 /// Revisions of audit entries, in a folder per entry.
 pub(crate) const AUDIT_LOG: &str = "host/audit";
 
-/// The reference host's reminder requests.
+/// The folder in which the protocol's reference implementation stores requests for reminders.
 pub(crate) const REFERENCE_REMINDERS: &str = "host/reminders";
 
 pub(crate) const DOCUMENT_SUFFIX: &str = ".json";
@@ -145,7 +147,7 @@ pub(crate) fn space_metadata(space: &ContentId) -> String {
     format!("{SPACE_METADATA}/{space}{DOCUMENT_SUFFIX}")
 }
 
-/// Parses the space id from a document's name.
+/// Parses the space id from an object name of the form `<space id>.json`.
 pub(crate) fn parse_space_document(name: &str) -> Option<ContentId> {
     ContentId::parse(name.strip_suffix(DOCUMENT_SUFFIX)?).ok()
 }
@@ -155,7 +157,7 @@ pub(crate) fn below<'a>(key: &'a str, folder: &str) -> Option<&'a str> {
     key.strip_prefix(folder)?.strip_prefix('/')
 }
 
-/// Key of the owner record.
+/// The key of the owner record, the object that says which installation owns the bucket.
 pub const OWNER_KEY: &str = "host/owner.json";
 
 pub(crate) fn checkpoint(slot: u64) -> String {

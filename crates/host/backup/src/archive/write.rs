@@ -60,7 +60,8 @@ impl<W: Write> ArchiveWriter<W> {
         }
     }
 
-    /// Adds a space with all its versions under a new store writer. `writer` is 16 random bytes.
+    /// Adds a space with all its versions to the archive. The segments are filed under `writer`, a new
+    /// store writer id of 16 random bytes.
     ///
     /// # Errors
     /// [`ArchiveError`]. The partial archive must be discarded.
@@ -103,9 +104,9 @@ impl<W: Write> ArchiveWriter<W> {
         Ok(stats)
     }
 
-    /// Like [`ArchiveWriter::add_space`], but reads the space from a database. The first reader streams
-    /// the space's versions, and the second streams the versions that only a quarantined copy has.
-    /// Returns `None` if the host does not keep the space.
+    /// Like [`ArchiveWriter::add_space`], but reads the space from a database. The first reader streams the
+    /// space's versions. The second reader streams the versions that exist only in the space's quarantined
+    /// rows. Returns `None` if the space is not hosted, suspended or retained.
     pub async fn add_stored_space(
         &mut self,
         [mut reader, mut second]: [Box<dyn SpaceReader>; 2],

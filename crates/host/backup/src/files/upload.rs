@@ -19,9 +19,9 @@ impl HostBucket {
         result.map_err(|error| BucketError::from_request(error, &path))
     }
 
-    /// Uploads the part at the zero-based `index` and returns its tag. Every part but the last must
-    /// have [`FILE_PART_BYTES`](super::FILE_PART_BYTES) bytes. The part is durable on return. If it
-    /// is uploaded again, the latest tag applies.
+    /// Uploads the part at the zero-based `index`. Returns the part's ETag, which is needed to complete the
+    /// upload. Every part but the last must have [`FILE_PART_BYTES`](super::FILE_PART_BYTES) bytes. The
+    /// part is durable on return. If a part is uploaded again, only its latest ETag is valid.
     ///
     /// # Errors
     /// [`BucketError::UploadNotFound`] if the upload must be restarted, or another [`BucketError`].
@@ -45,8 +45,8 @@ impl HostBucket {
         }
     }
 
-    /// Assembles the file from its parts, given their tags in order. Safe to retry after a failure,
-    /// whether or not the failed call took effect.
+    /// Assembles the file from its uploaded parts. `parts` has the ETags that `upload_part` returned, in
+    /// order. Safe to retry after a failure, whether or not the failed call took effect.
     ///
     /// # Errors
     /// [`BucketError::UploadNotFound`] if the upload must be restarted, or another [`BucketError`].

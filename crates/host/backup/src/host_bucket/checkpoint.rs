@@ -20,9 +20,9 @@ use super::{HostBucket, ReadOutcome};
 use crate::error::{BackupError, BucketError};
 use crate::keys;
 
-/// The number of objects (slots) that checkpoints are written to in turn. One object would not do:
-/// providers rate-limit writes to one key, and a delayed write must not overwrite the later checkpoints
-/// of other processes.
+/// The number of bucket objects (slots) to which checkpoints are written in rotation. A single object would
+/// not be enough, for two reasons. Providers rate-limit the writes to one key. And a delayed write could
+/// overwrite a later checkpoint of another process.
 const SLOTS: u64 = 16;
 
 /// Whether more than one process writes to a database.
@@ -41,8 +41,8 @@ struct Attempt {
     result: Result<(), BucketError>,
 }
 
-/// Writes the checkpoints of one process. Concurrent changes share a checkpoint, as in a group
-/// commit.
+/// Writes the checkpoints of one process. Every change to the bucket needs a checkpoint first, and
+/// concurrent changes share one checkpoint write.
 pub(super) struct Checkpointer {
     store: Arc<Store>,
     sharing: DatabaseSharing,
@@ -86,16 +86,16 @@ impl Checkpointer {
     }
 
     async fn write(&self, bucket: &HostBucket) -> Result<(), BackupError> {
-        // A rollback that lost only another process's commits can be detected only by comparing the
-        // database's counter with the bucket's. Compare before incrementing, so that failed attempts do
-        // not let a stale counter catch up.
+        // Check whether the bucket's checkpoint is ahead of the database's. That is the only way to detect
+        // a rollback that lost only another process's commits. Check before incrementing the database's
+        // counter, because otherwise failed attempts would let a rolled-back counter catch up.
         let mut compared = None;
         if self.sharing == DatabaseSharing::Shared {
             let next = self.store.watermark().await?.checkpoint + 1;
             let found = bucket.read_slot(next % SLOTS).await?;
             if found.is_none() {
-                // The slot appears damaged and is about to be overwritten. Make sure that the fault is
-                // not in the reads.
+                // The checkpoint slot appears damaged and is about to be overwritten. First make sure that
+                // reads from the bucket work, because a faulty read would make an intact slot look damaged.
                 bucket.confirm_reads_work().await?;
             } else if found >= Some(next) {
                 let status = bucket.checkpoint_status(&self.store).await?;
@@ -142,14 +142,14 @@ impl CheckpointStatus {
         self.watermark
     }
 
-    /// Replaces the database's watermark with one that was read later.
+    /// Replaces the watermark (the database's checkpoint and recovery state) with one that was read later.
     #[must_use]
     pub fn with_watermark(self, watermark: Watermark) -> Self {
         Self { watermark, ..self }
     }
 
-    /// Whether a recovery is in progress, or the database is known to be older than the bucket. A damaged
-    /// slot does not count as evidence of a rollback.
+    /// Whether a recovery from a rollback is in progress, or the database is known to be older than the
+    /// bucket. A damaged checkpoint object in the bucket does not count as evidence of a rollback.
     pub fn needs_recovery(&self) -> bool {
         self.watermark.is_recovering || self.is_ahead()
     }
@@ -164,8 +164,9 @@ impl CheckpointStatus {
         self.slots.iter().flatten().copied().max().unwrap_or(0)
     }
 
-    /// Whether the slot for the database's next checkpoint is damaged. If the database was rolled back,
-    /// that slot holds the first lost checkpoint, and may be the only evidence of the rollback.
+    /// Whether the bucket object (slot) that will receive the database's next checkpoint is damaged. If the
+    /// database was rolled back, that slot held the first checkpoint that the database lost. It may have
+    /// been the only evidence of the rollback.
     pub(crate) fn may_hide_rollback(&self) -> bool {
         let next = (self.watermark.checkpoint + 1) % SLOTS;
         (0..)
@@ -189,11 +190,11 @@ impl CheckpointStatus {
         Ok(())
     }
 
-    /// Rewrites the damaged slots with the database's checkpoint.
+    /// Overwrites each damaged checkpoint object (slot) in the bucket with the database's checkpoint.
     pub(crate) async fn repair_slots(&self, bucket: &HostBucket) -> Result<(), BucketError> {
         for (slot, _) in (0..).zip(&self.slots).filter(|(_, found)| found.is_none()) {
-            // If every read is faulty, the slot may only appear damaged, and may hold the evidence of a
-            // rollback.
+            // Make sure that reads from the bucket work. Otherwise the slot may be intact, and overwriting
+            // it could destroy the evidence of a rollback.
             bucket.confirm_reads_work().await?;
             let key = keys::checkpoint(slot);
             let read = bucket
@@ -212,17 +213,18 @@ impl CheckpointStatus {
 }
 
 impl HostBucket {
-    /// Reads the checkpoints of the bucket and the database for comparison. Takes several seconds if a
-    /// slot is damaged.
+    /// Reads the checkpoints of the bucket and the database for comparison. Takes several seconds if one of
+    /// the bucket's checkpoint objects is damaged, because that read is retried.
     pub async fn checkpoint_status(&self, store: &Store) -> Result<CheckpointStatus, BackupError> {
-        // Writers update the database before the bucket, so read in the opposite order.
+        // Read the bucket before the database. A checkpoint is written in the opposite order, so a
+        // concurrent write cannot make the database appear to be behind.
         let slots = try_join_all((0..SLOTS).map(|slot| self.read_slot(slot))).await?;
         let watermark = store.watermark().await?;
         Ok(CheckpointStatus { watermark, slots })
     }
 
-    /// Returns the latest intact checkpoint of the bucket whose keys start with `prefix`, or 0. `prefix` is
-    /// empty for this bucket, and otherwise ends with `/`.
+    /// Returns the highest intact checkpoint that is stored under the key prefix `prefix`, or 0 if there is
+    /// none. An empty `prefix` selects this bucket's own checkpoints. Any other prefix must end with `/`.
     pub(crate) async fn latest_checkpoint(&self, prefix: &str) -> Result<u64, BucketError> {
         let read = async |slot| {
             let key = format!("{prefix}{}", keys::checkpoint(slot));
@@ -240,8 +242,9 @@ impl HostBucket {
         Ok(latest)
     }
 
-    /// Like [`HostBucket::checkpoint_status`], but also rewrites the damaged slots, unless an intact slot
-    /// shows a rollback. Only for a running host that has detected no rollback.
+    /// Like [`HostBucket::checkpoint_status`], but also rewrites the bucket's damaged checkpoint objects,
+    /// unless the database needs a recovery. Call this only from a running host that has detected no
+    /// rollback.
     pub async fn repair_checkpoints(&self, store: &Store) -> Result<CheckpointStatus, BackupError> {
         let status = self.checkpoint_status(store).await?;
         if !status.needs_recovery() {
@@ -250,9 +253,9 @@ impl HostBucket {
         Ok(status)
     }
 
-    /// Creates the checkpoint slots that were never written. Every later copy of the bucket then has all
-    /// slots, so restoring an old copy over the bucket resets all of them, which the host detects. Call
-    /// this only while no host is running.
+    /// Creates the checkpoint objects (slots) that were never written, so that every later copy of the
+    /// bucket has all slots. If an operator restores such a copy over the bucket, every slot then goes back
+    /// to an old value, and the host detects that. Call this only while no host is running.
     pub async fn create_checkpoint_slots(&self) -> Result<(), BucketError> {
         let create = async |slot| match self.read_slot(slot).await? {
             Some(0) => self.write_slot(slot, 0).await,
@@ -261,8 +264,8 @@ impl HostBucket {
         try_join_all((0..SLOTS).map(create)).await.map(drop)
     }
 
-    /// Writes a checkpoint that is ahead of `database`. The database then counts as rolled back, so no
-    /// host serves before a recovery completes.
+    /// Writes a checkpoint to the bucket that is one higher than the checkpoint in `database`. The database
+    /// then counts as rolled back, so no host serves before a recovery completes.
     pub(crate) async fn require_recovery(&self, database: Watermark) -> Result<(), BucketError> {
         let checkpoint = database.checkpoint + 1;
         self.write_slot(checkpoint % SLOTS, checkpoint).await

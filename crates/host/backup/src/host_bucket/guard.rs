@@ -25,11 +25,13 @@ const OWNER_PROPERTY: &str = "bucket-owner";
 /// for the 5 s that it takes to confirm that an object is damaged.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// A process that writes nothing still checks the owner record once in this many check periods.
+/// How often a process that writes nothing to the bucket still checks that its installation owns the
+/// bucket. The unit is the guard's `period`, the time for which one check is valid.
 const IDLE_CHECK_PERIODS: u32 = 60;
 
-/// Remembers which run (one start) of the database server this process used when it last owned the
-/// bucket. Clones share the value, so that it survives when the process replaces its [`BucketGuard`].
+/// Identifies the run of the database server (from one start to the next stop) during which this process
+/// last confirmed that it owns the bucket. Clones share the value, so that it survives when the process
+/// replaces its [`BucketGuard`].
 #[derive(Clone, Debug, Default)]
 pub struct LastRun(Arc<Mutex<Option<String>>>);
 
@@ -38,7 +40,7 @@ pub type AddressReader = Box<dyn Fn() -> Option<String> + Send + Sync>;
 
 /// Checks, before a process changes the bucket, that the process's installation owns the bucket.
 pub struct BucketGuard {
-    /// A bucket handle without a guard, for the guard's own requests.
+    /// The handle for the guard's own requests to the bucket. It makes no ownership checks itself.
     bucket: HostBucket,
     store: Arc<Store>,
     location: Mutex<StorageLocation>,
@@ -56,13 +58,14 @@ pub struct BucketGuard {
 
 #[derive(Default)]
 struct CheckStatus {
-    /// The start time of the last successful check, and the owner record after that check.
+    /// The start time of the last successful ownership check, and the bucket's owner record as that check
+    /// left it.
     confirmed: Option<(Instant, OwnerRecord)>,
     refused_since: Option<Instant>,
 }
 
-/// A snapshot of the owner record in the database and in the bucket, with this process's own
-/// installation.
+/// The database's and the bucket's copies of the owner record, which names the installation that owns the
+/// bucket. `own` describes this process's installation, for comparison.
 struct OwnerSnapshot {
     own: Installation,
     in_database: Option<OwnerRecord>,
@@ -122,8 +125,8 @@ impl BucketGuard {
         BucketGuard { outdated, ..self }
     }
 
-    /// Makes each check read the database's address again and update the owner record. Use this if the
-    /// address can change while the process runs.
+    /// Makes each ownership check call `read_address` for the database's current address, and add that
+    /// address to the bucket's owner record. Use this if the address can change while the process runs.
     #[must_use]
     pub fn with_changing_address(self, read_address: AddressReader) -> BucketGuard {
         let read_address = Some(read_address);
@@ -135,8 +138,9 @@ impl BucketGuard {
 
     /// Checks that this installation may use the bucket, without writing anything.
     ///
-    /// If the database is refused but has the same lineage as the owner's, retries for up to `max_wait`.
-    /// The owner's running processes may be about to record a restart or a failover.
+    /// If another installation owns the bucket, but its database has the same origin (`lineage`) as this
+    /// one, retries for up to `max_wait`. The database may just have restarted or failed over, and the
+    /// owner's running processes may be about to record that.
     ///
     /// # Errors
     /// [`BucketError::OtherOwner`], or the store or the bucket failed.
@@ -181,9 +185,10 @@ impl BucketGuard {
         self.update(Some(identity)).await
     }
 
-    /// Makes this installation the owner regardless of the current owner, and forgets the earlier
-    /// addresses and machines. Returns whether the previous owner used another run of the database
-    /// server, in which case its processes may still be writing.
+    /// Makes this installation the bucket's owner regardless of the current owner, and discards the
+    /// database addresses and machines that were recorded for the previous owner. Returns true if the
+    /// previous owner used another database server, or this server before a restart. The previous owner's
+    /// processes may then still be writing.
     ///
     /// # Errors
     /// The store or the bucket failed. Repeating the call is safe.
@@ -231,9 +236,9 @@ impl BucketGuard {
         self.check_unless(|| false).await
     }
 
-    /// Increments the revision of the database's owner record, which makes the running processes rewrite
-    /// the record in the bucket that they use. Returns the new revision, for
-    /// [`BucketGuard::is_answered`].
+    /// Starts a test of whether the host's running processes use the same bucket as this process.
+    /// Increments the revision of the owner record in the database, which makes those processes rewrite the
+    /// record in their bucket. Returns the new revision, to be passed to [`BucketGuard::is_answered`].
     ///
     /// # Errors
     /// The store failed.
@@ -254,8 +259,9 @@ impl BucketGuard {
         Ok(matches!(found, ReadOutcome::Valid(record) if record.installation.revision >= revision))
     }
 
-    /// Whether the ownership checks have found another owner for longer than one period. A shorter
-    /// refusal is ignored, because this process may not have reconnected after a database failover yet.
+    /// Whether the ownership checks have found for longer than the guard's `period` that another
+    /// installation owns the bucket. A shorter time is ignored, because this process may not have
+    /// reconnected yet after a database failover.
     pub fn is_lost(&self) -> bool {
         let refused_since = self.status.lock().refused_since;
         refused_since.is_some_and(|since| since.elapsed() > self.period)
@@ -270,8 +276,8 @@ impl BucketGuard {
         self.lacks_writes(&self.read().await?).await
     }
 
-    /// Saves the latest checkpoint that this process wrote in the database, so that any process can
-    /// notice if the bucket loses that checkpoint. Call this before the process stops.
+    /// Records in the database the latest checkpoint that this process wrote to the bucket. Any process can
+    /// then notice if the bucket loses that checkpoint. Call this before the process stops.
     ///
     /// # Errors
     /// The store failed.
@@ -393,7 +399,8 @@ impl BucketGuard {
         Ok(())
     }
 
-    /// Fails with [`BucketError::OtherOwner`] unless the owner record admits this installation.
+    /// Fails with [`BucketError::OtherOwner`] if the owner record in `snapshot` shows that another
+    /// installation owns the bucket.
     async fn admit(&self, snapshot: &OwnerSnapshot) -> Result<(), BackupError> {
         let Some(OwnerRecord {
             installation,
@@ -404,9 +411,9 @@ impl BucketGuard {
             return Ok(());
         };
         let last_run = self.last_run.0.lock().clone();
-        // Two standbys of one primary can be promoted to the same timeline number. Compare with the
-        // timeline in this database's own copy of the record, so that its promotion still counts as a
-        // failover.
+        // Two Postgres standbys of one primary can be promoted to the same timeline number. If the owner
+        // record already has this database's timeline number, use the timeline from this database's own
+        // copy of the record instead. This database's promotion then still counts as a failover.
         let mut installation = installation.clone();
         if let Some(saved) = &snapshot.in_database
             && snapshot.own.timeline == installation.timeline
@@ -422,7 +429,8 @@ impl BucketGuard {
             match self.bucket.checkpoint_status(&self.store).await {
                 Ok(status) => is_behind = status.is_ahead(),
                 Err(error) if admits(DatabaseState::Current) => return Err(error),
-                // The process is refused either way. The checkpoints would only add detail to the error.
+                // Ignore the failure to read the checkpoints. This process is refused whatever they say,
+                // and they would only add detail to the error message.
                 Err(_) => {}
             }
         }

@@ -24,10 +24,11 @@ pub struct StorageLocation {
 /// The properties that distinguish a data folder from a copy of it.
 #[derive(Clone, Debug, Default)]
 pub struct FolderIdentity {
-    /// Identifies the folder by inode. The value changes when the files are copied, but not in a
-    /// block-level copy.
+    /// Identifies the folder by its inode. The value changes when the files are copied, but stays the same
+    /// in a block-level copy such as a disk snapshot.
     pub inode: String,
-    /// Identifies the running machine and the mount. The value changes even in a block-level copy.
+    /// Identifies the running machine and the mount that holds the folder. A copy of the folder has a
+    /// different value, even if it is a block-level copy such as a disk snapshot.
     pub mount: String,
 }
 
@@ -35,8 +36,8 @@ pub struct FolderIdentity {
 /// owner record stores the installation that owns the bucket. All identifiers are hashed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Installation {
-    /// Incremented with each change of the owner record, so that a copy of the database has an older
-    /// revision than the bucket.
+    /// A counter that is incremented with each change of the bucket's owner record. A database that was
+    /// copied before a change therefore has a lower revision than the bucket.
     pub(super) revision: u64,
     /// Identifies the bucket that the owner record was written to.
     pub(super) bucket: String,
@@ -47,13 +48,13 @@ pub struct Installation {
     /// Identifies one run of the database server, from its start to its stop. For SQLite, it identifies
     /// the running machine and the mount. A copy of the database always has a different run.
     pub(super) run: String,
-    /// The earlier runs that were replaced by what looked like a restart of the database server, oldest
-    /// first.
+    /// Identifies earlier runs of the database server, oldest first. A run lasts from a start to a stop. It
+    /// is added here when the server appears to have restarted.
     ended_runs: Vec<String>,
     /// The addresses at which the database has been used, oldest first.
     addresses: Vec<String>,
-    /// One hash for each machine of the owner, oldest first. It covers the machine's mounted data folder
-    /// and the database address that the machine used.
+    /// One hash for each machine on which this installation has run, oldest first. Each hash covers the
+    /// identity of the machine's data folder and the database address that the machine used.
     machines: Vec<String>,
 }
 
@@ -65,7 +66,8 @@ pub(super) enum DatabaseState {
     Behind,
 }
 
-/// Whether a process has passed an ownership check since its guard was created.
+/// Whether a process has yet confirmed that its installation owns the bucket. The process is `Starting`
+/// until the first successful check of its `BucketGuard`, and `Running` afterwards.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ProcessPhase {
     Starting,
@@ -124,9 +126,11 @@ impl Installation {
             // The owner record was copied from another bucket, so it says nothing about who owns this
             // one.
             || self.bucket != own.bucket
-            // A run that was assumed to have ended is still alive, so the apparent restart was a copy.
+            // The caller's database server was recorded as having restarted, but it is still running. So
+            // the server that appeared to be its restart was really a copy.
             || self.ended_runs.contains(&own.run)
-            // A running process of the owner now finds a different database server.
+            // The caller was already running as part of the owning installation, and now finds a different
+            // database server.
             || (last_run == Some(&self.run) && (has_lineage || !is_behind))
             // A process starts on one of the owner's machines, with the usual database address.
             || (last_run.is_none() && own.machines.iter().any(|machine| self.machines.contains(machine)))
@@ -168,12 +172,13 @@ impl Installation {
     /// Returns this installation updated with the run, addresses and machines of `own`. The revision is
     /// unchanged.
     ///
-    /// Only a starting process or a restart of the database may evict entries from a full list. Otherwise
-    /// the running processes would keep evicting each other's entries, and rewriting the owner record.
+    /// If one of the installation's lists is full, a new entry evicts the oldest only if the process is
+    /// starting or the database has restarted. Otherwise the running processes would keep evicting each
+    /// other's entries, and would keep rewriting the owner record.
     pub(super) fn continued_by(&self, own: &Installation, phase: ProcessPhase) -> Installation {
         let is_starting = phase == ProcessPhase::Starting;
-        // Start afresh if the record was written by a copy of the database, or for another bucket. Its
-        // addresses and machines must not be admitted later.
+        // Discard the recorded installation if a copy of the database wrote it, or if it was written for
+        // another bucket. Its addresses and machines must not count as the owner's in later checks.
         if self.ended_runs.contains(&own.run) || (is_starting && self.bucket != own.bucket) {
             return Installation {
                 revision: self.revision,
@@ -235,7 +240,8 @@ mod tests {
     #[test]
     fn restarts_and_failovers_are_admitted_and_copies_are_not() {
         let owner = postgres("a", "db", 2, "monday");
-        // Whether a new process is admitted with a current database, and with one that is behind.
+        // `expected` says whether a newly started process may use the bucket: first if its database is up
+        // to date, and then if its database is behind the bucket.
         for (name, own, expected) in [
             (
                 "the same server",

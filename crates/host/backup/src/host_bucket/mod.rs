@@ -1,7 +1,8 @@
 //! The [`HostBucket`] handle, which wraps the bucket client with the host's safeguards: ownership checks,
 //! rollback checkpoints and a log of deletions.
 //!
-//! The other modules add methods for their own kind of object.
+//! The crate's other modules add methods to the handle for the objects that they manage, such as segments
+//! and files.
 
 mod checkpoint;
 mod deletion_log;
@@ -65,8 +66,8 @@ impl HostBucket {
         &self.objects
     }
 
-    /// Writes a checkpoint before every deletion and every write of a segment, space or
-    /// subscription, so that these operations fail after a database rollback.
+    /// Makes this handle write a checkpoint before it deletes anything, and before it writes a segment, a
+    /// metadata backup or a host record. These operations then fail after a database rollback.
     ///
     /// The rollback detector of `store` must be armed.
     #[must_use]
@@ -91,7 +92,8 @@ impl HostBucket {
         }
     }
 
-    /// Writes a checkpoint, if enabled. Call it after reading the rows that a change is based on.
+    /// Writes a checkpoint, if this handle has checkpoints enabled. Call it before changing the bucket, and
+    /// after reading the database rows on which that change is based.
     ///
     /// # Errors
     /// The store or the bucket failed, or the database was rolled back.
@@ -121,7 +123,8 @@ impl HostBucket {
         &self.deletions
     }
 
-    /// Removes a folder bucket's uploads that have been idle for a week at `now` (Unix seconds).
+    /// If the bucket is a local folder, removes the unfinished uploads that have been idle for a week at
+    /// `now` (Unix seconds).
     pub async fn expire_uploads(&self, now: u64) -> Result<(), BucketError> {
         let count = self.objects.expire_uploads(now).await?;
         self.deletions.record(DeletionKind::Upload, count);

@@ -10,14 +10,16 @@ use super::{HostBucket, ReadOutcome};
 use crate::error::{BackupError, BucketError};
 use crate::keys::OWNER_KEY;
 
-/// The number of checkpoints by which a database may be ahead of its own bucket. The first checkpoint is
-/// never written to the bucket, and each failed or unfinished write adds one more.
+/// The number of checkpoints by which a database may be ahead of a bucket and still be taken for that
+/// bucket's database. Some difference is normal: the first checkpoint is never written to the bucket, and
+/// each failed or unfinished write adds one more.
 const MAX_MISSING_CHECKPOINTS: u64 = 16;
 
-/// The contents of the owner record.
+/// The contents of the owner record, the bucket object that says which host and database the bucket belongs
+/// to.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OwnerRecord {
-    /// The kind of database.
+    /// The kind of database, such as `SQLite`.
     pub store: String,
     /// The database's random id.
     pub database: String,
@@ -28,7 +30,8 @@ pub struct OwnerRecord {
 }
 
 impl HostBucket {
-    /// Reads the owner record. Takes several seconds if the record is damaged.
+    /// Reads the owner record, which says which installation owns the bucket. Takes several seconds if the
+    /// record is damaged, because the read is retried.
     pub async fn get_owner(&self) -> Result<ReadOutcome<OwnerRecord>, BucketError> {
         self.get_confirmed(OWNER_KEY, decode_with_checksum).await
     }

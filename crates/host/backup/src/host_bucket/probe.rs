@@ -32,7 +32,8 @@ impl BucketProbe {
         }
     }
 
-    /// Runs the test. Cancel-safe.
+    /// Writes, reads and deletes the test objects once. The future may be cancelled, because the next call
+    /// deletes any objects that were left behind.
     ///
     /// # Errors
     /// A request failed, or this installation does not own the bucket.

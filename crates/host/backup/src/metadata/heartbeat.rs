@@ -56,7 +56,8 @@ impl HostBucket {
             .into_iter()
             .filter(|at| *at != now)
         {
-            // No checkpoint is needed, because the deletion depends on no row.
+            // Delete without writing a checkpoint first. This deletion is not based on any database row, so
+            // a rollback cannot make it wrong.
             self.objects().delete(&format!("{HEARTBEATS}/{at}")).await?;
         }
         Ok(())

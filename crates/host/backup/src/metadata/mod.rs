@@ -33,7 +33,8 @@ impl HostBucket {
         Ok(!self.has_own_data().await? && !self.has_reference_data().await?)
     }
 
-    /// Whether the bucket has objects in Holdfast's own layout, which the reference host never writes.
+    /// Whether the bucket has objects that only Holdfast writes, as opposed to the protocol's reference
+    /// implementation.
     pub(crate) async fn has_own_data(&self) -> Result<bool, BucketError> {
         Ok(self.hosted_space_ids().try_next().await?.is_some()
             || self.writer_markers().try_next().await?.is_some()
@@ -41,7 +42,8 @@ impl HostBucket {
             || !self.pending_purges().await?.is_empty())
     }
 
-    /// Whether there are subscriptions or funds at the keys that the reference host uses.
+    /// Whether the bucket has subscriptions or balances at the keys that the protocol's reference
+    /// implementation uses.
     pub(crate) async fn has_reference_data(&self) -> Result<bool, BucketError> {
         for folder in [SUBSCRIPTIONS_PREFIX, keys::FUNDS] {
             let mut ids = self

@@ -40,7 +40,7 @@ pub struct SpaceMetadata {
     /// Incremented on every change of the metadata. A backup is never replaced by one with a lower
     /// revision.
     pub revision: u64,
-    /// Whether the operator references the space, as opposed to subscriptions only.
+    /// True if the operator asked the host to host the space. False if only subscriptions reference it.
     pub by_operator: bool,
 }
 
@@ -146,7 +146,7 @@ pub async fn back_up_metadata(
         .mark_metadata_backed_up(lease, &row.space, row.revision)
         .await
     {
-        // The space was deleted concurrently, along with its document.
+        // The space was deleted concurrently, along with its metadata backup, so there is nothing to mark.
         Err(StoreError::NotHosted) if !pending.is_referenced => Ok(()),
         marked => Ok(marked?),
     }
@@ -198,7 +198,7 @@ impl HostBucket {
                 self.delete_metadata(&metadata.space).await?;
                 self.deletions().record(DeletionKind::SpaceMetadata, 1);
             }
-            // The unreadable document may have a later revision.
+            // Keep an unreadable backup, because it may have a later revision than `metadata`.
             Err(BucketError::InvalidDocument(cause)) => {
                 tracing::warn!(cause, "keeping an unreadable document in host/carried/");
             }
@@ -212,8 +212,8 @@ impl HostBucket {
     pub async fn put_metadata(&self, metadata: &SpaceMetadata) -> Result<bool, BucketError> {
         let key = keys::space_metadata(&metadata.space);
         let encoded = metadata.encode()?;
-        // Refuse to write metadata that does not parse. The bucket may have the only intact copy, even if
-        // reading that copy fails.
+        // Refuse to write metadata that does not parse, because the write could overwrite the only intact
+        // copy. That applies even if the bucket's copy cannot be read at the moment.
         SpaceMetadata::parse(&encoded, &metadata.space)?;
         match self.get_metadata(&metadata.space).await {
             Ok(existing) if existing.revision > metadata.revision => return Ok(false),
@@ -228,7 +228,7 @@ impl HostBucket {
         Ok(true)
     }
 
-    /// Saves a copy of an unreadable document that is about to be replaced.
+    /// Copies a space's unreadable metadata backup to the quarantine folder, before the backup is replaced.
     async fn quarantine_metadata(&self, space: &ContentId) -> Result<(), BucketError> {
         let key = keys::space_metadata(space);
         let bytes = self.objects().get(&key, MAX_DOCUMENT_BYTES).await?;
@@ -243,7 +243,7 @@ impl HostBucket {
         Ok(())
     }
 
-    /// Deletes the copies of a space's unreadable documents.
+    /// Deletes the quarantined copies of a space's unreadable metadata backups.
     pub(crate) async fn delete_quarantined_metadata(
         &self,
         space: &ContentId,

@@ -72,7 +72,8 @@ pub struct Writers {
     /// The writers whose marker is unreadable, if the space has a tombstone. Their objects may or may not
     /// be deleted data, so a repair neither uses nor deletes them.
     pub undecided: BTreeSet<WriterId>,
-    /// Whether a marker proves that the space was hosted again after its deletion.
+    /// Whether the space was hosted again after its deletion. The proof is a writer marker whose revision
+    /// is at least that of the space's tombstone.
     pub is_hosted_again: bool,
 }
 
@@ -115,7 +116,8 @@ impl Writers {
                 .get_parsed(&key, MAX_MARKER_BYTES, parse)
                 .await?
             {
-                // A marker that an import wrote has no revision. Its writer stays in `own`.
+                // Markers that an archive import wrote have no revision. Such a writer still counts as the
+                // host's own.
                 ReadOutcome::Valid(None) => {}
                 ReadOutcome::Valid(Some(Some(revision))) if revision >= tombstone => {
                     writers.is_hosted_again = true

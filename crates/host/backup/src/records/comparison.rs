@@ -20,9 +20,11 @@ enum Action<V> {
     Delete(u64),
     /// Insert the row from its backup.
     Insert(V),
-    /// Replace the row with this value, if the row still has this revision.
+    /// Replace the row with the first field, provided that the row's revision still equals the second
+    /// field.
     Replace(V, u64),
-    /// Apply the bucket's tombstone, which has this revision, to the row; see [`Kind::merge_tombstone`].
+    /// The bucket says that the record was deleted, but the row exists. The fields are the row's value and
+    /// the tombstone's revision, which are passed to [`Kind::merge_tombstone`].
     MergeTombstone(V, u64),
     /// Change neither the row nor the backup, because no intact copy of the latest revision exists.
     Keep,
@@ -93,8 +95,8 @@ impl<'a, K: Kind> Comparison<'a, K> {
         if mode == RecordMode::Verify || matches!(found, Outcome::Consistent | Outcome::Damaged) {
             return Ok(found);
         }
-        // The caller usually inserts the lost rows of a page in one batch, so this row may be repaired
-        // already.
+        // The caller usually restores all missing rows of a page of records in one batch before this call,
+        // so check whether this row is back already.
         if let Some((id, value)) = self.lost_row()
             && K::load(self.records, &id).await? == Row::Present(value)
             && (mode == RecordMode::Restore || self.snapshot.is_complete)
@@ -151,8 +153,9 @@ impl<'a, K: Kind> Comparison<'a, K> {
                         history.write(row, ExistingObject::Quarantine).await?;
                     }
                     Backup::Unreadable(_) => history.write(row, ExistingObject::Quarantine).await?,
-                    // If no backup is pending, this revision was written before. Its object may exist
-                    // although the read missed it.
+                    // If no backup is pending, this revision was written to the bucket before. Its object
+                    // may exist although the read missed it, so keep a copy of anything that is
+                    // overwritten.
                     _ if self.pending.is_none() => {
                         history.write(row, ExistingObject::Quarantine).await?
                     }
@@ -174,7 +177,8 @@ impl<'a, K: Kind> Comparison<'a, K> {
             Action::Insert(value) => K::insert(records, &[(*id, value.clone())], mode).await?,
             Action::Replace(value, revision) => {
                 K::replace(records, id, value.clone(), *revision).await?;
-                // The merged row needs a new backup, unless it equals the existing one.
+                // Replacing the row may have queued it for a backup. Mark that backup as done if the row
+                // now equals the backup that the bucket already has.
                 if let Backup::Present(stored) = backup
                     && matches!(K::load(records, id).await?, Row::Present(row) if row == *stored)
                 {

@@ -44,14 +44,16 @@ pub enum Backup<V> {
     Unreadable(Option<u64>),
 }
 
-/// The result of [`History::read`]: a record's backup, and the condition of the objects that store it.
+/// The result of [`History::read`]: a host record's backup, and whether the objects that store it are
+/// authenticated and completely written.
 pub(super) struct BackupSnapshot<V> {
     pub(super) backup: Backup<V>,
     /// Whether the value was read from a revision object, which is fully authenticated, rather than from
     /// the head (the protocol's copy of the latest revision).
     pub(super) is_authentic: bool,
-    /// Whether the last write or deletion was finished: the head, if this kind has one, equals the latest
-    /// revision, or a tombstone is the record's only object.
+    /// Whether the record's last write or deletion ran to its end. After a write, the head (the copy at the
+    /// protocol's key, if the record has one) must equal the latest revision. After a deletion, the
+    /// tombstone must be the record's only object.
     pub(super) is_complete: bool,
 }
 
@@ -95,7 +97,8 @@ impl HistoryEntry {
     }
 }
 
-/// The bucket objects that back up one host record: its revisions, its tombstone and its head.
+/// The bucket objects that back up one host record: its revisions and its tombstone. A subscription also
+/// has a head, which is a copy of the latest revision at the key that the protocol specifies.
 pub(super) struct History<'a, K: Kind> {
     bucket: &'a HostBucket,
     secret: &'a BucketSecret,
@@ -120,9 +123,9 @@ impl<'a, K: Kind> History<'a, K> {
         })
     }
 
-    /// Reads the record's latest state, from the highest listed entry or from the head, whichever is
-    /// newer. The head is needed because a listing can be stale, and because a reference host writes only
-    /// heads.
+    /// Reads the record's latest state. That is either the highest revision or tombstone in a listing, or
+    /// the head (the copy at the protocol's key), whichever is newer. The head is needed because a listing
+    /// can be stale, and because the protocol's reference implementation writes only heads.
     pub(super) async fn read(&self) -> Result<BackupSnapshot<K::Value>, BucketError> {
         loop {
             let (entries, head) = tokio::try_join!(self.entries(), self.read_head())?;
@@ -162,7 +165,8 @@ impl<'a, K: Kind> History<'a, K> {
         }
     }
 
-    /// Stores `value` as a revision, then updates the head and removes the superseded revisions.
+    /// Stores `value` as a revision object. Then updates the head (the copy at the protocol's key), if the
+    /// record has one, and removes the earlier revisions.
     pub(super) async fn write(
         &self,
         value: &K::Value,
@@ -183,8 +187,8 @@ impl<'a, K: Kind> History<'a, K> {
         self.complete(entry.revision).await
     }
 
-    /// Finishes the write of `revision`, whose object is already stored: updates the head and removes the
-    /// superseded revisions.
+    /// Finishes the write of `revision`, whose object is already stored. Updates the head (the copy at the
+    /// protocol's key), if the record has one, and removes the earlier revisions.
     pub(super) async fn complete(&self, revision: u64) -> Result<(), BucketError> {
         if K::IS_IMMUTABLE {
             return Ok(());
@@ -203,8 +207,9 @@ impl<'a, K: Kind> History<'a, K> {
         self.supersede(tombstone).await
     }
 
-    /// Updates the head to match `entry`, or a later entry if one appears meanwhile. Then removes the
-    /// earlier entries.
+    /// Updates the head (the record's copy at the protocol's key) to match the revision or tombstone
+    /// `entry`. If another process writes a later entry meanwhile, uses that entry instead. Then removes
+    /// the earlier entries.
     async fn supersede(&self, mut entry: HistoryEntry) -> Result<(), BucketError> {
         let entries = loop {
             let is_stored = self.update_head(entry).await?;
@@ -240,8 +245,9 @@ impl<'a, K: Kind> History<'a, K> {
         Ok(())
     }
 
-    /// Reads `entry` back and copies it to the head, or deletes the head if `entry` is a tombstone.
-    /// Returns false if the entry's object is missing or damaged.
+    /// Reads the revision `entry` from the bucket and copies it to the head, which is the record's copy at
+    /// the protocol's key. If `entry` is a tombstone, deletes the head instead. Returns false if the
+    /// revision's object is missing or damaged.
     async fn update_head(&self, entry: HistoryEntry) -> Result<bool, BucketError> {
         let mut document = None;
         if !entry.is_tombstone {
@@ -345,7 +351,8 @@ impl<'a, K: Kind> History<'a, K> {
 /// A stream of host record ids, in no particular order.
 pub(super) type IdStream = BoxStream<'static, Result<String, BucketError>>;
 
-/// Lists the ids of the records of kind `K` that have a revision, a tombstone or a head in the bucket.
+/// Lists the ids of the host records of kind `K` that have any object in the bucket: a revision, a
+/// tombstone, or a copy at the key that the protocol specifies.
 pub(super) fn list<K: Kind>(bucket: &HostBucket) -> IdStream {
     let mut ids = list_revisions::<K>(bucket);
     if let Some(heads) = K::HEAD_PREFIX {
@@ -356,9 +363,9 @@ pub(super) fn list<K: Kind>(bucket: &HostBucket) -> IdStream {
     }
     let mut seen = HashSet::new();
     let is_new = move |id: &String| {
-        // Remove duplicates. A record's objects are listed consecutively, so remembering the last id is
-        // usually enough. Subscriptions need the whole set: their heads are listed separately, and their
-        // ids can be escaped in two ways, which gives two folders.
+        // Remove duplicate ids. A record's objects are listed consecutively, so remembering the last id is
+        // usually enough. For subscriptions, all ids must be remembered. Their copies at the protocol's
+        // keys are listed separately, and an id can be escaped in two ways, which gives two folders.
         if K::HEAD_PREFIX.is_none() && !seen.contains(id) {
             seen.clear();
         }

@@ -43,7 +43,8 @@ pub(super) enum Row<V> {
     Present(V),
 }
 
-/// A kind of host record. Backup, scrub, `verify` and restore are written in terms of this trait.
+/// A kind of host record, such as subscriptions or ledger entries. The code that backs up, verifies,
+/// repairs and restores host records is generic over this trait.
 #[async_trait]
 pub(super) trait Kind: Send + Sync + 'static {
     /// The parsed form of [`RecordKey::id`].
@@ -64,8 +65,8 @@ pub(super) trait Kind: Send + Sync + 'static {
 
     fn revision(value: &Self::Value) -> u64;
 
-    /// Encodes a record as a document. The document is then encrypted when stored as a revision, and
-    /// stored as it is in a head.
+    /// Encodes a record as a document. The caller encrypts the document when it stores a revision. If the
+    /// kind also has a copy at the protocol's key (see `HEAD_PREFIX`), that copy is the document as it is.
     fn encode(value: &Self::Value, secret: &BucketSecret) -> Result<Vec<u8>, BucketError>;
 
     fn decode(id: &Self::Id, document: &[u8], secret: &BucketSecret) -> Option<Self::Value>;
@@ -117,8 +118,8 @@ pub(super) trait Kind: Send + Sync + 'static {
     ) -> Result<(), StoreError>;
 
     /// Checks the data that is derived from the record, such as a ledger's balance, and repairs it if
-    /// `mode` allows. Records of one page whose ids have the same part before a `/`, such as the entries
-    /// of one ledger, share one call.
+    /// `mode` allows. Records are grouped by the part of their id before the `/`, so the entries of one
+    /// ledger form a group. This is called once per group in each page of records.
     async fn check_derived(
         _records: &Records<'_>,
         _id: &Self::Id,

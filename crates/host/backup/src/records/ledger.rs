@@ -1,7 +1,7 @@
 //! Ledger entries as host records (08 §14.1, §18).
 //!
-//! An entry is named after the hash of its key and is never deleted. Access to the bucket is not enough
-//! to forge a payment, because backups are encrypted.
+//! An entry's object is named after the hash of the entry's key, and is never deleted. The backups are
+//! encrypted and authenticated, so someone with access to the bucket cannot forge a payment.
 
 use async_trait::async_trait;
 use futures::TryStreamExt;
@@ -18,8 +18,8 @@ use crate::error::{BackupError, BucketError};
 use crate::host_bucket::HostBucket;
 use crate::keys::LEDGER;
 
-/// The maximum number of a ledger's pending entries that are backed up in order. More are pending only
-/// after a long outage of the bucket.
+/// The maximum number of a ledger's entries that are sorted so that their pending backups are written in
+/// ledger order. More entries than this wait for a backup only after a long outage of the bucket.
 const MAX_ORDERED_ENTRIES: usize = 100;
 
 pub(super) struct LedgerEntries;
@@ -52,8 +52,9 @@ impl Kind for LedgerEntries {
         serde_json::from_slice(document).ok()
     }
 
-    /// Returns the entry's subscription and the ledger's earlier entries, if their backups are pending. A
-    /// restore then never finds a payment without its subscription, or a gap in a ledger.
+    /// Returns the records that must be backed up before this ledger entry: its subscription and the
+    /// ledger's earlier entries, if their backups are pending. With this order, a restore never finds a
+    /// payment without its subscription, or a gap in a ledger.
     async fn predecessors(records: &Records<'_>, id: &str) -> Result<Vec<RecordKey>, StoreError> {
         let store = records.store;
         let Some(id) = Self::parse_id(id) else {

@@ -77,8 +77,8 @@ pub struct Records<'a> {
     pub secret: &'a BucketSecret,
     /// The hosting policy that applies to subscriptions.
     pub policy: &'a Policy,
-    /// The current time, in seconds since 1970. If a merge starts a retention period, the period counts
-    /// from this time.
+    /// The current time, in seconds since 1970. Merging a backup into the database can cause a space to be
+    /// retained, and the space's deletion date is then computed from this time.
     pub now: u64,
 }
 
@@ -121,8 +121,8 @@ pub(crate) fn is_revision_key(key: &str) -> bool {
 }
 
 impl HostBucket {
-    /// Whether the bucket has a revision or a tombstone of any host record. The reference host's
-    /// documents do not count.
+    /// Whether the bucket has a revision or a tombstone of any host record. Documents that the protocol's
+    /// reference implementation wrote do not count.
     pub async fn has_records(&self) -> Result<bool, BucketError> {
         for kind in RecordKind::ALL {
             let mut ids = with_kind!(kind, K => history::list_revisions::<K>(self));

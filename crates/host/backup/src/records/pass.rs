@@ -47,7 +47,8 @@ pub(super) enum Selection {
 /// steps: one lists the bucket to find the records that have no row, and the other pages through the
 /// rows.
 ///
-/// A deserialized pass resumes after the last page of rows, or at the start of the current listing.
+/// A pass can be serialized and resumed. If it was paging through rows, it resumes with the next page. If
+/// it was listing the bucket, it starts that listing again.
 #[derive(Default, Serialize, Deserialize)]
 pub struct RecordPass {
     step: usize,
@@ -56,7 +57,7 @@ pub struct RecordPass {
     #[serde(skip)]
     listing: Option<IdStream>,
     counts: [RecordCounts; RecordKind::ALL.len()],
-    /// The first error of a record's check that may be transient.
+    /// The first possibly transient error that occurred while a record was being checked.
     #[serde(skip)]
     failure: Option<BackupError>,
 }
@@ -118,9 +119,9 @@ impl RecordPass {
         let Some(&kind) = RecordKind::ALL.get(self.step / 2) else {
             return Ok(false);
         };
-        // A repair lists the bucket first, so that lost rows are back before the data derived from them
-        // is checked. A restore lists last, so that it does not read the backups of the inserted rows
-        // twice.
+        // Choose the order of the two steps. A repair lists the bucket before it pages through the rows, so
+        // that lost rows are back before the data derived from them is checked. A restore lists the bucket
+        // last, because otherwise it would read the backup of each inserted row twice.
         let is_listing = self.step.is_multiple_of(2) != (mode == RecordMode::Restore);
         let ids: Vec<String> = if is_listing {
             let list = || with_kind!(kind, K => history::list::<K>(records.bucket));
@@ -160,8 +161,8 @@ impl RecordPass {
         self.counts.iter().map(result).sum()
     }
 
-    /// Takes the first possibly transient error that failed a record's check since the last call. The
-    /// affected record was counted as damaged.
+    /// Removes and returns the first possibly transient error that has occurred in a record's check since
+    /// the last call. The affected record was counted as damaged.
     pub fn take_failure(&mut self) -> Option<BackupError> {
         self.failure.take()
     }

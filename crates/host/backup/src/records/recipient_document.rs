@@ -8,7 +8,7 @@ use minca_record::content_id::ContentId;
 use serde::{Deserialize, Serialize};
 use store::RecipientRow;
 
-/// The system random number generator or the encoding failed.
+/// The error of encrypting a document: either the system's random number generator or the encoding failed.
 type Error = Box<dyn std::error::Error + Send + Sync>;
 
 /// A confirmed email address that receives the reminders of one subscription.
@@ -23,7 +23,7 @@ pub struct Recipient {
     pub progress: Progress,
 }
 
-/// A request for reminders, as the reference host stores it.
+/// A request for reminders, in the format of the protocol's reference implementation.
 #[derive(Deserialize)]
 pub(super) struct ReferenceRequest {
     #[serde(with = "subscription_id")]

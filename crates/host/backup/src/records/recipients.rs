@@ -20,7 +20,7 @@ use crate::error::{BackupError, BucketError};
 use crate::host_bucket::{HostBucket, ReadOutcome};
 use crate::keys::{DOCUMENT_SUFFIX, RECIPIENTS, REFERENCE_REMINDERS};
 
-/// The length of the reference host's tokens.
+/// The length of the token after which the protocol's reference implementation names a reminder request.
 const REFERENCE_TOKEN_CHARACTERS: usize = 32;
 
 const MAX_REFERENCE_BYTES: u64 = 64 << 10;
@@ -91,8 +91,8 @@ impl Kind for Recipients {
 }
 
 impl HostBucket {
-    /// Deletes the reference host's documents from which the recipients `ids` were imported, because
-    /// those documents contain the addresses in plain text.
+    /// Deletes the reminder requests from which the recipients `ids` were imported. The protocol's
+    /// reference implementation wrote those objects, and they contain the email addresses in plain text.
     pub async fn delete_reference_recipients(&self, ids: &[ContentId]) -> Result<(), BucketError> {
         let mut tokens = self.reference_tokens();
         while let Some(token) = tokens.try_next().await? {
@@ -120,8 +120,9 @@ impl HostBucket {
 }
 
 impl Records<'_> {
-    /// Imports the reference host's confirmed addresses that this host has never stored or removed.
-    /// Returns the number of unreadable documents.
+    /// Imports the confirmed reminder addresses that the protocol's reference implementation left in the
+    /// bucket. Skips any that this host has already stored or removed. Returns the number of unreadable
+    /// documents.
     pub(crate) async fn import_reference_recipients(&self) -> Result<u64, BackupError> {
         let objects = self.bucket.objects();
         let secret = self.secret;
@@ -155,7 +156,8 @@ impl Records<'_> {
     }
 }
 
-/// Parses the token from the name of a reference host's reminder request.
+/// Parses the token from the object name of a reminder request that the protocol's reference implementation
+/// wrote.
 pub(crate) fn parse_reference_token(name: &str) -> Option<String> {
     let token = name.strip_suffix(DOCUMENT_SUFFIX)?;
     is_base64url(token, REFERENCE_TOKEN_CHARACTERS).then(|| token.to_owned())

@@ -107,8 +107,8 @@ impl Kind for Subscriptions {
         Ok(())
     }
 
-    /// Replaces the row with `value`. If that changes the carry space, the spaces that the old row hosted
-    /// are retained for the usual period.
+    /// Replaces the subscription's row with `value`. If that changes the carry space, the spaces that were
+    /// hosted through the old row are retained until the deletion date that the hosting policy sets.
     async fn replace(
         records: &Records<'_>,
         id: &SubscriptionId,

@@ -57,9 +57,9 @@ pub async fn adopt_files(
     Ok(adopted)
 }
 
-/// Resets file rows that may be older than the bucket's contents, so that the files are adopted or
-/// fetched again. This covers files recorded as stored that have since been deleted, and files
-/// recorded as being deleted that may have been uploaded again.
+/// Corrects the file rows that may be older than the bucket's contents, so that the files are adopted or
+/// fetched again. There are two cases. A row may say that a file is stored although its object has since
+/// been deleted. Or a row may say that a file is being deleted although it has been uploaded again.
 async fn reset_stale_files(
     store: &Store,
     bucket: &HostBucket,

@@ -18,7 +18,8 @@ use crate::host_bucket::HostBucket;
 use crate::records::Records;
 use crate::segments::unrecorded_segments;
 
-/// Time to acquire all shards, in addition to the wait for old leases to expire.
+/// The time allowed for acquiring the leases of all shards, in addition to the wait for other processes'
+/// leases to expire.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Renews the first shard's lease, and acquires or renews the others in one batch. Returns the
@@ -190,8 +191,9 @@ impl<'a> Merge<'a> {
             .extract_if(.., is_deleted)
             .map(|entry| entry.space.space)
             .collect();
-        // These backups are older than their spaces' tombstones. Ignore them for the spaces that have a
-        // row, which may be hosted again, and decide about the others one by one.
+        // The metadata backups of the spaces in `deleted` are older than those spaces' tombstones. If such
+        // a space has a row, it may be hosted again, so ignore its backup. If it has no row, decide whether
+        // to restore it or to delete it again.
         for space in store.unknown_spaces(&deleted).await? {
             resolve_unknown_space(store, self.bucket, lease, space).await?;
         }
@@ -228,9 +230,10 @@ impl<'a> Merge<'a> {
         Ok(count)
     }
 
-    /// Stops hosting the operator's spaces whose metadata backup was written and later deleted, and
-    /// returns their number. Their data is kept. Whether a subscriber's space stays hosted depends on its
-    /// passes instead.
+    /// Stops hosting each space that the operator references in the database, but whose metadata backup has
+    /// since been deleted from the bucket. Returns the number of such spaces. Their data is kept. Spaces
+    /// that only subscriptions reference are not affected, because their passes decide whether they stay
+    /// hosted.
     async fn release_removed_spaces(&self, mut current: HashSet<ContentId>) -> Result<u64> {
         for lease in &self.leases {
             let unwritten = self
@@ -285,7 +288,8 @@ impl<'a> Merge<'a> {
                 }
                 // The space was hosted again after an interrupted deletion.
                 Ok(_) => self.bucket.delete_purge_marker(&space).await?,
-                // The space may be hosted again, so keep it.
+                // The space has a metadata backup, although an unreadable one. It may be hosted again, so
+                // do not resume its deletion.
                 Err(BucketError::InvalidDocument(_)) => {}
                 Err(error) => return Err(error.into()),
             }

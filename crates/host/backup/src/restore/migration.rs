@@ -1,8 +1,9 @@
-//! Converts a reference host's bucket to this host's layout (08 §15), so that an ordinary restore
-//! can load it.
+//! Converts a bucket of the protocol's reference implementation (the *reference host*) to Holdfast's layout
+//! (08 §15), so that an ordinary restore can load it.
 //!
-//! Everything is read before anything is written, and every write can be repeated. A marker exists
-//! while the conversion is incomplete. Segments, files, funds and spent payments stay in place.
+//! Everything is read before anything is written, and every write can be repeated. A marker exists while
+//! the conversion is incomplete. Segments, files, and the reference host's records of balances and credited
+//! payments stay in place.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,25 +29,28 @@ use crate::records::{Backup, escape, parse_document_id, random};
 use crate::segments::parse_segment;
 use crate::strays::is_left_by_system;
 
-/// Size limit of a fund or spent payment. Larger objects are not read.
+/// The size limit in bytes of an object that records a balance or a credited payment. Larger objects are
+/// not read.
 const MAX_DOCUMENT_BYTES: u64 = 4 << 20;
 
 const CONCURRENT_REQUESTS: usize = 16;
 
-/// The revision that converted documents get. It supersedes the reference host's documents, which have no
-/// revision and count as 0.
+/// The revision that converted documents get. The documents of the protocol's reference implementation have
+/// no revision and count as 0, so the converted ones supersede them.
 const FIRST_REVISION: u64 = 1;
 
-/// The reference host's billing records.
+/// The balances and credited payments that the protocol's reference implementation stored in the bucket.
 #[derive(Debug, Default)]
 pub struct ReferenceBilling {
     funds: BTreeMap<SubscriptionId, ReferenceFund>,
-    /// The subscription and ledger key of each spent payment.
+    /// For each payment that was already credited, the subscription and the key of the ledger entry that
+    /// records the payment.
     payments: Vec<(SubscriptionId, String)>,
     unreadable: Vec<String>,
 }
 
-/// A reference host's data, read and ready to be converted.
+/// The data from a bucket of the protocol's reference implementation, ready to be converted to Holdfast's
+/// layout.
 #[derive(Debug)]
 pub struct Migration {
     billing: ReferenceBilling,
@@ -59,7 +63,7 @@ pub struct Migration {
     unreadable: Vec<String>,
 }
 
-/// The contents of a reference host's bucket.
+/// A summary of what a bucket of the protocol's reference implementation contains.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MigrationReport {
     /// Spaces that have data and that a subscription or pass names.
@@ -68,18 +72,19 @@ pub struct MigrationReport {
     pub unnamed_spaces: u64,
     /// Subscriptions whose carry invite or pass is invalid. The conversion removes that invite or pass.
     pub detached_subscriptions: u64,
-    /// The number of funds.
+    /// The number of subscription balances in the bucket.
     pub funds: u64,
-    /// The sum of the funds' balances, net of debts.
+    /// The sum of all subscription balances. An overdraft counts as negative.
     pub total_balance: Money,
-    /// Payments that the reference host has credited.
+    /// The number of payments that the protocol's reference implementation has credited.
     pub spent_payments: u64,
     /// The keys of the objects that cannot be read, sorted. They identify tenants: do not log them.
     pub unreadable: Vec<String>,
 }
 
 impl HostBucket {
-    /// Whether this is a reference host's bucket that has not been converted completely.
+    /// Whether the protocol's reference implementation wrote this bucket, and the conversion to Holdfast's
+    /// layout has not been completed.
     pub async fn needs_migration(&self) -> Result<bool, BucketError> {
         match self
             .objects()
@@ -89,12 +94,14 @@ impl HostBucket {
             Err(BucketError::NotFound) => {}
             marker => return marker.map(|_| true),
         }
-        // Check in this order. A running Holdfast writes a subscription's revision before the copy at the
-        // reference host's key, so its bucket is never mistaken for a reference host's.
+        // Look for the reference implementation's data before Holdfast's. Holdfast also writes
+        // subscriptions to the reference implementation's keys, but only after it has written its own
+        // revision objects. With this order, a running Holdfast's bucket never appears to need conversion.
         Ok(self.has_reference_data().await? && !self.has_own_data().await?)
     }
 
-    /// The names of the objects below `folder`, except those that file managers leave there.
+    /// Returns the names of the objects below `folder`, except for junk files that the operating system or
+    /// a file manager has left there.
     async fn document_names(&self, folder: &str) -> Result<BTreeSet<String>, BucketError> {
         let names = if folder == keys::SPENT_PAYMENTS {
             self.objects().list_parsed(folder, |name, _| {
@@ -141,7 +148,7 @@ impl HostBucket {
 }
 
 impl ReferenceBilling {
-    /// Reads all funds and spent payments.
+    /// Reads all balances and credited payments that the protocol's reference implementation stored.
     pub async fn read(bucket: &HostBucket) -> Result<ReferenceBilling, BucketError> {
         let mut unreadable = Vec::new();
         let funds = bucket.read_documents(keys::FUNDS, parse_fund, &mut unreadable);
@@ -154,8 +161,8 @@ impl ReferenceBilling {
         })
     }
 
-    /// Returns the subscription id and the ledger key of the entry that imports each fund and each spent
-    /// payment.
+    /// Returns the subscription id and the key of each ledger entry that stands for an imported balance or
+    /// for an imported payment.
     pub fn ledger_keys(&self) -> impl Iterator<Item = (&SubscriptionId, &str)> {
         let payments = self.payments.iter().map(|(id, key)| (id, key.as_str()));
         self.funds
@@ -274,7 +281,7 @@ impl Migration {
         }
     }
 
-    /// Summarizes the data that was read from the reference host's bucket.
+    /// Summarizes the data that was read for the conversion.
     pub fn report(&self) -> MigrationReport {
         let funds = self.billing.funds.values();
         let unreadable: BTreeSet<_> = self
@@ -293,14 +300,15 @@ impl Migration {
         }
     }
 
-    /// Converts the bucket, after which the reference host cannot use it. `now` is in Unix seconds.
+    /// Converts the bucket to Holdfast's layout. The protocol's reference implementation cannot use the
+    /// bucket afterwards. `now` is in Unix seconds.
     ///
-    /// `database` is the database's current watermark. The bucket gets a later checkpoint, so the
+    /// `database` has the database's current checkpoint. The bucket gets a later checkpoint, so the
     /// database counts as rolled back and no host serves before the converted data is restored.
     ///
     /// # Errors
-    /// [`BucketError::InvalidDocument`], before any change, if an object was unreadable. After any
-    /// other error, read and write again.
+    /// [`BucketError::InvalidDocument`], before any change, if an object was unreadable. After any other
+    /// error, repeat both `Migration::read` and this call.
     pub async fn write(
         mut self,
         bucket: &HostBucket,
@@ -326,8 +334,8 @@ impl Migration {
             }
         }
         bucket.put(keys::MIGRATION, "{}").await?;
-        // Mark the reference host's store writers as this host's own, so that their objects can be
-        // adopted, compacted and deleted.
+        // Mark the store writers of the reference implementation as this host's own, so that their objects
+        // can be adopted, compacted and deleted.
         for_each(self.writers, |(space, writers)| async move {
             for writer in &writers {
                 bucket
@@ -358,7 +366,8 @@ impl Migration {
             bucket.put_ledger_entry(&id, &entry, secret).await
         })
         .await?;
-        // Write a heartbeat, so that a long delay until the host's first start counts as an outage.
+        // Record the current time as a heartbeat (the last time at which the host was running). A long
+        // delay until the host's first start then counts as an outage.
         bucket.put_heartbeat(now, secret, random()?).await?;
         bucket.require_recovery(database).await?;
         bucket.delete(keys::MIGRATION).await

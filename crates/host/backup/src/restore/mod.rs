@@ -1,4 +1,4 @@
-//! Restores a database that was lost or rolled back from the bucket (08 §15).
+//! Restores a lost or rolled-back database from the bucket (08 §15).
 //!
 //! [`Restore`] runs as `holdfast restore`, and at start-up if the database is older than the bucket.
 //! Every step can be repeated.
@@ -42,7 +42,8 @@ pub use unknown::{UnknownSpaceOutcome, listed_spaces, resolve_unknown_space};
 /// Rows written to the database in one step.
 const PAGE_SIZE: usize = 500;
 
-/// How often a process checks whether another one has finished the recovery.
+/// How often a starting process checks whether another process has finished recovering the database from a
+/// rollback.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 type Result<T, E = RestoreError> = std::result::Result<T, E>;
@@ -85,7 +86,8 @@ pub struct RestoreSummary {
     pub scheduled: u64,
     /// Spaces whose interrupted deletion will be resumed.
     pub deleting: u64,
-    /// Spaces that the operator removed after the database's state was saved. Their rows are kept.
+    /// The number of spaces that are no longer hosted because the bucket shows that the operator removed
+    /// them, which the outdated database did not know. Their rows are kept.
     pub released: u64,
     /// Subscriptions that the bucket has.
     pub subscriptions: u64,
@@ -93,15 +95,15 @@ pub struct RestoreSummary {
     pub restored_subscriptions: u64,
     /// Ledger entries that were missing from the database.
     pub ledger_entries: u64,
-    /// Space documents and host records in the bucket that cannot be read.
+    /// The number of metadata backups and host records in the bucket that cannot be read.
     pub unreadable: u64,
-    /// The contents of the bucket, if it was a reference host's. If any object is unreadable, the
-    /// bucket was not converted and nothing was restored.
+    /// A summary of the bucket's contents, if the protocol's reference implementation wrote the bucket. If
+    /// the summary lists unreadable objects, the bucket was not converted and nothing was restored.
     pub migration: Option<MigrationReport>,
 }
 
-/// Restores a database from its bucket. The fields are the two stores and the host settings that a
-/// restore needs.
+/// Restores a database from its bucket. Holds the database, the bucket and the host settings that a restore
+/// needs.
 pub struct Restore<'a> {
     /// The database to restore.
     pub store: &'a Store,
@@ -111,16 +113,17 @@ pub struct Restore<'a> {
     pub lease_ttl: Duration,
     /// The hosting policy that applies to the restored subscriptions.
     pub policy: Policy,
-    /// Derives the secret that decrypts the backups from the host key. Called only if there is something
-    /// to merge.
+    /// Reads the host key and derives from it the secret that decrypts the backups. Called only if the
+    /// bucket has to be converted or merged into the database.
     pub read_secret: Box<dyn Fn() -> Result<BucketSecret, SecretError> + Send + Sync + 'a>,
     /// Returns the current time, in seconds since 1970.
     pub clock: fn() -> u64,
 }
 
 impl Restore<'_> {
-    /// Converts a reference host's bucket, unless it has unreadable objects, and returns a report in both
-    /// cases. Returns `None` if the bucket needs no conversion.
+    /// Converts a bucket of the protocol's reference implementation to Holdfast's layout, and returns a
+    /// report of its contents. If the report lists unreadable objects, nothing was converted. Returns
+    /// `None` if the bucket needs no conversion.
     pub fn migrate(&self) -> BoxFuture<'_, Result<Option<MigrationReport>>> {
         Box::pin(async move {
             if !self.bucket.needs_migration().await? {
@@ -151,8 +154,8 @@ impl Restore<'_> {
             loop {
                 let status = bucket.checkpoint_status(store).await?;
                 let watermark = status.watermark();
-                // Also recover if a damaged checkpoint could hide a rollback. Unlike a running host, a
-                // starting host cannot rule a rollback out.
+                // Also recover if a damaged checkpoint object could hide a rollback. A running host would
+                // have noticed a rollback, but a starting host has only the checkpoints as evidence.
                 if !status.needs_recovery() && !status.may_hide_rollback() {
                     status.repair_slots(bucket).await?;
                     store.detector().arm(watermark);
@@ -162,7 +165,7 @@ impl Restore<'_> {
                     status.begin_recovery(store).await?;
                     continue;
                 }
-                // The first shard's lease elects the process that recovers.
+                // Only one process may run the recovery: the one that acquires the lease of shard 0.
                 let first = store.acquire_lease(Shard(0), holder, self.lease_ttl);
                 let AcquireOutcome::Acquired(first) = first.await? else {
                     tokio::time::sleep(POLL_INTERVAL).await;

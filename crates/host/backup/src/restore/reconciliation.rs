@@ -9,8 +9,9 @@ use store::{Lease, SegmentKey, SegmentReplacement, Store};
 use crate::error::{BackupError, BucketError};
 use crate::host_bucket::HostBucket;
 
-/// Drops the rows of the `unlisted` segments that are confirmed missing from the bucket. Their
-/// versions are queued for another flush, unless a remaining segment contains them.
+/// `unlisted` has the segments that the database records but that a listing of the bucket did not show.
+/// Deletes the row of each one that a direct request confirms to be missing. Its versions are queued for
+/// another flush, unless a remaining segment contains them.
 pub async fn forget_missing_segments(
     store: &Store,
     bucket: &HostBucket,

@@ -24,8 +24,8 @@ pub struct RestoredRecords {
 /// Restores and applies the operators' decisions. Call this before merging the spaces, so that no
 /// suspended space is served and no erased space is restored.
 pub(super) async fn restore_decisions(records: &Records<'_>) -> Result<(), BackupError> {
-    // Resetting the reviews also marks the restore as running. Until it ends, a restored suspension does
-    // not pause the affected carry space.
+    // Resetting the reviews also records in the database that a restore is running. While a restore is
+    // running, restoring a suspension does not pause the carry space of the suspended account.
     records.store.reset_reviews().await?;
     // End all operator sessions, because a rollback revives the sessions that had been ended.
     records.store.end_sessions(None).await?;
@@ -46,15 +46,16 @@ pub async fn restore_records(
     now: u64,
 ) -> Result<RestoredRecords, BackupError> {
     if policy.free_tier.is_some() {
-        // The restored accounts get a grace period if the host next starts without the free tier.
+        // Record that the free tier is on. If the host is next started without the free tier, the restored
+        // accounts then get a grace period.
         store.record_free_tier(true, now).await?;
     }
     store.reset_reviews().await?;
     if store.milestone(Milestone::Heartbeat).await?.is_none()
         && let Some(heartbeat) = bucket.heartbeat(secret).await?
     {
-        // Restore the time at which the host last ran. Balances are computed as of that time until the
-        // outage since then has been recorded.
+        // Restore the time at which the host last ran. The time since then is an outage. Until the host has
+        // recorded that outage, balances are computed as of the restored time.
         store.set_milestone(Milestone::Heartbeat, heartbeat).await?;
     }
     let records = Records {

@@ -38,7 +38,7 @@ pub struct RehearsalReport {
     pub ledger_entries: u64,
     /// Reminder addresses that can be decrypted.
     pub recipients: u64,
-    /// Space documents and host records that are damaged or have a newer format.
+    /// The number of metadata backups and host records that are damaged or have a newer format.
     pub unreadable_documents: u64,
     /// Segments that are damaged or have a newer format.
     pub unreadable_segments: u64,
@@ -49,8 +49,9 @@ pub struct RehearsalReport {
     /// Spaces without any readable version. Either their segments were lost, or nothing was ever written
     /// to them.
     pub empty_spaces: u64,
-    /// Spaces that have a writer marker but no metadata backup, because they are retained or the backup
-    /// was lost. Such a space is restored when it is hosted again. The other counts include its data.
+    /// The number of spaces that have a writer marker but no metadata backup. Either the space is retained,
+    /// or its metadata backup was lost. Such a space is restored when it is hosted again. This report's
+    /// counts of versions and files include these spaces.
     pub unlisted_spaces: u64,
 }
 
@@ -131,7 +132,8 @@ impl HostBucket {
                 break;
             }
         }
-        // A file without its chunk list or its content may still be uploading.
+        // Skip a file that lacks its chunk list or its content, because its upload may still be in
+        // progress.
         let listed = self.list_files(space).await?;
         for file in listed.iter().filter(|file| file.has_list && file.size > 0) {
             referenced.remove(&file.location.file);

@@ -13,7 +13,8 @@ use crate::metadata::Writers;
 /// What [`resolve_unknown_space`] did.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UnknownSpaceOutcome {
-    /// Nothing was changed, because the space is retained only in the bucket or the listing was stale.
+    /// Nothing was changed. For example, the space has no metadata backup because it is only retained, or
+    /// the listing that showed the space was stale.
     Unchanged,
     /// The space was scheduled for restore.
     Restoring,

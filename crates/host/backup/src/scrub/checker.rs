@@ -23,7 +23,7 @@ pub(super) struct VersionChecker {
     /// Judges versions against the space's access history. `None` if that history is corrupt or too long
     /// to replay, in which case access is not checked.
     judge: Option<Mutex<Judge>>,
-    /// A pool that grows on demand to one validator per thread.
+    /// A pool of idle validators. It grows on demand, up to one validator per thread.
     validators: Mutex<Vec<Validator>>,
 }
 

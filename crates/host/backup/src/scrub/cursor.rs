@@ -11,8 +11,9 @@ use super::repair::RepairOutcome;
 use super::report::{InconsistencyKind, ScrubReport};
 use super::{CompletedChecks, ScrubPosition};
 
-/// The maximum number of passes in one scrub. It allows for a rebuild, a restore, a repair of the bucket
-/// and a final check. Anything that remains is left to the next scrub.
+/// The maximum number of passes over a space in one scrub. That is enough for one pass each to trigger a
+/// rebuild, a restore and a repair of the bucket, and for a final check. Any remaining damage is left to
+/// the next scrub.
 const MAX_PASSES: u32 = 5;
 
 /// The state of an unfinished scrub. The default is the start of the first pass.
@@ -30,7 +31,8 @@ pub struct ScrubCursor {
     /// Whether this pass has found that the space may lack versions, so that its quarantined copies must
     /// be kept.
     needs_copies: bool,
-    /// The checks that this pass can skip, because the preceding survey made them.
+    /// The checks that this pass can skip, because they were made when the space's objects were listed
+    /// before the scrub (see `survey_space`).
     checked: CompletedChecks,
 }
 
@@ -56,7 +58,8 @@ impl ScrubCursor {
         self.position
     }
 
-    /// Returns the checks that this pass can skip, because a survey made them.
+    /// Returns the checks that this pass can skip, because they were made when the space's objects were
+    /// listed before the scrub (see `survey_space`).
     pub fn checked(&self) -> CompletedChecks {
         self.checked
     }
@@ -72,8 +75,9 @@ impl ScrubCursor {
         self.passes + 1 >= MAX_PASSES
     }
 
-    /// Records the findings of one slice and the outcome of their repair, and moves to the next slice or
-    /// pass. Returns false if the scrub has ended.
+    /// Records the findings of one slice (a bounded part of a pass over the space) and the outcome of their
+    /// repair. Then moves the cursor to the next slice, or to a new pass. Returns false if the scrub has
+    /// ended.
     pub fn advance(&mut self, report: &ScrubReport, repair: RepairOutcome) -> bool {
         self.current.add(report);
         self.needs_copies |= report

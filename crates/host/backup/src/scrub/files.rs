@@ -82,7 +82,8 @@ impl Scrubber<'_> {
                 RepairSource::Bucket,
             ),
         };
-        // The file may have been deleted or replaced concurrently.
+        // Report the inconsistency only if the file's row is unchanged, because the file may have been
+        // deleted or replaced during the check.
         let from = Bound::Included(file.file_ref.id);
         if self.store.next_kept_file(self.space, from).await? == Some(kept) {
             self.report.add(kind, source);
@@ -145,7 +146,8 @@ impl Scrubber<'_> {
                 );
             }
         }
-        // A file without its chunk list may still be uploading.
+        // Report the files that the database does not know. Skip a file without a chunk list, because its
+        // upload may still be in progress.
         for file in listed.iter().filter(|file| file.has_list && only.is_none()) {
             if !store.knows_file(space, &file.location.file).await? {
                 self.report.orphaned_files.push(file.to_stored());

@@ -49,7 +49,7 @@ impl Findings {
         self.counts.values().flat_map(BTreeMap::values).sum()
     }
 
-    /// Adds the inconsistencies of one slice.
+    /// Adds the inconsistencies in `report` to the counts, and lists the first few of each kind.
     pub fn add(&mut self, report: &ScrubReport) {
         for found in &report.inconsistencies {
             let by_source = self
@@ -66,8 +66,8 @@ impl Findings {
         }
     }
 
-    /// Adds the findings of a `later` pass, but only the kinds of difference that are new. For the other
-    /// kinds, the later pass may have found the same differences again.
+    /// Adds the findings of a `later` scrub pass, but only for the kinds of difference that `self` does not
+    /// have yet. The other kinds are skipped because the same differences could be counted twice.
     pub(super) fn merge(&mut self, later: &Findings) {
         let new = later
             .differences

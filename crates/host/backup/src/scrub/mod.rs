@@ -40,7 +40,7 @@ pub use report::{
 };
 pub use survey::{CompletedChecks, Survey, survey_space};
 
-/// The cost in bytes that the throttle charges for one request or one signature check; see
+/// The number of bytes that a scrub's rate limit charges for one request or one signature check; see
 /// [`ScrubThrottle::bytes_per_second`].
 const REQUEST_BYTES: u64 = 64 << 10;
 
@@ -51,14 +51,15 @@ pub enum ScrubPosition {
     /// Checks the space's row, its counters, its metadata backup and its store writers.
     #[default]
     Metadata,
-    /// Checks the versions and sums of the first collection whose number is at least the first field. The
-    /// second field is the timestamp and id of the run to start at, or `None` for the collection's first
-    /// run.
+    /// Checks the versions and sums of one collection. The first field is a collection number: the step
+    /// takes the first collection with at least that number. The second field is the timestamp and id at
+    /// which the first run to check starts, or `None` to start at the beginning of the collection.
     Versions(i64, Option<(u64, [u8; 32])>),
-    /// Looks for versions that exist only in unrecorded segments or quarantined copies.
+    /// Looks for versions that the space lacks, but that exist in its quarantined rows or in segments that
+    /// the database does not record.
     Unrestored,
-    /// Checks that each version is recorded for a segment or waiting for a flush, starting after this
-    /// version id.
+    /// Checks that the database either lists each version in a segment or has queued it for a flush. The
+    /// check starts after this version id, or at the first version for `None`.
     Coverage(Option<[u8; 32]>),
     /// Checks the first recorded segment at or after this store writer and counter.
     Segments(WriterId, u64),
@@ -96,13 +97,14 @@ pub struct ScrubThrottle {
     pub threads: usize,
     /// The rate limit for reads. Each request and each signature check counts as an additional 64 KiB.
     pub bytes_per_second: u64,
-    /// The budget of one slice, in bytes as counted for `bytes_per_second`. The slice ends after the step
-    /// that uses up the budget.
+    /// The amount of work that one call of `Scrubber::slice` may do, in bytes as counted for
+    /// `bytes_per_second`. The call returns after the check that uses up this budget.
     pub slice_bytes: u64,
 }
 
 impl ScrubThrottle {
-    /// Returns a throttle that uses all cores and never sleeps. Each slice covers about 60,000 versions.
+    /// Returns a throttle that uses all cores and never sleeps. With it, one call of `Scrubber::slice`
+    /// checks about 60,000 versions.
     pub fn unlimited() -> ScrubThrottle {
         ScrubThrottle {
             threads: std::thread::available_parallelism().map_or(1, usize::from),
@@ -119,7 +121,8 @@ pub struct Scrubber<'a> {
     space: &'a ContentId,
     throttle: ScrubThrottle,
     started_at: Instant,
-    /// The work done so far, in the unit of [`ScrubThrottle::bytes_per_second`].
+    /// The work done so far: the bytes read, plus a fixed charge for each request and signature check. See
+    /// [`ScrubThrottle::bytes_per_second`].
     cost: u64,
     /// Validates versions. It is loaded on first use, because loading replays the access history.
     checker: Option<Arc<VersionChecker>>,
@@ -129,7 +132,7 @@ pub struct Scrubber<'a> {
 }
 
 impl<'a> Scrubber<'a> {
-    /// Prepares a slice. Nothing is read yet.
+    /// Creates a scrubber for one slice (a bounded part) of the scrub of `space`. Reads nothing yet.
     pub fn new(
         store: &'a Store,
         bucket: &'a HostBucket,
@@ -149,14 +152,15 @@ impl<'a> Scrubber<'a> {
         }
     }
 
-    /// Makes the slice skip the checks that a [survey](survey_space) has already made, which saves their
-    /// listings.
+    /// Makes the scrubber skip the checks in `checked`, which [`survey_space`] has already made. This
+    /// avoids listing the same objects again.
     pub fn after_survey(self, checked: CompletedChecks) -> Scrubber<'a> {
         Scrubber { checked, ..self }
     }
 
-    /// Scrubs from `position` until [`ScrubThrottle::slice_bytes`] are used up; see
-    /// [`ScrubReport::next`]. Returns `None` if the host does not keep the space.
+    /// Scrubs from `position` until the budget of [`ScrubThrottle::slice_bytes`] is used up.
+    /// [`ScrubReport::next`] says where to continue. Returns `None` if the space is not hosted, suspended
+    /// or retained.
     ///
     /// # Errors
     /// The store or the bucket as a whole failed.
@@ -206,8 +210,8 @@ impl<'a> Scrubber<'a> {
         Ok(report)
     }
 
-    /// Runs the step at `position`. If the step finds anything, runs it again and keeps only the findings
-    /// of both runs, because a concurrent write can look like an inconsistency.
+    /// Runs the check at `position`. If it finds anything, runs it again and keeps only the findings that
+    /// occurred both times, because a concurrent write can look like an inconsistency.
     async fn confirmed_step(
         &mut self,
         position: ScrubPosition,
@@ -286,8 +290,8 @@ impl<'a> Scrubber<'a> {
     }
 }
 
-/// Scrubs a whole space in one slice, without a rate limit, and collects all findings in memory. The
-/// result and the errors are those of [`Scrubber::slice`].
+/// Scrubs a whole space in one call, without a rate limit, and collects all findings in memory. The result
+/// and the errors are those of [`Scrubber::slice`].
 pub async fn scrub_space(
     store: &Store,
     bucket: &HostBucket,

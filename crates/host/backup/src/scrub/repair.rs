@@ -97,14 +97,16 @@ impl Repair<'_> {
         Ok(outcome)
     }
 
-    /// Queues files that no version references for deletion after the usual delay. Call it only after a
-    /// pass that found nothing, because a missing version may reference any file.
+    /// Queues `files`, which no version references, for deletion after the same delay as any other
+    /// unreferenced file. Call this only after a scrub pass that found no inconsistency. If the database
+    /// had lost a version, that version might reference one of the files.
     ///
     /// # Errors
     /// The store failed, or the lease has expired.
     pub async fn drop_orphans(&self, files: &[StoredFile]) -> Result<(), StoreError> {
         for file in files {
-            // Recording an unreferenced file marks it as dropped.
+            // Record the file as uploaded. Because no version references the file, the database then queues
+            // it for deletion.
             self.store
                 .finish_file_upload(self.lease, self.space, &file.file_ref, file.writer)
                 .await?;
@@ -185,8 +187,8 @@ impl Repair<'_> {
             by_operator: row.by_operator,
         };
         bucket.write_metadata(&metadata, row.is_referenced).await?;
-        // Queue the backup for the metadata job as well. Unlike this repair, the job handles a write that
-        // races with a change of the shard's owner.
+        // Also queue the space for the background job that backs up metadata. The write above could race
+        // with a change of the shard's owner, and only that job handles such a race.
         Ok(store.mark_metadata_backed_up(lease, space, 0).await?)
     }
 

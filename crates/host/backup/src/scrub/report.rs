@@ -6,14 +6,15 @@ use store::{SegmentKey, StoredFile};
 use super::ScrubPosition;
 use crate::keys::WriterId;
 
-/// The result of one slice of a scrub.
+/// The result of one slice of a scrub, that is, of the checks that one call of `Scrubber::slice` made.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ScrubReport {
     /// Stored versions checked.
     pub versions: u64,
     /// Recorded segments read.
     pub segments: u64,
-    /// Unrecorded segments whose versions are all in the store. Compaction deletes them.
+    /// The number of segments that the database does not record, but whose versions it all has. Compaction
+    /// deletes them.
     pub redundant_segments: u64,
     /// Stored files read.
     pub files: u64,
@@ -26,7 +27,7 @@ pub struct ScrubReport {
     pub inconsistencies: Vec<Inconsistency>,
     /// Whether the space was skipped because it is waiting to be restored.
     pub is_restore_pending: bool,
-    /// Where the next slice begins. `None` if the pass is complete.
+    /// The position at which the scrub continues. `None` if this pass over the space is complete.
     pub next: Option<ScrubPosition>,
 }
 
@@ -96,7 +97,7 @@ pub enum InconsistencyKind {
     },
     /// The version supersedes the one that the database records as its record's current version.
     Head { version: ContentId },
-    /// The version is recorded for a segment but missing from the store.
+    /// The database lists the version in a segment, but does not have the version itself.
     NotInStore { version: ContentId },
     /// No segment has an identical copy of the version, and it is not waiting for a flush.
     NotInBucket { version: ContentId },
@@ -112,7 +113,7 @@ pub enum InconsistencyKind {
     DeletedWriter { writer: WriterId },
     /// The bucket has the space, but the database had no row for it.
     MissingSpace,
-    /// A quarantined copy has an intact version that the space lacks.
+    /// The rows that were quarantined before a rebuild contain an intact version that the space now lacks.
     Quarantined,
     /// The space has fewer versions than it had before a rebuild, according to its quarantined copy.
     LostVersions,

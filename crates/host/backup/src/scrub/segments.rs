@@ -21,7 +21,8 @@ use crate::segments::{SegmentEntry, UnrecordedSegments, encode_version, unrecord
 /// Ids per store query.
 const PAGE_SIZE: usize = 10_000;
 
-/// The number of pages of version ids that one coverage step holds in memory. They take about 20 MB.
+/// The number of pages of version ids that one call of `check_coverage` holds in memory. They take about 20
+/// MB.
 const COVERAGE_PAGES: usize = 25;
 
 /// The result of comparing a segment in the bucket with the versions that the database lists for it.
@@ -34,8 +35,8 @@ pub(super) struct SegmentComparison {
     pub(super) absent: HashSet<ContentId>,
     /// The versions listed for the segment whose database rows are damaged.
     pub(super) damaged: HashSet<ContentId>,
-    /// The versions that the segment backs up: its copy has everything that the database row has, or is
-    /// valid if there is no intact row.
+    /// The versions of which the segment has a sufficient copy. If the version's database row is intact,
+    /// the copy must have everything that the row has. Otherwise the copy must pass validation.
     pub(super) backed_up: HashSet<ContentId>,
 }
 
@@ -57,9 +58,10 @@ impl Scrubber<'_> {
             .await?;
         let mut unbacked = &found.intact - &found.backed_up;
         self.remove_unflushed(&mut unbacked).await?;
-        // Search the other segments for copies, unless this segment is faulty and can be replaced: then
-        // writing its versions again is cheaper. An intact segment fails to back up a version if it has a
-        // stub whose body arrived later.
+        // Search the other segments for copies of the versions that this segment does not back up. Skip the
+        // search if this segment is faulty and can be replaced, because writing its versions again is
+        // cheaper. Even an intact segment can fail to back up a version: it may have only a stub, if the
+        // body arrived after the flush.
         if found.fault.is_none() || !lost.is_empty() {
             self.remove_backed_up(&mut unbacked, |other| *other != key)
                 .await?;
@@ -135,7 +137,8 @@ impl Scrubber<'_> {
         Ok(after.map(|id| ScrubPosition::Coverage(Some(*id.digest()))))
     }
 
-    /// Finds the versions that only unrecorded segments or quarantined copies have.
+    /// Reports versions that the space lacks, but that exist in its quarantined rows or in segments that
+    /// the database does not record.
     pub(super) async fn check_unrestored(&mut self, row: &KeptSpace) -> Result<(), BackupError> {
         let store = self.store;
         let space = self.space;
@@ -157,8 +160,9 @@ impl Scrubber<'_> {
                 .add(InconsistencyKind::SegmentNotInStore { segment }, source);
         }
         for segment in unrecorded.unreadable {
-            // The segment can be replaced only if a row from before a rebuild lists its versions, and the
-            // database has all of them intact.
+            // An unreadable segment can be replaced only if its contents are known and still available. So
+            // a segment row from before a rebuild must list its versions, and the database must have all of
+            // them intact.
             let mut source = RepairSource::Devices;
             if let Some(former) = store.segment_row(space, &segment).await? {
                 let found = self.compare(&former).await?;
@@ -326,7 +330,8 @@ fn is_backup_of(copy: &Version, stored: &StoredVersion) -> bool {
         return false;
     }
     let Some(body) = &stored.body else {
-        // The version may have been superseded since the flush.
+        // The database has only a stub, so any copy is sufficient. The copy may still have a body, if the
+        // version was superseded after the flush.
         return true;
     };
     parts.body.as_ref() == Some(body)

@@ -24,15 +24,16 @@ pub struct Survey {
     pub checked: CompletedChecks,
 }
 
-/// The checks that a space has passed in a survey, and that the following scrub can therefore skip. The
-/// default skips nothing.
+/// The checks that a space passed when `survey_space` listed its objects, and that the following scrub can
+/// therefore skip. The default skips nothing.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub struct CompletedChecks {
-    /// Whether the survey found a marker for every store writer that has segments.
+    /// Whether `survey_space` found a writer marker for every store writer that has segments.
     pub(super) markers: bool,
-    /// Whether every segment that the survey listed has a database row.
+    /// Whether every segment that `survey_space` listed has a database row.
     pub(super) segments: bool,
-    /// Whether the scrub can skip listing files: the space references none, and the survey reported none.
+    /// Whether the scrub can skip listing the space's files. True if the space references no files, and
+    /// `survey_space` either found none or did not look.
     pub(super) files: bool,
 }
 

@@ -28,8 +28,9 @@ const RUNS_PER_QUERY: usize = 10_000;
 const PAGE_VERSIONS: usize = 500;
 const PAGE_BYTES: usize = 4 << 20;
 
-/// Access is checked only if the access history is no larger than the slice's byte budget divided by this
-/// number, because every slice must replay the history again.
+/// A scrub checks versions against the access history only if the history's size is at most
+/// `ScrubThrottle::slice_bytes` divided by this number. The limit exists because every call of
+/// `Scrubber::slice` must replay the history again.
 const HISTORY_BUDGET_DIVISOR: u64 = 32;
 
 impl Scrubber<'_> {
@@ -57,7 +58,8 @@ impl Scrubber<'_> {
             .take(count)
             .enumerate()
             .map(|(index, run)| Span {
-                // Items that sort before every run belong to the first.
+                // Leave the start of the collection's first run open, because any items that sort before
+                // all runs belong to that run.
                 from: (index > 0 || from.is_some()).then_some(run.0),
                 to: ends(&runs, index),
             });

@@ -24,11 +24,12 @@ use crate::metadata::ensure_marked_writer;
 /// Small segments are merged once there are this many.
 const MERGE_THRESHOLD: usize = 8;
 
-/// The size of one step, in full segments. A step rewrites at least one segment.
+/// The amount of data that one compaction step rewrites, as a multiple of the target segment size. A step
+/// always rewrites at least one segment, however large.
 const SEGMENTS_PER_STEP: u64 = 32;
 
-/// The minimum age of a writer marker before it may be deleted. Until then, a paused process could still
-/// write a segment as that store writer.
+/// The minimum age of a writer marker before it may be deleted. Until then, a process that was frozen could
+/// resume and write another segment as that store writer.
 const MARKER_RETENTION_SECS: u64 = 86_400;
 
 /// The result of one compaction step.
@@ -49,8 +50,8 @@ pub struct Compaction {
     space: ContentId,
     lease: Lease,
     steps: VecDeque<Vec<SegmentRow>>,
-    /// The versions that were removed or lost their bodies. Once all steps are done, no segment contains
-    /// the dropped data.
+    /// The versions that were removed from the database or reduced to stubs. Once the compaction is
+    /// complete, no segment contains the removed versions or bodies.
     dropped: Vec<ContentId>,
     /// Store writers without objects, whose markers may be deleted.
     idle_writers: Vec<WriterId>,
@@ -66,9 +67,10 @@ impl Compaction {
     /// Selects the segments to rewrite: small ones, missing ones, and those that contain a dropped
     /// body or version. Only the host's own segments are considered. `now` is in Unix seconds.
     ///
-    /// The bucket is listed only if it [may differ](Store::needs_listing) from the rows. The plan then
-    /// includes the segments that an earlier lease term wrote but failed to record. An unrecorded segment
-    /// with data that the database lacks is left alone, because the database may have been rolled back.
+    /// The bucket is listed only if its contents [may differ](Store::needs_listing) from the database's
+    /// segment rows. After a listing, the plan also includes the segments that were written in an earlier
+    /// lease term but never recorded. An unrecorded segment with data that the database lacks is left
+    /// alone, because the database may have been rolled back.
     pub async fn plan(
         store: &Store,
         bucket: &HostBucket,
@@ -182,7 +184,8 @@ impl Compaction {
                 new.push(row.await?);
             }
             stats.written = new.len() as u64;
-            // An interrupted compaction may already have written an identical segment.
+            // An interrupted compaction may already have written a segment that is identical to a new one.
+            // Both have the same key, so that old segment must not be deleted.
             let is_new = |old: &SegmentKey| new.iter().any(|new| SegmentKey::from(new) == *old);
             replacement = SegmentReplacement {
                 old: old
@@ -256,7 +259,7 @@ fn split_into_steps(segments: Vec<SegmentRow>, max_step_bytes: u64) -> Vec<Vec<S
     steps
 }
 
-/// Packs the stored form of the versions in `old` into new segments.
+/// Reads the versions that the `old` segments list from the database, and packs them into new segments.
 async fn repack(
     store: &Store,
     space: &ContentId,
@@ -273,7 +276,8 @@ async fn repack(
         while !batch.is_empty() {
             let versions = store.versions(space, batch, segment_bytes).await?;
             if versions.iter().any(StoredVersion::is_damaged) {
-                // The old segment may have the only intact copy.
+                // Fail the compaction, because the old segment may have the only intact copy of the damaged
+                // version.
                 return Err(StoreError::Corrupt(
                     "a stored version is damaged".to_owned(),
                 ));

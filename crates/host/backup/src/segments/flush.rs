@@ -34,9 +34,9 @@ pub struct FlushStats {
 /// `new_writer_id` is 16 random bytes, used if the term has no store writer yet. `now` is in Unix
 /// seconds.
 ///
-/// The segment is recorded in the store after it is written, so a crash in between loses nothing.
-/// The retry reuses the name if the versions and the term are unchanged. Otherwise it creates a
-/// harmless duplicate, which compaction removes.
+/// The segment is recorded in the database only after it is uploaded, so a crash in between loses nothing.
+/// The retry writes to the same object name if the versions and the lease term are unchanged. Otherwise it
+/// creates a harmless duplicate, which compaction removes.
 pub async fn flush_space(
     store: &Store,
     bucket: &HostBucket,
@@ -109,9 +109,9 @@ impl PendingSegment {
 
 /// Uploads a segment and returns the row that the caller must record.
 ///
-/// The segment is queued for deletion in the database before the upload, and stays queued until the row
-/// is recorded. Otherwise an upload that takes effect but reports a failure could leave an object that is
-/// never deleted, if listings lag.
+/// Before the upload, the segment is queued for deletion in the database. Recording the row removes it from
+/// that queue. This covers an upload that takes effect but reports a failure: a lagging listing could miss
+/// its object, which would then never be deleted.
 pub(super) async fn upload_segment(
     store: &Store,
     bucket: &HostBucket,

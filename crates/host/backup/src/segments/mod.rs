@@ -43,7 +43,8 @@ pub struct ListedSegment {
     pub name: SegmentName,
     /// Size in bytes.
     pub bytes: u64,
-    /// Modification time in Unix seconds, as reported by the bucket. Use only to order reads.
+    /// The modification time in Unix seconds, as reported by the bucket. Use it only to choose the order in
+    /// which segments are read.
     pub modified_at: i64,
 }
 
