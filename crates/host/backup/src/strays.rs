@@ -1,7 +1,8 @@
 //! Finds the objects whose names are not part of the bucket's layout (08 §14.1).
 //!
-//! The host's listings skip such objects. Skipping is right for another program's file, but one of the
-//! host's objects that was renamed while the bucket was copied would be lost without notice.
+//! When the host lists the bucket, it skips objects with such names. That is right for another program's
+//! file. However, a copy of the bucket may have renamed one of the host's own objects, and a restore would
+//! then silently miss that object.
 
 use bucket::possible_keys;
 use futures::TryStreamExt;
@@ -38,8 +39,9 @@ const LISTED_FOLDERS: [&str; 11] = [
     keys::REFERENCE_REMINDERS,
 ];
 
-/// The names directly below `host/` that are not in [`LISTED_FOLDERS`], including the reference host's. A
-/// restore parses no names inside these folders, so any name there is accepted.
+/// The valid names directly below `host/` other than those in [`LISTED_FOLDERS`]. Some are written by the
+/// protocol's reference implementation of a host. A restore parses no names inside these folders, so any
+/// name inside them is accepted.
 const OTHER_HOST_NAMES: [&str; 11] = [
     "owner.json",
     "account.json",
@@ -66,15 +68,16 @@ pub enum StrayScope {
     Bucket,
 }
 
-/// The objects whose names are not part of the layout.
+/// The objects in the bucket whose names do not follow the host's naming scheme.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Strays {
     /// Objects that resemble the host's own. A restore would miss their contents.
     pub misnamed: NameSample,
     /// Other programs' objects, which are harmless.
     pub unrelated: NameSample,
-    /// Folders that contain a newer copy of this host's bucket. `cp -r` creates one if its target
-    /// exists. Their objects count as unrelated.
+    /// Folders inside the bucket that contain a newer copy of the same host's bucket. `cp -r` creates such
+    /// a nested copy if its target directory exists. The objects in these folders are counted in
+    /// `unrelated`.
     pub newer_copies: NameSample,
 }
 
@@ -83,7 +86,8 @@ pub struct Strays {
 pub struct NameSample {
     /// The number of objects.
     pub count: u64,
-    /// Up to 20 names, as the storage has them. They may identify tenants: do not log them.
+    /// The names of up to 20 of the objects, exactly as the storage backend lists them. The names may
+    /// identify tenants, so do not log them.
     pub names: Vec<String>,
 }
 
@@ -97,8 +101,9 @@ impl NameSample {
 }
 
 impl HostBucket {
-    /// Lists `scope` and reports its stray objects. Reads objects only if another bucket is nested in
-    /// this one.
+    /// Lists the part of the bucket that `scope` selects, and reports the objects whose names do not
+    /// follow the host's naming scheme. Reads the contents of objects only if the listing finds a copy of
+    /// a bucket nested inside this bucket.
     ///
     /// # Errors
     /// The bucket failed.
@@ -130,12 +135,14 @@ impl HostBucket {
         Ok(strays)
     }
 
-    /// Whether the keys that start with `prefix` are a later state of this bucket. Another host's bucket
-    /// or an older snapshot has nothing that a restore needs.
+    /// Returns `true` if the folder `prefix` holds a copy of this host's bucket with a later checkpoint
+    /// than the bucket itself has. Returns `false` for another host's bucket or an older copy, because
+    /// neither has anything that a restore needs.
     async fn is_newer_copy(&self, prefix: &str) -> Result<bool, BucketError> {
         let key = format!("{prefix}{}", keys::OWNER_KEY);
         let nested = self.get_confirmed(&key, decode_with_checksum::<OwnerRecord>);
-        // Another host's objects need not be readable with this host's permissions.
+        // Treat a failed read as "not a newer copy". The nested bucket may belong to another host, whose
+        // objects this host may have no permission to read.
         let Ok(ReadOutcome::Valid(nested)) = nested.await else {
             return Ok(false);
         };
@@ -154,7 +161,8 @@ enum Class {
 }
 
 fn classify(name: &str, size: u64) -> Class {
-    // A copy of a folder includes the directories in which writes are staged (05 §14.3).
+    // A folder that serves as a bucket stages its writes in `.tmp` directories (05 §14.3). Copying the
+    // folder copies those directories too, so their contents are not strays.
     let is_temporary = name.split('/').any(|part| part.ends_with(".tmp"));
     // Some storages and tools represent a directory by an empty object.
     let is_directory = size == 0 && !file_name(name).contains('.');
@@ -171,8 +179,9 @@ fn classify(name: &str, size: u64) -> Class {
     }
 }
 
-/// Whether a file manager or a file system created this object, such as `.DS_Store` or a thumbnail in
-/// `@eaDir`. Such a name may contain the name of one of the host's objects.
+/// Whether a file manager or a file system created the object `name`, such as `.DS_Store` or a thumbnail
+/// in `@eaDir`. The name of such an object may include the name of one of the host's objects, and must not
+/// be mistaken for a renamed object.
 pub(crate) fn is_left_by_system(name: &str) -> bool {
     name.split('/').any(|part| {
         part.starts_with(['.', '@']) || matches!(part, "lost+found" | "Thumbs.db" | "desktop.ini")
@@ -195,7 +204,8 @@ fn is_in_layout(key: &str) -> bool {
         [space, writer, name] => {
             is_space(space) && is_writer(writer) && SegmentName::parse(name).is_some()
         }
-        // An unpacked archive is a valid bucket.
+        // Accept an archive's constitutions and manifest too, because an unpacked archive can serve as a
+        // bucket.
         [space, keys::ARCHIVE_CONSTITUTION] => is_space(space),
         [keys::ARCHIVE_MANIFEST] => true,
         _ => false,
@@ -224,8 +234,9 @@ fn split_listed_folder(key: &str) -> Option<(&'static str, &str)> {
     folders.find_map(|folder| Some((folder, below(key, folder)?)))
 }
 
-/// Whether `name` would be part of the layout if a folder such as `files (1)/` or `files/files/` were
-/// `files/`. Tools make such folders when the target of a copy exists.
+/// Whether `name` is a valid object name except that its top folder was renamed or nested, as in
+/// `files (1)/` or `files/files/` instead of `files/`. Copy tools create such folders when the target
+/// already exists.
 fn is_in_renamed_folder(name: &str) -> bool {
     let Some((first, rest)) = name.split_once('/') else {
         return false;
@@ -259,8 +270,9 @@ fn resembles_layout(name: &str) -> bool {
         .split('.')
         .skip(1)
         .any(|extension| (EXTENSIONS.iter()).any(|known| extension.starts_with(known)));
-    // Inside the folder of one record or store writer, a name need not have an id. Ledger entries and
-    // files have no extension.
+    // In the subfolder of one host record or store writer, the host's file names need not contain an id.
+    // There, a name looks like the host's if it has a known extension, or no extension, as is the case for
+    // ledger entries and stored files.
     let is_nested = relative.contains('/');
     resembles_id(file) || (is_nested && (has_extension || !file.contains('.')))
 }

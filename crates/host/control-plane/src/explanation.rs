@@ -11,7 +11,8 @@ use store::{Store, StoreError, limits_report, remaining_quota};
 /// The maximum number of pending files in an overview.
 const MAX_LISTED_FILES: usize = 100;
 
-/// An explanation mentions a limit that a payer reached at most this long ago.
+/// For how many seconds after a payer reached a limit the explanation of its space still mentions that
+/// fact.
 const RECENT_LIMIT_SECONDS: u64 = 24 * 60 * 60;
 
 /// Why a space cannot be explained.
@@ -20,7 +21,8 @@ pub enum ExplainError {
     /// The space is unknown, suspended or only retained.
     #[error("the space is not hosted here")]
     NotHosted,
-    /// The named part of the space cannot be decoded.
+    /// Some stored data of the space cannot be decoded. The string says which data, such as "the access
+    /// history".
     #[error("{0} is damaged; run `holdfast verify`")]
     Damaged(String),
     /// The database failed.
@@ -28,7 +30,7 @@ pub enum ExplainError {
     Store(#[from] StoreError),
 }
 
-/// The workers' limits per space.
+/// The limits on memory and file storage that workers apply to each space.
 #[derive(Clone, Copy, Debug)]
 pub struct SpaceLimits {
     /// The memory that an open space may use, in bytes.
@@ -90,9 +92,9 @@ impl StoredSpace<'_> {
         )))
     }
 
-    /// Returns a message that refers to `admin limited`, if any payer of the space was slowed or
-    /// refused in the last day. The result comes from the workers' records, so it does not depend on
-    /// this process's settings.
+    /// Returns a message for the operator if a limit slowed or refused any payer of the space in the last
+    /// day, and `None` otherwise. The message points to `holdfast admin limited`. The result comes from
+    /// what the workers recorded, so it does not depend on this process's settings.
     pub async fn recent_limit(&self, now: u64) -> Result<Option<String>, ExplainError> {
         for payer in self.store.payers(&self.space).await? {
             let hits = self.store.recent_usage(&payer.subscription.id).await?.hits;
@@ -104,7 +106,8 @@ impl StoredSpace<'_> {
         Ok(None)
     }
 
-    /// Returns the constitution and unverified copies of the access versions, for an [`Explainer`].
+    /// Returns the space's constitution and its stored access changes as JSON, which are the inputs of an
+    /// [`Explainer`]. The signatures of the access changes are not checked here.
     pub async fn access_versions(&self) -> Result<(Constitution, Vec<Value>), ExplainError> {
         let opened = self.store.open_space(&self.space).await?;
         let opened = opened.ok_or(ExplainError::NotHosted)?;
@@ -166,7 +169,8 @@ impl StoredSpace<'_> {
         Ok(StallReport::new(opened.waiting, wanted.versions))
     }
 
-    /// Unverified copies of the given versions. Unknown ids are omitted.
+    /// Returns the stored versions with the given ids as JSON, without checking their signatures. Ids that
+    /// the space does not have are omitted.
     pub async fn versions(&self, ids: &[ContentId]) -> Result<Vec<Value>, ExplainError> {
         parse_versions(&self.store.versions(&self.space, ids, usize::MAX).await?)
     }

@@ -1,7 +1,8 @@
 //! The SMTP client.
 //!
-//! The client drives `lettre`'s connection command by command, because `lettre`'s transport does not
-//! report which command failed, and only a rejected recipient is a reason to drop an address.
+//! The client sends each SMTP command itself over a `lettre` connection, because `lettre`'s higher-level
+//! transport does not report which command failed. The host needs to know that: it may drop a reminder
+//! address only if the server rejected the recipient.
 
 use std::time::Duration;
 
@@ -47,7 +48,8 @@ pub enum SmtpError {
     /// The recipient's mailbox does not exist.
     #[error("the SMTP server rejected the recipient")]
     RecipientRejected,
-    /// Any other failure, with the reply's codes. The mail can be retried.
+    /// Sending failed for a reason other than the connection setup, an unknown recipient or a timeout. The
+    /// string has the status codes of the server's reply, or else the cause. The mail can be retried.
     #[error("the SMTP server did not accept a mail: {0}")]
     Failed(String),
     /// The server did not answer in time.
@@ -108,7 +110,8 @@ impl SmtpClient {
         let tls = || {
             let mut builder = TlsParameters::builder(host.to_owned());
             if let Some(pem) = ca {
-                // `from_pem` accepts a file without certificates.
+                // Check that the file contains a certificate, because `from_pem` also accepts a file
+                // without any.
                 let has_any = String::from_utf8_lossy(pem).contains("BEGIN CERTIFICATE");
                 let certificate = Certificate::from_pem(pem).ok().filter(|_| has_any)?;
                 builder = builder.add_root_certificate(certificate);
@@ -229,8 +232,9 @@ fn enhanced_code(text: &str) -> Option<&str> {
     (numbers.collect::<Result<Vec<_>, _>>().ok()?.len() == 3).then_some(word)
 }
 
-/// Whether a reply to `RCPT` states that the mailbox does not exist. Servers also report a missing
-/// login, a refused sender or a policy at this point, which must not drop any address.
+/// Whether the SMTP server's reply to `RCPT` states that the recipient's mailbox does not exist. Servers
+/// also reject `RCPT` because of a missing login, a refused sender or a policy. Those replies yield
+/// `false`, because they are no reason to drop the recipient's address.
 fn is_unknown_mailbox(code: u16, text: &str) -> bool {
     const PHRASES: &[&str] = &[
         "no such user",

@@ -20,7 +20,7 @@ pub(crate) fn to_integer(number: u64) -> i64 {
     i64::try_from(number).unwrap_or(i64::MAX)
 }
 
-/// Converts to the parameter of a `LIMIT`.
+/// Converts a row count to the integer parameter of an SQL `LIMIT` clause.
 pub(crate) fn to_limit(limit: usize) -> i64 {
     i64::try_from(limit).unwrap_or(i64::MAX)
 }
@@ -44,7 +44,8 @@ fn sum(items: i64, value: &[u8]) -> StoreResult<Sum> {
     Ok(Sum::from_parts(fixed_bytes(value)?, count(items)?))
 }
 
-/// Decodes the `items`, `sum` and `shallow` columns of a collection or run.
+/// Decodes the sums of a collection or run from its columns. `items` and `value` are the count and the sum
+/// of all its items. `shallow` holds the big-endian count and then the sum of its shallow set.
 pub(crate) fn sums(items: i64, value: &[u8], shallow: &[u8]) -> StoreResult<Sums> {
     let parts = shallow.split_first_chunk();
     let (count, shallow) = parts.ok_or_else(|| corrupt("a shallow sum is too short"))?;
@@ -69,7 +70,8 @@ pub(crate) fn item(timestamp: i64, id: &[u8]) -> StoreResult<Item> {
     })
 }
 
-/// The inclusive lower and exclusive upper bound of a span in the index `versions_by_item`.
+/// Returns the inclusive lower bound and the exclusive upper bound of the range of items `span`. Each
+/// bound is a `(timestamp, id)` pair for a query on the index `versions_by_item`.
 pub(crate) fn span_bounds(span: &Span) -> ((i64, Vec<u8>), (i64, Vec<u8>)) {
     let bound = |item: Item| (to_integer(item.timestamp), item.id.to_vec());
     let from = span.from.map_or((0, Vec::new()), bound);
@@ -98,8 +100,8 @@ pub(crate) fn decode_item_key(key: &[u8]) -> StoreResult<Item> {
     })
 }
 
-/// Decodes a DID. Validating its curve point costs a square root, so use
-/// [`DidCache`](minca_record::did::DidCache) for many rows.
+/// Decodes a DID. Validating the public key in a DID computes a modular square root, which is slow, so use
+/// [`DidCache`](minca_record::did::DidCache) to decode many rows.
 pub(crate) fn did(text: &str) -> StoreResult<Did> {
     Did::parse(text).map_err(|_| corrupt("a DID is malformed"))
 }

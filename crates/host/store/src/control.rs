@@ -1,9 +1,9 @@
 //! Control changes, passed from any process to the workers through the database.
 //!
-//! A transaction that changes how a space is hosted also adds a row to the outbox. The shard's
-//! owner disconnects the affected peers, triggers its jobs and deletes the row. Flush requests and
-//! the bucket pause are counters that workers acknowledge. Notifications only reduce latency:
-//! workers also poll.
+//! A transaction that changes how a space is hosted also adds a row to the outbox. The worker that owns
+//! the space's shard then disconnects the affected peers, triggers its background jobs and deletes the
+//! row. Requests for a flush and an operator's `bucket pause` instead increment counters, which the
+//! workers acknowledge. Workers poll for all of these changes, so notifications only reduce latency.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,8 +18,8 @@ use crate::model::{FlushStatus, HostedSpace, NewSpace, Scope, Topic};
 
 const APPLY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long a flush or a pause waits for the workers' bucket requests. It is shorter than the admin
-/// client's timeout.
+/// How long `Control::flush` waits for the workers to finish their backups, and how long `Control::pause`
+/// waits for them to stop their bucket maintenance. This is shorter than the admin client's timeout.
 const BUCKET_TIMEOUT: Duration = Duration::from_secs(240);
 
 const MAX_POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -44,7 +44,7 @@ pub enum ControlError {
     /// segments arrived, so the import must be repeated later.
     #[error("the space is still being restored from the bucket: try again when that has finished")]
     Restoring,
-    /// A repair was requested during a pause.
+    /// A repair was requested while an operator's `bucket pause` is in effect.
     #[error(
         "bucket maintenance is paused, so nothing is repaired: run `holdfast bucket resume` first"
     )]
@@ -66,8 +66,8 @@ pub struct Control {
 }
 
 impl Control {
-    /// A handle that waits up to 10 s for a change to a space, and 4 minutes for a flush or a
-    /// pause.
+    /// Creates a handle with the default timeouts. It waits up to 10 s for workers to apply a change to a
+    /// space, and up to 4 minutes for them to flush or to pause bucket maintenance.
     pub fn new(store: Arc<Store>) -> Control {
         Control {
             store,
@@ -118,7 +118,8 @@ impl Control {
         self.store.hosted_spaces(after, limit).await
     }
 
-    /// Hosts a space for the operator, or changes its read key and disconnects its peers.
+    /// Hosts a space on the operator's behalf. If the space is already hosted with a different read key,
+    /// replaces that key and disconnects the space's peers.
     ///
     /// # Errors
     /// [`ControlError::Pending`], or [`ControlError::Store`].
@@ -128,8 +129,9 @@ impl Control {
         Ok(hosted)
     }
 
-    /// Stops hosting a space for the operator, and disconnects its peers unless a subscription
-    /// references it. Its data is kept. Returns false if the operator was not hosting it.
+    /// Removes the operator's reference to a space. The space's peers are disconnected, unless a
+    /// subscription still references the space. The space's data is kept. Returns `false` if the operator
+    /// had no reference to the space.
     ///
     /// # Errors
     /// [`ControlError::Pending`], or [`ControlError::Store`].
@@ -223,15 +225,17 @@ impl Control {
         self.set_paused(false).await
     }
 
-    /// A permit for one step that rewrites or deletes objects, or `None` while paused. This
-    /// process's worker acknowledges a pause only after all permits are dropped.
+    /// Returns a permit for one operation that rewrites or deletes objects in the bucket. Returns `None`
+    /// while an operator's `bucket pause` is in effect or the process is unverified. This process's worker
+    /// acknowledges a `bucket pause` only after all permits are dropped.
     pub async fn maintenance_permit(&self) -> StoreResult<Option<RwLockReadGuard<'_, ()>>> {
         let store = &self.store;
         let Ok(permit) = store.maintenance_lock().try_read() else {
             return Ok(None);
         };
-        // Read the pause state from the database every time. A pause does not wait for a worker whose
-        // registration has expired, so a cached state could be out of date.
+        // Read the state of `bucket pause` from the database every time. That command does not wait for a
+        // worker whose heartbeat has expired, so it can complete before such a worker would have refreshed
+        // a cached state.
         let is_refused = store.detector().is_unverified() || store.pause_state().await?.is_paused;
         Ok((!is_refused).then_some(permit))
     }

@@ -54,7 +54,8 @@ pub enum BatchError {
     Conflict(String),
 }
 
-/// The end of the message of [`StoreError::UnknownSchema`].
+/// Returns the advice that ends the message of [`StoreError::UnknownSchema`]. It is empty unless the
+/// database's schema version `found` is newer than this program's version `known`.
 fn schema_remedy(found: i64, known: i64) -> &'static str {
     if found > known {
         "; they are incompatible: run a newer release, or restore an earlier backup"

@@ -63,7 +63,8 @@ impl Middleware for StoreMetrics {
     }
 }
 
-/// Whether the database worked, even if it refused the operation.
+/// Whether `result` shows that the database is working. That includes an operation that was refused
+/// because a lease was taken over, or because the space is not hosted or is being deleted.
 fn is_healthy(result: &StoreResult<()>) -> bool {
     use StoreError::{Deleting, Fenced, NotHosted};
     matches!(result, Ok(_) | Err(Fenced | NotHosted | Deleting))

@@ -13,7 +13,7 @@ pub enum OperationKind {
     Read,
     /// Acquiring, renewing or releasing a lease.
     Lease,
-    /// Recording the bucket's contents.
+    /// Recording in the database which backups the bucket contains.
     Backup,
     /// Changing a space's row.
     Space,

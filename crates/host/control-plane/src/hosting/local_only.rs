@@ -1,8 +1,9 @@
 //! Rejects remote requests to a host that offers free hosting to any account.
 //!
-//! Such a host listens on loopback only, but a reverse proxy, a tunnel or DNS rebinding can still
-//! bring in remote requests. This middleware rejects those it can recognise. `Origin` is not
-//! checked: the app is a page on a public origin, running in a local browser.
+//! A host that offers free hosting to any account listens only on the loopback interface. A reverse proxy,
+//! a tunnel or DNS rebinding can still bring in remote requests, and this middleware rejects those that it
+//! can recognise. It does not check the `Origin` header, because a legitimate app is a web page from a
+//! public origin that runs in a local browser.
 
 use std::net::IpAddr;
 use std::sync::{Arc, Once};
@@ -45,7 +46,8 @@ async fn reject_remote(State(warning): State<Arc<Once>>, request: Request, next:
          `hosting.free = false`"
     );
     warning.call_once(|| tracing::warn!("rejected a hosting request (logged once): {message}"));
-    // Never respond with a signed status: clients drop a host that reports no subscription (06 §4).
+    // Respond with an error, and never with a signed status. A client stops using a host whose status says
+    // that the client has no subscription (06 §4).
     let error = ApiError::new(StatusCode::FORBIDDEN, message);
     with_route(error.into_response(), "host")
 }
@@ -61,7 +63,8 @@ fn detect_remote_request(request: &Request) -> Option<&'static str> {
         // reveals it.
         Some("uses HTTP/1.0, as reverse proxies do")
     } else if headers.get(CONNECTION).is_some_and(is_upgrade) {
-        // The usual nginx WebSocket configuration sets this on every request.
+        // The usual nginx configuration for WebSockets sets `Connection: upgrade` on every request that it
+        // forwards.
         Some("has `Connection: upgrade`, which WebSocket proxies add")
     } else if headers
         .get(CONNECTION)
@@ -71,8 +74,8 @@ fn detect_remote_request(request: &Request) -> Option<&'static str> {
             .find(|name| [CONNECTION, HOST].contains(name))
             == Some(&CONNECTION)
     {
-        // nginx's `map $http_upgrade` recipe sends the headers in this order. Direct clients such as
-        // scripts send Host first.
+        // With the common `map $http_upgrade` configuration, nginx sends `Connection: close` before
+        // `Host`. Direct clients such as scripts send `Host` first.
         Some("has `Connection: close` ahead of its Host header, as nginx sends it")
     } else if !headers.contains_key(HOST) || !headers.get_all(HOST).iter().all(is_loopback) {
         Some("does not name localhost or a loopback address in its Host header")

@@ -38,7 +38,8 @@ pub struct Settings {
     pub name: String,
     /// The host's public origin without a trailing slash, for links; empty if it is not configured.
     pub url: String,
-    /// The advertised price. If empty, the price per GB is advertised, if there is one.
+    /// The price text that the host advertises. If this is empty, the host advertises its configured price
+    /// per GB instead, if it has one.
     pub price: String,
     /// The URL of the terms of service; empty to omit it.
     pub terms: String,

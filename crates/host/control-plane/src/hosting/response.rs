@@ -95,8 +95,8 @@ impl From<PayError> for ApiError {
 
 impl From<ControlError> for ApiError {
     fn from(error: ControlError) -> ApiError {
-        // Log at debug level, because clients control how often this happens, and background jobs
-        // already report an outage.
+        // Log only at debug level. Clients could otherwise flood the log with failing requests, and the
+        // background jobs already report an outage.
         tracing::debug!(%error, "a hosting request failed");
         ApiError::unavailable()
     }

@@ -5,17 +5,18 @@ use std::time::Duration;
 
 /// Formats counts, sizes and times.
 pub trait FormatNumber {
-    /// With thousands separators: `1,234`.
+    /// Formats the number with thousands separators: `1,234`.
     fn grouped(self) -> String;
-    /// With a noun that forms its plural with `s`: `1 day`, `30 days`.
+    /// Formats the number followed by `noun`, which must form its plural with `s`: `1 day`, `30 days`.
     fn counted(self, noun: &str) -> String;
-    /// Bytes in decimal units, as prices use them: `1.25 GB`.
+    /// Formats a number of bytes in decimal units, which prices use too: `1.25 GB`.
     fn size(self) -> String;
-    /// Seconds in the largest unit that fits, rounded down: `3 minutes`.
+    /// Formats a number of seconds in the largest unit that fits, rounded down: `3 minutes`.
     fn duration(self) -> String;
     /// Seconds since 1970 as a date in UTC.
     fn date(self) -> String;
-    /// The same date for subscribers: `5 March 2027`.
+    /// Formats a time in seconds since 1970 as a UTC date in the long form that subscribers see:
+    /// `5 March 2027`.
     fn long_date(self) -> String;
     /// Seconds since 1970 as a date and time in UTC.
     fn time(self) -> String;
@@ -53,7 +54,8 @@ impl FormatNumber for u64 {
 
 /// Formats millionths of a dollar.
 pub trait FormatMoney {
-    /// Rounded to 1 to 6 `decimals`: `−$1,250.50`.
+    /// Formats an amount in millionths of a dollar as dollars, such as `−$1,250.50`. The amount is rounded
+    /// to `decimals` decimal places, which must be 1 to 6.
     fn dollars(self, decimals: u32) -> String;
 }
 

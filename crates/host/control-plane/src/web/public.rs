@@ -1,7 +1,7 @@
 //! The pages on the public port: the host's offer, and the return from a payment.
 //!
-//! These pages depend on the settings alone, so they need no rate limit, and the front-end's permissive
-//! CORS headers expose nothing.
+//! These pages are built from the host's settings alone and read no stored data. They therefore need no
+//! rate limit, and it is harmless that the front-end's CORS headers let any site read them.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -34,7 +34,7 @@ pub struct Site {
     pub sends_reminders: bool,
     /// Whether this process terminates TLS.
     pub has_tls: bool,
-    /// Answers a request for `/` that does not ask for a page.
+    /// Builds the response to a request for `/` that is not a `GET` or `HEAD` request for HTML.
     pub non_html_response: fn() -> Response,
 }
 
@@ -105,8 +105,9 @@ async fn paid(State(site): State<Arc<Site>>, RawQuery(query): RawQuery) -> Respo
 }
 
 impl Site {
-    /// Returns the URL that users enter in an app. Apps accept plain HTTP only on loopback, so any
-    /// other host name gets `https`, even if a proxy terminates TLS.
+    /// Returns the URL that users enter in an app to add this host: the configured URL, or else one built
+    /// from the request's `Host` header. Apps accept plain HTTP only on loopback. Any other host name
+    /// therefore gets `https`, even if this process has no TLS, since a proxy may terminate it.
     fn address(&self, headers: &HeaderMap) -> Option<String> {
         if !self.settings.url.is_empty() {
             return Some(self.settings.url.clone());

@@ -43,7 +43,8 @@ pub struct AuditEntry {
 }
 
 impl AuditEntry {
-    /// The revision of the host record: 0 until the call has finished, and then 1.
+    /// Returns the revision under which this audit entry is backed up: 0 until the audited call has
+    /// finished, and 1 afterwards.
     pub fn revision(&self) -> u64 {
         self.outcome.is_some().into()
     }

@@ -24,7 +24,8 @@ pub struct BackedUpSpace {
 pub enum SpacesToRestore {
     /// Only the spaces that have no row in the database.
     Unknown,
-    /// Also the spaces that the database already hosts, retains or has suspended.
+    /// The spaces that have no row in the database, and also those that are already hosted, retained or
+    /// suspended.
     UnknownAndKept,
 }
 
@@ -33,12 +34,12 @@ pub enum SpacesToRestore {
 pub struct PendingMetadata {
     /// The space's current row.
     pub row: HostedSpace,
-    /// Whether anything references the space, even if it is suspended. If not, the backup must be
-    /// deleted.
+    /// Whether the space has any reference. A suspended space's references count too. If it has none, its
+    /// metadata backup must be deleted.
     pub is_referenced: bool,
 }
 
-/// The extent of a space's unflushed versions.
+/// The range of a space's versions that are committed but not yet flushed to the bucket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FlushBacklog {
     /// The sequence number of the oldest unflushed version.
@@ -46,7 +47,7 @@ pub struct FlushBacklog {
     /// The sequence number of the newest unflushed version. Versions committed later get higher
     /// ones.
     pub last: u64,
-    /// The size of the oldest version, in bytes.
+    /// The size of the oldest unflushed version, in bytes.
     pub first_bytes: u64,
     /// Whether the space's metadata backup is out of date too, as after a change of its read key.
     pub is_metadata_pending: bool,
@@ -108,18 +109,20 @@ pub struct BackupLag {
     pub compaction: Duration,
     /// The longest time that a file has been waiting for a device to upload it, in whole seconds.
     pub file_fetch: Duration,
-    /// The number of files that wait for a device to upload them, up to the requested limit.
+    /// The number of files that wait for a device to upload them. Counting stops at the limit that the
+    /// caller of the query gave.
     pub files_to_fetch: u64,
 }
 
 /// The result of a compaction (05 §16.4 "Compaction").
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SegmentReplacement {
-    /// The uploaded segments, which contain everything retained from the old ones.
+    /// The segments that the compaction uploaded. They contain everything that is kept from the segments
+    /// that they replace.
     pub new: Vec<SegmentRow>,
-    /// The segments to delete, whether or not they were recorded.
+    /// The replaced segments, which must be deleted from the bucket. Some may have no row in the database.
     pub old: Vec<SegmentKey>,
-    /// Versions that were pruned, or whose bodies were dropped, and that no segment now contains in
-    /// the old form.
+    /// The ids of the versions whose removal this compaction completes in the bucket. Each version was
+    /// either pruned or reduced to a stub, and no segment contains the removed data any more.
     pub dropped: Vec<ContentId>,
 }

@@ -8,32 +8,37 @@ pub struct ClockState {
     pub(crate) version: i64,
     /// Total time for which at least one process has been running.
     pub(crate) uptime: i64,
-    /// The `uptime` at which `candidate` becomes trusted.
+    /// The value of `uptime` at which the current probation period ends. `candidate` then replaces
+    /// `trusted` as the retention clock's reading.
     pub(crate) period_end: i64,
-    /// The retention clock's reading.
+    /// The retention clock's reading, in seconds since 1970.
     pub(crate) trusted: i64,
-    /// The system time at the start of this period, plus the running time since.
+    /// The reading that the retention clock will adopt when `uptime` reaches `period_end`, in seconds
+    /// since 1970. It is the system time at the start of the current probation period, plus the running
+    /// time since then.
     pub(crate) candidate: i64,
-    /// The highest `trusted` of this period.
+    /// The highest value that `trusted` has had since it was last replaced by `candidate`.
     pub(crate) high_water: i64,
     /// The last system time seen.
     pub(crate) observed: i64,
 }
 
 impl ClockState {
-    /// The running time for which a jump of the system clock must last before it is accepted, in seconds.
-    /// A deadline that was computed from a slow clock still gets this much delay when the clock is
-    /// corrected.
+    /// The probation period for a forward jump of the system clock, in seconds. The host must run for this
+    /// long after the jump before the retention clock follows it. So if a slow system clock is corrected,
+    /// the deadlines that were computed from it do not all pass at once.
     pub(crate) const PERIOD: i64 = 7 * 86_400;
 
-    /// A step of the system clock of up to this many seconds is accepted at once. This is also the most
-    /// running time that one reading can add, because the monotonic clock can jump too, as when a virtual
-    /// machine resumes.
+    /// The retention clock immediately follows a jump of the system clock of up to this many seconds. This
+    /// is also the most that one reading of the clocks can add to the host's total running time. That cap
+    /// is needed because the monotonic clock can jump too, as when a virtual machine resumes.
     pub(crate) const TOLERANCE: i64 = 120;
 
-    /// Returns the state for a database that has never been served. Such a database has subscriptions
-    /// only if it was restored. The creation time of the newest subscription is then the only evidence of
-    /// the time besides the system clock.
+    /// Returns the retention clock's first state, for a database that no host process has served yet. The
+    /// clock starts at the earlier of `now` and `newest_subscription`, both in seconds since 1970.
+    ///
+    /// `newest_subscription` is the creation time of the newest subscription, which exists only if the
+    /// database was restored. It is the only evidence of the time besides the system clock.
     pub(crate) fn initial(now: u64, newest_subscription: Option<i64>) -> ClockState {
         let now = to_integer(now);
         let trusted = newest_subscription.unwrap_or(now).min(now);
@@ -48,7 +53,9 @@ impl ClockState {
         }
     }
 
-    /// Applies a reading of the system clock, taken at `uptime` by one process's count.
+    /// Returns the state after a process has read the system clock as `now`, in seconds since 1970.
+    /// `uptime` is the host's total running time in seconds at that moment, as that process has counted
+    /// it.
     pub(crate) fn advance(mut self, now: i64, uptime: i64) -> ClockState {
         // Time that another process has counted is not counted again.
         let elapsed = (uptime - self.uptime).max(0);

@@ -1,4 +1,5 @@
-//! The worker registry, the processes' reports, and snapshots of both with the leases.
+//! The registered workers, the health reports of processes, and `ClusterSnapshot`, which combines both
+//! with the shards' leases.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -51,7 +52,8 @@ pub struct WorkerStatus {
     pub load: WorkerLoad,
     /// Whether the worker should hand over its shards and acquire none.
     pub is_draining: bool,
-    /// The rank that the worker has published. The rank follows the worker's faults with a delay.
+    /// The rank that the worker has published. It changes only some time after a fault of the worker
+    /// begins or ends.
     pub rank: Rank,
     /// Whether the worker takes no shards, because another worker that is not draining has a better rank.
     pub is_unhealthy: bool,
@@ -66,8 +68,9 @@ impl WorkerStatus {
     }
 }
 
-/// A process's report on its own health. The report is written through the connections that commits use,
-/// so a current report also shows that the process can commit.
+/// A process's report on its own health. The process writes the report through the same database
+/// connections that it uses to commit versions, so an unexpired report also shows that the process can
+/// commit.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ProcessReport {
@@ -80,14 +83,15 @@ pub struct ProcessReport {
     pub fault: Option<String>,
     /// Whether the process can use the bucket.
     pub bucket: BucketHealth,
-    /// The names of the shared settings for which another process has a different value.
+    /// The names of the settings that must be equal across the cluster, but for which another process has
+    /// a different value than this process.
     pub differing_settings: BTreeSet<String>,
 }
 
 /// The result of a process's latest test of the bucket.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BucketHealth {
-    /// No test was needed, or the recent tests disagree.
+    /// The process has not needed to test the bucket, or its recent tests had mixed results.
     #[default]
     Unknown,
     /// The recent tests passed.
@@ -118,8 +122,9 @@ impl ProcessReport {
 /// The values that distinguish a Postgres database from its copies. All fields are empty or 0 on SQLite.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ServerIdentity {
-    /// The cluster's system identifier, and the names of the database and the schema. Standbys and
-    /// file-level copies share it, and dumps do not.
+    /// The Postgres system identifier, with the names of the database and the schema. Standbys and
+    /// file-level copies have the same value as the original database. A database that was loaded from a
+    /// dump has a different value.
     pub lineage: String,
     /// The Postgres timeline, which increases each time a standby is promoted.
     pub timeline: u64,
@@ -163,8 +168,8 @@ impl ClusterSnapshot {
         }
     }
 
-    /// Returns the live worker that owns `shard`. Returns `None` if no worker does, which includes a
-    /// lease that a command-line process holds.
+    /// Returns the live worker that owns `shard`. Returns `None` if the shard has no unexpired lease, or
+    /// if the lease's holder is not a live worker, such as a command-line process.
     pub fn owner(&self, shard: Shard) -> Option<&WorkerStatus> {
         self.worker(self.lease(shard)?.lease.holder)
     }
@@ -185,7 +190,7 @@ impl ClusterSnapshot {
     /// of them, unless no front-end reaches any worker. A broken link to one of these workers is the
     /// front-end's fault, and a broken link to any other worker is that worker's fault.
     pub fn reachable_workers(&self) -> Vec<Holder> {
-        // Keeps only the preferred workers, or all workers if none is preferred.
+        // Removes the workers for which `is_preferred` is false, unless that would remove all of them.
         fn prefer(workers: &mut Vec<Holder>, is_preferred: impl Fn(&Holder) -> bool) {
             if workers.iter().any(&is_preferred) {
                 workers.retain(is_preferred);
@@ -202,8 +207,9 @@ impl ClusterSnapshot {
         prefer(&mut workers, |id| {
             2 * fronts.iter().filter(|front| front.reaches(*id)).count() >= fronts.len()
         });
-        // In a network partition, choose the front-end that reaches a healthy worker, then the most
-        // workers, then the most shards. The order of the reports breaks a tie.
+        // In a network partition, front-ends reach different workers, so choose one front-end as the
+        // standard. Prefer one that reaches a healthy worker, then the one that reaches the most workers,
+        // and then the one whose workers own the most shards. The order of the reports breaks a tie.
         let best = fronts.into_iter().max_by_key(|front| {
             let reached = || workers.iter().filter(|id| front.reaches(**id));
             let shards: usize = reached().map(|id| self.shards_of(*id).count()).sum();
@@ -248,9 +254,10 @@ impl ClusterSnapshot {
         }
     }
 
-    /// Returns the best rank for which there is evidence, given the process's worst `fault`. An idle
-    /// process does not notice an outage of the bucket, so a process counts as healthy only after it has
-    /// tested the bucket.
+    /// Returns the best rank that `process` has demonstrated. `fault` is its worst known fault, whose rank
+    /// is returned if there is one. A process without a fault ranks as `Healthy` only if its tests of the
+    /// bucket have passed, and as `NoBucket` otherwise, because an idle process would not notice an outage
+    /// of the bucket.
     pub fn proven_rank(&self, process: Holder, fault: Option<(Rank, String)>) -> Rank {
         match fault {
             Some((rank, _)) => rank,

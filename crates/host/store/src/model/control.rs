@@ -1,4 +1,5 @@
-//! The records behind [`Control`](crate::Control): outbox rows, flush requests and the pause.
+//! The database rows that [`Control`](crate::Control) uses: outbox rows, flush requests and the state of
+//! an operator's `bucket pause`.
 
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
@@ -46,7 +47,7 @@ pub struct SpaceChange {
 pub struct FlushStatus {
     /// The shard whose spaces must be flushed.
     pub shard: Shard,
-    /// The number of the latest request.
+    /// The number of the latest flush request for the shard.
     pub requested: i64,
     /// The number of the latest request that the shard's owner has finished, successfully or not.
     pub attempted: i64,

@@ -33,7 +33,7 @@ pub enum DecisionContent {
     Operator(Operator),
     /// Data was erased. This decision is never withdrawn.
     Erasure(Erasure),
-    /// The number of new free accounts per day.
+    /// The maximum number of free accounts that may sign up per day.
     SignUpCap(u32),
 }
 
@@ -47,9 +47,9 @@ pub enum SuspensionTarget {
     Space(#[serde(with = "text")] ContentId),
     /// A client address: its connections are refused.
     Address(IpAddr),
-    /// One subscription, identified by its key. Anyone with an invite can attach a space in the name of
-    /// the space's founder, so an abusive subscription does not prove that the account which it names is
-    /// at fault.
+    /// One subscription, identified by its key. Suspending it leaves the account that it names unaffected.
+    /// That account may be innocent, because anyone with an invite to a space can attach the space in its
+    /// founder's name.
     Subscription(#[serde(with = "text")] Did),
 }
 
@@ -73,9 +73,9 @@ pub struct Operator {
 pub enum Role {
     /// May read everything except the contents of spaces and the list of operators.
     Viewer,
-    /// May also change, export and erase accounts and spaces.
+    /// Has the permissions of `Viewer`, and may also change, export and erase accounts and spaces.
     Support,
-    /// May also manage operators, the cluster and the bucket.
+    /// Has the permissions of `Support`, and may also manage operators, the cluster and the bucket.
     Admin,
 }
 
@@ -116,7 +116,8 @@ pub(crate) struct ErasedRecipient(#[serde(with = "text")] pub(crate) ContentId);
 /// Identifies a space without revealing its id.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ErasedSpace {
-    /// The first bytes of the space's id, by which an index finds the candidate rows.
+    /// The first four bytes of the space's id. A lookup uses them to find the possibly matching spaces in
+    /// an index, and then compares `digest`.
     pub(crate) prefix: [u8; 4],
     /// The hash of the space's id, which is also the key of the space's tombstone.
     #[serde(with = "text")]
@@ -132,7 +133,8 @@ pub struct DecisionKey {
 }
 
 impl DecisionKey {
-    // The values of `decisions.kind`. Suspensions sort by kind and name as `SuspensionTarget` does.
+    // The values of the column `decisions.kind`. They are chosen so that sorting suspensions by kind and
+    // name gives the same order as sorting their `SuspensionTarget` values.
     pub(crate) const ACCOUNT: i64 = 0;
     const SPACE: i64 = 1;
     pub(crate) const IPV4: i64 = 2;

@@ -12,7 +12,8 @@ pub struct FileUpload {
     pub writer: [u8; 16],
     /// The bucket's multipart upload id, or `None` for a single PUT.
     pub upload: Option<String>,
-    /// The uploaded parts: the bucket's tag for each part index.
+    /// The parts uploaded so far. Maps each part's index to the identifier (ETag) that the bucket returned
+    /// for that part.
     pub parts: BTreeMap<u32, String>,
 }
 
@@ -41,8 +42,9 @@ pub struct DroppedFile {
 pub struct FetchingSpace {
     /// The space's id.
     pub space: ContentId,
-    /// The space's sort key in the list: when its oldest file to fetch became wanted, and the space's
-    /// number.
+    /// The space's sort key in the list of spaces with files to fetch. The first element is the time since
+    /// which the host has wanted the space's oldest missing file. The second is the space's number in the
+    /// database.
     pub(crate) position: (i64, i64),
 }
 

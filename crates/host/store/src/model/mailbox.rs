@@ -7,11 +7,13 @@ use minca_sync::relay::{MAX_BLOBS_PER_TOPIC, Post, Refusal};
 /// that tiny blobs can create.
 const ROW_OVERHEAD: usize = 512;
 
-/// One source may use an empty mailbox's capacity divided by this number, and less as other sources fill
-/// the mailbox.
+/// The divisor for the share of the mailbox that one sending network may fill. In an otherwise empty
+/// mailbox, the share is the capacity divided by this number. The share shrinks as other networks fill the
+/// mailbox.
 const SOURCES_PER_MAILBOX: usize = 64;
 
-/// The most blobs that one source may store in one topic. It takes eight sources to fill a topic.
+/// The most blobs that one sending network may store in one topic. It takes eight networks to fill a
+/// topic.
 const MAX_BLOBS_PER_SOURCE_AND_TOPIC: usize = MAX_BLOBS_PER_TOPIC / 8;
 
 /// A blob to store.
@@ -30,7 +32,7 @@ pub struct NewMail {
 pub struct MailboxUsage {
     /// The size of all stored blobs, including a fixed overhead for each.
     pub bytes: u64,
-    /// The highest sequence number so far.
+    /// The highest sequence number that the mailbox has given to a blob so far.
     pub last_seq: u64,
 }
 

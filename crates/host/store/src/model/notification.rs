@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-/// The part of the database that changed.
+/// The subject of a change notification, which tells listeners which part of the database has changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Topic {
     /// The worker registry or the ownership of a lease.
@@ -40,7 +40,8 @@ impl Topic {
     }
 }
 
-/// A subscription to one [`Topic`], with polling as the fallback.
+/// Receives the change notifications for one [`Topic`]. It also wakes up periodically, in case a
+/// notification was lost.
 #[derive(Clone, Debug)]
 pub struct Listener {
     notifications: watch::Receiver<()>,

@@ -1,4 +1,4 @@
-//! Payers' reservations and usage.
+//! Types for reserving storage under a payer's ceiling, and for reporting the resources that payers use.
 
 use minca_hosting::subscription::{Subscription, SubscriptionId};
 use minca_record::content_id::ContentId;
@@ -15,19 +15,22 @@ pub struct StorageRequest<'a> {
     /// The time at which the payer's paid plan ended, if it had one. The size that the payer stored at
     /// that time is added to `limit`.
     pub paid_plan_ended_at: Option<u64>,
-    /// The size in bytes to which the current data may grow regardless of the files that are still to be
-    /// fetched. Above this size, those files count as if they were stored.
+    /// A threshold for the payer's current data, in bytes. Up to this size, the reservation ignores the
+    /// files that the host has yet to fetch. Above this size, those files count as if they were already
+    /// stored.
     pub ignores_pending_files_below: u64,
-    /// Whether to reserve even if the payer's retained data fills the rest of the ceiling. Such bytes are
-    /// uploaded at the minimum rate.
+    /// If `true`, the reservation may also use the part of the ceiling that the payer's retained data
+    /// occupies. Bytes in that part are uploaded at the minimum rate. If `false`, only bytes that can be
+    /// uploaded at full speed are reserved.
     pub may_slow: bool,
     /// The bytes that each of the payer's spaces may add without a reservation.
     pub slack: u64,
     /// The bytes to reserve, including those of earlier reservations that are not stored yet.
     pub bytes: u64,
-    /// Whether the request is for deletes, which may exceed the limit. All such requests together may add
-    /// 1/32 of the limit, or of the payer's stored bytes if that is more. A payer can therefore delete
-    /// even if it is far over its ceiling, for example after its paid plan has ended.
+    /// Whether the reservation is for versions that delete records, which may exceed `limit`. All such
+    /// reservations together may exceed it by 1/32 of `limit` or of the payer's stored bytes, whichever is
+    /// more. A payer can therefore delete records even if it is far over its ceiling, for example after
+    /// its paid plan has ended.
     pub may_overdraw: bool,
 }
 
@@ -46,7 +49,8 @@ pub struct AvailableStorage {
 /// A resource by which payers are ranked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Resource {
-    /// Bytes stored, including retained and superseded data under a ceiling.
+    /// The bytes that the payer stores. For a payer with a ceiling, this includes retained and superseded
+    /// data.
     Storage,
     /// The memory that open spaces use, in bytes.
     Memory,

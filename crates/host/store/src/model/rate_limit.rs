@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::codec::to_integer;
 
-// In microseconds, like `rate_limits.refilled_at`.
+// These durations are in microseconds, the unit of the column `rate_limits.refilled_at`.
 const SECOND: i64 = 1_000_000;
 const HOUR: i64 = 3_600 * SECOND;
 const DAY: i64 = 24 * HOUR;
@@ -30,8 +30,12 @@ impl RateLimit {
         RateLimit { count, period: DAY }
     }
 
-    /// Returns `[now, cost, low, high]` in microseconds. A key is throttled if its `refilled_at` is
-    /// in `(low, high]`. A later value is ignored, because only a wrong clock can produce it.
+    /// Converts `now`, in seconds since 1970, to the query parameters `[now, cost, low, high]`, all in
+    /// microseconds. `cost` is the time that it takes to regain one request.
+    ///
+    /// A key's `refilled_at` is the time at which it will have regained all of its requests. The key is
+    /// throttled if that time is in `(low, high]`. A time after `high` is ignored, because only a wrong
+    /// clock can produce it.
     pub(crate) fn parameters(self, now: u64) -> [i64; 4] {
         let now = to_integer(now).saturating_mul(SECOND);
         let cost = self.period / i64::from(self.count.max(1));

@@ -14,11 +14,12 @@ pub struct RecipientRow {
     pub address_key: ContentId,
     /// The subscription, which need not exist.
     pub subscription: SubscriptionId,
-    /// A pseudonym of the client that made the request.
+    /// A keyed hash that stands for the network of the client that requested the reminders. It is used to
+    /// limit how many addresses one client adds.
     pub source: String,
     /// Incremented by every change to `sealed`.
     pub revision: u64,
-    /// The encrypted document.
+    /// The encrypted recipient, which includes the email address and the reminders that it has received.
     pub sealed: Vec<u8>,
 }
 
@@ -43,7 +44,8 @@ pub struct RecipientLimits {
 /// The result of adding a recipient.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Enrollment {
-    /// The address is on the list under this id, perhaps from an earlier confirmation.
+    /// The address is a recipient of the subscription's reminders, with this id. An earlier confirmation
+    /// may already have added it.
     Listed(ContentId),
     /// The address was not added, because the subscription has reached one of its [`RecipientLimits`].
     Full,

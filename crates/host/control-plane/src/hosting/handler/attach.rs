@@ -25,7 +25,8 @@ use crate::hosting::approval_code;
 use crate::hosting::response::ApiError;
 use crate::hosting::service::{MAX_ATTEMPTS, Settlement};
 
-/// The spaces of a replaced carry space are kept for at least this long.
+/// When an account replaces its carry space, the host keeps the spaces that the old carry space listed for
+/// at least this many seconds.
 const REPLACEMENT_SECONDS: u64 = 7 * 24 * 60 * 60;
 
 impl Handler {
@@ -103,7 +104,9 @@ impl Handler {
             {
                 continue;
             }
-            // A request for a checkout page creates a subscription too, without counting as a sign-up.
+            // An existing subscription may still be a new sign-up, because requesting a checkout page
+            // creates a subscription without counting against the sign-up limits. A subscription is
+            // therefore treated as a free sign-up if it had no carry space and is not paid.
             let is_unpaid = !was_attached && subscription.unpaid_from() <= now;
             let has_free_tier = self.service.policy().free_tier.is_some();
             if expected_revision.is_none() || (is_unpaid && has_free_tier) {
@@ -115,7 +118,8 @@ impl Handler {
             if is_unpaid {
                 self.limits.charge_free_sign_up().await?;
             }
-            // If the service has already ended, its data has a deletion date, which the store honours.
+            // Check whether the subscription's service has already ended with a notice. If so, the notice
+            // already sets a deletion date for the data, and the store keeps the data until that date.
             let is_dated = before.as_ref().is_some_and(|before| {
                 let notice = |ending| before.lifecycle.retention.notice_for(ending);
                 before.lifecycle.ending().and_then(notice).is_some()
@@ -123,7 +127,8 @@ impl Handler {
             let mut delete_at = self.service.delete_at().await?;
             if replaces.is_some() && is_dated {
                 subscription.lifecycle.retention.carry_over(now);
-                // The passes of the new carry space must have time to arrive.
+                // Keep the old carry space's spaces for a while, so that the new carry space's passes for
+                // those spaces have time to arrive.
                 delete_at = now + REPLACEMENT_SECONDS;
             }
             let previous = before.as_ref().and_then(|before| before.carry.as_ref());
@@ -151,7 +156,7 @@ impl Handler {
     /// `true` if nothing is owed, and `false` if the subscription has changed and must be read again.
     ///
     /// # Errors
-    /// 402 if the balance does not cover it.
+    /// HTTP 402 if the subscription's balance does not cover the charge.
     pub(super) async fn pay_offline_time(
         &self,
         subscription: &Subscription,
@@ -166,8 +171,8 @@ impl Handler {
         }
     }
 
-    /// Returns a 402 error. Where possible it quotes an amount that restores the service at any time
-    /// until the data is deleted.
+    /// Returns an HTTP 402 (Payment Required) error. If an amount can be quoted, the message states a
+    /// payment that is enough to restore the service on any day until the subscription's data is deleted.
     pub(super) async fn payment_required(
         &self,
         subscription: &Subscription,
@@ -185,8 +190,8 @@ impl Handler {
         ApiError::new(StatusCode::PAYMENT_REQUIRED, message)
     }
 
-    /// Returns a new subscription with the ledger of a deleted subscription that had the same id.
-    /// Returns `None` if that ledger has no money left.
+    /// A ledger outlives its subscription. If the ledger for `id` still has money at `now`, returns a new
+    /// subscription that uses this ledger. Otherwise returns `None`.
     async fn with_remaining_balance(
         &self,
         id: SubscriptionId,
@@ -200,10 +205,13 @@ impl Handler {
         Ok((ledger.balance().depleted_at() > now).then_some(subscription))
     }
 
-    /// On a private host, returns the request's account if an operator has admitted it. An account that
-    /// is neither admitted nor on the allowlist is listed as pending and refused. An invalid request is
-    /// left for [`attach`] to reject, so an account is listed only with an invite that the account
-    /// signed.
+    /// Checks an attach request on a private host, which is a host with an allowlist. Returns the account
+    /// if an operator has admitted it. If the account is neither admitted, on the allowlist nor suspended,
+    /// adds it to the list of accounts that await approval and fails with 403.
+    ///
+    /// Returns `None` in all other cases, and leaves the decision to [`attach`]. That includes a request
+    /// without a valid invite signed by the account, so nobody can put another person's account on the
+    /// list.
     async fn check_admission(
         self: &Arc<Self>,
         body: &Bytes,
@@ -251,9 +259,11 @@ impl Handler {
         Err(ApiError::new(StatusCode::FORBIDDEN, message))
     }
 
-    /// On a host with a free tier, refuses to attach a space that is already hosted as an ordinary
-    /// space, which would escape the shared-space limit as a carry space. A carry space that is already
-    /// attached stays valid, so that a stranger's pass cannot lock its account out.
+    /// On a host with a free tier, fails if `space` is already hosted as an ordinary space. Carry spaces
+    /// are exempt from the shared-space limit, so attaching an ordinary space would evade that limit.
+    ///
+    /// A space that is already attached as a carry space always passes this check. Otherwise a stranger
+    /// could lock its account out by writing a pass for that space.
     async fn check_not_ordinary(&self, space: &ContentId) -> Result<(), ApiError> {
         if self.service.policy().free_tier.is_none() {
             return Ok(());
@@ -309,8 +319,10 @@ impl Handler {
         Err(ApiError::unavailable())
     }
 
-    /// Returns the replay record to commit with the change, or `None` for a replay (08 §5.3). The
-    /// commit checks again, which catches concurrent copies.
+    /// Checks whether the host has already accepted this signed request (08 §5.3), and returns `None` if
+    /// so. Otherwise returns a record of the request, which the caller must commit together with the
+    /// request's change. That commit repeats the check, in case a copy of the request is being handled
+    /// concurrently.
     async fn check_replay(
         &self,
         call: Call,

@@ -1,8 +1,8 @@
 //! Rate limits of the hosting API (08 §17.2).
 //!
-//! Per-minute limits protect one process and live in its memory. Hourly and daily limits are shared
-//! through the database. Anyone can generate subscription keys, so a shared limit is charged only
-//! for a subscription that exists or is about to be created.
+//! Per-minute limits protect one process, which keeps them in its memory. Hourly and daily limits are
+//! shared by all processes through the database. Anyone can generate any number of subscription keys, so a
+//! request counts against a shared limit only if its subscription exists or is about to be created.
 
 use std::hash::Hash;
 use std::sync::Arc;
@@ -24,8 +24,8 @@ use crate::web::FormatNumber;
 /// create IPv6 addresses freely.
 const MAX_KEYS: usize = 100_000;
 
-/// The limit on detach requests for unknown subscriptions, over all addresses. Each such request writes
-/// a replay record.
+/// The limit on detach requests for subscriptions that do not exist, from all client addresses together.
+/// Each such request writes a database row that protects against its replay.
 const UNKNOWN_DETACHES_PER_MINUTE: u32 = 120;
 
 /// The limits on checkout pages per address, and over all addresses. They keep the host within the
@@ -39,12 +39,13 @@ const FIRST_CHECKOUTS_PER_DAY: u32 = 500;
 
 const BACKUP_READS_PER_HOUR: u32 = 120;
 
-/// The total that a checkout page counts against.
+/// Selects which of two per-minute limits a request for a checkout page counts against. Each limit is
+/// shared by all client addresses.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) enum CheckoutBudget {
     /// For subscriptions with an attached carry space.
     Attached,
-    /// For all other subscriptions, including those that do not exist yet.
+    /// For subscriptions without an attached carry space, including subscriptions that do not exist yet.
     Unattached,
 }
 
@@ -57,8 +58,8 @@ pub(super) struct RateLimits {
     bad_signatures: Mutex<LocalRateLimit<AddressKey>>,
     unknown_detaches: Mutex<LocalRateLimit<()>>,
     checkouts: Mutex<LocalRateLimit<AddressKey>>,
-    /// The limit over all addresses, with separate budgets for subscriptions with and without a carry
-    /// space.
+    /// The limit on checkout pages for all client addresses together. Subscriptions with and without a
+    /// carry space are counted separately.
     total_checkouts: Mutex<LocalRateLimit<CheckoutBudget>>,
     webhook_warnings: Mutex<LocalRateLimit<()>>,
     backup_reads: Mutex<LocalRateLimit<()>>,
@@ -97,8 +98,9 @@ impl RateLimits {
         result.map_err(ApiError::too_many_requests)
     }
 
-    /// Counts a checkout page against the address's limit and the total. Subscriptions with an attached
-    /// carry space have a separate total, which strangers cannot use up.
+    /// Counts a request for a checkout page against two limits: that of the client's address, and the one
+    /// that all addresses share for `budget`. Subscriptions with an attached carry space have their own
+    /// shared limit, so that strangers cannot use it up.
     pub(super) fn charge_checkout(
         &self,
         client: AddressKey,
@@ -151,14 +153,16 @@ impl RateLimits {
         )
     }
 
-    /// Counts a subscription that a request for a checkout page creates.
+    /// Counts a request for a checkout page against the daily limit of the client's address. Call this if
+    /// the request is about to create a subscription.
     pub(super) async fn charge_first_checkout(&self, client: AddressKey) -> Result<(), ApiError> {
         let name = format!("checkout {}", client.site().address());
         self.charge_shared(RateLimit::per_day(FIRST_CHECKOUTS_PER_DAY), &name)
             .await
     }
 
-    /// Counts a new free account against the operator's cap, if there is one.
+    /// Counts a new free account against the operator's daily cap on sign-ups, if the operator has set a
+    /// cap.
     pub(super) async fn charge_free_sign_up(&self) -> Result<(), ApiError> {
         match self.service.store.free_sign_ups_per_day().await? {
             None => Ok(()),
@@ -177,8 +181,9 @@ impl RateLimits {
         }
     }
 
-    /// Whether a status may be compared with the subscription's own backup. Anyone can ask for the
-    /// status of a new key, and each comparison costs requests to the bucket.
+    /// Returns `true`, and counts the read, if the hourly limit allows a status request to read a
+    /// subscription's backup from the bucket. The limit exists because anyone can request the status of a
+    /// newly generated key, and each read costs requests to the bucket.
     pub(super) fn may_read_backup(&self) -> bool {
         self.backup_reads
             .lock()
@@ -269,7 +274,8 @@ impl<K: Eq + Hash> LocalRateLimit<K> {
         (wait > 0).then(|| Duration::from_millis(wait))
     }
 
-    /// Counts a request unless the key is throttled, so that retries do not extend `Retry-After`.
+    /// Counts a request for `key`, unless `key` is already over its limit. Rejected retries therefore do
+    /// not lengthen the wait that `Retry-After` announced.
     fn record(&mut self, key: K, now: Instant) {
         if self.retry_after(&key, now).is_none() {
             self.limiter.charge(key, 1, millis(now - self.epoch));

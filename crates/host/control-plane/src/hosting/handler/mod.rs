@@ -90,8 +90,8 @@ impl Handler {
         public_json(self.description.clone())
     }
 
-    /// Fails while the database may be older than the bucket. In that state, the only safe response is
-    /// a status that reports a running service.
+    /// Fails with 503 while the process is unverified, which means that its database may be older than the
+    /// bucket. In that state, the only safe response is a status that reports a running service.
     pub(super) fn ensure_verified(&self) -> Result<(), ApiError> {
         if self.service.store.detector().is_unverified() {
             return Err(ApiError::unavailable());
@@ -99,7 +99,7 @@ impl Handler {
         Ok(())
     }
 
-    /// Serves the page behind a link in a mail.
+    /// Serves the confirmation page or the unsubscribe page that a link in a reminder email opens.
     pub(super) async fn reminder_page(
         &self,
         client: AddressKey,
@@ -114,8 +114,8 @@ impl Handler {
 
     /// Handles a request and returns the JSON of its response.
     ///
-    /// An address that fails too often gets 429, except for valid status reads: every device polls,
-    /// and many share an address.
+    /// A client address with too many failed requests gets 429. Valid status requests are exempt, because
+    /// every device polls its status and many devices may share one address.
     pub(super) async fn handle(
         self: &Arc<Self>,
         client: AddressKey,
@@ -137,7 +137,8 @@ impl Handler {
         } else {
             self.handle_account(client, request).await
         };
-        // A 401 does not count here, because bad signatures have their own limit.
+        // A 401 does not count against the limit on failed requests, because bad signatures have their own
+        // limit.
         let is_failure = |error: &ApiError| {
             error.status.is_client_error() && error.status != StatusCode::UNAUTHORIZED
         };
@@ -181,8 +182,8 @@ impl Handler {
             Call::Remind => return self.remind(id, client, &body).await,
             Call::Status => return self.status(id).await,
         }
-        // Review first, so that the response already has the deletion date that later statuses will
-        // have.
+        // Review the subscription before building its status, so that this response already states the
+        // deletion date that later statuses will state.
         self.service.review_now(&id).await?;
         self.propagate(&id).await?;
         self.status(id).await
@@ -207,8 +208,9 @@ impl Handler {
         })
     }
 
-    /// Waits until the subscription's state is in effect and backed up (08 §14.2). Replays wait
-    /// too, because the original request may have timed out here.
+    /// Waits until the shard owners have applied the subscription's current state, and until that state is
+    /// backed up (08 §14.2). A repeated request must call this too, because the original request may have
+    /// committed its change and then timed out during this wait.
     async fn propagate(&self, id: &SubscriptionId) -> Result<(), ApiError> {
         let Some(subscription) = self.service.store.subscription(id).await? else {
             return Ok(());
@@ -217,15 +219,16 @@ impl Handler {
         backed_up?;
         applied?;
         if let Some(carry) = &subscription.carry {
-            // A carry space that was attached before may already hold acknowledged passes.
+            // If this carry space was attached before, the host may already store passes in it that it has
+            // acknowledged. Wait until those passes are applied too.
             self.service.wait_for_passes(&carry.space).await?;
         }
         Ok(())
     }
 
     fn unauthorized(&self, client: AddressKey, error: RequestAuthError) -> ApiError {
-        // A stale request is not counted: a wrong clock is an honest mistake, and is detected before
-        // the costly signature check.
+        // A request whose timestamp is out of range does not count as a bad signature. A wrong clock is an
+        // honest mistake, and the host detects it before the costly signature check.
         if error != RequestAuthError::Stale {
             self.limits.record_bad_signature(client);
         }

@@ -1,7 +1,8 @@
 //! The page on which someone without a device pays for a subscription (08 §18).
 //!
-//! A mail's link names the subscription with a token. A client that is refused a space names that
-//! space instead, which works only while the space is retained for a lapsed subscription.
+//! The page's URL identifies the subscription in one of two ways. A link in an email carries an encrypted
+//! token with the subscription's id. A client that the host has refused access to a space passes that
+//! space's id instead. A space id works only while the space is retained for a lapsed subscription.
 
 use askama::Template;
 use axum::Form;
@@ -52,7 +53,8 @@ struct PaymentPage<'a> {
     quote: Quote,
     /// Whether the link names a space, instead of the subscription that receives the payment.
     is_for_space: bool,
-    /// Whether a notice concerns a space that this payment does not bring back.
+    /// Whether the subscription has a notice about individual spaces that a payment on this page would not
+    /// bring back online.
     has_other_notices: bool,
     error: Option<String>,
     checkout_url: Option<String>,

@@ -66,8 +66,8 @@ impl Handler {
             let message = "this host takes no payments for this subscription, because its operator has suspended it";
             return Err(ApiError::new(StatusCode::FORBIDDEN, message));
         }
-        // An account that is no longer admitted has the status `lapsed`, so apps suggest a payment,
-        // which would not help.
+        // Refuse a payment for an account that the host no longer admits. Such an account has the status
+        // `lapsed`, so apps suggest paying, but a payment would not restore its service.
         if carry.is_some()
             && current
                 .as_ref()
@@ -84,8 +84,8 @@ impl Handler {
                 .unwrap_or_else(|| Subscription::new(id, now))
         };
         let quote = Box::pin(self.service.quote(&payer, None, now)).await?;
-        // Only an account must settle its debt in one payment. Several members may each pay part of a
-        // space's debt.
+        // A payment for an account must be large enough to settle the account's debt. A payment for a
+        // self-funded space need not be, because several members may each pay part of the space's debt.
         if let SubscriptionId::Account(_) = id {
             let balance = payer.ledger.balance();
             let debt = Money::ZERO - balance.amount(now);
@@ -129,7 +129,8 @@ impl Handler {
             success_url: format!("{}/host/paid", settings.url),
             cancel_url: format!("{}/host/paid?cancelled=1", settings.url),
         };
-        // Run both calls concurrently, because the sum of their timeouts exceeds the client's timeout.
+        // Create the checkout page and back up the subscription concurrently, because the sum of the two
+        // timeouts exceeds the client's timeout.
         let (created, backed_up) =
             tokio::join!(provider.create_checkout(&checkout), self.back_up(&id));
         if let Some(metrics) = &self.service.metrics {
@@ -146,7 +147,8 @@ impl Handler {
 
     /// Handles a webhook from the payment provider, which repeats a webhook until the host accepts it.
     ///
-    /// The failure limits do not apply, because other clients may share the provider's address.
+    /// The per-address limits on failed requests do not apply to webhooks. Other clients may share the
+    /// provider's IP address, and their failures must not block payments.
     pub(in crate::hosting) async fn receive_webhook(
         &self,
         client: AddressKey,
@@ -191,7 +193,9 @@ impl Handler {
         result.map(|()| json!({ "received": true }).to_string())
     }
 
-    /// Commits and backs up a transfer. Returns whether any of it was new.
+    /// Records the ledger entries and the change of monthly payment that `transfer` reports, and backs up
+    /// the subscription. Returns `false` if the ledger already had all of the transfer's entries. A
+    /// transfer without ledger entries always returns `true`.
     async fn apply_transfer(&self, transfer: &Transfer) -> Result<bool, ApiError> {
         let service = &self.service;
         let id = &transfer.subscription;
@@ -211,11 +215,12 @@ impl Handler {
                         .update_lifecycle(id, |lifecycle| change.apply(&mut lifecycle.renewals))
                         .await?;
                 }
-                // A payment resumes the service at once, and its charge with it.
+                // Review the subscription now, so that a payment immediately resumes both the service and
+                // the charging for that service.
                 service.review_now(id).await?;
             }
-            // Even a duplicate must wait: another process may have committed the transfer, and the
-            // database's standby may not have it yet.
+            // Wait for durability even if the transfer is a duplicate. Another process may have just
+            // committed the transfer, and the database's standby may not have it yet.
             service.store.confirm_durable().await?;
             Ok::<_, StoreError>(is_new)
         };

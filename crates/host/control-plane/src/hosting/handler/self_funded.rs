@@ -21,7 +21,7 @@ use crate::hosting::service::MAX_ATTEMPTS;
 /// The body limit for a pass, which includes a constitution (08 §17.2).
 const MAX_PASS_BYTES: usize = 1 << 20;
 
-/// Whether the request targets a space's own subscription.
+/// Whether the request's path is that of a self-funded space's subscription, as opposed to an account's.
 pub(super) fn is_space_request(request: &Request) -> bool {
     request.uri().path().starts_with(SPACES_PATH)
 }
@@ -84,7 +84,8 @@ impl Handler {
                 return Err(self.payment_required(&payer, None, now).await);
             }
             let Some(AcceptedPass { subscription, pass }) = validated? else {
-                // No change, but this may be the retry of a request whose backup timed out.
+                // The pass changes nothing. Back up the subscription anyway, because this request may be
+                // the retry of one whose backup timed out.
                 return self.back_up(&id).await;
             };
             if store.is_suspended(&SuspensionTarget::Space(space)).await? {
@@ -103,8 +104,8 @@ impl Handler {
                 ..SubscriptionChange::new(&subscription, expected_revision)
             };
             if store.write_subscription(&change).await? != WriteOutcome::Conflict {
-                // The review sets the daily rate. Without it, the response would say that the space
-                // costs nothing.
+                // Review the subscription now to compute its daily charge. Otherwise the response would
+                // say that the space costs nothing.
                 self.service.review_now(&id).await?;
                 return self.propagate(&id).await;
             }

@@ -48,8 +48,9 @@ impl Handler {
             }
         };
         if status.plan.is_some() {
-            // A paying account keeps its quota notice for when it stops paying. The status omits the
-            // notice while the account has no quota.
+            // The host remembers a paying account's notice about exceeding the free quota, in case the
+            // account stops paying. The status shows that notice only while a quota applies to the
+            // account.
             status.full = status.quota.and(usage).and_then(|usage| usage.notice);
         } else if let Some(carry) = found.as_ref().and_then(|found| found.carry.as_ref()) {
             let is_full = report.is_some_and(|report| report.are_files_paused);
@@ -72,7 +73,8 @@ impl Handler {
             status.set_limits(limits);
         }
         if found.is_none() && policy.pricing.is_some() {
-            // A debt outlives its subscription, and the next payment settles it first.
+            // Report the balance although the subscription does not exist. A deleted subscription's debt
+            // remains in its ledger, and the next payment settles that debt first.
             let balance = store
                 .ledger_state(&id)
                 .await?
@@ -81,9 +83,9 @@ impl Handler {
                 .micros();
             status.fund = (balance != 0).then_some(Fund { balance, daily: 0 });
         }
-        // If a paid host reports no subscription, or a lapsed one, and no carry space, the client
-        // closes its carry space permanently (06 §4). Such a status must first be confirmed against
-        // the backup.
+        // A client permanently closes its carry space if a paid host's status says that no carry space is
+        // attached and that the subscription is missing or lapsed (06 §4). Before sending such a status,
+        // check against the bucket that the database is not out of date.
         let reports_no_service = !policy.is_free
             && !status.is_carrying
             && matches!(status.state, State::None | State::Lapsed);

@@ -45,7 +45,8 @@ async fn scan(context: Context, (): ()) -> Result<Next, Error> {
         let mut pending = store
             .pending_backups(None, limit, store::BackupFilter::All)
             .await?;
-        // Deletions stay pending while the bucket is paused.
+        // While an operator's `bucket pause` is in effect, nothing may be deleted from the bucket. List
+        // only the other pending backups, and leave the deletions for later.
         if pending.iter().any(|record| record.is_deletion)
             && control.maintenance_permit().await?.is_none()
         {
@@ -55,14 +56,16 @@ async fn scan(context: Context, (): ()) -> Result<Next, Error> {
         }
         Ok::<_, StoreError>(pending.into_iter().map(|record| record.key).collect())
     };
-    // No timer is needed, because the caller's listener already polls.
+    // Schedule no later scan here. The leader's loop polls for changes to subscriptions and triggers a
+    // scan each time.
     Ok(context.backups.refill(Duration::MAX, find).await?)
 }
 
 async fn back_up(context: Context, key: RecordKey) -> Result<Next, Error> {
     let service = &context.service;
-    // Check the lease here, because the bucket cannot check the leader's term. If the lease is lost
-    // after this check, the write affects only superseded revisions.
+    // Check the leader's lease before writing, because the bucket cannot reject a former leader's writes.
+    // Losing the lease after this check is harmless: a late write affects only revisions of the record
+    // that are already superseded.
     service.store.check_leader(&context.lease).await?;
     let pending = service.store.pending_backup(&key).await?;
     if pending.is_some_and(|pending| !pending.is_deletion) {

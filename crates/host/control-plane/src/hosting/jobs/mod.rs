@@ -1,8 +1,9 @@
-//! The singleton jobs, which run only in the process that holds the leader lease. Only the
-//! queued reviews are shared among all workers.
+//! The host-wide jobs, which run only in the process that holds the leader lease. The exception is the
+//! queue of subscription reviews, which all workers process.
 //!
-//! Every job runs at the start of each term, so frequent leader changes cannot postpone it. A
-//! leader that has not yet noticed its replacement is stopped by the fence on its database writes.
+//! Each new leader runs every job immediately, so frequent changes of leader cannot postpone a job. A
+//! former leader that has not yet noticed its replacement cannot write to the database, because the fence
+//! rejects its writes.
 
 mod backup;
 mod outage;
@@ -34,7 +35,8 @@ const MAX_RETRY_DELAY: Duration = Duration::from_secs(5 * 60);
 /// frequent, because it scans all recent writers.
 const ROUNDS_PER_SHARED_SPACE_REVIEW: u32 = 5;
 
-/// The retry delay of a sweep that a safety check blocked.
+/// How long to wait before retrying a sweep that was skipped as unsafe, for example during a restore or
+/// while the host's and the database's clocks disagree.
 const BLOCKED_RETRY_DELAY: Duration = Duration::from_secs(30);
 
 /// Which of the singleton jobs a host runs.
@@ -112,7 +114,9 @@ impl Drop for LeaderJobs {
     }
 }
 
-/// Spawns the jobs that this process runs with or without the lease, and forwards notifications to them. Never returns.
+/// Spawns the leader's jobs if `lease` is `Some`. If `lease` is `None`, spawns at most the job that runs
+/// the reviews of this worker's shards. Then triggers the spawned jobs whenever subscriptions may have
+/// changed. Never returns.
 async fn run_term(
     service: &SubscriptionService,
     lease: Option<LeaderLease>,
@@ -151,7 +155,8 @@ fn spawn_hosting_jobs(runner: &Runner, service: &Arc<SubscriptionService>) -> Qu
 
     let sweeps = Queue::default();
     sweeps.trigger(());
-    // A sweep may list the whole bucket, so a lasting failure must not make it run more often.
+    // Let the retry delay grow to the normal interval between sweeps. A sweep may list the whole bucket,
+    // so a persistent failure must not make sweeps more frequent than usual.
     let sweep = Job::new("sweep").backoff(Duration::from_secs(15), SWEEP_INTERVAL);
     runner.spawn(sweep, &sweeps, Arc::clone(service), run_sweep);
     let reviews = review::spawn(runner, Arc::clone(service));
@@ -199,7 +204,8 @@ fn spawn_hosting_jobs(runner: &Runner, service: &Arc<SubscriptionService>) -> Qu
 async fn run_sweep(service: Arc<SubscriptionService>, (): ()) -> Result<Next, Error> {
     let report = service.sweep().await?;
     if report.held_back {
-        // Fail the job to raise an alert, because the data stays until an operator acts.
+        // Fail the job to raise an alert, because the data that is due for deletion stays until an
+        // operator fixes the bucket.
         return Err(
             "the sweep kept data that is due, because the bucket is unreachable or has unreadable or \
              misnamed objects; `holdfast restore --dry-run` tells which"
@@ -219,8 +225,9 @@ async fn run_sweep(service: Arc<SubscriptionService>, (): ()) -> Result<Next, Er
 struct DeferredError(Option<StoreError>);
 
 impl DeferredError {
-    /// Keeps the error in `result` for later. A database outage or a lost lease is returned
-    /// immediately, since either would fail every item.
+    /// Stores the error in `result`, if it is the first, and returns `Ok`. Returns the error instead if
+    /// the database is unavailable or the lease is lost, because either would also fail all remaining
+    /// items.
     fn defer(&mut self, result: Result<(), StoreError>) -> Result<(), StoreError> {
         if let Err(StoreError::Unavailable(_) | StoreError::Fenced) = result {
             return result;

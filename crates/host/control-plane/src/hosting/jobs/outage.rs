@@ -1,7 +1,9 @@
-//! Detects outages, which are not charged (08 §18).
+//! Detects outages of the host, so that subscribers are not charged for that time (08 §18).
 //!
-//! The heartbeat is kept in the database, and less often in the bucket, so that it also covers the
-//! time until a lost database is restored. An unavailable bucket therefore counts as an outage too.
+//! The leader periodically records the current time as a heartbeat, and a long gap between heartbeats is
+//! an outage. The heartbeat is written to the database, and less often to the bucket. The copy in the
+//! bucket reveals the gap even if the database was lost and restored. As a side effect, a long
+//! unavailability of the bucket counts as an outage too.
 
 use std::time::Duration;
 
@@ -18,8 +20,10 @@ pub(super) const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5 * 60);
 const BUCKET_PERIOD_SECONDS: u64 = 45 * 60;
 
 impl SubscriptionService {
-    /// Writes the heartbeat, after recording any outage since the previous one in every ledger that
-    /// was being charged. Safe to repeat, because an outage's key is its start.
+    /// Records the current time as the billing heartbeat. A long gap since the previous heartbeat is an
+    /// outage, which is first added to every ledger that was being charged, so that the gap costs nothing.
+    /// Repeating the call is safe, because an outage's ledger key is its start time, so a ledger records
+    /// it only once.
     ///
     /// # Errors
     /// If the bucket or the database fails.
@@ -48,8 +52,11 @@ impl SubscriptionService {
         Ok(self.store.set_milestone(Milestone::Heartbeat, now).await?)
     }
 
-    /// Adds an outage to every ledger that was being charged at `from`. If `from` equals `until`, the
-    /// entry instead resumes the ledgers that a clock jump has paused.
+    /// Records an outage from `from` to `until`, in seconds since 1970, in every ledger that was being
+    /// charged at `from`.
+    ///
+    /// Equal times mean that the clock has stepped back. The entry is then added to the ledgers that are
+    /// still paused at that time, and makes them resume charging.
     async fn record_outage(&self, from: u64, until: u64) -> Result<(), Error> {
         let outage = [Entry {
             at: from,

@@ -70,8 +70,9 @@ impl SubscriptionService {
         let now = self.system_time().await?;
         let previous = store.milestone(Milestone::Reconciliation).await?;
         let previous = previous.filter(|_| period == Period::Recent).unwrap_or(0);
-        // Read the host's monthly payments before the provider's, so that a monthly payment that starts
-        // during the provider's listing is not cleared.
+        // Find the subscriptions that have a monthly payment in the database before listing the provider's
+        // records. A monthly payment that the provider's list lacks is removed, so the other order would
+        // wrongly remove one that started during the listing.
         let mut renewals = BTreeMap::new();
         let mut page = store.subscriptions_with_renewal(None, PAGE_SIZE).await?;
         while let Some(last) = page.last().map(|subscription| subscription.id) {

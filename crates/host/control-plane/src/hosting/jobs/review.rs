@@ -1,8 +1,9 @@
 //! The billing round, which runs the reviews of subscriptions (08 §17, §18).
 //!
-//! Only subscriptions that changed or reached a deadline are reviewed. Storing a version requests no
-//! review, so the leader's round requests reviews for the spaces whose size has changed. Each worker
-//! runs the reviews of its own shards.
+//! A subscription is reviewed only if it has changed or has reached a deadline. Storing a version does not
+//! request a review. Instead, in each round the leader finds the spaces whose size has changed, and
+//! requests reviews of their subscriptions. Each worker then runs the reviews that belong to its own
+//! shards.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,8 +17,8 @@ use store::{DueReview, StoreError, are_references_known};
 use super::DeferredError;
 use crate::hosting::service::{PAGE_SIZE, SubscriptionService};
 
-/// The number of reviews that one query returns, and the number of such queries before a run yields to
-/// the next round.
+/// `BATCH_SIZE` is the most due reviews that one query returns. One run of the review job makes at most
+/// `BATCHES_PER_RUN` such queries, so that a backlog cannot delay the next billing round.
 const BATCH_SIZE: usize = 100;
 const BATCHES_PER_RUN: usize = 50;
 
@@ -26,12 +27,14 @@ const CONCURRENT_REVIEWS: usize = 4;
 /// The delay before a failed review is retried.
 const RETRY_SECONDS: u64 = 5 * 60;
 
-/// What one run of the review job does. Both kinds share the job, so that they never overlap.
+/// What one run of the review job does. Billing rounds and runs of the queued reviews share one job, so
+/// that they never overlap.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) enum Run {
-    /// A whole round.
+    /// A whole billing round, which requests the reviews that are needed and then runs the due reviews.
     Round,
-    /// Only the queued reviews, so that a payment need not wait for the next round.
+    /// Runs only the reviews that are already queued, so that a payment takes effect before the next
+    /// billing round.
     Queued,
 }
 
@@ -53,7 +56,8 @@ pub(super) fn spawn(runner: &Runner, service: Arc<SubscriptionService>) -> Queue
 }
 
 impl SubscriptionService {
-    /// Runs one billing round, and returns whether it left no review due. Rounds must not overlap.
+    /// Runs one billing round. Returns `true` if no due reviews remain for this process, and `false` if
+    /// the round reached its limit on reviews first. The caller must not run two rounds concurrently.
     ///
     /// # Errors
     /// If a database operation fails. Unfinished reviews stay queued.
@@ -66,13 +70,14 @@ impl SubscriptionService {
         }
         let now = self.billing_time().await?;
         let is_drained = self.review_queued().await;
-        // Prune before returning an error, because neither a backlog nor a failing review may keep
-        // notices from being cleared.
+        // Delete old review history and cleared quota notices even if the reviews failed or did not
+        // finish. Otherwise a backlog or one failing review would keep those notices in force.
         let pruned = store.prune_reviews(now).await;
         is_drained.and_then(|is_drained| pruned.map(|()| is_drained))
     }
 
-    /// Ends a restore that is complete, and queues all reviews if the settings have changed.
+    /// Marks a restore of the database as finished if it is complete. Also queues a review of every
+    /// subscription if the billing settings have changed since the last such review.
     async fn apply_settings(&self) -> Result<(), StoreError> {
         let store = &self.store;
         if store.is_restoring().await?
@@ -94,15 +99,16 @@ impl SubscriptionService {
         Ok(())
     }
 
-    /// Applies the settings and runs one batch of due reviews, so that a sweep need not wait for a
-    /// billing round. The reviews stay queued, so this call may overlap with a round.
+    /// Applies any changed billing settings and runs one batch of due reviews, so that a sweep need not
+    /// wait for a billing round. This call removes no review from the queue, so it may safely run
+    /// concurrently with a billing round.
     pub(super) async fn prepare_sweep(&self) -> Result<(), StoreError> {
         self.apply_settings().await?;
         let now = self.billing_time().await?;
         let mut deferred = DeferredError::default();
         for due in self.store.due_reviews(now, BATCH_SIZE).await? {
-            // The deferred errors are dropped, because the billing round reports a subscription whose
-            // review fails.
+            // Ignore an error that concerns only this subscription. The billing round repeats the review
+            // and reports the error.
             deferred.defer(self.review_now(&due.id).await)?;
         }
         Ok(())
@@ -152,7 +158,8 @@ impl SubscriptionService {
             let mut has_moved = false;
             for result in results {
                 match result {
-                    // The shard's new owner runs the review.
+                    // This worker has lost the shard's lease. The review stays queued, and the shard's new
+                    // owner will run it.
                     Err(StoreError::Fenced) if leases.is_some() => has_moved = true,
                     result => deferred.defer(result)?,
                 }

@@ -19,7 +19,8 @@ impl SubscriptionService {
         let clock = self.retention.read().await?;
         let now = clock.latest();
         let trusted = clock.trusted();
-        // Counts for any day after tomorrow were recorded by a wrong clock, so they expire too.
+        // Also delete the counts of writers and readers that are dated later than tomorrow, because only a
+        // wrong clock can have recorded them.
         let last_day = day_of(now) + 1;
         let first_day = tier.map_or(last_day + 1, |tier| first_day(&tier, now));
         while store.expire_users(first_day..=last_day, PAGE_SIZE).await? > 0 {}

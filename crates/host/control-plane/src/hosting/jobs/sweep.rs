@@ -1,9 +1,9 @@
 //! The sweep, which is the only job that ends a subscription's references to its data (08 §8.3,
 //! §15).
 //!
-//! The sweep first merges the subscription's backup and the payment provider's records, because either
-//! may hold a payment that the database lacks. It then acts on a notice only if a fresh review still
-//! finds the notice due.
+//! Before it removes a subscription's data, the sweep merges the subscription's backup and the payment
+//! provider's records into the database, because either may hold a payment that the database lacks. The
+//! sweep then reviews the subscription again, and acts on a notice only if the notice is still due.
 
 use std::collections::BTreeMap;
 
@@ -45,8 +45,9 @@ pub struct SweepReport {
 #[derive(Default)]
 struct Attempts {
     by_subscription: PaymentAttempts,
-    /// The strongest attempt to pay for each offline space, even if the space is retained by another
-    /// subscription than the payer's.
+    /// For each offline space, the best evidence that someone is paying to bring it back online, which is
+    /// the greatest `PaymentAttempt`. The payment may be for a different subscription than the one that
+    /// retains the space.
     by_space: BTreeMap<ContentId, PaymentAttempt>,
 }
 
@@ -77,8 +78,9 @@ impl SubscriptionService {
         }
         let mut has_unclaimed = store.has_unclaimed_spaces().await?;
         let scope = if has_unclaimed {
-            // Check the whole bucket, because a misnamed segment may hold the passes of the restored
-            // spaces that nothing references yet.
+            // Some restored spaces have no reference yet, and this sweep would orphan them. Search the
+            // whole bucket for misnamed objects first, because a misnamed segment may hold the passes for
+            // those spaces.
             Some(StrayScope::Bucket)
         } else {
             let due = store
@@ -119,15 +121,17 @@ impl SubscriptionService {
         result.map(|()| report)
     }
 
-    /// Deletes the expired records of readers and traffic, which do not depend on the bucket.
+    /// Deletes the expired usage statistics on the readers of spaces and the traffic of payers. This needs
+    /// no access to the bucket, so it runs even if a problem with the bucket blocks the rest of the sweep.
     async fn prune_usage(&self) -> Result<(), StoreError> {
         self.store.prune_readers().await?;
         self.store.prune_payer_usage().await?;
         Ok(())
     }
 
-    /// Whether `scope` has no misnamed object. A misnamed object could be the backup of any
-    /// subscription or payment.
+    /// Returns `true` if the part of the bucket that `scope` selects can be listed and has no misnamed
+    /// object. Otherwise the sweep must delete nothing, because a misnamed object could be the backup of
+    /// any subscription or payment.
     async fn are_names_valid(&self, scope: StrayScope) -> bool {
         match self.bucket.find_strays(scope).await {
             Ok(strays) if strays.misnamed.count == 0 => return true,
@@ -140,15 +144,17 @@ impl SubscriptionService {
         false
     }
 
-    /// Whether every subscription in the bucket is readable and in the database. A missing subscription
-    /// may reference any restored space.
+    /// Whether every subscription that is backed up in the bucket is readable there and also exists in the
+    /// database. If not, no unreferenced restored space may be deleted, because the missing subscription
+    /// might reference it.
     async fn has_all_subscriptions(&self) -> Result<bool, StoreError> {
         let mut documents = self.bucket.list_subscriptions(&self.secret);
         while let Some(document) = documents.next().await {
             let is_known = match document {
                 Ok(document) if self.store.subscription(&document.id).await?.is_none() => false,
                 Ok(document) => match &document.carry {
-                    // An unreadable segment may hold passes.
+                    // The carry space's segments must be readable too, because an unreadable segment may
+                    // hold passes that reference restored spaces.
                     Some(carry) => self.bucket.check_segments(&carry.space).await.is_ok(),
                     None => true,
                 },
@@ -195,8 +201,8 @@ impl SubscriptionService {
     async fn find_attempts(&self, now: u64) -> Result<Attempts, Error> {
         let by_subscription = self.reconcile(Period::Recent).await?.1;
         let mut by_space = BTreeMap::new();
-        // A dispute delays deletions only for its own subscription, because the wait for a dispute has
-        // no time limit.
+        // Skip disputes. A payment under way also delays the deletion of spaces that other subscriptions
+        // retain. A dispute must not, because the wait for a dispute has no time limit.
         for (id, attempt) in by_subscription
             .iter()
             .filter(|(_, attempt)| **attempt != PaymentAttempt::Dispute)
@@ -261,8 +267,9 @@ impl SubscriptionService {
         let is_releasing = usage
             .retained()
             .any(|(_, at)| due.iter().any(|notice| notice.covers(at)));
-        // A notice that only forecasts an ending is not enough. The service must really have ended,
-        // unless the account is idle.
+        // A due notice alone does not justify deleting the subscription's data, because the notice may
+        // only have predicted the end of the service. The service must really have ended, unless the
+        // notice is for an idle account.
         let ending = subscription.lifecycle.ending();
         let has_ended = due
             .iter()
@@ -276,7 +283,8 @@ impl SubscriptionService {
             self.cancel_all_renewals(subscription).await?;
             let replaces = Some(subscription.revision);
             if let Some(carry) = &subscription.carry {
-                // Other members may still host some of the spaces.
+                // Remember which spaces the account hosted. Other members may keep some of these spaces on
+                // the host, and they must not count as new to the account if it returns.
                 let lifecycle = &mut subscription.lifecycle;
                 lifecycle.remember_spaces(&carry.account, usage, clocks.now);
             }
@@ -290,7 +298,8 @@ impl SubscriptionService {
             let outcome = self.store.write_subscription(&change).await?;
             report.detached_subscriptions += u64::from(outcome == WriteOutcome::Written);
         } else if is_releasing {
-            // Saving also checks that no payment has arrived since the review.
+            // Save the subscription before releasing its spaces. The save fails if the subscription has
+            // changed since the review, for example because a payment has arrived.
             subscription.lifecycle.deleted_at = clocks.passed();
             if !self.save(subscription).await? {
                 return Ok(());
@@ -343,7 +352,8 @@ impl SubscriptionService {
         let Some(referrer) = subscription.referrer_id().filter(|_| !changes.is_empty()) else {
             return Ok(0);
         };
-        // Another subscription with this carry space may have been given a later date.
+        // Another subscription that has the same carry space may have promised a later deletion date. Keep
+        // the spaces until the latest of these dates.
         let mut others = self.store.subscriptions_for(&referrer).await?;
         others.retain(|other| other.id != subscription.id);
         let dates = others
@@ -357,7 +367,8 @@ impl SubscriptionService {
     }
 }
 
-/// Whether an error would fail every subscription.
+/// Whether `error` means that the database is unavailable or the lease is lost. Either would fail the
+/// sweep of every other subscription too.
 fn is_fatal(error: &Error) -> bool {
     matches!(
         error.downcast_ref(),

@@ -1,9 +1,9 @@
-//! The leader's job: scans the confirmed addresses and sends the mails that are due.
+//! The leader's job that scans the confirmed reminder addresses and sends the mails that are due.
 //!
-//! A sender claims the recipient in the database, sends, and records the mail. The claim excludes a
-//! second leader. If the sender dies or loses its connection after the server accepted the mail but
-//! before that is recorded, the mail is sent again with the same `Message-ID`: a duplicate does less
-//! harm than a missed warning.
+//! To send a mail, a process claims the recipient's row in the database, sends the mail, and then records
+//! it as sent. The claim keeps a second leader from sending the same mail. The process may die or lose its
+//! connection after the SMTP server has accepted the mail but before the mail is recorded. The mail is
+//! then sent again with the same `Message-ID`, because a duplicate does less harm than a missed warning.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -27,8 +27,9 @@ use backup::Recipient;
 
 const SEND_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// How long a sender's claim on a recipient lasts. The claim must outlast [`SEND_TIMEOUT`] and a
-/// database failover before the mail is recorded.
+/// How long a process has the exclusive right to mail a recipient after claiming it. This must be long
+/// enough to send the mail, which takes up to [`SEND_TIMEOUT`], and then to record the mail even if the
+/// database fails over in between.
 const CLAIM_DURATION: Duration = Duration::from_secs(5 * 60);
 const RECORD_RETRY_DELAY: Duration = Duration::from_secs(1);
 
@@ -41,11 +42,12 @@ const MAX_BACKOFF: Duration = Duration::from_secs(30 * 60);
 #[derive(Clone)]
 struct Context {
     service: Arc<SubscriptionService>,
-    /// The ids of the recipients with a step that is due. The queue holds each recipient at most once.
+    /// The ids of the recipients for which an action is due, such as sending a mail. The queue holds each
+    /// recipient at most once.
     deliveries: Queue<ContentId>,
 }
 
-/// Spawns the jobs, if the host sends mail.
+/// Spawns the jobs that find and send due reminders. Does nothing if the host has no mailer.
 pub(in crate::hosting) fn spawn_delivery(runner: &Runner, service: &Arc<SubscriptionService>) {
     if service.mailer.is_none() {
         return;
@@ -79,14 +81,14 @@ async fn step(context: Context, id: ContentId) -> Result<Next, Error> {
     if !Box::pin(context.service.remind(id)).await? {
         return Ok(Next::Done);
     }
-    // Wakes the backup job.
+    // The recipient has changed, so wake the job that backs up host records.
     context.service.control.publish(Topic::Subscriptions).await;
     Ok(Next::Continue)
 }
 
 impl SubscriptionService {
-    /// Returns the recipients for which [`Self::remind`] has something to do. Takes two queries per
-    /// page.
+    /// Returns the ids of the recipients for which [`Self::remind`] has something to do. Makes two
+    /// database queries for each page of recipients.
     ///
     /// # Errors
     /// If the database fails.
@@ -152,17 +154,17 @@ impl SubscriptionService {
         let report = limits_report(store, policy, subscription, bytes, now).await?;
         let mut limits = report.map(|report| report.warnings()).unwrap_or_default();
         limits.retain(|limit| limit.is_reached() && *limit != LimitWarning::Full);
-        // Take `Full` from the reminder, because the report soon forgets a refused write once the
-        // device disconnects.
+        // Take the `Full` warning from the reminder instead of the current limits report. The report stops
+        // showing `Full` soon after the device whose write was refused disconnects.
         limits.splice(..0, reminder.is_full.then_some(LimitWarning::Full));
         Ok(limits)
     }
 
-    /// Performs one recipient's next step, such as sending a mail. Returns whether that changed the
-    /// recipient, which then needs a backup.
+    /// Performs the action that is due for the recipient `id`: sends a mail, updates which reminders it
+    /// has had, or removes it. Returns `true` if the recipient's row changed and so needs a backup.
     ///
     /// # Errors
-    /// If the database, the bucket or the SMTP server fails. The step stays due.
+    /// If the database, the bucket or the SMTP server fails. The action stays due.
     pub async fn remind(self: &Arc<Self>, id: ContentId) -> Result<bool, Error> {
         let row = self.store.recipient(&id).await?;
         let (Some(mailer), Some(sealed)) = (&self.mailer, row.map(|row| row.sealed)) else {
@@ -170,8 +172,8 @@ impl SubscriptionService {
         };
         let recipient = Recipient::open(&id, &sealed, &self.secret)
             .ok_or("a reminder address in the database is damaged or has a newer format")?;
-        // The review updates the deletion dates, and postpones a deletion for which this mail would
-        // come too late.
+        // Review the subscription first, so that the mail states current deletion dates. The review also
+        // postpones a deletion if this mail would otherwise warn of it too late.
         let clocks = self.read_clocks().await?;
         let reviewed = self.review(&recipient.subscription, clocks).await?;
         let subscription = reviewed.map(|reviewed| reviewed.subscription);
@@ -184,7 +186,8 @@ impl SubscriptionService {
             next.seal(&id, &self.secret)
         };
         let hits = self.store.recent_usage(&recipient.subscription).await?.hits;
-        // Read the time again, because the review may have dated an ending a moment after `clocks.now`.
+        // Read the time again. The review may have recorded that the service ended slightly after
+        // `clocks.now`, and that end must not appear to be in the future.
         let now = self.billing_time().await?;
         let step = recipient
             .progress
@@ -199,7 +202,8 @@ impl SubscriptionService {
                     .await?;
             }
             (Step::Send(reminder, progress), subscription) => {
-                // The last mail is about a subscription that has been deleted.
+                // A recipient's last mail may report that its subscription was deleted. Use an empty
+                // subscription to write that mail.
                 let subscription =
                     subscription.unwrap_or_else(|| Subscription::new(recipient.subscription, now));
                 self.commit_to_dates(&subscription).await?;

@@ -1,8 +1,9 @@
 //! Double opt-in and unsubscribing.
 //!
-//! A request is not stored: the confirmation link contains it, encrypted. Unconfirmed requests
-//! therefore take no place in a subscription's list, and a response cannot depend on that list. The
-//! pages change state only on `POST`, because mail scanners fetch every link.
+//! The host does not store a request for reminders until it is confirmed. Instead, the confirmation link
+//! contains the encrypted request. Unconfirmed requests therefore do not count toward a subscription's
+//! limit on addresses, and the response to a request reveals nothing about the existing addresses. The
+//! confirmation and unsubscribe pages change state only on `POST`, because mail scanners fetch every link.
 
 use std::time::Duration;
 
@@ -25,8 +26,9 @@ use crate::smtp::SmtpError;
 use crate::web::{Notice, page};
 use backup::{Recipient, encrypt_document};
 
-/// The paths of the links in mails. The reference host has the same paths, so its unsubscribe links
-/// survive a migration.
+/// The URL paths of the confirmation link and the unsubscribe link in mails. The protocol's reference
+/// implementation of a host uses the same paths, so the unsubscribe links that it sent still work after a
+/// migration to Holdfast.
 pub(in crate::hosting) const CONFIRM_PATH: &str = "/host/remind/confirm";
 pub(in crate::hosting) const STOP_PATH: &str = "/host/remind/stop";
 
@@ -35,11 +37,13 @@ const MAILS_PER_CLIENT: u32 = 20;
 const MAILS_PER_MAILBOX_AND_CLIENT: u32 = 5;
 const MAILS_PER_MAILBOX: u32 = 15;
 const MAILS_FOR_KNOWN_SUBSCRIPTIONS: u32 = 2_000;
-/// Unknown subscriptions have a separate daily limit, because anyone can make up a subscription id.
+/// The daily limit on confirmation mails for subscriptions that do not exist. It is separate from the
+/// limit for existing subscriptions, because anyone can make up a subscription id.
 const MAILS_FOR_UNKNOWN_SUBSCRIPTIONS: u32 = 100;
 
-/// The limits on a subscription's reminder addresses. Anyone can add an address to a space's
-/// subscription, so one client may add only a few. Confirmed addresses are never evicted.
+/// The limits on a subscription's reminder addresses. Anyone can add an address to a self-funded space's
+/// subscription, so one client may add only a few. When a limit is reached, new addresses are refused and
+/// the confirmed ones stay.
 const RECIPIENT_LIMITS: RecipientLimits = RecipientLimits {
     total: 100,
     per_source: 5,
@@ -85,8 +89,9 @@ pub(in crate::hosting) async fn request(
         return Err(ApiError::too_many_requests(wait));
     }
     let (total, per_day) = match service.store.subscription(&subscription).await? {
-        // A request for an account must be signed by its subscriber, so strangers cannot use up the
-        // budgets of attached accounts.
+        // Accounts with an attached carry space have their own daily limits on confirmation mails.
+        // Strangers cannot use up those limits, because a request for an account must be signed by its
+        // subscriber.
         Some(found) if found.carry.is_some() && found.unpaid_from() > (service.clock)() => {
             ("remind total paying", MAILS_FOR_KNOWN_SUBSCRIPTIONS)
         }
@@ -119,8 +124,8 @@ pub(in crate::hosting) async fn request(
     let result = match session.unwrap_or(Err(SmtpError::Timeout)) {
         Err(error) => Err(error),
         Ok(mut session) => {
-            // Charge the mailbox's limits only after connecting, so that retries during an outage of
-            // the SMTP server do not use them up.
+            // Count the request against the email address's limits only after connecting to the SMTP
+            // server, so that retries during an outage of that server do not use up the limits.
             let pair = format!("remind {mailbox} from {client}");
             if let Some(wait) = charge(service, &pair, MAILS_PER_MAILBOX_AND_CLIENT).await? {
                 session.close().await;
@@ -128,7 +133,8 @@ pub(in crate::hosting) async fn request(
             }
             let wait = charge(service, &format!("remind {mailbox}"), MAILS_PER_MAILBOX).await?;
             if wait.is_some() {
-                // A 429 would reveal that other clients used this address recently.
+                // Send nothing, but report success. A 429 would reveal that other clients recently
+                // requested reminders for this email address.
                 session.close().await;
                 return Ok(());
             }
@@ -139,7 +145,8 @@ pub(in crate::hosting) async fn request(
     };
     service.count_mail("confirmation", &result);
     match result {
-        // An error would reveal which mailboxes exist.
+        // Report success for a rejected recipient too, because an error would reveal which email addresses
+        // exist.
         Ok(()) | Err(SmtpError::RecipientRejected) => Ok(()),
         Err(error) => {
             tracing::warn!(%error, "could not send a confirmation mail");
@@ -234,8 +241,9 @@ pub(in crate::hosting) async fn serve_page(
                 None => Ok(Page::Invalid),
             }
         }
-        // These are the lengths of this host's and the reference host's unsubscribe tokens. A truncated
-        // link must not appear to have worked.
+        // Accept only the two lengths that unsubscribe tokens have: Holdfast's, and that of the protocol's
+        // reference implementation. Unsubscribing reports success for any unknown token, so without this
+        // check a truncated link would appear to have worked.
         (_, Some(token)) if matches!(token.len(), 24 | 32) => {
             if is_post {
                 Box::pin(unsubscribe(service, token)).await
@@ -280,8 +288,8 @@ async fn confirm(
 async fn unsubscribe(service: &SubscriptionService, token: &str) -> Result<Page, Error> {
     let key = ContentId::of(token.as_bytes());
     for id in service.store.remove_recipients(&key).await? {
-        // Ignore a failed backup: mail has already stopped, and the leader retries the backup and
-        // reports its failures.
+        // Ignore a failed backup of the removal. The address already gets no more mail, and the leader
+        // retries the backup and reports any failure.
         let _ = timeout(TIMEOUT, service.back_up_record(&RecordKey::recipient(&id))).await;
     }
     Ok(Page::Stopped)

@@ -54,7 +54,8 @@ struct CommonFields<'a> {
     /// The operator's email address. Like `privacy`, it is empty if it is not configured.
     contact: &'a str,
     privacy: &'a str,
-    /// The start of the space's id, or `None` for an account.
+    /// The first characters of the space's id if the mail is about a self-funded space, or `None` if it is
+    /// about an account.
     space: Option<String>,
     unsubscribe_url: String,
 }
@@ -96,9 +97,11 @@ pub(super) struct ReminderContent<'a> {
     /// The account's usage and its free quota in bytes, if the account has a notice for exceeding that
     /// quota.
     pub(super) over_quota: Option<(Usage, u64)>,
-    /// The query of the payment page, if the host has one and a payment would help.
+    /// The URL query string for the mail's link to the payment page. `None` if the host takes no payments,
+    /// or if a payment would not help.
     pub(super) payment_query: Option<String>,
-    /// The page on which a monthly payment is changed, if the subscription has one.
+    /// The URL of the payment provider's page for changing a monthly payment. `None` if the subscription
+    /// has no monthly payment or no such page is configured.
     pub(super) manage_url: Option<&'a str>,
 }
 
@@ -138,8 +141,8 @@ impl Mailer {
         })
     }
 
-    /// Writes a reminder. The mail's `Message-ID` is the same for every attempt to send it, because the
-    /// recipient's revision changes only once the mail is recorded.
+    /// Composes a reminder mail. Every attempt to send one reminder uses the same `Message-ID`. That id is
+    /// derived from the recipient's revision, which changes only after the mail is recorded as sent.
     pub(super) fn reminder(
         &self,
         id: &ContentId,
@@ -331,7 +334,8 @@ impl ReminderContent<'_> {
 }
 
 impl CommonFields<'_> {
-    /// The hosted data, as the object of a sentence.
+    /// Returns the phrase by which a mail refers to the hosted data: "your spaces" for an account, or a
+    /// description of the one self-funded space.
     fn hosted(&self) -> String {
         match &self.space {
             Some(prefix) => format!("a shared space (its ID starts with {prefix})"),

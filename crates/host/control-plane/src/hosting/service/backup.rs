@@ -1,4 +1,5 @@
-//! Completes the pending backups of host records on behalf of requests and flushes (08 §14.2).
+//! Writes pending backups of host records to the bucket immediately, for callers that cannot wait for the
+//! leader's backup job (08 §14.2).
 
 use backup::Records;
 use futures::future::join_all;
@@ -10,7 +11,7 @@ use tokio::time::timeout;
 
 use super::{SubscriptionService, WAIT_TIMEOUT};
 
-/// How many records a flush backs up concurrently.
+/// How many host records `SubscriptionService::flush` backs up concurrently.
 const FLUSH_BATCH_SIZE: usize = 8;
 
 impl SubscriptionService {
@@ -24,9 +25,9 @@ impl SubscriptionService {
         result.is_ok()
     }
 
-    /// Completes all pending backups of host records, unless another worker remains that will do so as
-    /// the leader. Call this after the process's own worker has stopped. Logs a failure and returns
-    /// `false`.
+    /// Completes all pending backups of host records if the cluster has no worker left that is not
+    /// draining. If such a worker remains, the backups are left to the leader. Call this after this
+    /// process's own worker has stopped. Returns `false`, and logs the cause, if a backup fails.
     pub async fn flush_if_last(&self) -> bool {
         let snapshot = self.store.cluster_snapshot().await;
         let workers = snapshot
@@ -39,7 +40,8 @@ impl SubscriptionService {
         let mut last = None;
         let mut outcome = Ok(());
         loop {
-            // Deletions are left to the leader, which respects a pause of the bucket.
+            // Skip the deletions of records. The leader's job performs them, because that job honours an
+            // operator's `bucket pause`.
             let batch = self.store.pending_backups(
                 last.as_ref(),
                 FLUSH_BATCH_SIZE,

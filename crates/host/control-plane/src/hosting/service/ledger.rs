@@ -10,14 +10,16 @@ use store::{Milestone, StoreError, Topic, Usage, quota_usage};
 use super::SubscriptionService;
 use crate::payments::PaymentPurpose;
 
-/// A longer gap between heartbeats is an outage.
+/// The longest gap between two billing heartbeats, in seconds, that is still normal. A longer gap counts
+/// as an outage of the host, for which subscribers are not charged.
 pub(in crate::hosting) const MAX_HEARTBEAT_GAP_SECONDS: u64 = 60 * 60;
 
-/// The delay before metering is tried again, if a restore in progress has deferred a decrease of the
-/// rate.
+/// How many seconds to wait before recomputing a subscription's monthly rate, if a decrease of that rate
+/// was postponed because a restore is in progress.
 const RESTORE_RETRY_SECONDS: u64 = 5 * 60;
 
-/// How often the subscriptions of one account check which of them pays for a space.
+/// If an account has several subscriptions in service, each is reviewed at this interval, in seconds, to
+/// check which of them pays for the spaces that they have in common.
 const SIBLING_POLL_SECONDS: u64 = 60 * 60;
 
 /// The usage of a subscription's carry space, and the limits that apply to it.
@@ -28,8 +30,9 @@ pub(super) struct Measurement {
 }
 
 impl SubscriptionService {
-    /// Adds the postings that are not duplicates, at the subscription's current size, and creates
-    /// the subscription if necessary. Returns the new entries.
+    /// Appends `postings` to the ledger of the subscription `id`, skipping those that the ledger already
+    /// has. Also updates the size and rate that the ledger charges for, and creates the subscription if it
+    /// does not exist. Returns the new ledger entries.
     ///
     /// The entries are committed but not backed up: call [`Self::back_up`] before acknowledging them.
     pub async fn post(
@@ -39,8 +42,9 @@ impl SubscriptionService {
         purpose: Option<PaymentPurpose>,
     ) -> Result<Vec<Entry>, StoreError> {
         let now = self.billing_time().await?;
-        // Update the lifecycle before the ledger. After a crash in the other order, the retry would be
-        // a duplicate and would skip this update.
+        // Record the deposit in the subscription's `lifecycle` before appending it to the ledger. If the
+        // ledger came first and the process crashed in between, the retry would find a duplicate posting
+        // and would never update `lifecycle`.
         if let (Some(purpose), [posting]) = (purpose, postings)
             && posting.event.is_deposit()
             && !self.store.has_postings(id, postings).await?
@@ -87,9 +91,10 @@ impl SubscriptionService {
         Ok(Measurement { usage, limits })
     }
 
-    /// Charges the subscription for `measured` from now on, and updates its `ledger`. A small change,
-    /// or a decrease during a restore, is deferred. Returns when the subscription must be metered
-    /// again.
+    /// Records in the ledger that the subscription is charged for the usage in `measured` from now on, and
+    /// reloads `subscription.ledger`. The update is postponed if the change is small, or if the rate would
+    /// fall during a restore. Returns when to call this again, in seconds since 1970, or `None` if no
+    /// later call needs to be scheduled.
     pub(super) async fn meter(
         &self,
         subscription: &mut Subscription,
@@ -144,9 +149,10 @@ impl SubscriptionService {
         Ok(siblings)
     }
 
-    /// Returns the size and the rate that the subscription is charged for. If several subscriptions of
-    /// one account host a space, only one pays for the space: the oldest with money, or else the oldest
-    /// with an overdraft.
+    /// Returns the size and the rate that the subscription is charged for. `siblings` are the account's
+    /// other subscriptions that are in service. If several subscriptions of one account host the same
+    /// space, only one pays for it. That is the oldest subscription with a positive balance or, if there
+    /// is none, the oldest with an overdraft.
     async fn terms(
         &self,
         subscription: &Subscription,
@@ -192,7 +198,8 @@ impl SubscriptionService {
         Ok(terms)
     }
 
-    /// Whether the rate may have fallen only because spaces are still being restored.
+    /// Whether the newly `measured` monthly rate is below the rate in the ledger while a restore is
+    /// incomplete. Spaces that are not restored yet may then be the only reason for the lower rate.
     async fn may_be_undercounted(
         &self,
         subscription: &Subscription,
@@ -203,19 +210,20 @@ impl SubscriptionService {
             && !self.store.is_restore_complete().await?)
     }
 
-    /// The time at which balances are read and changed, in seconds since 1970. Read it before the
-    /// balance.
+    /// Returns the current time for reading and changing balances, in seconds since 1970. Call this before
+    /// reading the balance to which the time will be applied.
     ///
-    /// The time is the earlier of this process's clock and the database's, so that one fast clock
-    /// cannot charge for the future. After an outage, the time stays at the last heartbeat until the
-    /// next heartbeat has excluded the outage from all balances.
+    /// The result is the earlier of this process's clock and the database's, so that one fast clock cannot
+    /// charge for the future. After an outage of the host, the result stays at the time of the last
+    /// billing heartbeat. It advances again once the leader has recorded the outage in the ledgers.
     pub(crate) async fn billing_time(&self) -> Result<u64, StoreError> {
         self.before_outage(self.system_time().await?).await
     }
 
-    /// Returns the time at which requests see subscriptions, in seconds since 1970. This is the process's
-    /// own clock, against which the requests' signatures were checked. After an outage, the time stays
-    /// at the last heartbeat until the outage has been excluded from all balances.
+    /// Returns the current time for deciding a subscription's state in a request, in seconds since 1970.
+    /// This is normally the process's own clock, against which the request's signature was checked. After
+    /// an outage of the host, the result stays at the time of the last billing heartbeat until the leader
+    /// has recorded the outage in the ledgers.
     pub async fn subscription_time(&self) -> Result<u64, StoreError> {
         self.before_outage((self.clock)()).await
     }

@@ -64,8 +64,9 @@ pub struct SubscriptionService {
     pub(super) payments: Option<(Arc<dyn PaymentProvider>, Did)>,
     pub(super) secret: Arc<BucketSecret>,
     policy: SharedPolicy,
-    /// The policy from this process's own settings, which describes the host and admits new
-    /// subscribers. Existing subscriptions follow `policy`, on which the cluster agrees.
+    /// The hosting policy from this process's own settings. It is used for the host's public description
+    /// and to admit new subscribers. Existing subscriptions instead follow the `policy` field, on which
+    /// all processes of the cluster agree.
     pub(super) configured_policy: Policy,
     pub(super) clock: fn() -> u64,
     pub(super) review_interval: Duration,
@@ -122,8 +123,8 @@ impl SubscriptionService {
         }
     }
 
-    /// Treats existing subscriptions by `policy`, which the processes of a cluster agree on, instead
-    /// of the policy given to [`SubscriptionService::new`].
+    /// Makes existing subscriptions follow `policy`, on which the processes of a cluster agree, instead of
+    /// the policy given to [`SubscriptionService::new`].
     #[must_use]
     pub fn with_shared_policy(self, policy: SharedPolicy) -> SubscriptionService {
         SubscriptionService { policy, ..self }
@@ -138,8 +139,9 @@ impl SubscriptionService {
         }
     }
 
-    /// Makes the jobs run only the reviews of the shards that `leases` returns, each under its lease, and
-    /// also while this process is not the leader. By default the leader runs all reviews.
+    /// Makes this process run the subscription reviews of its own shards, whether or not it is the leader.
+    /// `leases` must return the shard leases that the process currently holds. Each review is fenced by
+    /// the lease of its shard. Without this call, the leader runs all reviews.
     #[must_use]
     pub fn with_shard_leases(
         self,
@@ -151,7 +153,8 @@ impl SubscriptionService {
         }
     }
 
-    /// Sets how often the backups are checked. By default that happens only on request.
+    /// Sets the interval between scrubs of the host records. By default a scrub runs only when an operator
+    /// requests one.
     #[must_use]
     pub fn with_scrub_interval(self, scrub_interval: Duration) -> SubscriptionService {
         SubscriptionService {
@@ -230,7 +233,8 @@ impl SubscriptionService {
         &self,
         carry_space: &ContentId,
     ) -> Result<(), ControlError> {
-        // The owner publishes this topic after applying passes.
+        // The worker that owns the carry space's shard publishes `Topic::Control` after it has applied
+        // passes.
         let mut listener = self.store.listen(Topic::Control, POLL_INTERVAL);
         let pending = || self.store.changed_passes_in(carry_space, 1);
         let wait = async {
@@ -244,15 +248,17 @@ impl SubscriptionService {
             .unwrap_or(Err(ControlError::Pending))
     }
 
-    /// Whether the database's copy of a subscription (at `revision`, or absent) is known to be at
-    /// least as recent as the bucket's. False after a rollback, during a restore, or if the bucket
-    /// is unavailable.
+    /// Returns `true` if the database's state of the subscription `id` is known to be at least as recent
+    /// as its backup in the bucket. `revision` is the subscription's revision in the database, or `None`
+    /// if the database lacks the subscription. Returns `false` if the backup is newer, as after a rollback
+    /// or during a restore, or if the backup cannot be read.
     pub(super) async fn is_current(
         &self,
         id: &SubscriptionId,
         revision: Option<u64>,
     ) -> Result<bool, StoreError> {
-        // A swept subscription's backup outlives its row for a moment.
+        // If the subscription was just deleted, its backup may still be in the bucket. Compare that backup
+        // with the revision at which the subscription was deleted.
         let revision = revision.or(self
             .store
             .deleted_revision(&RecordKey::subscription(id))
@@ -265,9 +271,9 @@ impl SubscriptionService {
         })
     }
 
-    /// Whether the whole database is known to be at least as recent as the bucket. The result of
-    /// reading the bucket is cached for up to [`COMPARISON_TTL`], and the store detects a rollback in
-    /// between.
+    /// Whether the whole database is known to be at least as recent as the bucket. The comparison with the
+    /// bucket is cached for up to [`COMPARISON_TTL`]. The store's rollback detector, which every call
+    /// consults, covers a rollback during that time.
     pub(super) async fn is_database_current(&self) -> Result<bool, StoreError> {
         let mut cached = self.last_comparison.lock().await;
         let is_current = match *cached {
@@ -286,8 +292,9 @@ impl SubscriptionService {
             }
         };
         drop(cached);
-        // Unclaimed spaces are restored spaces that nothing references. They remain for as long as a
-        // subscription's backup cannot be restored.
+        // Unclaimed spaces are restored spaces that nothing references. They may mean that a
+        // subscription's backup could not be restored, so the database does not count as current while any
+        // exist.
         Ok(is_current
             && !self.store.detector().has_tripped()
             && !self.store.is_restoring().await?

@@ -12,8 +12,8 @@ use store::{StoreError, Usage};
 
 use super::SubscriptionService;
 
-/// The maximum number of spaces that a notice lists. This bounds the size of a status, which apps
-/// store.
+/// The maximum number of spaces that a notice lists. The limit keeps a subscription's status small,
+/// because apps store the status.
 pub(in crate::hosting) const MAX_SPACES_PER_NOTICE: usize = 10;
 
 /// How many subscriptions are examined to explain why a space is offline. Anyone may ask for that
@@ -28,8 +28,8 @@ impl SubscriptionService {
     ) -> Result<Vec<StatedNotice>, StoreError> {
         let notices: Vec<_> = subscription.lifecycle.retention.notices().collect();
         let mut affected = Vec::new();
-        // A service can resume without some of its spaces. Those spaces keep the notice that the whole
-        // service had.
+        // A subscription's service can resume while some of its spaces stay offline. The notice that was
+        // issued for the whole service then applies only to those spaces, so it must list them.
         let has_ended = subscription.lifecycle.ending().is_some();
         let is_partial = |notice: &Notice| !notice.cause.affects_all_spaces() || !has_ended;
         if notices.iter().any(is_partial) {
@@ -48,8 +48,9 @@ impl SubscriptionService {
         Ok(notices.into_iter().map(with_spaces).collect())
     }
 
-    /// Backs up a subscription that has a deletion date. The host may tell anyone the date only after
-    /// this call, because a restore could otherwise move the date earlier.
+    /// Ensures that `subscription` is backed up, if it has a deletion date. Call this before telling
+    /// anyone that date. Otherwise a restore from an older backup could delete the data earlier than the
+    /// host has promised.
     pub(in crate::hosting) async fn commit_to_dates(
         &self,
         subscription: &Subscription,
@@ -64,8 +65,9 @@ impl SubscriptionService {
         self.back_up(id).await
     }
 
-    /// Finds the notice under which an offline space is retained longest, and the subscription with
-    /// that notice. Returns `None` if the space is hosted, or if no notice covers it.
+    /// Among the subscriptions that retain the offline `space`, finds the one whose notice has the latest
+    /// deletion date. Returns that subscription and its notice. Returns `None` if the space is hosted, or
+    /// if no notice covers it.
     pub async fn offline_notice(
         &self,
         space: &ContentId,

@@ -26,8 +26,9 @@ pub(in crate::hosting) enum Settlement {
 }
 
 impl SubscriptionService {
-    /// Returns the offline spaces that `subscription` asks the host to host. A space's own subscription
-    /// asks for that space even before it has a pass. `now` is in seconds since 1970.
+    /// Returns the offline spaces that `subscription` wants hosted. For a self-funded space's
+    /// subscription, that includes the space itself even before a pass has been submitted. `now` is in
+    /// seconds since 1970.
     pub(in crate::hosting) async fn offline_spaces_of(
         &self,
         subscription: Option<&Subscription>,
@@ -44,8 +45,9 @@ impl SubscriptionService {
         if let Some(carry) = subscription.and_then(|subscription| subscription.carry.as_ref())
             && spaces.iter().any(|offline| offline.is_new)
         {
-            // The store knows only the passes of the carry spaces that are attached now. A space that
-            // the account hosted through an earlier carry space is not new either.
+            // The store marks a space as new to the account by looking only at the carry spaces that are
+            // attached now. Clear that mark for the spaces that the account hosted through an earlier
+            // carry space.
             let subscriptions = self.store.subscriptions_of(&carry.account).await?;
             let former: BTreeSet<&String> = subscriptions
                 .iter()
@@ -59,8 +61,9 @@ impl SubscriptionService {
         Ok(spaces)
     }
 
-    /// Returns the offline spaces that go online as soon as `subscription` is in service, including the
-    /// spaces that attaching the space `attaching` would add.
+    /// Returns the offline spaces that go back online as soon as the service of `subscription` resumes.
+    /// `attaching` is a carry space or a self-funded space that a request is about to attach, if any. The
+    /// offline spaces that it would bring online are included.
     async fn paused_spaces(
         &self,
         subscription: &Subscription,
@@ -103,8 +106,9 @@ impl SubscriptionService {
             && let (Some(ending), Some(carry_space)) =
                 (subscription.lifecycle.ending(), carry_space)
         {
-            // Leave the optional spaces offline, with the same deletion date. Each resumes once the
-            // balance covers it.
+            // The balance covers only the spaces without which the service cannot resume. Withhold the
+            // other spaces, and keep their deletion date. Each of them goes online once the balance covers
+            // its time offline.
             let withhold = |offline: &OfflineSpace| {
                 (
                     offline.space,
@@ -132,8 +136,9 @@ impl SubscriptionService {
         self.settle(subscription, &measured, &spaces).await
     }
 
-    /// Charges for the time offline of the spaces that are withheld only because that time is unpaid.
-    /// Selects as many of these spaces as the balance covers.
+    /// Finds the subscription's spaces that are withheld only because their time offline is unpaid, and
+    /// charges that time for as many of them as the balance covers. `trusted` is the retention clock's
+    /// time, in seconds since 1970.
     pub(super) async fn settle_passes(
         &self,
         subscription: &Subscription,
@@ -189,7 +194,8 @@ impl SubscriptionService {
         Ok(Settlement::Changed)
     }
 
-    /// Whether a further `payment` would resume a service that has ended.
+    /// Whether adding `payment` to the balance would cover the time offline that `subscription` must pay
+    /// for before its ended service can resume.
     pub(in crate::hosting) async fn would_resume(
         &self,
         subscription: &Subscription,
@@ -204,8 +210,9 @@ impl SubscriptionService {
         Ok(tariff.is_covered(&spaces, payment))
     }
 
-    /// Returns the payment to a space's own subscription that brings the space back online at any time
-    /// until `notice` comes due. The space need not be offline yet.
+    /// Returns the amount that someone must pay into the self-funded subscription of `space` to bring the
+    /// space back online. The amount is enough on any day until `notice` comes due. The space need not be
+    /// offline yet. Returns `None` if no payment is needed.
     pub(in crate::hosting) async fn quote_own_payment(
         &self,
         space: &ContentId,

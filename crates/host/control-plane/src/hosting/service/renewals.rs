@@ -28,9 +28,10 @@ impl SubscriptionService {
         Err(StoreError::Unavailable(message.to_owned()))
     }
 
-    /// Cancels the monthly payments that the subscriber has ended, by leaving or by replacing them. A
-    /// monthly payment that is useless for any other reason is only paused, because that reason may be
-    /// a mistake.
+    /// Cancels, pauses or resumes the subscription's monthly payments at the payment provider. A monthly
+    /// payment is cancelled if the subscriber has left the host or has replaced the payment with a newer
+    /// one. A monthly payment that buys no service for any other reason is only paused, because that
+    /// reason may be a mistake. The host resumes a payment that it has paused once the reason is gone.
     pub(in crate::hosting) async fn adjust_renewals(
         &self,
         subscription: &Subscription,
@@ -42,16 +43,17 @@ impl SubscriptionService {
         };
         let newest = lifecycle.renewals.iter().rposition(Renewal::is_working);
         for (position, renewal) in lifecycle.renewals.iter().enumerate() {
-            // Only an account's newer monthly payment replaces an older one. Several people may pay for
-            // one space.
+            // For an account, a newer monthly payment replaces an older one. For a self-funded space it
+            // does not, because several people may pay for one space.
             let is_replaced = matches!(id, SubscriptionId::Account(_)) && Some(position) < newest;
             let is_paused = subscription.must_pause(renewal);
             let is_own_pause = lifecycle.paused_renewals.contains(&renewal.id);
             if is_replaced || lifecycle.left_at.is_some_and(|at| renewal.started_at <= at) {
                 self.cancel_renewal(id, &renewal.id).await?;
             } else if (is_paused && !renewal.is_paused) || (!is_paused && is_own_pause) {
-                // Record the pause before requesting it. After a crash in the other order, the host
-                // would not know that the pause is its own to end.
+                // Record that the host is pausing this monthly payment before asking the provider to do
+                // so. The host resumes only the payments that it has paused itself, so with the other
+                // order a crash in between would leave the payment paused forever.
                 if !is_own_pause {
                     let add = |lifecycle: &mut Lifecycle| {
                         lifecycle.paused_renewals.push(renewal.id.clone())

@@ -18,7 +18,8 @@ const UNPAID_POLL_SECONDS: u64 = 60 * 60;
 pub(in crate::hosting) struct ReviewOutcome {
     pub(in crate::hosting) subscription: Subscription,
     pub(in crate::hosting) usage: Usage,
-    /// When the subscription is deleted, if it references no data. In seconds since 1970.
+    /// The time at which the sweep may delete the subscription, in seconds since 1970. It is set only for
+    /// a subscription that references no data.
     pub(in crate::hosting) expires_at: Option<u64>,
     /// When the subscription must be reviewed again even if nothing changes. In seconds since 1970.
     pub(in crate::hosting) next_at: Option<u64>,
@@ -29,12 +30,13 @@ impl SubscriptionService {
     pub async fn review_now(&self, id: &SubscriptionId) -> Result<(), StoreError> {
         self.review(id, self.read_clocks().await?).await?;
         self.control.notify().await;
-        // Queue another review, because this review may have overwritten the result of a newer, queued
-        // review.
+        // Queue another review. The review above may have run concurrently with a queued review that saw
+        // newer data, and may have overwritten that review's result.
         self.store.request_review(id).await
     }
 
-    /// Restarts the idle period of an account that signed a request. Writes at most once a day.
+    /// Postpones the time at which an account counts as idle, which would lead to its deletion. Call this
+    /// when the account has signed a request. Writes to the database at most once a day for each account.
     pub(crate) async fn record_activity(&self, id: &SubscriptionId) -> Result<(), StoreError> {
         if let Some(idle_at) = self.idle_deadline_from((self.clock)())
             && self
@@ -96,7 +98,8 @@ impl SubscriptionService {
         let store = &self.store;
         let policy = &self.policy();
         let id = subscription.id;
-        // Some steps are skipped during a restore. The end of the restore requests another review.
+        // During a restore, this review neither withholds or resumes passes nor updates notices. The end
+        // of the restore requests another review, which does both.
         let is_restoring = store.is_restoring().await?;
         let before = subscription.lifecycle.clone();
         if subscription.can_resume(policy, clocks.now) {
@@ -115,14 +118,16 @@ impl SubscriptionService {
         if subscription.is_served() {
             match Box::pin(self.settle_passes(&subscription, &measured, clocks.trusted)).await? {
                 Settlement::Settled if subscription.lifecycle.accepted_charge > Money::ZERO => {
-                    // Clear the charge that the payer accepted, so that it does not apply to spaces
-                    // that need a payment later.
+                    // No space is waiting for a payment any more. Clear the amount that the subscriber
+                    // agreed to pay for the time offline of new spaces, so that this consent does not
+                    // extend to spaces that need a payment later.
                     subscription.lifecycle.accepted_charge = Money::ZERO;
                     return self.save(&mut subscription).await.map(|_| None);
                 }
                 Settlement::Settled => {}
                 Settlement::Changed => return Ok(None),
-                // Poll, because nothing requests a review when another subscriber pays for the space or
+                // A space stays offline because the balance does not cover its time offline. Schedule
+                // another review, because none is requested if another subscriber pays for that space or
                 // its data is deleted.
                 Settlement::InsufficientBalance => deadlines.push(clocks.now + UNPAID_POLL_SECONDS),
             }
@@ -173,7 +178,9 @@ impl SubscriptionService {
         }))
     }
 
-    /// Admits, withholds and resumes passes, and updates `measured`. Returns the next deadline.
+    /// Applies the subscription's quota to its passes: starts hosting the spaces that fit, withholds those
+    /// that do not, and resumes withheld spaces that fit again. Updates `measured` to match. Returns when
+    /// the quota must be applied again, in seconds since 1970, or `None` if no such time is known.
     async fn apply_quota(
         &self,
         subscription: &Subscription,
@@ -207,7 +214,8 @@ impl SubscriptionService {
         Ok(review.next_at)
     }
 
-    /// Opens, postpones and withdraws notices, without saving them. Returns the next deadline.
+    /// Opens, postpones and withdraws the notices in `subscription`, without saving it. Returns when the
+    /// notices must be updated again, in seconds since 1970, or `None` if no such time is known.
     async fn update_notices(
         &self,
         subscription: &mut Subscription,

@@ -26,7 +26,9 @@ impl SubscriptionService {
             .pop())
     }
 
-    /// Sets `over` and `usage` in the status of `subscription`, which may not exist.
+    /// Fills in the fields of `status` that concern the shared-space limit. `over` lists the spaces that
+    /// exceed the limit. `usage` has a space's writers, readers and size, and is set only in a space's
+    /// status. `subscription` is `None` if the subscription does not exist.
     pub(crate) async fn report_shared_space_limits(
         &self,
         status: &mut Status,
@@ -53,8 +55,8 @@ impl SubscriptionService {
         let Some(carry) = subscription.and_then(|subscription| subscription.carry.as_ref()) else {
             return Ok(());
         };
-        // A space's own subscription hosts nothing without a pass, so its balance alone must not hide
-        // the notice.
+        // Leave a space out of `over` only if the space's own subscription is active and also has a pass.
+        // Without a pass, that subscription hosts nothing, however large its balance is.
         let is_funded = |own: Subscription| {
             own.pass.is_some() && own.state(&self.policy(), status.at) == State::Active
         };

@@ -9,12 +9,14 @@ use tokio::time::timeout;
 
 use super::{PAGE_SIZE, SubscriptionService, WAIT_TIMEOUT};
 
-/// The prefixes of the ledger keys whose remainder is an id at the payment provider, or a credit's key.
+/// The prefixes of the ledger keys by which an operator can search. After the prefix comes an id at the
+/// payment provider or, for `credit:`, the key of an operator's credit.
 const PAYMENT_PREFIXES: [&str; 4] = ["card:", "refund:", "dispute:", "credit:"];
 
 impl SubscriptionService {
-    /// Returns the ids of the subscriptions that a reminder address or a payment id belongs to, in
-    /// order. The subscriptions may have been deleted. The result is empty for any other text.
+    /// Finds subscriptions by `text`, which is a reminder address or a payment id, and returns their
+    /// sorted ids. The result may include deleted subscriptions. It is empty if `text` matches no address
+    /// and no payment.
     pub async fn find_subscriptions(&self, text: &str) -> Result<Vec<SubscriptionId>, Error> {
         let mut ids = Vec::new();
         if let Ok(address) = EmailAddress::try_from(text.to_owned()) {
@@ -80,8 +82,8 @@ impl SubscriptionService {
         };
         self.back_up_decision(&key).await;
         for id in &plan.ids {
-            // The review stops the charges. Ignore a failure, because the erasure has also queued a
-            // review.
+            // Review the erased subscription now, which stops charging its balance. Ignore a failure,
+            // because the erasure has also queued a review.
             let _ = self.review_now(id).await;
             let _ = self.back_up(id).await;
         }

@@ -21,7 +21,8 @@ pub(super) enum Change {
     Payment,
     /// The event's object is a refund or dispute.
     Reversal(Reversal),
-    /// The event's object is a monthly payment, which Stripe calls a subscription, or its unpaid invoice.
+    /// The event is about a monthly payment. Its object is either the monthly payment, which Stripe calls
+    /// a subscription, or an invoice that the monthly payment failed to pay.
     Renewal,
 }
 
@@ -29,7 +30,8 @@ pub(super) enum Change {
 pub(super) struct Reversal {
     /// The prefix of the reversal's ledger keys: `refund` or `dispute`.
     kind: &'static str,
-    /// Whether the money has returned to the host.
+    /// Whether the reversal was undone, so that the host has the money again: the refund failed or was
+    /// cancelled, or the host won the dispute.
     is_reinstated: bool,
 }
 
@@ -60,8 +62,9 @@ impl Change {
     }
 }
 
-/// Whether a session's or an invoice's money has arrived. A delayed payment method completes its
-/// session unpaid. The first payment of a monthly session is reported by its invoice.
+/// Whether the money for `object`, a Checkout session or an invoice, has arrived. A completed session can
+/// still be unpaid, if its payment method is slow. A session that starts a monthly payment always yields
+/// `false`, because its first payment is credited through its invoice.
 pub(super) fn is_settled(object: &Value) -> bool {
     if object["mode"].is_null() {
         let is_paid = object["status"]
@@ -111,14 +114,16 @@ impl Reversal {
         })
     }
 
-    /// Adds the postings for `object` to those of the payment that it reverses.
+    /// Appends the postings for the refund or dispute `object` to `payment`, which is the transfer that
+    /// `object` reverses, and returns the combined transfer.
     pub(super) fn append_to(
         &self,
         mut payment: Transfer,
         object: &Value,
     ) -> Result<Transfer, WebhookError> {
         let key = key(self.kind, object)?;
-        // Exchange rates can make a dispute exceed its payment.
+        // Cap the reversed amount at the amount that was paid, because exchange rates can make a dispute
+        // exceed its payment.
         let amounts = payment.postings.iter().map(|paid| paid.event.amount());
         let amount = amounts.fold(amount(object, object["amount"].as_i64())?, Money::min);
         let reinstatement = self.is_reinstated.then(|| Posting {
@@ -219,7 +224,8 @@ pub(super) fn renewal(
 
 fn subscription_details(invoice: &Value) -> &Value {
     match &invoice["parent"]["subscription_details"] {
-        // The layout before API version 2025-03-31.
+        // Before Stripe's API version 2025-03-31, `subscription_details` was at the top level of the
+        // invoice.
         Value::Null => &invoice["subscription_details"],
         details => details,
     }
@@ -246,7 +252,8 @@ fn valid_id(id: Option<&str>) -> Result<String, WebhookError> {
     id.ok_or(WebhookError::Invalid("its object has no valid id"))
 }
 
-/// Validates an amount that was read from `object`.
+/// Converts `cents`, which was read from the Stripe object `object`, to `Money`. Fails if the amount is
+/// missing or out of range, or if the object's currency is not US dollars.
 fn amount(object: &Value, cents: Option<i64>) -> Result<Money, WebhookError> {
     if !object["currency"].is_null() && object["currency"] != "usd" {
         return Err(WebhookError::Invalid("its currency is not US dollars"));

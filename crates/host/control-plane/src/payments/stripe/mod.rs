@@ -1,5 +1,6 @@
-//! Stripe Checkout. Metadata and ledger keys match the reference host's, so that its monthly payers
-//! and past payments carry over.
+//! Takes payments through Stripe Checkout. The Stripe metadata and the ledger keys are the same as in the
+//! protocol's reference implementation of a host. Monthly payments and past payments therefore carry over
+//! when an operator migrates from that implementation.
 
 mod events;
 mod records;
@@ -29,10 +30,12 @@ const API_VERSION: &str = "2026-12-16.endive";
 /// The metadata key for the subscription id.
 const FUND_KEY: &str = "minca_fund";
 
-/// The metadata key for the host's DID. The reference host does not set it.
+/// The Stripe metadata key for the host's DID. Payments that the protocol's reference implementation of a
+/// host created lack this key.
 const HOST_KEY: &str = "minca_host";
 
-/// The metadata key for the part of a payment that is for spaces that are new to the subscription.
+/// The Stripe metadata key for the part of a payment, in dollars, that may pay for the time offline of
+/// spaces that the subscription did not host before.
 const OFFER_KEY: &str = "minca_offer";
 
 /// The timeout of a request to Stripe. Clients abandon a `pay` request after 15 s.
@@ -195,7 +198,8 @@ impl PaymentProvider for Stripe {
         let id = checkout.subscription.to_string();
         let host = checkout.host.to_string();
         let cents = checkout.request.amount.cents().to_string();
-        // Invoices inherit the metadata of Stripe's subscription, not that of the session.
+        // For a monthly payment, put the metadata on Stripe's subscription object. The monthly invoices
+        // inherit their metadata from that object, and not from the Checkout session.
         let (mode, metadata) = if checkout.request.is_monthly {
             ("subscription", "subscription_data[metadata]")
         } else {
@@ -223,8 +227,8 @@ impl PaymentProvider for Stripe {
         if checkout.request.is_monthly {
             form.push(("line_items[0][price_data][recurring][interval]", "month"));
         } else {
-            // Ask Stripe to issue an invoice. The invoice has no metadata, so the payment is credited
-            // only through its session.
+            // Ask Stripe to issue an invoice for this single payment. That invoice has no metadata, so the
+            // host ignores it and credits the payment only once, through the Checkout session.
             form.push(("invoice_creation[enabled]", "true"));
         }
         let offer = checkout.offer.map(|amount| amount.to_string());

@@ -10,23 +10,24 @@ use super::events::{self, Reversal};
 use super::{Stripe, unexpected_response};
 use crate::payments::{ProviderError, Records, RenewalChange, Transfer, WebhookError};
 
-/// Stripe's largest page.
+/// The most objects that Stripe returns in one page of a list.
 const PAGE_SIZE: &str = "100";
 
 const PAGE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A dispute can be decided months after it was opened, so disputes are listed this much further
-/// back.
+/// How many seconds further back disputes are listed than payments. Stripe lists a dispute by the time at
+/// which it was opened, and it can be decided months later.
 const DISPUTE_LOOK_BACK_SECONDS: u64 = 275 * 24 * 60 * 60;
 
-/// How long a completed but unpaid session counts as a payment under way. A bank debit settles or fails
-/// within 14 business days, and the session does not show a failure.
+/// For how many seconds a completed but unpaid Checkout session counts as a payment under way. A time
+/// limit is needed because the session does not show when its bank debit has failed. A bank debit settles
+/// or fails within 14 business days.
 const DEBIT_SECONDS: u64 = 21 * 24 * 60 * 60;
 
 /// How long an open checkout page counts as an attempt to pay. Stripe expires the page after a day.
 const CHECKOUT_SECONDS: u64 = 24 * 60 * 60;
 
-/// The lists that the host reads.
+/// The paths of the Stripe API's list endpoints that the host reads.
 pub(super) const LISTS: [&str; 5] = [
     "checkout/sessions",
     "invoices",
@@ -43,9 +44,9 @@ impl Stripe {
         now: u64,
     ) -> Result<Records, ProviderError> {
         let mut records = Records::default();
-        // List the unpaid sessions before the paid ones, so that a payment that settles in between
-        // appears in at least one list. A completed session replaces an open one as the subscription's
-        // attempt.
+        // List the unpaid Checkout sessions before the paid ones, so that a payment that settles in
+        // between appears in at least one list. If a subscription has both an open session and a completed
+        // but unpaid one, the completed session is recorded, because it is listed second.
         let unpaid = |session: Value| events::unpaid_payee(&session);
         for (status, seconds, attempt) in [
             ("open", CHECKOUT_SECONDS, PaymentAttempt::Checkout),
@@ -105,8 +106,9 @@ impl Stripe {
         Ok(records)
     }
 
-    /// Applies `read` to each object that was created since a time and has `status`. Returns the
-    /// results oldest first.
+    /// Lists the Stripe objects at the endpoint `path` that were created at or after `since`, in seconds
+    /// since 1970. If `status` is given, lists only the objects with that status. Applies `read` to each
+    /// object, and returns the results other than `None`, oldest first.
     async fn list<T>(
         &self,
         path: &str,
