@@ -1,25 +1,27 @@
 //! The compact form in which envelopes, notes, bodies and record keys are stored.
 //!
-//! Packing works on bytes and parses no JSON, so it loses nothing for any input. It replaces common
-//! JSON fragments, text that the row has elsewhere, and runs of base32 or base64url with control
-//! characters, which canonical JSON never contains. Canonical JSON is therefore also a valid packed
-//! form of itself.
+//! Packing works on bytes and parses no JSON, so it loses nothing for any input. It replaces three things
+//! with opcodes: common JSON fragments, strings that other columns of the row store, and runs of base32 or
+//! base64url characters. The opcodes are bytes that canonical JSON never contains, such as control
+//! characters. Canonical JSON is therefore also a valid packed form of itself.
 //!
-//! **This is a storage format.** No table below may change, and new opcodes need a migration.
+//! **This is a storage format.** The constant tables in this module must not change, and new opcodes need a
+//! migration.
 
 use std::ops::Range;
 
-/// The opcode that is followed by one literal byte, which would otherwise be read as an opcode.
+/// The escape opcode. The byte that follows it is a literal, even if that byte has the value of an opcode.
 const ESCAPE: u8 = 0;
-/// The opcode that repeats an earlier run. It is followed by the number of that run.
+/// The opcode that repeats a run of characters from earlier in the same text. The next byte is the index of
+/// that run among the text's repeatable runs.
 const REPEAT: u8 = 1;
-/// The opcodes of a run of characters from one of the [`ALPHABETS`]. Each opcode is followed by the run's
-/// length in characters (LEB128), and by the characters' bits.
+/// The opcodes that introduce a sequence of characters (a run) from one of the [`ALPHABETS`]. Each opcode
+/// is followed by the run's length in characters (LEB128), and by the characters' bits.
 const RUNS: Range<u8> = 2..5;
 /// The opcodes that each stand for one entry of the [`Context`].
 const CONTEXT: Range<u8> = 5..10;
-/// The opcodes of the first [`FRAGMENTS`]. The remaining fragments use the bytes from 0xF5 up, which
-/// never occur in UTF-8.
+/// The opcodes that stand for the first 22 entries of [`FRAGMENTS`]. The remaining fragments use the bytes
+/// from 0xF5 up, which never occur in UTF-8.
 const LOW_FRAGMENTS: Range<u8> = 10..32;
 const FIRST_HIGH_FRAGMENT: u8 = 0xf5;
 
@@ -61,22 +63,25 @@ const FRAGMENTS: [&[u8]; 33] = [
     b"\"}",
 ];
 
-/// A text over this length is packed only if it is ciphertext. Packing other long text costs up to twenty
-/// times as much per byte, and saves little.
+/// A text over this length is compressed only if it is ciphertext. Compressing any other long text takes up
+/// to twenty times as long per byte as compressing ciphertext, and saves little space.
 const MAX_SEARCHED_BYTES: usize = 16 << 10;
 /// A text counts as ciphertext if at most this many of its bytes are not base64url characters.
 const MAX_CIPHERTEXT_PUNCTUATION: usize = 64;
 
-/// The shortest run that is packed, in characters. Packing a shorter run would save nothing.
+/// The fewest consecutive characters from one alphabet that are packed into bits. Packing a shorter
+/// sequence would save nothing.
 const MIN_RUN: usize = 10;
-/// Only this many runs of a text can be repeated with [`REPEAT`], which bounds the search for a match.
+/// The most character sequences per text that the [`REPEAT`] opcode can refer back to. The limit bounds the
+/// search for an earlier, equal sequence.
 const MAX_REPEATABLE: usize = 16;
-/// The longest run that can be repeated, in characters. The limit keeps corrupt input from expanding
-/// without bound.
+/// The length of the longest character sequence that the `REPEAT` opcode can refer back to. The limit keeps
+/// corrupt input from expanding without bound.
 const MAX_REPEATED_LENGTH: usize = 64;
 
-/// The alphabets of runs, in the order of the opcodes in [`RUNS`]: times and numbers, base32, and
-/// base64url, which contains base58.
+/// The alphabets whose characters are packed into 4, 5 or 6 bits each, in the order of their opcodes in
+/// [`RUNS`]. The first covers times and numbers, the second is base32, and the third is base64url, which
+/// also covers base58.
 static ALPHABETS: [Alphabet; 3] = [
     Alphabet::new(b"0123456789-:.TZ+"),
     Alphabet::new(b"abcdefghijklmnopqrstuvwxyz234567"),
@@ -96,8 +101,8 @@ const KEY_HALF: usize = 26;
 pub(crate) struct Context<'a>([&'a [u8]; 5]);
 
 impl<'a> Context<'a> {
-    /// Returns the context of an envelope. The context includes the audience of the note, because the
-    /// audience is normally the envelope's author.
+    /// Returns the strings that a packed envelope can refer to. They include the note's audience (the key
+    /// that the note delegates to), because that key is normally the envelope's author.
     pub(crate) fn of_envelope(
         id: &'a str,
         space: &'a str,
@@ -112,8 +117,9 @@ impl<'a> Context<'a> {
     }
 }
 
-/// Packs `text`, in time proportional to its length. The text is only escaped, and not compressed, if it
-/// is long and not ciphertext, or if [`unpack`] would not reproduce it.
+/// Packs `text`, in time proportional to its length. In two cases the text is not compressed, and only has
+/// its opcode bytes escaped: if it is long and not ciphertext, and if [`unpack`] would not reproduce it
+/// from the compressed form.
 pub(crate) fn pack(text: &[u8], context: Context<'_>) -> Vec<u8> {
     let mut punctuation = text
         .iter()
@@ -232,7 +238,8 @@ pub(crate) fn unpack_key(packed: &[u8]) -> String {
 
 /// The first fragment with which `text` starts, and its opcode.
 fn fragment_at_start(text: &[u8]) -> Option<(u8, &'static [u8])> {
-    // Every fragment starts with one of these pairs, so most positions need no search.
+    // Every entry of `FRAGMENTS` starts with one of these two-byte prefixes, so most positions in a text
+    // need no search.
     let ([b'{' | b',', b'"', ..] | [b'"', b',' | b'}' | b']', ..] | [b'd', b'i', ..]) = text else {
         return None;
     };
@@ -258,7 +265,8 @@ fn push_literal(packed: &mut Vec<u8>, byte: u8) {
     packed.push(byte);
 }
 
-/// The longest run at the start of `text`, in the smallest alphabet that has it.
+/// Returns the longest prefix of `text` whose characters all belong to one alphabet, with that alphabet and
+/// its opcode. If several alphabets give the same prefix, the smallest alphabet wins.
 fn best_run(text: &[u8]) -> (u8, &'static Alphabet, &[u8]) {
     let runs = RUNS
         .zip(&ALPHABETS)
@@ -293,11 +301,11 @@ fn read_length(rest: &mut &[u8]) -> Option<usize> {
     None
 }
 
-/// A set of 16, 32 or 64 characters. Unlike a base64 decoder, it packs a run of any length and with
-/// any last character.
+/// A set of 16, 32 or 64 characters, which packs each character into 4, 5 or 6 bits. A base64 decoder
+/// rejects some lengths and some final characters, but an `Alphabet` packs any sequence of its characters.
 struct Alphabet {
     characters: &'static [u8],
-    /// The position of each byte in `characters`, or `u8::MAX`.
+    /// For each byte value, its index in `characters`, or `u8::MAX` if the byte is not in the alphabet.
     values: [u8; 256],
     bits: usize,
 }
@@ -351,7 +359,8 @@ impl Alphabet {
         Some(())
     }
 
-    /// Appends eight characters per `BITS` bytes. A constant width lets the compiler unroll this.
+    /// Unpacks `bytes` and appends the characters to `text`: eight characters for every `BITS` bytes.
+    /// `BITS` is a constant so that the compiler can unroll the loop.
     fn unpack_words<const BITS: usize>(&self, bytes: &[u8], text: &mut Vec<u8>) {
         let characters = &self.characters[..1 << BITS];
         let mask = (1 << BITS) - 1;

@@ -11,8 +11,9 @@ use crate::Store;
 use crate::error::StoreResult;
 use crate::model::Usage;
 
-/// The usage and quota state of a carry space at `now`, in seconds since 1970. A self-funded space
-/// is identified by its synthetic carry space id.
+/// Returns the usage and quota state of a carry space at `now`, in seconds since 1970. A self-funded space
+/// has no carry space, so for such a space `carry_space` is the stand-in id from
+/// `Subscription::referrer_id`.
 pub async fn quota_usage(
     store: &Store,
     policy: &Policy,
@@ -71,8 +72,9 @@ pub async fn limits_report(
         let mut report = store
             .storage_report(subscription, ceiling, ended_at)
             .await?;
-        // Shared spaces may use only a part of the ceiling, so files may have to wait once half of the
-        // ceiling is used.
+        // Estimate how many more bytes of files fit. Without a file quota, leave out half of the ceiling:
+        // shared spaces may use only a part of the ceiling, so their files may have to wait before the
+        // whole ceiling is used.
         let room = match Limits::new(std::slice::from_ref(subscription), policy, now).file_quota() {
             Some(quota) => quota.saturating_sub(bytes),
             None => (report.limit - ceiling / 2).saturating_sub(report.used),

@@ -1,8 +1,9 @@
 //! The retention clock: the time that deletion deadlines are compared with (decision 0011).
 //!
 //! The retention clock advances with the time for which the host has been running, and never passes the
-//! system clock. A forward jump of the system clock looks the same as downtime, and is accepted only
-//! after it has lasted a full confirmation period.
+//! system clock. The host cannot tell a forward jump of the system clock from downtime. In both cases, the
+//! retention clock catches up only after the host has run with the new system time for at least
+//! `ClockState::PERIOD` (7 days).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -16,13 +17,13 @@ use crate::codec::to_integer;
 use crate::error::StoreResult;
 use crate::model::ClockState;
 
-/// The longest time for which a backlog of unprocessed passes delays deletions, in seconds. Passes are
-/// processed in order, so any pass that is still pending after this time is newer than the backlog's
-/// start. Without a bound, one busy account could block all deletions.
+/// The longest time for which a backlog of unprocessed passes delays the deletion of spaces, in seconds.
+/// Passes are processed in order, so the passes that began the backlog are expected to be done after this
+/// time. Without the limit, one account that keeps writing passes could block all deletions.
 const MAX_BACKLOG_SECONDS: u64 = 60 * 60;
 
-/// The smallest lag of the retention clock that is reported as a problem, in seconds. A smaller lag is
-/// ordinary downtime.
+/// The retention clock is reported as a problem once it is this many seconds behind the system clock. A
+/// smaller difference is treated as ordinary downtime.
 const REPORTED_LAG: u64 = 3_600;
 
 /// A reason to doubt the system clock. Amounts are in seconds.
@@ -34,13 +35,15 @@ pub enum ClockProblem {
          paused: check time synchronization on both machines"
     )]
     Skew(u64),
-    /// The clock is earlier than a time confirmed before.
+    /// The system clock is earlier than a time that the retention clock has already reached. The value is
+    /// the number of seconds by which deletions are delayed.
     #[error(
         "the clock was set back by {0} s, so deletions are paused: check the system time; if it \
          is right, no action is needed"
     )]
     Behind(u64),
-    /// The clock is later than the running time explains.
+    /// The system clock has advanced more than the host's running time explains. The value is the number of
+    /// seconds by which it is ahead of the retention clock.
     #[error(
         "the clock is {0} s ahead of the last confirmed time (a clock jump, downtime or a \
          restore), so sweeps and deletions due in that interval are paused: check the system \
@@ -62,8 +65,9 @@ impl ClockStatus {
         self.state.trusted.try_into().unwrap_or(0)
     }
 
-    /// The time to start a delay from, in seconds since 1970: the system time, unless that was set
-    /// back.
+    /// Returns the time from which to compute a new deadline, in seconds since 1970. This is the system
+    /// time. If the system clock was set back, it is the highest recent reading of the retention clock
+    /// instead.
     pub fn latest(&self) -> u64 {
         self.state
             .observed
@@ -105,11 +109,12 @@ pub async fn check_clock(store: &Store, host_now: u64) -> StoreResult<ClockStatu
     Ok(ClockStatus::new(state, host_now, database_now, 0))
 }
 
-/// One process's count of the shared uptime, in seconds.
+/// One process's reading of the host's total running time, which all processes count together in the
+/// database. Both fields are in seconds.
 #[derive(Clone, Copy)]
 struct UptimeCount {
     uptime: i64,
-    /// The process's running time at this count.
+    /// How long this process had been running when it computed `uptime`, in seconds.
     running: i64,
 }
 
@@ -117,9 +122,9 @@ impl UptimeCount {
     fn next(previous: Option<UptimeCount>, shared: i64, running: i64) -> UptimeCount {
         let uptime = previous.map_or(shared, |previous| {
             let elapsed = (running - previous.running).clamp(0, ClockState::TOLERANCE);
-            // If the shared count is only one second ahead, the difference comes from rounding, because
-            // processes tick out of phase. Adopting the shared count would add that second once per
-            // process.
+            // Stay up to one second behind `shared`, the uptime in the database. A lead of one second comes
+            // from rounding, because the processes' seconds begin at different moments. If each process
+            // adopted that lead, the uptime would gain a second per process.
             (previous.uptime.min(shared) + elapsed).max(shared - 1)
         });
         UptimeCount { uptime, running }
@@ -136,7 +141,8 @@ pub struct RetentionClock {
 }
 
 impl RetentionClock {
-    /// How often [`RetentionClock::read`] must be called for all running time to count.
+    /// The interval at which a process must call [`RetentionClock::read`]. If the calls are much further
+    /// apart, the retention clock misses some of the time for which the host was running.
     pub const TICK: Duration = Duration::from_secs(60);
 
     /// Creates a handle on the retention clock in `store`. `system_clock` returns seconds since 1970.
@@ -150,8 +156,9 @@ impl RetentionClock {
         }
     }
 
-    /// The time `delay` seconds from now, in seconds since 1970. Setting the clock back does not
-    /// shorten it.
+    /// Returns the time `delay` seconds from now, in seconds since 1970. If the system clock was set back,
+    /// the delay starts at the highest recent reading of the retention clock, so that the deadline does not
+    /// come early.
     pub fn deadline(&self, delay: u64) -> u64 {
         let now = (self.system_clock)().max(self.high_water.load(Ordering::Relaxed));
         now.saturating_add(delay)
@@ -166,8 +173,9 @@ impl RetentionClock {
             let count = UptimeCount::next(previous.map(|(_, count)| count), state.uptime, running);
             let status = ClockStatus::new(state, (self.system_clock)(), database_now, count.uptime);
             let next = status.state;
-            // Clamp the stored timestamps when the clock was set back. Also clamp them once per period,
-            // in case the clock jumped forward and back between two readings.
+            // Lower the database's timestamps that lie in the future if the system clock was set back. Also
+            // do so once per `ClockState::PERIOD`, in case the system clock jumped forward and back between
+            // two readings.
             let needs_clamp = next.observed < state.observed - ClockState::TOLERANCE
                 || next.period_end != state.period_end;
             if needs_clamp && status.skew <= MAX_CLOCK_SKEW_SECONDS {
@@ -193,8 +201,9 @@ impl RetentionClock {
     }
 }
 
-/// Whether references to spaces are known well enough to delete anything: no restore is pending,
-/// and the pass backlog is empty or over an hour old. `now` is the retention clock's reading.
+/// Whether the references to spaces are known well enough to delete unreferenced spaces. Two conditions
+/// must hold. No restore may be pending. Also, either no pass waits to be processed, or passes have been
+/// waiting without a break for at least an hour. `now` is the retention clock's reading.
 pub async fn are_references_known(store: &Store, now: u64) -> StoreResult<bool> {
     let is_restored = store.is_restore_complete().await?;
     let has_backlog = is_restored && !store.are_references_current().await?;

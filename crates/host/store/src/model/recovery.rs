@@ -1,7 +1,8 @@
 //! Detection of a database rollback.
 //!
-//! A store remembers the counters it has committed. If the database ever shows a lower one, it has
-//! lost commits, and the store fails from then on: all state derived from it must be discarded.
+//! A store remembers the counter values that it has committed. If the database ever shows a lower value,
+//! the database has lost commits. Every later operation of the store then fails, and the process must
+//! discard all state that it derived from the database.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -22,15 +23,16 @@ pub enum IntegrityCheck {
     PagesAndIndexes,
 }
 
-/// The position of a database in its history.
+/// The counters that show how far a database has advanced. The host compares them to detect a rollback.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Watermark {
-    /// A counter that is incremented before each change to the bucket. It is 0 if the database has never
-    /// been served.
+    /// A counter that is incremented before each change to the bucket. It is 0 if no host has ever served
+    /// from the database.
     pub checkpoint: u64,
-    /// The number of recoveries begun.
+    /// The number of times that a recovery from a database rollback has begun.
     pub epoch: u64,
-    /// Whether a recovery is unfinished. No host may serve until it has finished.
+    /// Whether a recovery from a database rollback has begun and not finished. No host may serve until the
+    /// recovery has finished.
     pub is_recovering: bool,
 }
 
@@ -47,21 +49,25 @@ pub struct RollbackDetector {
 struct Counters {
     checkpoint: i64,
     epoch: Option<i64>,
-    /// The write count of each shard.
+    /// For each shard, the highest value of its `shard_writes` counter that this store has committed. Each
+    /// group commit increments that counter.
     writes: HashMap<i64, i64>,
 }
 
-/// The checkpoint, the epoch, and one shard with its write count.
+/// A row of the counters that reveal a rollback: the checkpoint, the number of recoveries begun (the
+/// epoch), a shard's number, and that shard's write count.
 pub(crate) type CounterRow = (i64, i64, Option<i64>, Option<i64>);
 
 impl RollbackDetector {
-    /// From now on, treats a lower checkpoint or a different epoch as a rollback.
+    /// Remembers the checkpoint and the epoch of `watermark`. From now on, a database that shows a lower
+    /// checkpoint or a different epoch counts as rolled back.
     pub fn arm(&self, watermark: Watermark) {
         self.record_checkpoint(to_integer(watermark.checkpoint));
         self.seen.lock().epoch = Some(to_integer(watermark.epoch));
     }
 
-    /// Records that the database could not be compared with the bucket, for the life of this store.
+    /// Records that the process could not compare the database with the bucket. The store stays unverified
+    /// until it is closed.
     pub fn set_unverified(&self) {
         self.is_unverified.store(true, Ordering::Relaxed);
     }
@@ -77,7 +83,8 @@ impl RollbackDetector {
         self.has_tripped.load(Ordering::Relaxed)
     }
 
-    /// Records a rollback unless `is_current`, and fails if a rollback was ever recorded.
+    /// Records a rollback if `is_current` is false, which means that the caller found the database out of
+    /// date. Fails if this call or an earlier one has recorded a rollback.
     pub(crate) fn ensure(&self, is_current: bool) -> StoreResult<()> {
         if !is_current {
             self.has_tripped.store(true, Ordering::Relaxed);
@@ -96,7 +103,8 @@ impl RollbackDetector {
         }
     }
 
-    /// Compares the result of `query` with the counters seen before the query started.
+    /// Checks for a rollback. `query` reads the database's counters, and this method compares them with the
+    /// counters that the detector had seen before the query started. Fails if the database is behind.
     pub(crate) async fn check(
         &self,
         query: impl Future<Output = StoreResult<Vec<CounterRow>>>,

@@ -24,12 +24,13 @@ pub struct ChangedPass {
 pub struct PassTarget {
     /// The space, with its constitution's read key.
     pub space: NewSpace,
-    /// Whether the pass must wait for free quota. Ignored if the pass is already active or
-    /// withheld, or if the space was restored and is still unclaimed. A new pass for a space that
-    /// the shared-space limit has stopped always waits.
+    /// Whether the pass must wait for free quota before it hosts the space. The flag is ignored if the pass
+    /// is already active or withheld. It is also ignored if the space was restored and no subscription has
+    /// referenced it since. A new pass for a space that the shared-space limit has stopped waits regardless
+    /// of the flag.
     pub is_waiting: bool,
-    /// Whether the space exceeds the payer's ceiling. The pass must then wait even if the space is stored
-    /// but offline. Without this flag, a pass for such a space does not wait for quota.
+    /// Whether the space exceeds the payer's ceiling. A pass for a space that is stored but not served
+    /// normally does not wait for quota. If this flag is set, such a pass must wait too.
     pub exceeds_ceiling: bool,
     /// The read key that the account held when it wrote the pass.
     pub reader_key: Option<Did>,
@@ -39,14 +40,15 @@ pub struct PassTarget {
     pub unpaid_at: Option<u64>,
 }
 
-/// The references to a space, and their effect.
+/// The references to a space, and whether the space is hosted, suspended or due for deletion.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SpaceReferences {
     /// Whether the space is hosted.
     pub is_hosted: bool,
     /// Whether the operator references the space.
     pub by_operator: bool,
-    /// The references by subscriptions, each with whether it is waiting for quota or withheld.
+    /// The references by subscriptions. Each flag is true if the reference does not host the space, because
+    /// the reference waits for quota or is withheld.
     pub by_subscriptions: Vec<(Reference, bool)>,
     /// Whether the operator suspended the space.
     pub is_suspended: bool,

@@ -5,19 +5,20 @@ use std::collections::VecDeque;
 use minca_sync::shallow::Sums;
 use serde::{Deserialize, Serialize};
 
-/// The host property in which the scrub of the host records saves its progress.
+/// The name of the row in `host_properties` in which the scrub of the host records saves its progress.
 pub const RECORD_SCRUB_PROGRESS: &str = "record_scrub_progress";
 
-/// The row of a hosted, suspended or retained space. Values that may be damaged are not decoded.
+/// The database row of a hosted, suspended or retained space, as a scrub reads it. The constitution and the
+/// read key are left undecoded, because they may be damaged.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeptSpace {
-    /// Canonical JSON of the constitution. Empty if its row is missing.
+    /// Canonical JSON of the constitution. Empty if the database has no constitution for the space.
     pub constitution: Vec<u8>,
     /// The DID of the read key.
     pub read_key: Option<String>,
     /// See [`HostedSpace::revision`](crate::HostedSpace::revision).
     pub revision: u64,
-    /// The revision at which the metadata backup was last written or deleted.
+    /// The space's `revision` at the time when its metadata backup was last written or deleted.
     pub backup_revision: u64,
     /// Whether the operator references the space.
     pub by_operator: bool,
@@ -31,8 +32,8 @@ pub struct KeptSpace {
     pub bytes: u64,
     /// The number of references from the space's versions to files.
     pub file_refs: u64,
-    /// The names of the segments that the last restore could not store completely. `None` if the
-    /// number of versions has changed since, so that another restore may get further.
+    /// The names of the segments whose versions the last restore could not all store. `None` if the space's
+    /// number of versions has changed since that restore, because another restore may then store more.
     pub unrestorable_segments: Option<Vec<String>>,
     /// The state of the space's scrubs.
     pub schedule: ScrubSchedule,
@@ -43,7 +44,8 @@ pub struct KeptSpace {
 pub struct ScrubSchedule {
     /// When the last finished scrub began.
     pub scrubbed_at: u64,
-    /// When the unfinished scrub began, or when a requested one may begin.
+    /// When the scrub in progress began. If a scrub was requested and has not begun, the earliest time at
+    /// which it may begin. `None` if no scrub is in progress or requested.
     pub started_at: Option<u64>,
     /// Where the unfinished scrub resumes.
     pub cursor: Option<String>,
@@ -60,14 +62,17 @@ pub struct CollectionRow {
     pub sums: Sums,
 }
 
-/// A position in the quarantined copies of a space. The default is the start.
+/// A position in the versions of a space's quarantined copies, which are the rows that the space had before
+/// a rebuild. The default value is the position before the first version.
 #[derive(Debug, Default)]
 pub struct QuarantineCursor {
-    /// The number of the copy's row in `spaces`.
+    /// The number of the `spaces` row of the quarantined copy that is being read.
     pub(crate) copy: i64,
-    /// The number of the last version that was compared. `None` at the end of the copy.
+    /// The number of the last quarantined version that was compared with the rebuilt space. `None` if the
+    /// comparison must continue with the next quarantined copy.
     pub(crate) after: Option<i64>,
-    /// The numbers and sizes of the versions to return next.
+    /// The quarantined versions that the rebuilt space lacks and that have yet to be returned. Each entry
+    /// has a version's number and its size in bytes.
     pub(crate) pending: VecDeque<(i64, u64)>,
 }
 
@@ -90,7 +95,8 @@ pub struct ScrubStatus {
     pub damaged_records: u64,
     /// An opaque number that changes whenever an unfinished scrub or restore advances.
     pub activity: u64,
-    /// The id and result (JSON) of each space that was not intact. Empty while spaces are pending.
+    /// The id and the scrub result (JSON) of each space in which the scrub found a problem. The list stays
+    /// empty until the scrubs of all requested spaces have finished.
     pub results: Vec<(String, String)>,
 }
 
@@ -108,7 +114,7 @@ pub struct ScrubEnd {
     pub result: Option<String>,
     /// Whether the scrub's final check still found damage. If so, the space's next scrub is not skipped.
     pub is_damaged: bool,
-    /// Whether the space's quarantined copies may have data that the space lacks. If not, the copies are
-    /// deleted.
+    /// Whether the space's quarantined copies (its rows from before a rebuild) may have data that the space
+    /// lacks. If this is false, the copies are deleted.
     pub needs_copies: bool,
 }

@@ -3,7 +3,8 @@
 use minca_hosting::shared_space_limit::{Activity, SharedSpaceLimit};
 use minca_record::content_id::ContentId;
 
-/// A change to the writers or readers of a space.
+/// An event that changes which accounts and sessions count as a space's writers or readers, for the
+/// shared-space limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct UserEvent {
     /// The space's id.
@@ -17,12 +18,13 @@ pub struct UserEvent {
 /// The kinds of [`UserEvent`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UserAction {
-    /// A session was admitted.
+    /// A client's session was admitted to the space, and counts as a reader.
     Read,
     /// A member's version was committed.
     Write,
-    /// A member's version was committed, but is dated before the period in which writers are counted. The
-    /// event is ignored while a new space is still uploading its history.
+    /// A member's version was committed, but the version is dated before the period in which the
+    /// shared-space limit counts writers. The event is ignored while clients are still uploading the old
+    /// versions of a newly hosted space.
     WriteHistory,
     /// The account is not a member, so it no longer counts as a writer.
     Remove,

@@ -65,7 +65,8 @@ pub struct ReadPolicy {
 pub enum PendingDeletion {
     /// A space, with its objects in the bucket.
     Space,
-    /// The former rows of a rebuilt space. These rows have no objects of their own in the bucket.
+    /// The quarantined rows that a space had before it was rebuilt. These rows have no objects of their own
+    /// in the bucket.
     QuarantinedCopy,
 }
 
@@ -110,7 +111,8 @@ pub struct SpaceCounters {
     pub bytes: u64,
     /// The number of stored versions, including stubs.
     pub versions: u64,
-    /// Versions whose current form is in no segment yet.
+    /// The versions that have yet to be written to a segment, or to be written again because they have
+    /// gained a body.
     pub unflushed: Vec<ContentId>,
 }
 

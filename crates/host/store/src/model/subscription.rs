@@ -12,7 +12,7 @@ pub struct AcceptedRequest {
     pub key: ReplayKey,
     /// The current time, in seconds since 1970.
     pub now: u64,
-    /// When the entry expires, in seconds since 1970.
+    /// When the host may forget the request and stop detecting replays of it, in seconds since 1970.
     pub expires_at: u64,
 }
 
@@ -27,11 +27,12 @@ pub struct SubscriptionChange<'a> {
     /// The signed request that caused the change, if any.
     pub request: Option<&'a AcceptedRequest>,
     /// The space that the subscription references directly: its carry space, or a self-funded space. The
-    /// space is required when the carry space or the pass changes. Giving it at other times is harmless,
-    /// and only makes the host process the carry space's passes again.
+    /// caller must set this field if the change replaces the subscription's carry space or its pass.
+    /// Setting it for another change is harmless: the host then merely processes the carry space's passes
+    /// again.
     pub space: Option<&'a NewSpace>,
-    /// Whether the change comes from a backup. The space is then restored, unless it already has a
-    /// row.
+    /// Whether the change comes from a backup in the bucket. If so, the space that the subscription
+    /// references is restored too, unless the database already has a row for that space.
     pub is_from_bucket: bool,
     /// When spaces that lose their last reference may be deleted, in seconds since 1970. If the
     /// subscription was given a later deletion date, that date applies instead.
@@ -72,21 +73,22 @@ pub struct DueReview {
     pub id: SubscriptionId,
     /// The shard whose owner runs the review.
     pub shard: super::Shard,
-    /// The number of requests for this review when it was read. A higher stored number shows that the
-    /// review was requested again in the meantime.
+    /// How often this review had been requested when the entry was read from the queue. If the database
+    /// later has a higher count, the review was requested again in the meantime.
     pub(crate) requests: u64,
 }
 
-/// A host property that records the progress of a recurring job. Its value is normally a time, in seconds
-/// since 1970.
+/// A row of `host_properties` that records the progress of a recurring job. The row's value is normally a
+/// time, in seconds since 1970.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Milestone {
-    /// The time of the billing job's last heartbeat. All outages of the host before this time are
-    /// recorded.
+    /// The last time at which the billing job recorded that the host was running. All outages of the host
+    /// before this time are recorded.
     Heartbeat,
     /// The time of the last comparison of the ledgers with the payment provider's records.
     Reconciliation,
-    /// The last request to scrub everything, by the operator or because the bucket was outdated.
+    /// The time of the last request to scrub everything. The operator makes such a request, and so does the
+    /// host when it finds the bucket outdated.
     ScrubRequest,
     /// The start of the current interval between scrubs of the host records.
     RecordScrub,

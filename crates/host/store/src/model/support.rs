@@ -1,4 +1,4 @@
-//! What an operator reads to answer a user's request.
+//! The facts about spaces and planned erasures that an operator reads to answer a user's support request.
 
 use minca_hosting::subscription::{Subscription, SubscriptionId};
 use minca_record::content_id::ContentId;
@@ -48,8 +48,8 @@ pub struct StalledSpace {
 /// What the erasure of some subscriptions deletes and keeps.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ErasurePlan {
-    /// The ids of the subscriptions, in order. An address or a retained space can outlive its
-    /// subscription.
+    /// The ids of the subscriptions to erase, in order. An id may belong to a subscription that no longer
+    /// exists, because a reminder address or a retained space can outlive its subscription.
     pub ids: Vec<SubscriptionId>,
     /// The subscriptions in `ids` that still exist.
     pub subscriptions: Vec<Subscription>,
@@ -66,8 +66,8 @@ pub struct PlannedSpace {
     pub space: ContentId,
     /// The size of the space's versions and files, in bytes.
     pub bytes: u64,
-    /// Until when the space must be retained for references that have ended, in seconds since 1970.
-    /// 0 if none has.
+    /// The end of the retention period that the space's former references have left, in seconds since 1970.
+    /// 0 if no reference to the space has ended.
     pub retain_until: u64,
     /// Why the erasure keeps the space. `None` if it deletes the space.
     pub kept_because: Option<KeepReason>,
@@ -96,7 +96,8 @@ impl ErasurePlan {
             .filter(|planned| planned.kept_because.is_none())
     }
 
-    /// A hash that changes if the erasure would delete other subscriptions or spaces.
+    /// Returns a hash of the ids of the subscriptions and spaces that the erasure deletes. Two plans have
+    /// the same hash only if they delete the same subscriptions and spaces.
     pub fn fingerprint(&self) -> ContentId {
         let subscriptions = self.ids.iter().map(ToString::to_string);
         let spaces = self

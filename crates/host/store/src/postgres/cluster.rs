@@ -1,7 +1,7 @@
 //! [`Coordinator`] on Postgres.
 //!
-//! Each change is one statement, so no lock is held between round trips. Commits never lock a row
-//! of `leases` or `workers`, so they cannot delay these statements.
+//! Each change to the leases or the worker registry is one statement, so no lock is held between round
+//! trips. Group commits never lock a row of `leases` or `workers`, so they cannot delay such a change.
 
 use std::time::Duration;
 
@@ -20,17 +20,19 @@ use crate::sql::dialect::Sql;
 use crate::sql::param::Params;
 use crate::sql::row;
 
-/// Milliseconds until a lease or heartbeat expires. A renewal time in the future counts as expired,
-/// because it means that the clock was set back.
+/// An SQL expression for the milliseconds until a lease or a worker's heartbeat expires. If the row was
+/// renewed more than a minute in the future, the clock must have been set back, and the row counts as
+/// expired.
 const REMAINING_TTL: &str = "CASE WHEN renewed_at > clock_timestamp() + interval '1 minute' THEN 0
     ELSE (extract(epoch FROM expires_at - clock_timestamp()) * 1000)::bigint END";
 
-/// Restricts an update of `leases l` to the leases bound by [`lease_columns`].
+/// The `FROM` and `WHERE` clauses that restrict an update of `leases l` to a list of leases.
+/// [`lease_columns`] builds the list's parameters `$1` to `$3`.
 const LISTED_LEASES: &str =
     "FROM unnest($1::int[], $2::bytea[], $3::bigint[]) AS listed (shard, holder, term)
     WHERE (l.shard, l.holder, l.term) = (listed.shard, listed.holder, listed.term)";
 
-/// Renews a row for `$4` milliseconds.
+/// An SQL `SET` clause that renews a row, such as a lease, so that it expires in `$4` milliseconds.
 const RENEW: &str =
     "SET renewed_at = DEFAULT, expires_at = clock_timestamp() + $4 * interval '1 millisecond'";
 
@@ -58,9 +60,10 @@ fn heartbeat_sql() -> String {
     )
 }
 
-/// Returns the statement that acquires or renews the shards `$2` for the holder `$1`, for `$3`
-/// milliseconds. A new term needs the shard's exclusive advisory lock. If a transaction holds the lock,
-/// the old lease is only revoked, so that no further transaction passes the fence.
+/// Returns the statement that acquires or renews the leases of the shards `$2` for the holder `$1`, for
+/// `$3` milliseconds. Starting a new term needs the shard's exclusive advisory lock. If another transaction
+/// holds that lock, the statement revokes the old lease but does not acquire the shard. No further
+/// transaction of the old term then passes the fence.
 fn acquire_sql() -> String {
     let notify = notify_sql(Topic::Cluster);
     let try_lock = format!("pg_try_advisory_xact_lock({SHARD_LOCKS}, shard)");
@@ -99,9 +102,11 @@ fn acquire_sql() -> String {
     )
 }
 
-/// Terminates the sessions that block the takeover of unowned shards, through the shard's lock or the
-/// lease's row. No server timeout covers a client that froze in a COPY or in mid-statement. Transactions
-/// younger than a second are spared, because after a planned handover they end by themselves.
+/// Returns the statement that terminates the Postgres sessions that block the takeover of the unowned
+/// shards in `$1`. A session blocks a takeover if it holds the shard's advisory lock or has locked the
+/// lease's row. The statement is needed because no server timeout ends a client that froze during a COPY or
+/// while sending a statement. Transactions younger than a second are spared, because after a planned
+/// handover they end by themselves.
 fn terminate_blockers_sql() -> String {
     format!(
         "WITH unowned AS MATERIALIZED (
@@ -126,7 +131,7 @@ fn lease_columns(leases: &[Lease]) -> (Vec<Shard>, Vec<Holder>, Vec<u64>) {
     rows.collect()
 }
 
-/// Makes `statement` notify [`Topic::Cluster`] if it changes a row.
+/// Extends `statement` so that it sends a notification on [`Topic::Cluster`] if it changes a row.
 fn notifying(statement: &str) -> Sql {
     Sql::generated(format!(
         "{statement} RETURNING {}",
@@ -135,7 +140,8 @@ fn notifying(statement: &str) -> Sql {
 }
 
 impl PostgresBackend {
-    /// Runs a statement on the coordination connection, and returns whether it changed a row.
+    /// Runs a statement on the connection that is reserved for lease and worker registry changes. Returns
+    /// whether the statement changed a row.
     async fn coordinate(&self, sql: Sql, params: Params<'_>) -> StoreResult<bool> {
         Ok(query::execute_pooled(&self.pool, Traffic::Coordination, sql, params).await? > 0)
     }
@@ -170,8 +176,8 @@ impl Coordinator for PostgresBackend {
             let mut current = leases.to_vec();
             current.retain(|lease| renewed.contains(&(lease.shard, lease.term)));
             if current.len() < leases.len() {
-                // A lease can be lost through a takeover or through a rollback of the database. Fail in
-                // the second case.
+                // A lease was not renewed. Either another worker took it over, or the database was rolled
+                // back. Check the counters, so that a rollback is reported as an error.
                 check_counters(connection, self.pool.detector()).await?;
             }
             Ok(current)

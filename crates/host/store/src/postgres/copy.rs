@@ -10,7 +10,7 @@ use crate::sql::list::{ListStatement, names};
 use crate::sql::param::{SqlType, Value};
 
 const HEADER: &[u8] = b"PGCOPY\n\xff\r\n\0\0\0\0\0\0\0\0\0";
-/// The trailer, in place of a column count.
+/// The value that ends the `COPY` data. It is written where the next row's column count would be.
 const END: i16 = -1;
 /// The length that encodes NULL.
 const NULL: i32 = -1;

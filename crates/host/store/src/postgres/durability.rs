@@ -1,8 +1,10 @@
-//! Keeps this process from relying on rows that are visible but not yet on the synchronous standby.
+//! Keeps this process from relying on rows that are visible on the primary but have not reached the
+//! synchronous standby.
 //!
-//! A commit whose wait for the standby is interrupted stays committed on the primary. A later write
-//! transaction, the *barrier*, waits for all earlier WAL, and so confirms everything that was read
-//! before it began (decision 0028).
+//! If a commit's wait for the standby is interrupted, the transaction stays committed on the primary. To
+//! make such a commit durable, the process runs a later write transaction, the *barrier*. The barrier waits
+//! until the standby has all earlier WAL, so everything that was read before the barrier began is then
+//! durable (decision 0028).
 
 use std::time::Duration;
 
@@ -18,15 +20,17 @@ pub(super) const BARRIER: &str = "INSERT INTO host_properties (name, value)
     SELECT 'barrier', '' WHERE current_setting('synchronous_standby_names') <> ''
     ON CONFLICT (name) DO UPDATE SET value = '' RETURNING true";
 
-/// Tracks this process's writes of unknown outcome.
+/// Tracks whether this process has sent a write that may be committed on the primary without having reached
+/// the synchronous standby.
 pub(super) struct Durability {
     /// How long the server may keep executing a write that its client has abandoned.
     max_write_time: Duration,
-    /// The latest time at which a write of unknown outcome may commit. It is cleared when a barrier that
-    /// began after this time succeeds.
+    /// The latest time at which a write of unknown outcome may commit, or `None` if there is no such write.
+    /// The field is cleared by a successful barrier (a write that waits for the synchronous standby) that
+    /// began after this time.
     in_doubt_until: Mutex<Option<Instant>>,
-    /// When the last successful barrier began. The mutex is held during a barrier, so that concurrent
-    /// callers can share one barrier.
+    /// When the last successful barrier (a write that waits for the synchronous standby) began. The mutex
+    /// is held during a barrier, so that concurrent callers can share one barrier.
     confirmed_at: tokio::sync::Mutex<Option<Instant>>,
 }
 
@@ -58,7 +62,9 @@ impl Durability {
         self.in_doubt_until.lock().is_some()
     }
 
-    /// Runs `barrier`, unless another caller's barrier both begins after this call and succeeds.
+    /// Ensures that all earlier commits have reached the synchronous standby, by running `barrier`, a write
+    /// that waits for the standby. Concurrent callers share the work: `barrier` is skipped if another
+    /// caller's barrier began after this call and succeeded.
     pub(super) async fn confirm(
         &self,
         barrier: impl Future<Output = StoreResult<()>>,
@@ -78,8 +84,8 @@ impl Durability {
 }
 
 impl PendingWrite<'_> {
-    /// Ends the write with its result. The outcome stays unknown after [`StoreError::Unavailable`]. Any
-    /// other error is the server's report that the write was rolled back.
+    /// Records the write's result and returns it. After [`StoreError::Unavailable`], it remains unknown
+    /// whether the write committed. Any other error is the server's report that the write was rolled back.
     pub(super) fn finish<T>(mut self, result: StoreResult<T>) -> StoreResult<T> {
         if !matches!(result, Err(StoreError::Unavailable(_))) {
             self.0 = None;

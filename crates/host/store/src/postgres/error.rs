@@ -1,6 +1,7 @@
 //! Translates Postgres, pooler, TLS and network errors into a cause and a remedy.
 //!
-//! The server's own message is matched but never repeated: it can quote a row or a login.
+//! The server's own message is used to classify an error, but is never included in the result, because it
+//! can quote a row or login details.
 
 use std::io::{self, ErrorKind};
 
@@ -34,8 +35,9 @@ enum Kind {
     Data,
 }
 
-/// The rules that translate a server error. Each rule has a SQLSTATE prefix and a fragment of the
-/// server's message to match, and the kind and text of the result. The first matching rule applies. See
+/// The rules that translate a server error. A rule matches an error by its first two fields: a prefix of
+/// the SQLSTATE, and a fragment of the server's message. The last two fields are the kind and the text of
+/// the translated error. The first matching rule applies. See
 /// <https://www.postgresql.org/docs/current/errcodes-appendix.html>.
 #[rustfmt::skip]
 const STATES: &[(&str, &str, Kind, &str)] = &[

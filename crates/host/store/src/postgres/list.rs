@@ -1,4 +1,4 @@
-//! Runs list statements on Postgres.
+//! Runs each `ListStatement` on Postgres. Such a statement applies to a whole list of rows in one call.
 
 use sqlx::{AssertSqlSafe, PgConnection};
 
@@ -11,11 +11,12 @@ use crate::sql::list::{Binding, ListStatement, ROWS, names};
 use crate::sql::param::SqlType;
 use crate::sql::row::Row;
 
-/// The number of rows from which an insert uses `COPY`. `COPY` halves the cost per row, but needs two
-/// round trips of its own, and each costs about as much as this many rows.
+/// An insert of at least this many rows uses `COPY`. `COPY` halves the cost per row, but needs two extra
+/// round trips, and each round trip costs about as much as inserting this many rows.
 const MIN_COPY_ROWS: usize = 100;
-/// The size of byte strings from which an insert uses `COPY`. Postgres spills an array parameter's rows
-/// to disk once they exceed `work_mem`, which by default is four times this size.
+/// An insert uses `COPY` if its byte strings total at least this many bytes. Without `COPY` the rows are
+/// sent as array parameters, which Postgres spills to disk once they exceed `work_mem`. The default
+/// `work_mem` is four times this size.
 const MIN_COPY_BYTES: usize = 1 << 20;
 
 pub(super) async fn fetch(
@@ -28,7 +29,8 @@ pub(super) async fn fetch(
     Ok(rows.into_iter().map(Row::Postgres).collect())
 }
 
-/// Combines the statements into one, because sqlx does not pipeline.
+/// Runs the statements that have rows. A large insert uses `COPY`. The other statements are combined into
+/// one to save round trips, because sqlx cannot pipeline statements.
 pub(super) async fn write(
     connection: &mut PgConnection,
     statements: &[ListStatement<'_>],

@@ -1,7 +1,8 @@
 //! Receives notifications with LISTEN, on one connection per store. The same connection periodically
 //! checks the pool's [sessions](super::sessions).
 //!
-//! Postgres serializes the commits of all transactions that notify, so ordinary commits must not.
+//! Postgres serializes the commits of all transactions that send a notification, so ordinary commits must
+//! not send one.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -22,11 +23,13 @@ use super::{OpenError, PostgresOptions};
 use crate::error::{StoreResult, unavailable};
 use crate::model::{Listener, Notifier, Topic};
 
-/// All topics share one channel. The payload is the topic's name.
+/// The Postgres `LISTEN` channel that carries the notifications of every `Topic`. A notification's payload
+/// is the name of its topic.
 const CHANNEL: &str = "holdfast";
 const MIN_RECONNECT_DELAY: Duration = Duration::from_millis(50);
 const MAX_RECONNECT_DELAY: Duration = Duration::from_secs(1);
-/// Bounds of the keepalive interval and timeout, which are otherwise a third of a lease.
+/// The lower bound of the keepalive period, which paces and limits the health checks on the listening
+/// connection. The period is a third of the lease duration, clamped between this value and `MAX_KEEPALIVE`.
 const MIN_KEEPALIVE: Duration = Duration::from_secs(1);
 const MAX_KEEPALIVE: Duration = Duration::from_secs(10);
 
@@ -150,7 +153,9 @@ async fn connect(
     Ok((listener, session))
 }
 
-/// Forwards notifications and checks the sessions, until the connection fails or is abandoned.
+/// Forwards the notifications from `listener` to `notifier`, and periodically checks the pool's `sessions`
+/// for stuck requests. Returns an error when the listening connection fails, or when its own session `own`
+/// is abandoned.
 async fn forward(
     mut listener: PgListener,
     own: &ServerSession,
@@ -158,8 +163,8 @@ async fn forward(
     notifier: &Notifier,
     keepalive: Duration,
 ) -> StoreResult<Infallible> {
-    // With this interval, a request that gets no answer is abandoned within one lease period, even if the
-    // listening connection gets no answer either.
+    // Check the sessions this often, so that a request that gets no answer is abandoned within one lease
+    // period. That holds even if the listening connection gets no answer either and must reconnect.
     let interval = keepalive / 2;
     loop {
         let check_at = Instant::now() + interval;

@@ -19,10 +19,12 @@ const STATEMENT_TIMEOUT: Duration = Duration::from_secs(30);
 const MAX_OPERATION_TIMEOUT: Duration = Duration::from_secs(60);
 /// The operation timeout as a multiple of the lease duration, up to [`MAX_OPERATION_TIMEOUT`].
 const LEASES_PER_OPERATION: u32 = 4;
-/// The idle-in-transaction timeout is the lease duration divided by this.
+/// The lease duration is divided by this number to get Postgres's `idle_in_transaction_session_timeout`.
 const IDLE_TIMEOUTS_PER_LEASE: u32 = 3;
-/// The lock timeout as a fraction of a lease, so that a writer gives up before its lease expires.
-/// It exceeds the idle timeout, so a new owner outlasts a stalled transaction.
+/// Postgres's `lock_timeout` as a fraction (numerator, denominator) of the lease duration. The fraction is
+/// below 1, so a worker stops waiting for a lock before its lease expires. The timeout is longer than the
+/// idle-in-transaction timeout, so Postgres ends a stalled transaction before a shard's new owner gives up
+/// waiting for that transaction's locks.
 const LOCK_TIMEOUT_FRACTION: (u32, u32) = (2, 5);
 
 /// The options for connecting to Postgres. The `Debug` output omits the address and credentials.
@@ -35,11 +37,14 @@ pub struct PostgresOptions {
 }
 
 impl PostgresOptions {
-    /// `url` is a libpq connection string; omitted parameters come from libpq's environment
-    /// variables and default files. At most `connections` are open at a time, including the
-    /// [`RESERVED_CONNECTIONS`]; a value below 4 counts as 4. A store with a listener briefly opens one
-    /// more in each lease period. Transaction and lock timeouts are
-    /// fractions of `lease`, the duration of a lease.
+    /// Creates the options from `url`, a libpq connection string. Omitted parameters come from libpq's
+    /// environment variables and default files.
+    ///
+    /// At most `connections` are open at a time, including the [`RESERVED_CONNECTIONS`]. A value below 4
+    /// counts as 4. A store that listens for notifications briefly opens one more connection in each lease
+    /// period.
+    ///
+    /// `lease` is the duration of a lease. The transaction and lock timeouts are fractions of it.
     ///
     /// # Errors
     /// [`OpenError::Url`], [`OpenError::Parameter`].
@@ -47,10 +52,11 @@ impl PostgresOptions {
         Self::from_source(Source::Text(url.to_owned()), connections, lease)
     }
 
-    /// Like [`PostgresOptions::new`], but rereads the string from `path` for each connection.
+    /// Like [`PostgresOptions::new`], but reads the connection string from the file at `path`. The file is
+    /// read again for each new connection.
     ///
     /// # Errors
-    /// Also [`OpenError::UrlFile`].
+    /// The errors of `PostgresOptions::new`, and [`OpenError::UrlFile`] if the file cannot be read.
     pub fn from_file(path: &Path, connections: u32, lease: Duration) -> Result<Self, OpenError> {
         Self::from_source(Source::File(path.to_owned()), connections, lease)
     }
@@ -70,7 +76,8 @@ impl PostgresOptions {
         Self { metrics, ..self }
     }
 
-    /// The configured hosts, ports and database name, for comparison. Has no credentials.
+    /// Returns the configured hosts, ports and database name, so that a caller can tell whether two
+    /// configurations name the same database. The result contains no credentials.
     ///
     /// # Errors
     /// As for [`PostgresOptions::from_file`].
@@ -100,23 +107,26 @@ impl PostgresOptions {
             ),
         ];
         let fixed = [
-            // sqlx would log the server's notices verbatim. The pool enables warnings on its own
-            // connections later, because it intercepts them.
+            // Suppress the server's notices and warnings, which sqlx would log verbatim. The pool later
+            // enables warnings on its own connections, where it intercepts them before they are logged.
             ("client_min_messages", "error"),
-            // Frees the slots and locks of a vanished machine after a minute instead of hours.
+            // With these TCP keepalives, Postgres frees the connection slots and locks of a client machine
+            // that has vanished after a minute instead of hours.
             ("tcp_keepalives_idle", "30"),
             ("tcp_keepalives_interval", "10"),
             ("tcp_keepalives_count", "3"),
             ("jit", "off"),
             // Hex is the only text form of `bytea` that sqlx decodes.
             ("bytea_output", "hex"),
-            // Every statement looks rows up by key. Going by estimates, the planner would scan a
-            // table of 100,000 rows for 1,000 keys, and commits would slow down as it grows.
+            // Force index lookups, because every statement finds its rows by key. Left to its cost
+            // estimates, the planner would scan a table of 100,000 rows to find 1,000 keys, and commits
+            // would slow down as the table grows.
             ("enable_seqscan", "off"),
             ("enable_hashjoin", "off"),
             ("enable_mergejoin", "off"),
             ("enable_bitmapscan", "off"),
-            // Join in the written order and plan once: planning costs more than the lookups.
+            // Join tables in the written order, and plan each prepared statement only once. Planning a
+            // statement costs more than running its index lookups.
             ("join_collapse_limit", "1"),
             ("plan_cache_mode", "force_generic_plan"),
         ];

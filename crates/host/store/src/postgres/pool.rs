@@ -31,13 +31,15 @@ const CHECKOUT_TIMEOUT: Duration = Duration::from_secs(5);
 /// A connection that has been idle this long is pinged before use.
 const PING_AFTER: Duration = Duration::from_secs(1);
 const PING_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long a connection may stay idle. This limit and [`MAX_LIFETIME`] are enforced whenever an
-/// unreserved connection is returned.
+/// How long a connection may stay idle in the pool. This limit and [`MAX_LIFETIME`] are checked when a
+/// connection is returned to the pool, and not by a timer. The connections that are reserved for heartbeats
+/// and coordination have no maximum lifetime.
 const MAX_IDLE: Duration = Duration::from_secs(600);
 const MAX_LIFETIME: Duration = Duration::from_secs(1_800);
 /// The initial backoff after a failure to connect.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(10);
-/// For this long after a pooler has mixed up sessions, new connections check its mode.
+/// After a pooler has given a connection another client's session, each new connection checks whether the
+/// pooler is in transaction mode. The checks continue for this long.
 const POOLER_CHECK_PERIOD: Duration = Duration::from_secs(60);
 /// The name of a session setting that holds a random number. A connection reads the number to check that
 /// a pooler has not given it another client's session.
@@ -56,11 +58,13 @@ pub(super) enum Traffic {
     Heartbeat,
 }
 
-/// A pool with a general partition and two reserved connections.
+/// A pool of Postgres connections. One connection is reserved for heartbeats and one for other cluster
+/// coordination. All requests share the remaining, general connections.
 pub(super) struct Pool {
     connector: Connector,
     session: Session,
-    /// How long the first failure to connect is retried.
+    /// How long a caller keeps retrying when it cannot connect. This applies only if the previous attempt
+    /// to connect succeeded: once the server is known to be down, callers do not retry.
     retry_for: Duration,
     /// The cause of the last failure to connect, and the earliest time for another attempt. `None` if the
     /// last attempt succeeded.
@@ -69,20 +73,22 @@ pub(super) struct Pool {
     /// The connection that is reserved for the worker registry, cluster snapshots, and acquiring and
     /// releasing leases.
     coordination: Partition,
-    /// The connection that is reserved for heartbeats. It is separate from `coordination`, because
-    /// clients can keep that connection busy by triggering snapshots.
+    /// The connection that is reserved for heartbeats. It is separate from `coordination`, because clients
+    /// can keep the `coordination` connection busy by causing reads of the cluster's state.
     heartbeat: Partition,
     sessions: Sessions,
     durability: Durability,
-    /// The server whose sequences were checked last.
+    /// The Postgres server on which the pool last checked that no sequence is behind its table. A
+    /// connection to a different server repeats the check.
     checked_server: Mutex<Option<ServerId>>,
     pooler_failed_at: Mutex<Option<Instant>>,
     detector: RollbackDetector,
     metrics: Option<PoolMetrics>,
 }
 
-/// The connections of one class of traffic. Each partition keeps its own open connections, because a
-/// permit alone would reserve nothing once the server refuses new connections.
+/// The connections for one class of traffic. Each partition keeps its own connections open. Reserving only
+/// a semaphore permit would not be enough, because the server may refuse the new connection that the permit
+/// allows.
 struct Partition {
     /// The `pool` label in metrics.
     name: &'static str,
@@ -131,10 +137,13 @@ impl OpenConnection {
         Ok(rows.into_iter().map(Row::Postgres).collect())
     }
 
-    /// Begins a transaction and runs the trusted statements `setup`, in one round trip.
+    /// Begins a transaction and runs the SQL statements `setup`, in one round trip. `setup` is sent as it
+    /// is, so it must contain no untrusted input.
     ///
-    /// Prepared statements have the same names in every session. A pooler keeps a transaction in
-    /// one session, so checking the token first ensures that a name means this connection's statement.
+    /// Behind a pooler, this method also checks that the session has this connection's random token. Every
+    /// connection gives its prepared statements the same names, so in another client's session a name could
+    /// mean a different statement. A pooler keeps a transaction in one session, so one check covers the
+    /// whole transaction.
     async fn begin(&mut self, setup: &str) -> StoreResult<Vec<Row>> {
         let is_behind_pooler = self.session.is_behind_pooler();
         let check = if is_behind_pooler {
@@ -198,18 +207,22 @@ impl Pool {
         self.durability.is_in_doubt()
     }
 
-    /// Waits until everything that is visible now is as durable as the server is configured for.
+    /// Waits until every commit that is visible now has reached the synchronous standby, if the server has
+    /// one.
     pub(super) async fn confirm_durable(&self) -> StoreResult<()> {
         self.durability.confirm(self.barrier()).await
     }
 
     async fn barrier(&self) -> StoreResult<()> {
-        // The barrier counts as a read, because no reader depends on whether its own write is durable.
+        // Check out the connection as for a read, although the barrier statement writes a row. Nothing
+        // depends on whether that row is durable.
         let mut pooled = self.checkout(Traffic::Read).await?;
         let open = &mut pooled.open;
         let has_standby = !open.run_text(BARRIER.to_owned()).await?.is_empty();
         if has_standby && open.session.has_warned() {
-            // The warning may come from a trigger. Run all triggers first, and commit separately.
+            // A warning means either that the wait for the standby was cancelled, or that a trigger has
+            // raised it. To tell these apart, repeat the barrier with all triggers run before a separate
+            // COMMIT. A warning from that COMMIT cannot come from a trigger.
             let setup = format!("SET CONSTRAINTS ALL IMMEDIATE; {BARRIER}");
             open.begin(&setup).await?;
             open.run_text("COMMIT".to_owned()).await?;
@@ -240,7 +253,9 @@ impl Pool {
             result = open.run_text("COMMIT".to_owned()).await.and(result);
         }
         if !matches!(traffic, Traffic::Read) && open.session.has_warned() {
-            // The backend runs the barrier before the operation returns.
+            // A warning may mean that the commit did not wait for the synchronous standby. Record the
+            // doubt, so that `PostgresBackend::supervise` waits for the standby before the operation
+            // returns.
             self.durability.doubt_finished_write();
         }
         let output = match write {
@@ -251,8 +266,9 @@ impl Pool {
         Ok(output)
     }
 
-    /// Begins a transaction and runs the trusted statements `setup`, in one round trip.
-    /// Also returns their rows.
+    /// Begins a transaction and runs the SQL statements `setup`, in one round trip. Returns the transaction
+    /// and the rows that the statements selected. `setup` is sent as it is, so it must contain no untrusted
+    /// input.
     pub(super) async fn begin(
         &self,
         setup: &str,
@@ -334,8 +350,8 @@ impl Pool {
         if last.idle_since.elapsed() >= PING_AFTER {
             let ping = warnings::catch(last.open.connection.ping());
             if !matches!(timeout(PING_TIMEOUT, ping).await, Ok((Ok(()), _))) {
-                // The other idle connections are probably dead too. Reserved ones are pinged
-                // separately.
+                // The ping failed, so the other idle connections are probably dead too. Close the general
+                // ones. A reserved connection stays, and gets its own ping when it is next used.
                 self.general.idle.lock().clear();
                 return None;
             }
@@ -343,8 +359,9 @@ impl Pool {
         Some(last.open)
     }
 
-    /// Opens a connection. Retries briefly to hide a quick restart, but not once the server is
-    /// known to be down.
+    /// Opens a connection. Transient failures are retried briefly, so that callers do not notice a quick
+    /// restart of the server. If the previous call failed too, the server is known to be down and nothing
+    /// is retried.
     async fn connect(&self) -> StoreResult<OpenConnection> {
         let started = Instant::now();
         let retry_for = match &*self.last_failure.lock() {
@@ -362,8 +379,8 @@ impl Pool {
             .when(|error| error.is_transient() && started.elapsed() < retry_for)
             .await
             .map_err(|error| error.to_string());
-        // After a slow failure, fail fast for a moment, so that consecutive operations do not each
-        // wait.
+        // If connecting took a long time to fail, make the calls in the next `PING_TIMEOUT` fail at once.
+        // Otherwise each of several consecutive operations would wait just as long.
         let is_slow = started.elapsed() > retry_for + PING_TIMEOUT;
         let retry_at = if is_slow {
             Instant::now() + PING_TIMEOUT
@@ -378,7 +395,8 @@ impl Pool {
         let token = getrandom::u64().map_err(|error| unavailable(&error.to_string()))?;
         let mut settings = self.session.clone();
         settings.settings.push((SESSION_TOKEN, token.to_string()));
-        // The pooler was checked when the store was opened.
+        // Opening the store has already checked that no pooler is in transaction mode. Repeat that check
+        // only if a pooler has recently mixed up sessions.
         let failed_at = *self.pooler_failed_at.lock();
         settings.check_pooler = failed_at.is_some_and(|at| at.elapsed() < POOLER_CHECK_PERIOD);
         let mut connection = self.connector.connect(settings).await?;
@@ -426,8 +444,9 @@ impl Pool {
     }
 }
 
-/// A connection in use. Dropping it without [`PoolConnection::release`], after an error or a
-/// cancellation, closes it, which rolls back any open transaction.
+/// A connection that is checked out of the pool. [`PoolConnection::release`] returns it to the pool. If it
+/// is dropped instead, as after an error or a cancellation, the connection is closed, and Postgres rolls
+/// back any open transaction.
 struct PoolConnection<'pool> {
     open: OpenConnection,
     partition: &'pool Partition,
@@ -455,9 +474,9 @@ impl PoolConnection<'_> {
 
 /// An open transaction. Dropping it closes its connection, which rolls it back.
 ///
-/// sqlx's own transaction type is not used, because it is not rolled back if it is dropped while it
-/// begins. Its connection would be reused inside the open transaction, and later writes would never be
-/// committed.
+/// sqlx's own transaction type is not used, because it does not roll back if it is dropped while its BEGIN
+/// is in flight. The connection would then be reused with the transaction still open, and later writes on
+/// it would never be committed.
 pub(super) struct PooledTransaction<'pool> {
     pooled: PoolConnection<'pool>,
     pool: &'pool Pool,
@@ -469,8 +488,9 @@ impl PooledTransaction<'_> {
         self.commit_after("").await.map(drop)
     }
 
-    /// Runs the trusted statement `last`, commits, and returns the statement's rows. It all takes
-    /// one round trip, so a stalled client cannot keep the rows that it updates locked.
+    /// Runs the SQL statement `last`, commits, and returns the statement's rows. Both steps take one round
+    /// trip together, so a stalled client cannot keep the rows that `last` updates locked. `last` is sent
+    /// as it is, so it must contain no untrusted input.
     pub(super) async fn commit_after(mut self, last: &str) -> StoreResult<Vec<Row>> {
         let write = self.pool.durability.begin_write();
         let sql = format!("{last}; COMMIT");
@@ -478,7 +498,9 @@ impl PooledTransaction<'_> {
         let has_warned = self.pooled.open.session.has_warned();
         self.pooled.release();
         if has_warned {
-            // Confirm at once, because the rollback detector records the counters in `rows`.
+            // The warning may mean that the commit has not reached the synchronous standby. Wait for the
+            // standby now, because the caller passes the counters in `rows` to the rollback detector, which
+            // must see only durable values.
             self.pool.durability.doubt_finished_write();
             Box::pin(self.pool.confirm_durable()).await?;
         }

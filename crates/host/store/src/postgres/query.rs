@@ -1,4 +1,4 @@
-//! Runs the shared code's statements on Postgres.
+//! Binds parameters to the statements of the database-independent `sql` module, and runs them on Postgres.
 
 use sqlx::postgres::PgArguments;
 use sqlx::query::Query;

@@ -1,12 +1,14 @@
-//! Advances sequences that are behind their tables, as logical replication leaves them.
+//! Advances Postgres sequences whose value is below the highest id in their table. Logical replication
+//! leaves sequences in that state, because it copies rows but not sequences.
 
 use sqlx::{AssertSqlSafe, PgConnection, Row};
 
 use super::error::store_error;
 use crate::error::StoreResult;
 
-/// Every identity column, with its table. The indexed columns come last. Only they are cheap to check, so
-/// they serve as the sign that any sequence lags, and must be advanced last.
+/// Every identity column, as a pair of table and column. The indexed columns come last. Only indexed
+/// columns are cheap to check, so `advance` checks just those to decide whether any sequence is behind.
+/// They must be advanced last, so that an interrupted run is detected and repeated.
 const COLUMNS: [(&str, &str); 4] = [
     ("passes", "pass"),
     ("changed_passes", "change"),
@@ -15,7 +17,9 @@ const COLUMNS: [(&str, &str); 4] = [
 ];
 const FIRST_INDEXED: usize = 2;
 
-/// Selects `value` for each of `columns` whose sequence lags, and may be changed by this role.
+/// Returns a query that evaluates the SQL expression `value` for each of `columns` whose sequence is behind
+/// its table, and counts the results. The query skips the sequences that the current Postgres role may not
+/// change.
 fn for_lagging(columns: &[(&str, &str)], value: &str) -> AssertSqlSafe<String> {
     let rows = columns.iter().map(|(table, column)| {
         format!(

@@ -1,7 +1,8 @@
 //! The server sessions behind a pool's connections, and the rules for abandoning one.
 //!
-//! A session is abandoned when new connections lead to another server, when its server has become
-//! read-only, or when the server is not working on the request that this process waits for.
+//! To abandon a session is to fail its request and close its connection. A session is abandoned in three
+//! cases: new connections lead to another server, the session's server has become read-only, or the server
+//! is not working on the request that this process waits for.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
@@ -20,8 +21,9 @@ const ABANDONED: &str = "a connection to Postgres went silent, or its server is 
     primary; if this persists, check the network and any proxy";
 
 /// Selects the server's start time, the session's process id, and whether the connection goes through a
-/// pooler. A pooler logs in by itself, so it shows in startup parameters that do not come from the
-/// client.
+/// pooler. sqlx sends `TimeZone` and `DateStyle` as startup parameters, but a pooler logs in to Postgres by
+/// itself. The query therefore detects a pooler if either setting did not come from the client's startup
+/// parameters.
 const DESCRIBE: &str = "SELECT (extract(epoch FROM pg_postmaster_start_time()) * 1e6)::bigint,
     pg_backend_pid(),
     EXISTS (SELECT FROM pg_settings WHERE name IN ('TimeZone', 'DateStyle') AND source <> 'client')";
@@ -91,7 +93,8 @@ impl ServerSession {
 pub(super) struct Sessions(Mutex<Vec<Weak<ServerSession>>>);
 
 impl Sessions {
-    /// Adds the session of a new connection, and abandons those on any other server.
+    /// Registers the session of a new connection. Abandons every session on a different server, because
+    /// that server has restarted or is no longer the one that new connections reach.
     pub(super) async fn register(
         &self,
         connection: &mut PgConnection,
@@ -112,12 +115,13 @@ impl Sessions {
         Ok(session)
     }
 
-    /// Asks the server of `connection` about the requests that have been in flight for at least
-    /// `silence`. Abandons a request's session if the server no longer has that session, or is itself
-    /// waiting for the client. A statement that is still transferring data gets twice as long.
+    /// Looks for stuck requests. Uses `connection` to ask `server` about each request that has been in
+    /// flight for at least `silence`. Abandons the request's session if the server no longer has that
+    /// session, or if the server has itself been waiting for the client for `silence`. For a statement that
+    /// is still transferring data, the server may wait twice as long.
     ///
     /// # Errors
-    /// The server has become read-only, in which case all its sessions are abandoned.
+    /// Fails if the server has become read-only. All sessions on that server are then abandoned.
     pub(super) async fn check(
         &self,
         connection: &mut PgConnection,

@@ -21,8 +21,8 @@ pub(super) async fn check_encoding(connection: &mut PgConnection) -> Result<(), 
     Err(OpenError::Encoding(encoding))
 }
 
-/// Checks the durability settings in one round trip. Every new connection is checked, because a
-/// role or database can override them.
+/// Checks in one round trip that `synchronous_commit` and `fsync` make commits durable. Every new
+/// connection is checked, because a role or a database can override the server's `synchronous_commit`.
 pub(super) async fn check_settings(connection: &mut PgConnection) -> Result<(), OpenError> {
     let sql = "SELECT current_setting('synchronous_commit'), current_setting('fsync')";
     let row = connection

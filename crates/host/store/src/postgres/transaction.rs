@@ -1,4 +1,5 @@
-//! [`BackendTransaction`] on Postgres, with its row and carry space locks.
+//! [`BackendTransaction`] on Postgres, including the locks on spaces' rows and the advisory locks on carry
+//! spaces.
 
 use std::collections::HashSet;
 
@@ -102,7 +103,8 @@ impl BackendTransaction for PgTransaction<'_> {
     }
 
     async fn commit_counted(self: Box<Self>, leases: &[Lease]) -> StoreResult<()> {
-        // The index yields the shards in order, so concurrent commits cannot deadlock.
+        // The update finds the rows through an index and so locks them in shard order. Concurrent commits
+        // therefore cannot deadlock.
         let increment = format!(
             "UPDATE shard_writes SET writes = writes + 1 WHERE shard = ANY ({})
              RETURNING shard, writes",

@@ -45,11 +45,14 @@ pub(crate) enum Access {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum TransactionKind {
     Plain,
-    /// Writes batches, and ends with [`BackendTransaction::commit_counted`].
+    /// A group commit, which writes the spaces' batches of versions. The transaction ends with
+    /// [`BackendTransaction::commit_counted`].
     Commit,
-    /// Takes the reference lock in shared mode.
+    /// Changes some references to spaces. On Postgres, the transaction takes the host-wide advisory lock on
+    /// references in shared mode.
     ChangeReferences,
-    /// Takes the reference lock exclusively, so the transaction needs no locks on carry spaces.
+    /// May change the references to any space. On Postgres, the transaction takes the host-wide advisory
+    /// lock on references exclusively, so it needs no locks on carry spaces.
     ChangeAllReferences,
     /// Deletes versions. SQLite does not check foreign keys in such a transaction, so the caller must
     /// first delete the rows that refer to the versions.
@@ -81,8 +84,8 @@ pub(crate) struct LockedSpace {
     /// Whether the space may be opened: it is hosted, or it is a kept space that is being restored.
     pub(crate) may_open: bool,
     pub(crate) is_carry_space: bool,
-    /// No version of the space has a higher number. The next three fields do the same for the numbers of
-    /// collections, accounts and notes.
+    /// An upper bound on the row numbers of the space's versions. `last_collection`, `last_account` and
+    /// `last_note` are the same bound for the space's collections, accounts and notes.
     pub(crate) last_version: i64,
     pub(crate) last_collection: i32,
     pub(crate) last_account: i32,
@@ -120,9 +123,10 @@ pub(crate) enum WriteError {
 }
 
 impl WriteError {
-    /// The reason for a violated unique constraint.
+    /// The text of `WriteError::Rejected` when a row violates a unique constraint.
     pub(crate) const ALREADY_STORED: &str = "an inserted version already exists";
-    /// The reason for any other rejected row.
+    /// The text of `WriteError::Rejected` when the database rejects a row for a reason other than a unique
+    /// constraint.
     pub(crate) const VALUE_REJECTED: &str = "the database rejected a value in the batch";
 }
 
@@ -153,7 +157,8 @@ pub(crate) trait Backend: Coordinator + Send + Sync {
         fence: Option<Fence<'_>>,
     ) -> StoreResult<Box<dyn BackendTransaction + 'a>>;
 
-    /// Whether the disk has room for `bytes` of new data, besides a reserve. Only a local disk can be measured.
+    /// Whether the database's disk has room for `bytes` of new data without using the space that is kept in
+    /// reserve. Only a local disk can be measured, so the default implementation returns true.
     async fn has_room(&self, _bytes: u64) -> bool {
         true
     }
@@ -199,9 +204,11 @@ pub(crate) trait Backend: Coordinator + Send + Sync {
 /// Whether the next owner of a released shard may continue with the previous owner's store writers.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ReleaseKind {
-    /// The previous owner may still send requests to the bucket, so the next one creates new store writers.
+    /// The shard's previous owner may still send requests to the bucket, so the next owner creates new
+    /// store writers.
     Plain,
-    /// The previous owner sends no further request, so the next one inherits the store writers.
+    /// The shard's previous owner sends no further request to the bucket, so the next owner inherits its
+    /// store writers.
     Handover,
 }
 
@@ -222,9 +229,10 @@ pub(crate) trait Coordinator {
         shards: &[Shard],
         ttl: Duration,
     ) -> StoreResult<Vec<Lease>>;
-    /// Returns whether the lease was current.
+    /// Extends `lease` so that it expires in `ttl`. Returns false, and extends nothing, if the caller no
+    /// longer holds the lease.
     async fn renew_lease(&self, lease: &Lease, ttl: Duration) -> StoreResult<bool>;
-    /// Returns whether any of the leases was current.
+    /// Releases the leases that the caller still holds. Returns whether it held any of them.
     async fn release_leases(&self, leases: &[Lease], kind: ReleaseKind) -> StoreResult<bool>;
     /// Runs a statement on `workers`, and notifies [`Topic::Cluster`] if it changes a row. Returns
     /// whether a row changed.
@@ -262,10 +270,12 @@ pub(crate) trait BackendTransaction: Send {
 
     /// Commits the transaction. After an error, the transaction may still have been committed.
     async fn commit(self: Box<Self>) -> StoreResult<()>;
-    /// Increments the write counts of the leases' shards, and commits.
+    /// Increments the write counter of each lease's shard, and commits. The rollback detector uses these
+    /// counters to notice lost commits.
     async fn commit_counted(self: Box<Self>, leases: &[Lease]) -> StoreResult<()>;
-    /// Runs `increment`, which returns a counter's new value, and commits without a round trip in
-    /// between.
+    /// Runs the statement `increment`, which must return a counter's new value, and commits. Returns that
+    /// value. The statement and the commit are sent together, so the counter's row does not stay locked for
+    /// a round trip.
     async fn increment_and_commit(self: Box<Self>, increment: &'static str) -> StoreResult<i64>;
     async fn roll_back(self: Box<Self>) -> StoreResult<()>;
 }

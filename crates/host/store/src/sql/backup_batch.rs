@@ -1,8 +1,9 @@
-//! Backup batches: the changes to the backup state that are waiting at one time share a transaction.
+//! Backup batches: all queued changes to the spaces' backup state are written in one transaction.
 //!
-//! A change never waits for more changes to arrive: each batch takes the changes that were queued while
-//! the previous batch ran. A change cannot take part if its space is locked, or if the batch fails for a
-//! reason that may concern another change. The caller then repeats that change in a separate transaction.
+//! A change never waits for more changes to arrive: each batch takes the changes that were queued while the
+//! previous batch ran. The caller repeats its change in a separate transaction in two cases: if another
+//! transaction has locked the change's space, and if the batch fails with an error that another change may
+//! have caused.
 
 use std::collections::HashSet;
 
@@ -19,8 +20,8 @@ use crate::error::{StoreError, StoreResult};
 use crate::middleware::{Operation, OperationKind};
 use crate::model::Lease;
 
-/// A batch takes no more changes once it has this many version ids. The limit bounds how long the batch
-/// keeps its spaces locked.
+/// A backup batch takes no more changes once its changes list this many version ids in total. The limit
+/// bounds how long the batch keeps its spaces locked.
 const MAX_VERSIONS: usize = 10_000;
 
 /// A request and the channel for its outcome. The channel returns the request itself as the error if the
@@ -75,7 +76,7 @@ impl Drop for ResetOnDrop<'_> {
 }
 
 impl Store {
-    /// Applies a change in the next batch.
+    /// Queues a change to a space's backup state for the next backup batch, and waits for its outcome.
     pub(super) async fn change_backup(
         &self,
         lease: &Lease,
@@ -135,7 +136,8 @@ impl Store {
         reset.0 = None;
     }
 
-    /// Returns the outcome of each request, or `None` if its space is missing or was skipped.
+    /// Applies `requests` in one transaction, and returns the outcome of each. An outcome is `None` if the
+    /// request's space has no row, or if the row is locked and `lock_policy` is `Skip`.
     async fn write_backup_batch(
         &self,
         requests: &[&Request],

@@ -16,7 +16,8 @@ use crate::model::{Lease, SegmentKey, SegmentReplacement, SegmentRow, StoreWrite
 /// A space is queued for compaction each time a store writer has written this many segments.
 const SEGMENTS_PER_COMPACTION: u64 = 64;
 
-/// The result of one change. Only [`BackupChange::Writer`] has a value.
+/// The result of one change to a space's backup state. A successful [`BackupChange::Writer`] returns the
+/// store writer, and every other successful change returns `None`.
 pub(super) type Outcome = StoreResult<Option<StoreWriter>>;
 
 pub(super) struct Request {
@@ -67,9 +68,9 @@ impl BackupChange {
     }
 }
 
-/// An SQL condition: whether the lease term in `requested` may continue to use `w`, the store writer of
-/// an earlier term. It may not while a request of the earlier term could still take effect in the bucket.
-/// A row in `replaced_segments`, or a file that is being deleted, indicates such a request.
+/// An SQL condition: whether the lease term in `requested` may keep using `w`, a store writer of an earlier
+/// term. The term must not use `w` while a bucket request of the earlier term could still take effect. A
+/// row in `replaced_segments`, or a file that is being deleted, shows that such a request may be in flight.
 macro_rules! may_inherit_writer {
     () => {
         "w.announced AND NOT w.is_closed
@@ -92,9 +93,11 @@ macro_rules! join_last_writer {
 }
 pub(crate) use join_last_writer;
 
-/// For each request, selects the space's newest store writer, whether the lease's term may use that
-/// writer, whether the requested writer exists, the name of the requested segment, whether an earlier
-/// term had a store writer, and the term of the newest writer.
+/// Selects what a backup batch must know about each of its requests. After the request's position, the
+/// columns are: the id, last counter and `announced` flag of the space's newest store writer; whether the
+/// lease's term may use that writer; whether the writer that the request names exists; the recorded name of
+/// the segment that the request names; whether an earlier term had a store writer; and the newest writer's
+/// term.
 const LOOKUP: &str = concat!(
     "SELECT requested.position, w.writer, w.last_counter, w.announced,
         CASE WHEN w.term = requested.term THEN true ELSE ",
@@ -121,9 +124,10 @@ const INHERIT_WRITERS: &str = "UPDATE store_writers AS w SET term = requested.te
 const CLOSE_WRITERS: &str = "UPDATE store_writers AS w SET is_closed = true
     FROM $rows WHERE w.space = requested.space AND w.term < requested.term AND NOT w.is_closed";
 
-/// Closes each space's store writers of earlier terms than the given one, so that no term inherits them.
-/// Run this statement in any transaction that removes the evidence of an unfinished bucket request; see
-/// [`may_inherit_writer`].
+/// Returns a statement that closes store writers, so that no later term inherits them. `spaces` has pairs
+/// of a space's number and a term, and the statement closes the space's writers from before that term. Run
+/// it in any transaction that removes the evidence of an unfinished bucket request, such as a row of
+/// `replaced_segments`; see [`may_inherit_writer`].
 pub(super) fn close_writers(spaces: &[(i64, u64)]) -> ListStatement<'_> {
     List::of(spaces)
         .with("space", |(space, _)| *space)
@@ -134,9 +138,10 @@ pub(super) fn close_writers(spaces: &[(i64, u64)]) -> ListStatement<'_> {
 const QUEUE_DELETION: &str = "INSERT INTO replaced_segments (space, writer, counter, name)
     SELECT * FROM $rows WHERE true ON CONFLICT DO NOTHING";
 
-/// Removes versions from the flush queue. A requeued version only has its flag cleared, and stays
-/// queued for one more segment. In Postgres both writes see the rows as they were before the
-/// statement, so the order does not matter.
+/// Removes flushed versions from the flush queue. A version has `is_requeued` set if it gained a body while
+/// it was queued. Such a version only has that flag cleared, and stays queued so that the next segment has
+/// its body. In Postgres, the DELETE and the UPDATE both see the rows as they were before the statement, so
+/// their order does not matter.
 const DEQUEUE: Sql = Sql::PerDatabase {
     postgres: "WITH flushed AS MATERIALIZED (
             SELECT q.space, q.version FROM $rows
@@ -158,7 +163,8 @@ const DEQUEUE: Sql = Sql::PerDatabase {
         )",
 };
 
-/// Deletes the records of dropped bodies that no segment contains any more.
+/// Deletes the `dropped_bodies` rows of the listed versions, once compaction has removed their bodies from
+/// all segments.
 const CLEAR_DROPPED: Sql = Sql::PerDatabase {
     postgres: "WITH compacted AS MATERIALIZED (
             SELECT v.space, v.no FROM $rows
@@ -202,7 +208,8 @@ struct Writes<'a> {
     /// The highest new segment counter of each store writer, and whether the bucket now lists the writer.
     writers: Vec<(WriterKey, (u64, bool))>,
     segments: Vec<(i64, &'a SegmentRow)>,
-    /// The keys of the rows in `segments`. A pending deletion of such a key is cancelled.
+    /// The keys of the newly recorded segments. If a segment with the same key is queued for deletion in
+    /// `replaced_segments`, that deletion is cancelled.
     uploaded: Vec<(i64, SegmentKey)>,
     retired: Vec<(i64, SegmentKey)>,
     flushed: Vec<(i64, ContentId)>,
@@ -221,7 +228,8 @@ struct SpaceWrite {
     needs_listing: bool,
 }
 
-/// Applies requests for distinct spaces, each given with its space's number.
+/// Applies the changes of a backup batch in `tx`, and returns the outcome of each. Each request is paired
+/// with the number of its space's row, and no two requests may be for the same space.
 pub(super) async fn apply(
     tx: &mut Transaction<'_>,
     requests: &[(i64, &Request)],
@@ -285,7 +293,8 @@ impl<'a> Writes<'a> {
                         announced: false,
                     }
                 };
-                // An earlier store writer may have uploaded segments without recording them.
+                // The space had a store writer in an earlier term, which may have uploaded segments without
+                // recording them. Schedule a compaction that lists the bucket to find such segments.
                 if !writer.announced && found.get(7)? {
                     self.spaces.push(SpaceWrite {
                         needs_compaction: true,
@@ -421,7 +430,8 @@ fn id_list(rows: &[(i64, ContentId)]) -> List<'_, (i64, ContentId)> {
         .with("id", |(_, id)| id)
 }
 
-/// Maps every statement of a backup batch, for the tests of query plans.
+/// Applies `map` to every statement that a backup batch can run, and returns the results. The tests of
+/// query plans use this function.
 #[cfg(test)]
 pub(crate) fn map_statements<T>(map: fn(&ListStatement<'_>) -> T) -> Vec<T> {
     let writes = Writes::default();

@@ -23,10 +23,11 @@ use sqlx::{AssertSqlSafe, SqlSafeStr, SqlStr};
 /// Postgres constructs and their SQLite equivalents. They are replaced literally and in order.
 #[rustfmt::skip]
 const SQLITE_REWRITES: &[(&str, &str)] = &[
-    // The current time: a `timestamptz` is milliseconds since 1970 in SQLite.
+    // The current time. Where Postgres stores a `timestamptz`, SQLite stores milliseconds since 1970.
     ("clock_timestamp()", "CAST(unixepoch('subsec') * 1000 AS INTEGER)"),
     ("extract(epoch FROM now())::bigint", "unixepoch()"),
-    // No argument of these functions may be NULL: Postgres ignores a NULL, but SQLite returns it.
+    // A statement must not pass NULL to `greatest` or `least`. Postgres ignores a NULL argument, but
+    // SQLite's `max` and `min` return NULL.
     ("greatest(", "max("),
     ("least(", "min("),
     // `CROSS JOIN` makes SQLite join the tables in the written order, as the store's Postgres sessions
@@ -36,7 +37,8 @@ const SQLITE_REWRITES: &[(&str, &str)] = &[
     (" AS MATERIALIZED", " AS"),
     // SQLite has a single writer, so it needs no row locks.
     (" FOR UPDATE", ""),
-    // Array parameters, which SQLite receives as JSON. The first form takes a `Repeated` as `$1`.
+    // Array parameters, which SQLite receives as JSON. In the first rule, `$1` must be a `Repeated`
+    // parameter: Postgres receives it as an array of equal space numbers, and SQLite as one number.
     ("unnest($1::bigint[], $2::bytea[]) AS requested (space, id)", "(SELECT $1 AS space, unhex(value) AS id FROM json_each($2)) AS requested"),
     ("unnest($1::bytea[]) AS requested (id)", "(SELECT unhex(value) AS id FROM json_each($1)) AS requested"),
     ("unnest($2::bytea[]) AS requested (id)", "(SELECT unhex(value) AS id FROM json_each($2)) AS requested"),
@@ -45,22 +47,26 @@ const SQLITE_REWRITES: &[(&str, &str)] = &[
     ("= ANY ($1)", "IN (SELECT unhex(value) FROM json_each($1))"),
     ("= ANY ($2)", "IN (SELECT unhex(value) FROM json_each($2))"),
     ("= ANY ($3)", "IN (SELECT unhex(value) FROM json_each($3))"),
-    // The comments that mark differences. `remove_postgres_sections` has handled `/*postgres*/`.
+    // Remove the SQL comment markers around database-specific text, which activates the text for SQLite.
+    // `remove_postgres_sections` has already removed the text that is only for Postgres.
     ("/*end*/", ""),
     ("/*sqlite ", ""),
     ("*/", ""),
 ];
 
-/// The SQLite text of each constant statement that has been used, by the constant's address and length.
+/// A cache of the SQLite translations of constant statements. The key is the address and length of the
+/// statement's original text.
 static SQLITE_TEXTS: RwLock<BTreeMap<(usize, usize), &str>> = RwLock::new(BTreeMap::new());
 
-/// A Postgres join that adds the items of each span in `requested`, as `v`. It uses three index-only
+/// A Postgres join that adds, as `v`, the items in each span of `requested`. A span is a range of a
+/// collection's items, which are ordered by timestamp (in seconds) and id. The join uses three index-only
 /// range scans: one for the span's first second, one for the seconds in between, and one for its last
 /// second.
 ///
-/// With a single row comparison, Postgres would scan to the end of a second, which can contain
-/// thousands of imported versions. The subquery must not sort, or Postgres scans the whole space
-/// for each span. Only a statement that uses `is_shallow` reads the table.
+/// A single comparison of `(timestamp, id)` would be simpler, but Postgres would then scan to the end of a
+/// second, which can contain thousands of imported versions. The subquery must not sort, or Postgres scans
+/// the whole space for each span. The scans stay index-only unless the statement uses `is_shallow`, which
+/// needs the table's rows.
 macro_rules! postgres_span_items {
     () => {
 "CROSS JOIN LATERAL (

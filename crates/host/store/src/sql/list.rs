@@ -1,27 +1,30 @@
 //! Statements that apply to a list of rows, with one call to the database for any number of them.
 //!
-//! In a statement's text, `$rows` stands for the list, as a table named `requested`. Postgres
-//! receives one array per column. SQLite receives a JSON array of rows, in which each text or byte
-//! string is a range of a second parameter, so that nothing is escaped or hex-encoded.
-//! A single row is bound as [scalars](Binding::Scalars) instead.
+//! In a statement's text, `$rows` stands for the list, as a table named `requested`. Postgres receives one
+//! array per column. SQLite receives two parameters: a JSON array of rows, and a buffer with all text and
+//! byte strings. The JSON refers to each string by its range in the buffer, so that nothing is escaped or
+//! hex-encoded. A list with a single row is bound as [scalars](Binding::Scalars) instead.
 
 use super::dialect::Sql;
 use super::param::{Scalar, SqlType, Value};
 
-/// The placeholder for the list.
+/// The placeholder in a statement's text that is replaced by the list of rows, as a table named
+/// `requested`.
 pub(crate) const ROWS: &str = "$rows";
 
 /// How the lists of one call are passed to the database.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Binding {
-    /// One parameter per column. Postgres then opens only one partition of each table.
+    /// Each column is bound as a single value, which requires a list of one row. Postgres then opens only
+    /// the one partition of each table that the row belongs to.
     Scalars,
     Arrays,
 }
 
 impl Binding {
-    /// Chooses scalars if every list has exactly one row, and arrays otherwise. Choosing separately for
-    /// each list would multiply the combined statements that a connection keeps prepared.
+    /// Chooses one binding for all of `statements`: scalars if every list has exactly one row, and arrays
+    /// otherwise. Postgres runs the statements as one combined statement. Choosing a binding for each list
+    /// would create many more variants of that statement, and each connection would keep them all prepared.
     pub(crate) fn of<'s, 'a: 's>(
         statements: impl IntoIterator<Item = &'s ListStatement<'a>>,
     ) -> Binding {
@@ -39,7 +42,7 @@ pub(crate) struct List<'a, R> {
     columns: Vec<Column<'a>>,
 }
 
-/// A statement and its list.
+/// An SQL statement, with the list of rows that its `$rows` placeholder stands for.
 pub(crate) struct ListStatement<'a> {
     pub(crate) sql: Sql,
     /// The target table, if the statement only inserts the rows unchanged. Postgres can then use `COPY`.
@@ -112,7 +115,8 @@ impl<'a, R> List<'a, R> {
         }
     }
 
-    /// Inserts the rows. The list's columns must have the names and exact types of the table's.
+    /// Returns a statement that inserts the list's rows into `table`. Each column of the list must have the
+    /// name and the exact type of a column of `table`.
     pub(crate) fn insert_into(self, table: &'static str) -> ListStatement<'a> {
         let names = names(&self.columns);
         let sql = format!("INSERT INTO {table} ({names}) SELECT * FROM {ROWS}");
@@ -136,7 +140,8 @@ pub(crate) fn names(columns: &[Column<'_>]) -> String {
     names.join(", ")
 }
 
-/// A list of space and version numbers.
+/// Returns a list with the columns `space` and `version`, from pairs of a space's number and a version's
+/// number.
 pub(crate) fn version_list(rows: &[(i64, i64)]) -> List<'_, (i64, i64)> {
     List::of(rows)
         .with("space", |(space, _)| *space)

@@ -40,7 +40,8 @@ pub struct Store {
     middleware: Vec<Arc<dyn Middleware>>,
     maintenance_lock: Arc<RwLock<()>>,
     backup_batches: Arc<backup_batch::BackupBatchQueue>,
-    /// The lease that fences writes to the hosting tables, if [`Store::fenced`] created this handle.
+    /// The lease that each write to the hosting tables (such as subscriptions, passes and reviews) must
+    /// check. `None` unless [`Store::fenced`] or `Store::fenced_by` created this handle.
     fence: Option<Lease>,
     /// The clock that replaces the database's clock, if [`Store::with_clock`] has set one.
     clock: Option<fn() -> u64>,
@@ -208,7 +209,8 @@ impl Store {
         Err(error)
     }
 
-    /// Begins a write to the hosting tables. It is fenced if this handle has a lease.
+    /// Begins a transaction that may change references to spaces, such as subscriptions and passes. If this
+    /// handle was created with a lease, the transaction fails unless that lease is current.
     async fn begin_hosting(&self) -> StoreResult<Transaction<'_>> {
         let kind = TransactionKind::ChangeReferences;
         match &self.fence {

@@ -1,4 +1,5 @@
-//! The two kinds of sqlx connection. A listener cannot be built from an existing connection.
+//! A common interface for logging in with sqlx's `PgConnection` and `PgListener`. The interface is needed
+//! because sqlx cannot turn an existing `PgConnection` into a `PgListener`.
 
 use std::time::Duration;
 
@@ -32,11 +33,13 @@ impl Client for PgListener {
             .max_lifetime(None)
             .idle_timeout(None)
             .acquire_slow_threshold(Duration::MAX)
-            // Otherwise sqlx pings a broken connection and logs a warning.
+            // Close the connection when it is released. Otherwise sqlx would ping a broken connection and
+            // log a warning.
             .after_release(|_, _| Box::pin(async { Ok(false) }))
             .connect_lazy_with(options.clone());
         let mut listener = PgListener::connect_with(&pool).await?;
-        // The options are valid for one login: reconnecting is the connector's job.
+        // Keep sqlx from reconnecting, because `options` are valid for only one login. `Connector` opens
+        // each new connection.
         listener.eager_reconnect(false);
         Ok(listener)
     }

@@ -73,7 +73,8 @@ const PARAMETERS: &[(&str, &str, Support)] = &[
     ("oauth_scope", "", Never),
 ];
 
-/// Connection parameters, all of them supported.
+/// The parameters of a libpq connection string, by name. Parsing has rejected any parameter or value that
+/// Holdfast does not support.
 pub(super) struct ConnInfo(BTreeMap<String, String>);
 
 impl ConnInfo {
@@ -82,7 +83,9 @@ impl ConnInfo {
         let mut values = pairs(text).ok_or(OpenError::Url)?;
         for (name, value) in &values {
             if PARAMETERS.iter().all(|(known, ..)| known != name) {
-                // Anything but a plain name may be part of a password that was not encoded.
+                // The error for an unknown parameter quotes its name. If the pair does not look like a
+                // plain parameter, it may be part of a password that was not percent-encoded, so report a
+                // malformed URL instead.
                 let is_name = |c: char| c.is_ascii_alphabetic() || "_-[]".contains(c);
                 if !name.chars().all(is_name) || value.contains('@') {
                     return Err(OpenError::Url);
@@ -192,7 +195,8 @@ fn url_pairs(url: &str) -> Option<BTreeMap<String, String>> {
             },
             None => server.split_once(':').unwrap_or((server, "")),
         };
-        // Either case usually means an unencoded `@` or `/` in the password.
+        // An `@` in the host or a non-digit in the port usually means that the password contains an `@` or
+        // a `/` that was not percent-encoded.
         if host.contains('@') || !port.bytes().all(|byte| byte.is_ascii_digit()) {
             return None;
         }

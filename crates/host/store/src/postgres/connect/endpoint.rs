@@ -27,13 +27,15 @@ pub(super) struct Endpoint {
     /// A host name, an IP address or a socket directory.
     address: String,
     tls_name: Option<ServerName<'static>>,
-    /// Transports to try, in order. `None` is plaintext.
+    /// The ways to connect, in the order in which they are tried. `Some` connects with TLS, and `None`
+    /// connects in plaintext.
     transports: Vec<Option<TlsConnector>>,
     driver: PgConnectOptions,
 }
 
 impl Endpoint {
-    /// Lists the servers, at least one, and reads the files they need. Blocks.
+    /// Returns the servers that `info` lists, or the default server if it lists none. Reads their
+    /// certificate and password files with blocking I/O.
     pub(super) fn load_all(info: &ConnInfo) -> Result<Vec<Endpoint>, OpenError> {
         let [hosts, ips, ports] = ["host", "hostaddr", "port"].map(|name| info.list(name));
         let count = hosts.len().max(ips.len()).max(1);
@@ -150,10 +152,11 @@ fn default_socket_directory() -> &'static str {
     }
 }
 
-/// Overrides everything that sqlx takes from the environment, except `PGOPTIONS`.
+/// Builds sqlx's options for logging in to one server. They override every value that sqlx would take from
+/// an environment variable, except `PGOPTIONS`.
 fn driver_options(info: &ConnInfo, host: &str, port: &str) -> Result<PgConnectOptions, OpenError> {
-    // Only a URL can pass `options` verbatim. Its password stops sqlx from reading ~/.pgpass,
-    // whose malformed lines it would log.
+    // Start from a URL, because sqlx has no other way to pass the `options` parameter verbatim. The URL's
+    // empty password stops sqlx from reading `~/.pgpass`, whose malformed lines sqlx would log.
     let mut url = "postgres://localhost?password=".to_owned();
     if let (Some(options), None) = (info.get("options"), std::env::var_os("PGOPTIONS")) {
         url += &format!(

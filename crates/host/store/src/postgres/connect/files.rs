@@ -6,7 +6,8 @@ use std::path::{Path, PathBuf};
 use super::conninfo::{ConnInfo, invalid};
 use crate::postgres::OpenError;
 
-/// The file that a parameter names, or else `default` in the home directory if it exists.
+/// Returns the path that the connection parameter `parameter` gives. If the parameter is not set, returns
+/// the path `default` under the home directory, or `None` if that file does not exist.
 pub(super) fn locate(info: &ConnInfo, parameter: &str, default: &str) -> Option<PathBuf> {
     match info.get(parameter) {
         Some(path) => Some(path.into()),
@@ -22,8 +23,9 @@ pub(super) fn read(parameter: &str, path: &Path) -> Result<Vec<u8>, OpenError> {
     })
 }
 
-/// Reads a secret file, unless every user can access it. Unlike libpq, this function allows access by the
-/// file's group, because Kubernetes grants that to every mounted secret.
+/// Reads a file that holds a secret. Fails if the file is accessible to all users. Unlike libpq, this
+/// function accepts a file that its group can access, because Kubernetes grants group access to every
+/// mounted secret.
 pub(super) fn read_secret(parameter: &str, path: &Path) -> Result<Vec<u8>, OpenError> {
     if path
         .metadata()
@@ -36,14 +38,16 @@ pub(super) fn read_secret(parameter: &str, path: &Path) -> Result<Vec<u8>, OpenE
     read(parameter, path)
 }
 
-/// The password of the first line of a password file that matches host, port, database and user.
+/// Searches `file`, the contents of a `.pgpass` file, and returns the password on the first line that
+/// matches `wanted`. `wanted` has the host, the port, the database and the user.
 pub(super) fn find_password(file: &str, wanted: [&str; 4]) -> Option<String> {
     file.lines()
         .filter(|line| !line.starts_with('#'))
         .find_map(|mut line| {
             for value in wanted {
                 let is_wildcard = line.starts_with("*:");
-                // libpq also accepts unescaped colons in the field it is looking for, as in `::1`.
+                // libpq also matches a field that has unescaped colons, such as the host `::1`, if the line
+                // continues with exactly the wanted value.
                 let literal = line
                     .strip_prefix(value)
                     .and_then(|rest| rest.strip_prefix(':'));
@@ -54,7 +58,8 @@ pub(super) fn find_password(file: &str, wanted: [&str; 4]) -> Option<String> {
         })
 }
 
-/// Unescapes the first field. Also returns the text after its colon, if it has one.
+/// Splits a line of a `.pgpass` file at its first unescaped colon. Returns the unescaped first field, and
+/// the rest of the line, which is `None` if there is no such colon.
 fn next_field(line: &str) -> (String, Option<&str>) {
     let mut field = String::new();
     let mut chars = line.chars();

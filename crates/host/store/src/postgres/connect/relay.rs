@@ -1,7 +1,8 @@
 //! Runs a sqlx connection over an established TLS stream, through a private Unix socket.
 //!
-//! sqlx accepts neither a stream nor a TLS configuration, and its own TLS always trusts the
-//! system's authorities in addition to `sslrootcert` (decision 0005).
+//! This detour lets Holdfast do the TLS handshake itself. sqlx accepts neither an open stream nor a TLS
+//! configuration, and its own TLS always trusts the system's certificate authorities in addition to
+//! `sslrootcert` (decision 0005).
 
 use std::io;
 use std::path::PathBuf;
@@ -12,7 +13,8 @@ use tokio_rustls::client::TlsStream;
 
 use super::client::Client;
 
-/// Logs in over `server`. The relay ends when either side closes.
+/// Logs in to Postgres over the TLS stream `server`. sqlx connects to a private Unix socket, and a task
+/// copies the bytes between that socket and `server` until either one closes.
 pub(super) async fn connect<C: Client>(
     options: &PgConnectOptions,
     server: TlsStream<TcpStream>,
@@ -39,7 +41,8 @@ pub(super) async fn connect<C: Client>(
             Ok(connection)
         }
         ended = &mut relay => match (login.await, ended) {
-            // sqlx sees only a closed socket. The relay has the cause, such as a TLS alert.
+            // sqlx reports only that its socket closed. Return the error of the forwarding task instead,
+            // because it has the cause, such as a TLS alert.
             (Err(sqlx::Error::Io(_)), Err(cause)) => Err(cause.into()),
             (result, _) => result,
         },
@@ -65,7 +68,8 @@ async fn forward(mut driver: UnixStream, server: TlsStream<TcpStream>) -> io::Re
     tokio::select! {
         result = &mut downstream => result,
         result = tokio::io::copy(&mut from_driver, &mut to_server) => match result {
-            // The server closed the connection, and its last message says why.
+            // The server has closed the connection. Keep forwarding its data to sqlx, because its last
+            // message gives the reason.
             Err(error) if error.kind() == io::ErrorKind::BrokenPipe => downstream.await,
             result => result,
         },

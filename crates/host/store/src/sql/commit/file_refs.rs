@@ -14,7 +14,8 @@ use crate::sql::list::{List, ListStatement, version_list};
 use crate::sql::row::Row;
 use crate::sql::transaction::Transaction;
 
-/// The file references that batches change.
+/// The file references that a group commit adds or removes, collected so that one statement can read the
+/// affected files.
 #[derive(Default)]
 pub(super) struct FileLookup {
     /// Each entry has a space's number, and either the number of a version whose body is dropped or a
@@ -22,8 +23,8 @@ pub(super) struct FileLookup {
     changes: Vec<(i64, Option<i64>, Option<FileRef>)>,
 }
 
-/// For each added or removed reference, selects the file, the file's row, and whether the same id is
-/// stored with a different size.
+/// For each added or removed file reference, selects the file's id and size, its row in `files`, and
+/// whether a file with the same id but a different size is stored.
 const AFFECTED_FILES: &str = "WITH touched AS MATERIALIZED (
         SELECT requested.space, coalesce(n.id, requested.id) AS id,
             coalesce(n.size, requested.size) AS size, n.id IS NULL AS is_added
@@ -38,7 +39,9 @@ const AFFECTED_FILES: &str = "WITH touched AS MATERIALIZED (
     WHERE t.id IS NOT NULL";
 
 impl FileLookup {
-    /// Adds a batch's new references, and its dropped bodies if the space has any file references.
+    /// Adds the file references that a batch creates. Also adds the versions whose bodies the batch drops,
+    /// because they lose their file references. Those versions are skipped if the space has no file
+    /// references.
     pub(super) fn add(&mut self, locked: &LockedSpace, batch: &Batch, stored: &StoredState) {
         let space = locked.space;
         let added = stored.new_file_references(space, batch);
@@ -108,14 +111,15 @@ fn decode_file(row: &Row) -> StoreResult<TouchedFile> {
 /// The file-related writes of a group of batches.
 #[derive(Default)]
 pub(super) struct FileWrites {
-    /// New references: space, version and file.
+    /// The new rows of `file_refs`. Each has a space's number, a version's number, and the file that the
+    /// version references.
     references: Vec<(i64, i64, FileRef)>,
-    /// Versions whose references are removed.
+    /// The versions whose file references are removed, as pairs of a space's number and a version's number.
     dropped: Vec<(i64, i64)>,
     /// Files with their new reference counts and stages.
     written: Vec<(i64, FileRef, i64, Stage)>,
     deleted: Vec<(i64, FileRef)>,
-    /// The changes to each space's `file_bytes` and `file_refs`.
+    /// For each space: its number, the change in its `file_bytes`, and the change in its `file_refs`.
     spaces: Vec<(i64, i64, i64)>,
 }
 

@@ -4,11 +4,12 @@ use minca_record::files::FileRef;
 
 use crate::error::{StoreResult, corrupt};
 
-/// A file's contribution to its space's `file_bytes`: the file and its chunk list once stored, and
-/// the uploaded `part_bytes` before that.
+/// Returns the bytes that a file adds to its space's `file_bytes`. A stored file counts with its size and
+/// its chunk list. A file that is still being fetched counts with `part_bytes`, the size of the parts
+/// uploaded so far. A file in any other stage counts as 0.
 pub(crate) fn counted_bytes(file: &FileRef, stage: Stage, part_bytes: i64) -> i64 {
     match stage {
-        // At most 2^31 bytes plus the chunk list.
+        // The conversion cannot fail: a file has at most 2^31 bytes, and its chunk list is much smaller.
         Stage::Stored => i64::try_from(file.size_with_list()).unwrap_or(i64::MAX),
         Stage::ToFetch => part_bytes,
         Stage::WrongSize | Stage::Dropped | Stage::Deleting => 0,
@@ -18,15 +19,17 @@ pub(crate) fn counted_bytes(file: &FileRef, stage: Stage, part_bytes: i64) -> i6
 /// A file's lifecycle stage. The discriminants are the values of `files.stage`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Stage {
-    /// Referenced, but not completely uploaded, or lost.
+    /// A version references the file, and the file must be fetched: its upload is incomplete, or the stored
+    /// file was lost.
     ToFetch = 0,
     /// Referenced, and complete in the bucket.
     Stored = 1,
-    /// The same id is stored with a different size, so this size is wrong.
+    /// A file with the same id but a different size is stored, so the size in this row is wrong.
     WrongSize = 2,
-    /// Unreferenced, with objects in the bucket.
+    /// No version references the file, but the bucket may still have its objects.
     Dropped = 3,
-    /// Being deleted from the bucket, even if it is referenced again.
+    /// The file's objects are being deleted from the bucket. The deletion continues even if a version
+    /// references the file again.
     Deleting = 4,
 }
 
@@ -81,7 +84,7 @@ pub(crate) struct TouchedFile {
     pub(crate) removed: i64,
     /// The row before the commit, if there is one.
     pub(crate) row: Option<FileRow>,
-    /// Whether the same id is stored with a different size.
+    /// Whether a file with the same id but a different size is stored.
     pub(crate) is_wrong_size: bool,
 }
 
@@ -122,7 +125,8 @@ impl ChangedFiles {
 }
 
 impl TouchedFile {
-    /// The stage at the given reference count, or `None` if the row must be deleted.
+    /// Returns the stage that the file enters when its reference count becomes `ref_count`, or `None` if
+    /// its row must be deleted.
     fn next_stage(&self, ref_count: i64) -> Option<Stage> {
         let Some(row) = self.row else {
             return Some(if self.is_wrong_size {
@@ -134,8 +138,9 @@ impl TouchedFile {
         match row.stage {
             Stage::Deleting => Some(Stage::Deleting),
             _ if ref_count == 0 => row.is_upload_started.then_some(Stage::Dropped),
-            // Deletion has not started, so the objects are intact. A file with uploaded parts was lost
-            // and is being replaced, so it must be fetched again.
+            // A dropped file is referenced again. Its deletion has not started, so a complete file is still
+            // intact in the bucket. The exception is a complete file that also has uploaded parts: it was
+            // lost and was being replaced, so it must be fetched again.
             Stage::Dropped if row.is_complete && row.part_bytes == 0 => Some(Stage::Stored),
             Stage::Dropped => Some(Stage::ToFetch),
             stage => Some(stage),

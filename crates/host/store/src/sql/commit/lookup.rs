@@ -23,8 +23,9 @@ use crate::version_codec::decode_note;
 /// A note's SHA-256, by which notes are deduplicated.
 pub(super) type NoteHash = [u8; 32];
 
-/// One row of the list for [`LOOKUP`], with up to one key of each kind in a space. The keys are
-/// unrelated: they share a row so that a batch with one version needs only one row.
+/// One input row of the [`LOOKUP`] statement. It names at most one collection, one account, one note and
+/// one version of a space. These four keys are unrelated to each other. They share a row so that a batch
+/// with one version needs only one row.
 struct Keys<'a> {
     space: i64,
     collection: Option<&'a str>,
@@ -33,7 +34,7 @@ struct Keys<'a> {
     version: Option<ContentId>,
 }
 
-/// The keys to look up.
+/// The collections, accounts, notes and versions whose stored rows a group commit must read.
 #[derive(Default)]
 pub(super) struct Lookup<'a> {
     rows: Vec<Keys<'a>>,
@@ -67,7 +68,8 @@ pub(super) struct VersionState {
 }
 
 /// For each row of [`Keys`], selects the account, the note, the collection with its last run, and the
-/// version with its collection. Only Postgres indexes a collection's name by its digest.
+/// version with its collection. Postgres finds a collection by the SHA-256 of its name, because its index
+/// is on that hash. SQLite compares the name itself.
 const LOOKUP: &str = "SELECT requested.position, a.account, n.note,
         c.collection, c.items, c.sum, c.shallow, r.first, r.items, r.sum, r.shallow,
         v.no, v.key, v.deleted, CASE WHEN v.body IS NOT NULL THEN v.body_bytes END,
@@ -86,8 +88,8 @@ const LOOKUP: &str = "SELECT requested.position, a.account, n.note,
     LEFT JOIN collections vc ON vc.space = v.space AND vc.collection = v.collection";
 
 impl<'a> Lookup<'a> {
-    /// Adds the keys that a batch refers to. The versions it inserts are not looked up: a unique
-    /// constraint rejects duplicates.
+    /// Adds the collections, accounts, notes and stored versions that a batch refers to. The versions that
+    /// the batch inserts are not looked up, because a unique constraint rejects any that already exist.
     pub(super) fn add(&mut self, space: i64, batch: &'a Batch) {
         let inserts = || batch.inserts.iter();
         let inserted: HashSet<ContentId> = inserts().map(|row| row.id).collect();
@@ -178,7 +180,8 @@ impl StoredState {
         Ok(())
     }
 
-    /// The number of a stored version, if its files are withheld.
+    /// Returns the row number of the version `id` if the version is stored and its files are withheld, and
+    /// `None` otherwise.
     pub(super) fn withheld(&self, space: i64, id: ContentId) -> Option<i64> {
         let version = self.versions.get(&(space, id))?;
         version.is_withheld.then_some(version.no)

@@ -30,8 +30,9 @@ use crate::model::{Lease, SpaceBatch};
 
 type BatchResult = Result<(), BatchError>;
 
-/// The most batch bytes per statement, unless a single batch is larger. Neither database accepts a
-/// value over 1 GiB, and both allocate several times the input size.
+/// The most bytes of batches that one statement writes, unless a single batch is larger. The limit exists
+/// because neither SQLite nor Postgres accepts a value over 1 GiB, and both allocate several times the size
+/// of a statement's input.
 const STATEMENT_BYTES: u64 = 32 * 1_024 * 1_024;
 
 /// Implements [`Store::commit`](crate::Store::commit) and `try_commit`.
@@ -97,7 +98,8 @@ async fn commit_with_savepoints(
             Ok(wave_results) => results.extend(wave_results),
             Err(WriteError::Rejected(reason)) => {
                 tx.execute("ROLLBACK TO SAVEPOINT one", &[]).await?;
-                // Release the numbers that were allocated to the batch.
+                // The batch was rolled back. Restore the space's counters in memory too, which frees the
+                // row numbers that were allocated to the batch.
                 locked.extend(before.map(|before| (batch.space, before)));
                 results.push(Err(batch::conflict(reason)));
             }
@@ -109,8 +111,9 @@ async fn commit_with_savepoints(
     Ok(results)
 }
 
-/// Writes a batch as the first change to one of the transaction's fenced spaces. A conflict is
-/// reported as corruption.
+/// Writes a batch to `space` within `tx`. The transaction's fence must name the space, and the transaction
+/// must not have changed the space's row yet. If the batch conflicts with the stored state, the error is
+/// `StoreError::Corrupt`.
 pub(super) async fn write_batch(
     tx: &mut Transaction<'_>,
     lease: &Lease,
@@ -132,8 +135,8 @@ pub(super) async fn write_batch(
     rejection.map_or(Ok(()), |error| Err(StoreError::Corrupt(error.to_string())))
 }
 
-/// Splits batches into waves of bounded size. A wave has at most one batch per space, so its
-/// batches are independent.
+/// Splits `batches` into consecutive ranges, called waves, whose batches are written together. A wave has a
+/// bounded size in bytes. It has at most one batch per space, so its batches are independent.
 fn waves(batches: &[SpaceBatch]) -> Vec<Range<usize>> {
     let mut waves = Vec::new();
     let mut start = 0;
@@ -156,7 +159,8 @@ fn waves(batches: &[SpaceBatch]) -> Vec<Range<usize>> {
     waves
 }
 
-/// Writes one wave, skipping the batches that conflict.
+/// Writes `batches`, which must be for distinct spaces, and returns a result for each. A batch that is
+/// invalid or conflicts with the stored state gets an error and is not written.
 async fn write_wave(
     tx: &mut Transaction<'_>,
     fence: Fence<'_>,
@@ -216,7 +220,8 @@ fn check(fence: Fence<'_>, space: Option<&LockedSpace>, batch: &SpaceBatch) -> B
     batch::validate(&batch.batch)
 }
 
-/// Maps every statement of a commit, for the tests of query plans.
+/// Applies `map` to every statement that a commit can run, and returns the results. The tests of query
+/// plans use this function.
 #[cfg(test)]
 pub(crate) fn map_statements<T>(map: fn(&super::list::ListStatement<'_>) -> T) -> Vec<T> {
     let lookup = lookup::Lookup::default();

@@ -21,9 +21,9 @@ use crate::model::SpaceBatch;
 use crate::sql::backend::LockedSpace;
 use crate::version_codec::EncodedBatch;
 
-/// The rows to write for one wave, which is a group of batches for distinct spaces. Each tuple starts
-/// with the space's number. A pair of two numbers identifies a version, by its space's number and its
-/// own.
+/// The rows to write for one wave, which is a group of batches for distinct spaces. In the fields, each
+/// tuple starts with the number of a space's row. An `(i64, i64)` pair identifies a version: it has the
+/// space's number and the version's number.
 #[derive(Default)]
 pub(super) struct Writes<'a> {
     /// The last version number allocated. All spaces share this counter, because SQLite numbers versions
@@ -33,11 +33,13 @@ pub(super) struct Writes<'a> {
     pub(super) changed_collections: Vec<CollectionWrite<'a>>,
     pub(super) accounts: Vec<(i64, i32, Did)>,
     pub(super) notes: Vec<(i64, i32, NoteHash, &'a [u8])>,
-    /// The correct contents of damaged notes that new versions share.
+    /// Notes whose stored copy is damaged, and that a new version carries too. Each entry has the space's
+    /// number, the note's hash, and the correct contents from the new version.
     pub(super) repaired_notes: Vec<(i64, NoteHash, &'a [u8])>,
     pub(super) versions: Vec<VersionWrite<'a>>,
     pub(super) runs: RunWrites,
-    /// The new bodies of the versions in `fills` and `drops`.
+    /// The new body of each version whose body changes: `Some` for a stub in `fills`, which gains a body,
+    /// and `None` for a version in `drops`, which loses its body.
     pub(super) bodies: Vec<(i64, i64, Option<Body<'a>>)>,
     pub(super) fills: Vec<(i64, i64)>,
     pub(super) drops: Vec<(i64, i64)>,
@@ -48,7 +50,8 @@ pub(super) struct Writes<'a> {
     pub(super) files: FileWrites,
     pub(super) put_waiting: Vec<(i64, &'a WaitingRow, Option<&'a [u8]>)>,
     pub(super) deleted_waiting: Vec<(i64, ContentId)>,
-    /// The records of carry spaces that get a new head or a body.
+    /// The records of carry spaces that may be changed passes, by space number and record key. A record is
+    /// listed if the batch sets its current version or adds a body to one of its versions.
     pub(super) changed_passes: Vec<(i64, &'a str)>,
     /// Carry spaces with an access change, which can validate or invalidate any pass.
     pub(super) changed_carry_spaces: Vec<ContentId>,
@@ -89,7 +92,8 @@ pub(super) struct SpaceWrite {
     pub(super) space: LockedSpace,
     pub(super) changes: CounterChanges,
     pub(super) needs_flush: bool,
-    /// Whether the batch inserts versions that need a flush only if no restore is in progress.
+    /// Whether the batch inserts versions that a restore read from the bucket. Such versions need a flush
+    /// only if the restore is no longer in progress.
     pub(super) in_bucket: bool,
     /// Whether the batch drops a body.
     pub(super) drops: bool,
@@ -159,7 +163,8 @@ pub(super) fn add<'a>(
 /// The versions to insert, with their allocated numbers.
 type InsertedVersions<'a> = HashMap<ContentId, (i64, &'a VersionRow)>;
 
-/// The numbers of the stubs to fill, with their bodies.
+/// Returns the row number and the new body of each stub to which `batch` adds a body, and counts the added
+/// bytes in `changes`. Fails if one of these versions is not a stored stub, or is a delete.
 fn stubs_to_fill<'a>(
     space: i64,
     batch: &'a Batch,
@@ -199,8 +204,9 @@ fn bodies_to_drop(
     Ok(drops)
 }
 
-/// The new record heads. Each must refer to versions of its record that are stored or in this
-/// batch. If a record is listed twice, the later entry wins.
+/// Returns the rows to write to `records`, which point to each record's current and first version. Fails
+/// unless those versions belong to the record, and are either stored or in this batch. If the batch lists a
+/// record twice, the later entry wins.
 fn new_heads<'a>(
     space: i64,
     batch: &'a Batch,
@@ -238,7 +244,8 @@ fn new_heads<'a>(
     Ok(heads.into_values().collect())
 }
 
-/// The number of a version whose files a batch references or withholds.
+/// Returns the row number of the version `id`, which the batch inserts or the commit's lookup has found.
+/// Returns `None` for any other version.
 fn version_number(
     space: i64,
     id: ContentId,
@@ -249,7 +256,9 @@ fn version_number(
     inserted.get(&id).map(|(no, _)| *no).or_else(existing)
 }
 
-/// Adds the versions whose files are withheld, and those that are released or lose their bodies.
+/// Adds the batch's changes to `withheld_versions`, the table of versions whose files are not fetched. A
+/// version enters the table if the batch withholds its files. It leaves the table if the batch releases its
+/// files for fetching or drops its body.
 fn add_withheld_changes(
     writes: &mut Writes<'_>,
     space: i64,
@@ -303,7 +312,9 @@ fn add_waiting_changes<'a>(writes: &mut Writes<'a>, space: i64, batch: &'a Batch
         .extend(deleted.iter().map(|id| (space, **id)));
 }
 
-/// Adds the records of a carry space that may be changed passes.
+/// Adds the records of a carry space that the batch changes, because each may be a pass that must be
+/// processed again. If the batch has an access change, which can affect every pass, adds the whole carry
+/// space instead.
 fn add_changed_passes<'a>(
     writes: &mut Writes<'a>,
     space: &LockedSpace,
@@ -404,8 +415,8 @@ fn insert_versions<'a>(
     }
 }
 
-/// Allocates the number after `last`. The counter saturates at 2^31 − 1, and the schema rejects the
-/// resulting duplicate.
+/// Increments the counter `last` and returns its new value. The counter stops at 2^31 − 1. That number is
+/// then allocated twice, and the database rejects the second row as a duplicate.
 fn allocate_number(last: &mut i32) -> i32 {
     *last = last.saturating_add(1);
     *last

@@ -19,11 +19,12 @@ use crate::sql::transaction::Transaction;
 /// A space number and a collection number.
 pub(super) type CollectionNumber = (i64, i32);
 
-/// Items, each with its contribution to the sums or a change to that contribution.
+/// A map from each item to what it adds to its collection's full and shallow sums. For a stored item whose
+/// body is added or dropped, the value is the change in those sums.
 pub(super) type ItemSums = BTreeMap<Item, Sums>;
 
-/// A row of `runs`. The full set of items determines a run's boundaries, and the shallow set uses the
-/// same boundaries.
+/// A row of `runs`. A collection is divided into runs by its full set of items. The shallow set uses the
+/// same boundaries, so one row has the sums of both sets.
 #[derive(Clone, Copy)]
 pub(super) struct StoredRun {
     first: Item,
@@ -64,7 +65,8 @@ const CONTAINING_RUNS: &str = "SELECT r.space, r.collection, r.first, r.items, r
     INNER JOIN runs r
         ON r.space = selected.space AND r.collection = selected.collection AND r.first = selected.first";
 
-/// The items of each span, and whether they are in the shallow set.
+/// Selects the items in each requested span (a range of a collection's items), and whether each item is in
+/// the shallow set.
 const SPAN_ITEMS: Sql = Sql::PerDatabase {
     postgres: concat!(
         "SELECT requested.position, v.timestamp, v.id, v.is_shallow FROM $rows ",
@@ -83,12 +85,12 @@ const UPDATE: &str = "UPDATE runs AS r
     WHERE r.space = requested.space AND r.collection = requested.collection
         AND r.first = requested.first";
 
-/// The changes to the runs in one wave.
+/// The changes to the `runs` table that result from a group of batches for distinct spaces.
 #[derive(Default)]
 pub(super) struct RunWrites {
     /// The changes to existing collections, which [`RunWrites::resolve`] turns into rows to write.
     pending: BTreeMap<CollectionNumber, PendingCollection>,
-    /// The items whose runs are not known yet.
+    /// The items for which the run that contains them must still be read from the database.
     to_locate: Vec<(CollectionNumber, Item)>,
     inserted: Vec<(CollectionNumber, StoredRun)>,
     updated: Vec<(CollectionNumber, StoredRun)>,
@@ -97,8 +99,9 @@ pub(super) struct RunWrites {
 
 struct PendingCollection {
     items: ItemSums,
-    /// The sums of the runs that contain the items, by each run's first item. A run's span is set
-    /// whenever the run could exceed [`MAX_RUN_ITEMS`].
+    /// The runs that contain the changed items, keyed by each run's first item. Each value has the run's
+    /// sums and its span, the range of items that the run covers. The span is needed only to split the run,
+    /// so it may be `None` for a run that cannot exceed [`MAX_RUN_ITEMS`].
     runs: BTreeMap<Item, (Sums, Option<Span>)>,
 }
 
@@ -139,8 +142,9 @@ impl RunWrites {
             .insert(collection, PendingCollection { items, runs });
     }
 
-    /// Reads the remaining runs, applies the changes, and splits the runs that overflow. Must
-    /// precede the writes to `versions`.
+    /// Reads the affected runs that the commit's lookup has not read, applies the pending changes to their
+    /// sums, and splits each run that has grown too long. Call this method before the commit writes to
+    /// `versions`, because a split reads the run's old items from that table.
     pub(super) async fn resolve(&mut self, tx: &mut Transaction<'_>) -> StoreResult<()> {
         let mut pending = std::mem::take(&mut self.pending);
         for row in tx.fetch_rows(&locate(&self.to_locate)).await? {

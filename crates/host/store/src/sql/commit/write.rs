@@ -1,4 +1,4 @@
-//! The statements that write the rows planned for a wave.
+//! The statements that write the rows which `plan` has computed for a group of batches.
 
 use minca_hosting::constants::{LINK_KEY_PREFIX, PASSES};
 
@@ -46,8 +46,8 @@ const PUT_WAITING: &str = "INSERT INTO waiting (space, id, is_behind_refusal, me
     SET is_behind_refusal = excluded.is_behind_refusal, metadata = excluded.metadata,
         version = coalesce(excluded.version, waiting.version)";
 
-/// Updates the counters of each space. Only Postgres has `last_version`: SQLite finds the last version
-/// number in `versions`.
+/// Updates the counters of each space after a commit. The column `spaces.last_version` exists only in
+/// Postgres. SQLite finds the last version number in `versions` instead.
 const UPDATE_SPACES: &str = "UPDATE spaces AS s SET
         bytes = s.bytes + requested.added - requested.removed,
         versions = s.versions + requested.versions,
@@ -69,8 +69,8 @@ const UPDATE_SPACES: &str = "UPDATE spaces AS s SET
         read_key = coalesce(requested.read_key, s.read_key)
     FROM $rows WHERE s.space = requested.space";
 
-/// Queues the current version of each record, if it is a pass, was one before, or has a short
-/// link's key.
+/// Adds the current version of each listed record of a carry space to `changed_passes`. A record is added
+/// only if it is a pass, was a pass before, or has the record key of a hosted link.
 const QUEUE_PASSES: Sql = Sql::PerDatabase {
     postgres:
         "INSERT INTO changed_passes AS queued (shard, carry_space, key, version)

@@ -40,9 +40,10 @@ const REPLACED_SEGMENTS: &str = "SELECT g.writer, g.counter, g.name
     FROM spaces s INNER JOIN replaced_segments g ON g.space = s.space
     WHERE s.id = $1 ORDER BY g.writer, g.counter, g.name";
 
-/// Selects whether compaction must list the segments of the space `$1` in the bucket. A takeover sets
-/// `needs_listing` only when the new term `$2` creates its store writer, so the result is also true while
-/// the term neither has nor may inherit an announced store writer.
+/// Selects whether compaction must list the segments of the space `$1` in the bucket. `$2` is the current
+/// lease's term. The result is true if `needs_listing` is set. After a takeover, that column is set only
+/// once the new term creates its store writer. The result is therefore also true until the term has, or may
+/// inherit, a store writer whose writer marker is in the bucket.
 const NEEDS_LISTING: &str = concat!(
     "SELECT needs_listing OR NOT coalesce(CASE WHEN w.term = requested.term THEN w.announced ELSE ",
     may_inherit_writer!(),
@@ -53,8 +54,9 @@ const NEEDS_LISTING: &str = concat!(
 
 /// Rewriting segments (05 §16.4).
 impl Store {
-    /// Returns at most `limit` spaces that have needed compaction for at least `min_age`, oldest first.
-    /// The causes are a dropped body, many small segments, or writes by an earlier owner.
+    /// Returns at most `limit` spaces that have needed compaction for at least `min_age`, oldest first. A
+    /// space needs compaction after a body was dropped, after many small segments were written, or if an
+    /// earlier owner of its shard may have left unrecorded segments.
     pub fn spaces_to_compact(
         &self,
         shard: Shard,
@@ -128,8 +130,8 @@ impl Store {
         })
     }
 
-    /// Records that the replaced segments were deleted. The space stays queued if it has needed
-    /// compaction again since.
+    /// Records that compaction has deleted the space's replaced segments from the bucket. The space stays
+    /// queued for compaction if more bodies were dropped or versions pruned while the compaction ran.
     pub fn mark_compacted<'a>(
         &'a self,
         lease: &'a Lease,

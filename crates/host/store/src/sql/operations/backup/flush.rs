@@ -45,9 +45,10 @@ pub(crate) const PENDING_METADATA_OF_SHARD: &str = select_pending_metadata!(
 const PENDING_METADATA_OF_SPACE: &str =
     select_pending_metadata!("s.id = $1 AND s.backup_revision <> s.revision");
 
-/// Marks a space's metadata backup as out of date, if the space's revision is above `$2`. A worker that
-/// has lost its lease may just have overwritten a newer backup, so the current owner must rewrite the
-/// backup. SQLite has only one worker and needs no statement.
+/// Marks the metadata backup of the space `$1` as out of date, if the space's revision is above `$2`. A
+/// worker runs this statement when it has written the backup at revision `$2` and then finds its lease
+/// lost. That write may have overwritten a newer backup, so the shard's current owner must write the backup
+/// again. SQLite has only one worker, so its statement is empty.
 const INVALIDATE_METADATA: Sql = Sql::PerDatabase {
     postgres: "WITH outdated AS (
             UPDATE spaces SET revision = revision + 1 WHERE id = $1 AND revision > $2
@@ -63,9 +64,10 @@ pub(crate) const TO_FLUSH: &str = "SELECT id FROM spaces
     WHERE shard = $1 AND deleting_since IS NULL AND unflushed_since IS NOT NULL
     ORDER BY unflushed_since, space LIMIT $2";
 
-/// Selects the [`BackupLag`] of the shards `$1`. Reads the first entry of three indexes in each shard,
-/// and counts up to `$2` files to fetch. The inner limits make Postgres use an index for each space's
-/// files. SQLite has only shard 0.
+/// Selects the [`BackupLag`] of the shards `$1`. For each shard, the statement reads the oldest pending
+/// flush, compaction and file fetch, each as the first entry of an index. It also counts up to `$2` files
+/// to fetch. The `LIMIT` clauses in the subqueries make Postgres use an index for each space's files. On
+/// SQLite, every space is in shard 0.
 pub(crate) const LAG: Sql = Sql::PerDatabase {
     postgres: "WITH requested AS MATERIALIZED (SELECT unnest($1::integer[]) AS shard)
         SELECT
@@ -227,8 +229,8 @@ impl Store {
         })
     }
 
-    /// Returns the backup lag of `shards`. The query counts at most `max_files` files to fetch, and
-    /// otherwise its cost does not depend on the backlog.
+    /// Returns the backup lag of `shards`. The number of files to fetch is counted only up to `max_files`.
+    /// Apart from that count, the query's cost does not grow with the backlog.
     pub fn backup_lag<'a>(
         &'a self,
         shards: &'a [Shard],
@@ -241,8 +243,9 @@ impl Store {
         })
     }
 
-    /// Returns unflushed versions in commit order: at least one, and otherwise up to `max_bytes`. Some
-    /// may be [damaged](StoredVersion::is_damaged), so a flush uses [`Store::versions_to_flush`].
+    /// Returns the space's unflushed versions in commit order, up to a total of `max_bytes`. The first
+    /// version is returned even if it is larger. Some versions may be [damaged](StoredVersion::is_damaged),
+    /// so a flush must call [`Store::versions_to_flush`] instead, which leaves those out.
     pub fn unflushed_versions<'a>(
         &'a self,
         space: &'a ContentId,
@@ -268,7 +271,8 @@ impl Store {
         self.run(op, async move {
             loop {
                 let numbered = self.backend.unflushed_versions(space, max_bytes).await?;
-                // Identify the damaged versions by number, because the id may be the damaged column.
+                // Identify the damaged versions by row number and not by id, because the damage may be in
+                // the id.
                 let damaged = numbered.iter().filter(|(_, version)| version.is_damaged());
                 let damaged: Vec<i64> = damaged.map(|(no, _)| *no).collect();
                 if damaged.is_empty() {
@@ -283,8 +287,8 @@ impl Store {
         })
     }
 
-    /// Returns the range of a space's unflushed versions, without reading the versions. Returns `None` if
-    /// every version is flushed.
+    /// Returns the row numbers of a space's first and last unflushed version, and the size of the first,
+    /// without reading the versions' contents. Returns `None` if every version is flushed.
     pub fn flush_backlog<'a>(
         &'a self,
         space: &'a ContentId,
