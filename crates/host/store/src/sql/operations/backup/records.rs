@@ -15,8 +15,9 @@ use crate::sql::transaction::Transaction;
 
 const SCRUB_PROPERTY: &str = "record_scrub";
 
-/// Queues the backup of a record. If a backup of the record is already pending, its `backup_revision` is
-/// kept, because the bucket still has that revision.
+/// Queues the backup of a host record. `backup_revision` is the revision that the bucket has. If a backup
+/// is already pending, its `backup_revision` is kept, because the bucket still has that revision. A NULL in
+/// `$3` clears the column instead.
 const QUEUE: &str = "INSERT INTO pending_backups (key, revision, backup_revision, is_deletion)
     VALUES ($1, $2, $3, $4)
     ON CONFLICT (key) DO UPDATE SET revision = excluded.revision, is_deletion = excluded.is_deletion,
@@ -68,8 +69,9 @@ impl Store {
         })
     }
 
-    /// Records that the bucket has a record's `revision`, or the tombstone for that revision, depending
-    /// on `kind`. Any other change of the record stays pending.
+    /// Records that the bucket now has `revision` of a host record or, if `kind` is a deletion, the
+    /// tombstone for that revision. If the record has changed again in the meantime, the backup of that
+    /// change stays pending.
     pub fn mark_backed_up<'a>(
         &'a self,
         key: &'a RecordKey,
@@ -159,7 +161,8 @@ impl Store {
     }
 }
 
-/// Queues the backup of a record's new `revision`. `replaces` is `None` for a new record.
+/// Queues the backup of a host record's new `revision`. `replaces` is the record's previous revision, or
+/// `None` for a new record.
 pub(in crate::sql) async fn queue_backup(
     tx: &mut Transaction<'_>,
     key: &RecordKey,

@@ -1,4 +1,5 @@
-//! The watermark, and the steps of recovering from a database rollback.
+//! Detects a database rollback and recovers from it. The *watermark* is the row that records the database's
+//! position in its history: the checkpoint, and an *epoch* that each recovery increments.
 
 use minca_record::content_id::ContentId;
 
@@ -19,9 +20,10 @@ pub(crate) const COUNTERS: &str = "SELECT w.checkpoint, w.epoch, CAST(l.shard AS
 const ADVANCE: &str =
     "UPDATE watermark SET checkpoint = checkpoint + 1 WHERE one RETURNING checkpoint";
 
-/// Starts the epoch after `$1`, and raises the checkpoint to at least `$2`. The statement is an upsert so
-/// that it fails without the primary key, which `pg_restore` creates only after loading the data. A
-/// recovery therefore cannot begin on a half-loaded dump.
+/// Starts a rollback recovery: increments the epoch (the count of recoveries) if it is still `$1`, and
+/// raises the checkpoint to at least `$2`. The statement is an upsert so that it fails without the primary
+/// key, which `pg_restore` creates only after loading the data. A recovery therefore cannot begin on a
+/// half-loaded dump.
 const BEGIN_RECOVERY: &str = "INSERT INTO watermark AS w (one, checkpoint, epoch, recovering)
     VALUES (true, $2, $1 + 1, true)
     ON CONFLICT (one) DO UPDATE SET epoch = excluded.epoch, recovering = true,
@@ -40,10 +42,11 @@ const INVALIDATE_SHARD: [&str; 2] = [
     "DELETE FROM replaced_segments WHERE space IN (SELECT space FROM spaces WHERE shard = $1)",
 ];
 
-/// Updates a space's row from its metadata backup, which has the revision `$2`, if the backup is newer.
-/// If the row says that the backup was deleted, an existing backup is newer whatever its revision. A
-/// backup with the operator's reference (`$4`) is compared with `backup_revision` instead of `revision`,
-/// because repeating the operators' decisions may have raised `revision`.
+/// Updates the row of the space `$1` from its metadata backup, if the backup is newer than the row. The
+/// backup's revision `$2` is normally compared with the row's `revision`, with two exceptions. If the row
+/// says that the backup was deleted, an existing backup is newer whatever its revision. If the backup has
+/// the operator's reference (`$4`) and the row does not, `$2` is compared with `backup_revision`, because
+/// applying the operators' decisions again may have raised `revision`.
 const UPDATE_STALE_SPACE: &str = "UPDATE spaces SET
         revision = $2, backup_revision = $2, read_key = $3, by_operator = $4, is_unclaimed = NOT $4,
         restore_priority = coalesce(restore_priority, 0)
@@ -53,12 +56,14 @@ const UPDATE_STALE_SPACE: &str = "UPDATE spaces SET
 
 /// The store operations that detect a rollback and recover from it.
 impl Store {
-    /// Returns the detector that tracks the counters this store has seen.
+    /// Returns the rollback detector, which remembers the highest committed counters that this store has
+    /// seen.
     pub fn detector(&self) -> &RollbackDetector {
         self.backend.detector()
     }
 
-    /// Reads the current watermark.
+    /// Reads the database's position in its history: its checkpoint, its count of rollback recoveries (the
+    /// epoch), and whether a recovery is in progress.
     pub fn watermark(&self) -> StoreFuture<'_, Watermark> {
         let op = Operation::new("watermark", "recovery");
         self.run(op, async move {
@@ -67,7 +72,8 @@ impl Store {
         })
     }
 
-    /// Compares the database with the detector. Fails, and trips the detector, after a rollback.
+    /// Compares the database's counters with the highest values that this store has seen. If the database
+    /// was rolled back, the rollback detector records that, and this method fails.
     pub fn check_counters(&self) -> StoreFuture<'_, ()> {
         let op = Operation::new("check_counters", "recovery");
         self.run(op, async move {
@@ -87,8 +93,9 @@ impl Store {
         })
     }
 
-    /// Starts a new epoch, raises the checkpoint to at least `checkpoint` and revokes all leases.
-    /// Does nothing if another process has already ended `epoch`.
+    /// Starts the recovery from a rollback: increments the database's epoch (its count of recoveries),
+    /// raises the checkpoint to at least `checkpoint` and revokes all leases. Does nothing if the epoch is
+    /// no longer `epoch`, which means that another process has started the recovery.
     pub fn begin_recovery(&self, epoch: u64, checkpoint: u64) -> StoreFuture<'_, ()> {
         let op = Operation::new("begin_recovery", "recovery");
         self.run(op, async move {
@@ -114,9 +121,9 @@ impl Store {
         })
     }
 
-    /// Updates existing rows that are older than their metadata backups. Returns the spaces that
-    /// are being deleted; [`Store::quarantine`](crate::Store::quarantine) gives such a
-    /// space a new row.
+    /// Updates the rows of those `spaces` whose metadata backup is newer than the row. Returns the updated
+    /// spaces whose rows are marked for deletion. The caller can give such a space a new row with
+    /// [`Store::quarantine`](crate::Store::quarantine).
     pub fn update_stale_spaces<'a>(
         &'a self,
         lease: &'a Lease,
@@ -153,7 +160,8 @@ impl Store {
         })
     }
 
-    /// Ends the recovery that started `epoch`.
+    /// Marks a rollback recovery as finished. `epoch` is the number that the recovery gave the database.
+    /// Does nothing if a later recovery has begun.
     pub fn finish_recovery(&self, epoch: u64) -> StoreFuture<'_, ()> {
         let op = Operation::new("finish_recovery", "recovery");
         self.run(op, async move {

@@ -63,9 +63,9 @@ pub(crate) const RECORD_DROPPED_BODIES: &str = "WITH selected AS MATERIALIZED (
     SELECT space, no, clock_timestamp() FROM selected WHERE true
     ON CONFLICT (space, version) DO NOTHING";
 
-/// Marks a space as restored, and queues a compaction to clean up the segments of earlier terms. The
-/// contents of restored files are still unverified, so their space's last scrub is backdated by a week,
-/// which makes the next one due.
+/// Marks a space as restored, and queues a compaction to clean up the segments of earlier lease terms. If
+/// the space has files, the time of its last scrub is also set to at least a week ago. That makes a scrub
+/// due, which is needed because the restore did not verify the files' contents.
 const MARK_RESTORED: &str = "UPDATE spaces SET restore_priority = NULL, needs_listing = true,
         skipped_scrubs = NULL, needs_compaction_since = clock_timestamp(),
         restored_at = extract(epoch FROM now())::bigint, restored_versions = versions,
@@ -119,7 +119,8 @@ impl Store {
             if include_known {
                 reset_in_bucket(&mut tx, &ids).await?;
             }
-            // Some of the spaces may already be referenced or suspended.
+            // Recompute the hosting states, because some of the spaces may already be referenced or
+            // suspended.
             hosting_state::recompute_locked(&mut tx, &ids).await?;
             tx.commit().await?;
             Ok(scheduled)
@@ -151,8 +152,9 @@ impl Store {
         })
     }
 
-    /// Records versions whose dropped bodies a segment still contains. Call it before recording
-    /// that segment, so that compaction rewrites it.
+    /// Records that a segment still contains the bodies of `versions`, although the database has dropped
+    /// those bodies. Call this method before recording the segment, so that compaction rewrites the
+    /// segment.
     pub fn record_dropped_bodies<'a>(
         &'a self,
         lease: &'a Lease,
@@ -187,8 +189,8 @@ impl Store {
     }
 }
 
-/// Clears the `in_bucket` flags before another restore: the segments that an earlier restore read
-/// may be gone by now.
+/// Clears the `in_bucket` flags of the spaces' queued versions before another restore. The flag says that
+/// an earlier restore read the version from a segment, but that segment may be gone by now.
 pub(in crate::sql) async fn reset_in_bucket(
     tx: &mut Transaction<'_>,
     spaces: &[ContentId],

@@ -45,9 +45,10 @@ pub(crate) const COUNTERS: &str =
     INNER JOIN versions v ON v.space = q.space AND v.no = q.version
     WHERE s.id = $1 AND s.is_hosted";
 
-/// Selects whether the rows of the space `$1` contradict its counters, its references or each other. One
-/// statement reads one snapshot, so concurrent commits cause no difference. A version whose item cannot
-/// be decoded counts as missing. The bytes of a large space are not summed, because no index has them.
+/// Selects whether the rows of the space `$1` contradict its counters, its references or each other. The
+/// check is a single statement, so concurrent commits cannot cause a false mismatch. A version with a
+/// malformed id or timestamp counts as missing. The byte counter of a space with over 100,000 versions is
+/// not checked, because no index has the versions' sizes.
 const LACKS_ROWS: &str = concat!(
     "SELECT ",
     lacks_sampled_rows!(),
@@ -104,7 +105,8 @@ const NEXT_SEGMENT: &str = "SELECT writer, counter, name, bytes, versions FROM s
     WHERE space = (SELECT space FROM spaces WHERE id = $1) AND (writer, counter) >= ($2, $3)
     ORDER BY writer, counter LIMIT 1";
 
-/// The constitutions that subscriptions have supplied for a space.
+/// Selects the copies of the constitution of the space `$1` that are stored with its passes, and with its
+/// attachment as a carry space.
 const CONSTITUTION_COPIES: &str = "SELECT constitution FROM carry_spaces WHERE carry_space = $1
     UNION SELECT constitution FROM passes WHERE space = $1";
 
@@ -128,7 +130,7 @@ impl Store {
         )
     }
 
-    /// Returns at most `limit` kept spaces with ids after `after`, ordered by digest.
+    /// Returns the ids of at most `limit` kept spaces after `after`, ordered by the ids' binary form.
     pub fn kept_spaces(
         &self,
         after: Option<ContentId>,
@@ -172,8 +174,9 @@ impl Store {
         })
     }
 
-    /// Whether the reference counts of a space's files add up to its references. If not, a file that
-    /// looks unreferenced may be in use.
+    /// Whether the `ref_count` values of a space's files add up to the space's own count of file
+    /// references. If they do not, a file that looks unreferenced may be in use. Returns true if the space
+    /// is not a kept space.
     pub fn has_consistent_file_counts<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, bool> {
         let op = Operation::new("has_consistent_file_counts", "maintenance").with_kind(Read);
         self.run(op, async move {
@@ -183,7 +186,8 @@ impl Store {
         })
     }
 
-    /// Returns the first collection whose number is at least `number`.
+    /// Returns the space's first collection whose number in the database is at least `number`, or `None` if
+    /// there is no such collection.
     pub fn next_collection<'a>(
         &'a self,
         space: &'a ContentId,
@@ -214,7 +218,7 @@ impl Store {
         })
     }
 
-    /// Returns at most `limit` ids of a space's versions after `after`, ordered by digest.
+    /// Returns at most `limit` ids of a space's versions after `after`, ordered by the ids' binary form.
     pub fn version_ids<'a>(
         &'a self,
         space: &'a ContentId,
@@ -253,7 +257,8 @@ impl Store {
         })
     }
 
-    /// Whether the space has a row for this file, in any stage.
+    /// Whether the space has a row for this file, regardless of whether the file is stored, still to be
+    /// fetched or being deleted.
     pub fn knows_file<'a>(&'a self, space: &'a ContentId, id: &'a FileId) -> StoreFuture<'a, bool> {
         let op = Operation::new("knows_file", "maintenance").with_kind(Read);
         self.run(op, async move {
@@ -293,8 +298,8 @@ impl Store {
         })
     }
 
-    /// Replaces a space's damaged constitution, which the caller must have verified against the id. Also
-    /// replaces its read key, if the space is still at `revision`.
+    /// Replaces a space's damaged constitution with the one in `space`, which the caller must have verified
+    /// against the space id. Also replaces the read key, if the space's row is still at `revision`.
     pub fn restore_metadata<'a>(
         &'a self,
         lease: &'a Lease,

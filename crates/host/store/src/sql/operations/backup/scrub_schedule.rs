@@ -42,8 +42,9 @@ const RECORD_LISTING: &str = "INSERT INTO bucket_listings (shard, started_at, un
     VALUES ($1, $2, $3) ON CONFLICT (shard) DO UPDATE
     SET started_at = excluded.started_at, unknown_spaces = excluded.unknown_spaces";
 
-/// Selects `$columns` from the kept spaces whose ids are in `$2`, or from all kept spaces if `$3` is
-/// true. `$1` is the time at which the scrub was requested.
+/// Selects `$columns` from the kept spaces whose ids are in `$2`, or from all kept spaces if `$3` is true.
+/// `$rest` is appended to the statement. Both arguments may use `$1`, the time at which a scrub was
+/// requested.
 macro_rules! select_requested {
     ($columns:literal, $rest:literal) => {
         concat!(
@@ -66,8 +67,9 @@ const ACTIVITY: &str = select_requested!(
     LIMIT 1000"
 );
 
-/// Selects the findings of the scrubs that have finished since the request. The limit bounds the size of
-/// the response, so the spaces that are still damaged come first.
+/// Selects the findings of the scrubs that began after the time `$1` and have finished. At most 1,000 rows
+/// are selected, to bound the size of the response. Spaces that are still damaged come first, so that the
+/// limit drops them last.
 const RESULTS: &str = select_requested!(
     "id, scrub_result",
     "AND scrubbed_at > $1 AND scrub_result IS NOT NULL ORDER BY skipped_scrubs IS NOT NULL, space LIMIT 1000"
@@ -94,16 +96,17 @@ impl Store {
         self.run(op, async move { self.read_all(IN_SCRUB, &[]).await })
     }
 
-    /// Makes every space and record due for a scrub. Returns the time of the request.
+    /// Makes every space and every host record due for a scrub. Returns the time of the request, in seconds
+    /// since 1970.
     pub async fn request_scrub(&self) -> StoreResult<u64> {
         let now = self.database_clock().await?;
         self.set_milestone(Milestone::ScrubRequest, now).await?;
         Ok(now)
     }
 
-    /// Begins a scrub of a space at `started_at`, replacing any unfinished scrub. The time of the space's
-    /// last scrub is lowered to `due_since` if it is later. Returns false if the space is not a kept
-    /// space.
+    /// Records that a scrub of a space begins at `started_at`, from the position `cursor`. The new scrub
+    /// replaces any unfinished one. If the space's last scrub is later than `due_since`, it is backdated to
+    /// `due_since`. Times are in seconds since 1970. Returns false if the space is not a kept space.
     pub fn begin_scrub<'a>(
         &'a self,
         space: &'a ContentId,
@@ -120,9 +123,11 @@ impl Store {
         })
     }
 
-    /// Skips a scrub and marks the space as scrubbed at `now`, if the last scrub found the space intact
-    /// with the same `digest` and fewer than `max_skipped` scrubs have been skipped since. Returns
-    /// whether the scrub was skipped. If not, records `digest` for the scrub that must follow.
+    /// Tries to skip a space's scrub, and returns whether it was skipped. The caller computes `digest`, a
+    /// hash that shows whether the space has changed. The scrub is skipped if the last scrub found the
+    /// space intact with the same `digest`, and fewer than `max_skipped` scrubs have been skipped since.
+    /// The space then counts as scrubbed at `now`. Otherwise `digest` is recorded for the scrub that must
+    /// follow.
     pub fn skip_scrub<'a>(
         &'a self,
         lease: &'a Lease,
@@ -183,8 +188,9 @@ impl Store {
         })
     }
 
-    /// Returns the shards whose spaces were compared with the bucket's listing after `time`, each with
-    /// its number of unknown spaces.
+    /// Returns the shards whose spaces were compared with a listing of the bucket that began after `time`
+    /// (seconds since 1970). Each shard comes with the number of spaces that the bucket has but the
+    /// database lacks.
     pub fn listings_after(&self, time: u64) -> StoreFuture<'_, Vec<(Shard, u64)>> {
         let op = Operation::new("listings_after", "maintenance").with_kind(Read);
         self.run(op, async move {
@@ -193,7 +199,9 @@ impl Store {
         })
     }
 
-    /// Records that a shard's spaces were compared with a listing that began at `started_at`.
+    /// Records that a shard's spaces were compared with a listing of the bucket that began at `started_at`
+    /// (seconds since 1970). `unknown_spaces` is the number of spaces that the bucket has but the database
+    /// lacks.
     pub fn record_listing(
         &self,
         shard: Shard,
@@ -208,7 +216,8 @@ impl Store {
         })
     }
 
-    /// Returns the progress of a request to scrub `spaces`, or everything if that is empty.
+    /// Returns the progress of the scrub of `spaces` that was requested at `requested_at` (seconds
+    /// since 1970). An empty `spaces` stands for all spaces and all host records.
     pub fn scrub_status<'a>(
         &'a self,
         requested_at: u64,
@@ -217,7 +226,8 @@ impl Store {
         let op = Operation::new("scrub_status", "maintenance").with_kind(Read);
         self.run(op, async move {
             let mut status = ScrubStatus::default();
-            // Read the listings before counting the spaces, because a listing can add pending spaces.
+            // Read the results of the bucket listings before counting the spaces, because a listing can
+            // discover spaces that then need a scrub too.
             if spaces.is_empty() {
                 let listed = self.listings_after(requested_at).await?;
                 status.pending_shards =

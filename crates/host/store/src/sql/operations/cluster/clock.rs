@@ -75,8 +75,8 @@ impl Store {
         })
     }
 
-    /// Stores the successor of the state last read. Returns false if another process has stored a newer
-    /// state first.
+    /// Stores a new state of the retention clock. `next.version` must be the version of the state that the
+    /// caller read. Returns false if another process has stored a newer state since then.
     pub fn swap_clock<'a>(&'a self, next: &'a ClockState) -> StoreFuture<'a, bool> {
         let op = Operation::new("swap_clock", "maintenance");
         self.run(op, async move {
@@ -94,9 +94,9 @@ impl Store {
         })
     }
 
-    /// Lowers the stored timestamps that are later than `now` (seconds since 1970), which a clock that
-    /// was ahead has written. Deletion dates are not changed, because subscribers may have been told
-    /// them.
+    /// Lowers to `now` (seconds since 1970) the stored times of past events that lie in the future. Such
+    /// times were written while the system clock was ahead. Deletion dates are not changed, because
+    /// subscribers may already have been told those dates.
     pub fn clamp_timestamps(&self, now: i64) -> StoreFuture<'_, ()> {
         let op = Operation::new("clamp_timestamps", "maintenance");
         self.run(op, async move {

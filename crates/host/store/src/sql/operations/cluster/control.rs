@@ -82,8 +82,9 @@ impl Store {
     }
 }
 
-/// Atomic operations that need no lease, send no notification and wait for no worker. Request
-/// handlers use [`Control`](crate::Control) instead.
+/// Control operations that work directly on the database. Each is atomic, needs no lease, sends no
+/// notification and waits for no worker. Request handlers should call [`Control`](crate::Control) instead
+/// of these methods.
 impl Store {
     /// [`Store::host_space`](crate::Store::host_space) without a lease.
     pub fn add_space<'a>(&'a self, space: &'a NewSpace) -> StoreFuture<'a, HostedSpace> {
@@ -132,7 +133,8 @@ impl Store {
             let mut tx = self.begin_operator_change(&id).await?;
             let sql = "SELECT restore_priority IS NOT NULL FROM spaces WHERE id = $1 AND is_hosted";
             let is_restoring: Option<bool> = tx.fetch_optional(sql, &[&id]).await?;
-            // Leave a hosted space as it is, because it may have a later read key.
+            // Add the operator's reference only if the space is not hosted. A hosted space may have a later
+            // read key than the imported one, and must keep it.
             if is_restoring.is_none() {
                 lifecycle::add_operator_reference(&mut tx, space).await?;
             }
@@ -163,8 +165,9 @@ impl Store {
         })
     }
 
-    /// Deletes outbox rows. This needs no fence: the caller owned the shard when it read them, so
-    /// any later owner opens the spaces in their changed state.
+    /// Deletes the outbox rows `ids` after the caller has applied them. The deletion needs no fence. The
+    /// caller owned the shard when it read the rows, so any later owner opens the spaces with the changes
+    /// already in place.
     pub fn complete_changes<'a>(&'a self, ids: &'a [i64]) -> StoreFuture<'a, ()> {
         let op = Operation::new("complete_changes", "control");
         self.run(op, async move {
@@ -173,7 +176,8 @@ impl Store {
         })
     }
 
-    /// Whether `scope` has outbox rows. Ignores released shards, which have no peers.
+    /// Whether any space in `scope` has outbox rows that are yet to be applied. Shards without an owner are
+    /// ignored, because no peer is connected to their spaces.
     pub fn has_pending(&self, scope: Scope) -> StoreFuture<'_, bool> {
         let op = Operation::new("has_pending", "control");
         self.run(op, async move {
@@ -205,7 +209,8 @@ impl Store {
         })
     }
 
-    /// Records the outcome of a flush that began after `request` was read.
+    /// Records the outcome of a shard's requested flush. `request` is the status that the caller read
+    /// before it began to flush, and `is_flushed` says whether the flush succeeded.
     pub fn finish_flush<'a>(
         &'a self,
         request: &'a FlushStatus,
@@ -219,7 +224,8 @@ impl Store {
         })
     }
 
-    /// Returns whether bucket maintenance is paused, with the version of that state.
+    /// Returns whether an operator has paused bucket maintenance, with a version number that increases at
+    /// every pause or resume.
     pub fn pause_state(&self) -> StoreFuture<'_, PauseState> {
         let op = Operation::new("pause_state", "control");
         self.run(op, async move {
@@ -240,7 +246,8 @@ impl Store {
         })
     }
 
-    /// Records that a worker has applied this version of the pause state.
+    /// Records that a worker has applied the pause or resume of bucket maintenance that has the number
+    /// `version`.
     pub fn acknowledge_pause(&self, worker: Holder, version: i64) -> StoreFuture<'_, ()> {
         let op = Operation::new("acknowledge_pause", "control");
         self.run(op, async move {
@@ -250,7 +257,8 @@ impl Store {
         })
     }
 
-    /// Returns the registered workers, live or not, that have yet to acknowledge `version`.
+    /// Returns the registered workers that have yet to acknowledge the pause or resume of bucket
+    /// maintenance that has the number `version`. Workers whose registration has expired are included.
     pub fn workers_pending_pause_ack(&self, version: i64) -> StoreFuture<'_, Vec<Holder>> {
         let op = Operation::new("workers_pending_pause_ack", "control");
         self.run(op, async move {

@@ -61,8 +61,8 @@ impl Store {
         self.run(op, self.backend.heartbeat(worker, load, leases, ttl))
     }
 
-    /// Acquires the free and expired `shards` under a new term, and renews those that `holder`
-    /// already has. Returns the leases in shard order.
+    /// Acquires those of `shards` whose leases are free or expired, each under a new term. Renews the
+    /// leases that `holder` already has among `shards`. Returns both kinds of lease, in shard order.
     ///
     /// This method does not wait. If a shard's previous owner has a transaction open, that owner's lease
     /// is revoked and the shard is left out of the result, so retry shortly. A blocking transaction that
@@ -77,8 +77,8 @@ impl Store {
         self.run(op, self.backend.acquire_leases(holder, shards, ttl))
     }
 
-    /// Releases `leases`, ignoring stale ones. A transaction in flight may still commit, but only
-    /// before the next owner acquires the shard.
+    /// Releases `leases`, ignoring those that are no longer current. A transaction that is running under a
+    /// released lease may still commit, but only before the next owner acquires the shard.
     pub fn release_leases<'a>(&'a self, leases: &'a [Lease]) -> StoreFuture<'a, ()> {
         let op = Operation::new("release_leases", "cluster").with_kind(OperationKind::Lease);
         self.run(op, async move {
@@ -200,7 +200,8 @@ impl Store {
         })
     }
 
-    /// Publishes a process's report and its shared settings for `ttl`. Notifies nobody.
+    /// Publishes a process's health report, and the `settings` on which all processes must agree. Both
+    /// expire after `ttl`. Other processes are not notified.
     pub fn report_process<'a>(
         &'a self,
         id: Holder,
@@ -218,7 +219,8 @@ impl Store {
         })
     }
 
-    /// Returns the distinct shared settings of the processes whose reports are unexpired.
+    /// Returns each distinct `settings` text that the processes with unexpired reports have published. More
+    /// than one result means that the processes disagree on settings that they must share.
     pub fn process_settings(&self) -> StoreFuture<'_, Vec<String>> {
         let op = Operation::new("process_settings", "cluster");
         self.run(op, async move {
@@ -238,7 +240,8 @@ impl Store {
         })
     }
 
-    /// Returns the live workers, reports and unexpired leases, read at one instant.
+    /// Returns the live workers, the processes' health reports and the unexpired leases, all read at one
+    /// instant.
     pub fn cluster_snapshot(&self) -> StoreFuture<'_, ClusterSnapshot> {
         let op = Operation::new("cluster_snapshot", "cluster").with_kind(Read);
         self.run(op, async move {

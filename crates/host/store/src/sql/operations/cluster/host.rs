@@ -1,4 +1,5 @@
-//! Host properties, totals and derived handles.
+//! Host-wide properties, the totals over all spaces and subscriptions, and handles on the store that add
+//! middleware or a fence.
 
 use std::sync::Arc;
 
@@ -26,8 +27,9 @@ const INIT_PROPERTY: &str = "INSERT INTO host_properties (name, value) VALUES ($
     ON CONFLICT (name) DO UPDATE SET value = host_properties.value
     RETURNING value";
 
-/// Records that passes are pending at the time `$1`, and returns when the backlog began. The earlier of
-/// `$1` and the stored time is kept, which also corrects a time that a fast clock recorded.
+/// Records that changed passes are waiting to be processed at the time `$1`, and returns when that backlog
+/// began. The stored start becomes the earlier of its old value and `$1`. This also corrects a start that
+/// was recorded while the clock was ahead.
 const RECORD_BACKLOG: &str = "INSERT INTO host_properties (name, value)
     VALUES ('pass_backlog_since', CAST($1 AS text))
     ON CONFLICT (name) DO UPDATE SET value = CASE
@@ -45,15 +47,17 @@ const TOTALS_PAGE: usize = 100_000;
 /// normal during an upload.
 const STALL_SECONDS: u64 = 60;
 
-/// Selects the last number, the count and the sizes of the next `$2` spaces after the number `$1`.
+/// Sums up one page of spaces: the first `$2` whose row numbers are above `$1`. Selects the page's last row
+/// number, its count of spaces, and their total bytes of versions and of files.
 const SPACE_TOTALS: &str = "SELECT max(space), count(*), CAST(coalesce(sum(bytes), 0) AS bigint),
         CAST(coalesce(sum(file_bytes), 0) AS bigint)
     FROM (SELECT space, bytes, file_bytes FROM spaces WHERE space > $1 ORDER BY space LIMIT $2) AS counted";
 
-/// The last id and the totals of the `$8` subscriptions after `$7`. The filters mirror
-/// `Subscription::state`. `$1` is when charging began; `$2` and `$3` are the earliest ends of an active
-/// subscription and of one in its grace period. `$4` is the current time, and `$5` is whether accounts
-/// have a free tier. `$6` replaces `$1` for accounts.
+/// Counts one page of subscriptions by state and by plan: the first `$8` whose ids follow `$7`. Also
+/// selects the page's last id. The filters must match `Subscription::state`. `$1` is when the host began to
+/// charge, and `$6` is when it began to charge accounts. A subscription is active if its paid period ends
+/// at `$2` or later, and otherwise in grace if the period ends at `$3` or later. `$4` is the current time,
+/// and `$5` is whether accounts have a free tier.
 const SUBSCRIPTION_TOTALS: &str = "SELECT max(id), count(*) FILTER (WHERE is_active),
         count(*) FILTER (WHERE NOT is_active AND is_in_service),
         count(*) FILTER (WHERE NOT is_active AND NOT is_in_service),
@@ -228,7 +232,8 @@ impl Store {
         self.run(op, self.backend.reclaim_disk())
     }
 
-    /// On SQLite, reads the whole file and checks its structure. Always true on Postgres.
+    /// Whether the SQLite database file passes an integrity check of the given `depth`, which reads the
+    /// whole file. Always true on Postgres.
     pub fn is_file_intact(&self, depth: IntegrityCheck) -> StoreFuture<'_, bool> {
         let op = Operation::new("is_file_intact", "maintenance");
         self.run(op, self.backend.is_file_intact(depth))
@@ -288,8 +293,8 @@ impl Store {
         })
     }
 
-    /// Counts all spaces and subscriptions, a page at a time and so not from one snapshot. `now` is
-    /// in seconds since 1970.
+    /// Returns the totals over all spaces and subscriptions. The rows are read a page at a time, so the
+    /// totals do not describe a single instant. `now` is in seconds since 1970.
     pub fn totals<'a>(&'a self, policy: &'a Policy, now: u64) -> StoreFuture<'a, Totals> {
         Box::pin(async move {
             let row = self.read_totals(QUEUE_TOTALS, &[&now]).await?;

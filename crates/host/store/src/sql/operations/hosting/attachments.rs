@@ -1,4 +1,6 @@
-//! Attaches carry spaces to subscriptions, pauses them and detaches them.
+//! Attaches carry spaces to subscriptions, pauses them and detaches them. A carry space is *paused* while
+//! none of its subscriptions is in service, or while its account is suspended. It then hosts nothing, but
+//! its spaces are retained.
 //!
 //! A self-funded space is modelled as a synthetic carry space, [`Subscription::referrer_id`], with
 //! a single pass. Callers must have locked the carry spaces and the affected spaces.
@@ -22,8 +24,9 @@ use crate::sql::transaction::Transaction;
 /// The key of a self-funded space's row in `passes`. No pass record has this key.
 const SELF_FUNDED_PASS: &str = "own";
 
-/// Inserts a carry space unless it is already attached. The carry space starts paused if its account is
-/// suspended, except during a restore, for the reason given at [`PauseChange::prepare`].
+/// Inserts a carry space unless it is already attached. If its account is suspended, the carry space starts
+/// paused, so that it hosts nothing. The exception is during a restore, which can read passes only from
+/// hosted carry spaces (see [`PauseChange::prepare`]).
 const INSERT_CARRY_SPACE: &str = "INSERT INTO carry_spaces
         (carry_space, account, is_paused, read_key, constitution)
     VALUES ($1, $2, EXISTS (SELECT 1 FROM decisions WHERE kind = 0 AND name = $2)
@@ -37,8 +40,9 @@ const EXCLUSIVE_SPACES: &str = "SELECT selected.space FROM (
     ) AS selected
     WHERE NOT EXISTS (SELECT 1 FROM subscriptions WHERE carry_space = $1 AND id <> $2)";
 
-/// Deletes the rows of the carry space `$1`. The carry space itself, and the spaces that its passes host
-/// or retain, are retained until `$2`.
+/// Deletes the attachment of the carry space `$1`, with its passes, queued changes and hosted links. The
+/// carry space itself, and the spaces that its passes hosted or retained, are then retained until at least
+/// the time `$2`.
 pub(crate) const DETACH: Sql = Sql::PerDatabase {
     postgres: "WITH ended AS (
             DELETE FROM passes WHERE carry_space = $1 RETURNING space, key, is_waiting, ended_at
@@ -73,8 +77,9 @@ pub(crate) const DETACH: Sql = Sql::PerDatabase {
         DELETE FROM carry_spaces WHERE carry_space = $1",
 };
 
-/// Selects whether the carry space `$1` is paused, whether it has a subscription in service other than
-/// `$2`, whether its account is suspended, and whether a restore is in progress.
+/// Selects four flags that decide whether the carry space `$1` must be paused (host nothing): whether it is
+/// paused now, whether a subscription other than `$2` has attached it and is in service, whether its
+/// account is suspended, and whether a restore is in progress.
 pub(crate) const PAUSE_INPUTS: &str = "SELECT c.is_paused,
         EXISTS (SELECT 1 FROM subscriptions WHERE carry_space = $1 AND id <> $2 AND NOT is_ended),
         EXISTS (SELECT 1 FROM decisions WHERE kind = 0 AND name = c.account),
@@ -109,7 +114,8 @@ pub(super) async fn attach(
             space.space
         }
         (None, Some(space)) => {
-            // The synthetic carry space has no account, so no account's suspension affects it.
+            // A self-funded space is hosted through a synthetic carry space with a single pass. That carry
+            // space has no account, so no account's suspension affects it.
             let account = "";
             let read_key = None::<Did>;
             let constitution = Vec::<u8>::new();
@@ -132,7 +138,8 @@ pub(super) async fn attach(
     }
     hosting_state::recompute(tx, &[id], locked).await?;
     if subscription.carry.is_some() {
-        // A new invite may decrypt passes that the previous invite could not.
+        // Process all passes again, because the invite that came with this attachment may decrypt passes
+        // that the previous invite could not.
         passes::queue_all(tx, id).await?;
         outbox::enqueue(tx, &[id], ChangeKind::Hosting).await?;
     }
@@ -165,7 +172,8 @@ impl Detachment {
         }))
     }
 
-    /// Removes the references. The spaces are retained until `delete_at`.
+    /// Detaches the carry space, which removes its references to its spaces. The spaces are retained until
+    /// `delete_at`, in seconds since 1970.
     pub(super) async fn apply(
         self,
         tx: &mut Transaction<'_>,
@@ -179,7 +187,8 @@ impl Detachment {
     }
 }
 
-/// A carry space that is about to be paused or resumed.
+/// A carry space that is about to be paused or resumed. A paused carry space hosts nothing, but its spaces
+/// are retained.
 pub(in crate::sql) struct PauseChange {
     carry_space: ContentId,
     is_paused: bool,
@@ -189,7 +198,9 @@ pub(in crate::sql) struct PauseChange {
 
 impl PauseChange {
     /// Determines whether the carry space must be paused or resumed, and returns `None` if it stays as it
-    /// is. `written` is the new state of a subscription that the transaction has not written yet.
+    /// is. It must be paused, and so host nothing, while none of its subscriptions is in service or its
+    /// account is suspended. `written` is the new state of a subscription that the transaction is about to
+    /// write, and takes the place of that subscription's stored row.
     ///
     /// A carry space is never paused during a restore, because a restore reads only the passes of hosted
     /// carry spaces.

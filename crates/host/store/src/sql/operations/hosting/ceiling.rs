@@ -19,25 +19,26 @@ use crate::sql::backend::TransactionKind;
 use crate::sql::param::Params;
 use crate::sql::row::{FromRow, Row};
 
-/// How long a reservation lasts. That is longer than the commit or upload that needs the reservation, so
-/// reservations expire instead of being released.
+/// How long a reservation of storage under a payer's ceiling lasts. Reservations are never released
+/// explicitly. They just expire, so this time is longer than the commit or upload that needs one.
 const RESERVATION_SECONDS: u64 = 120;
 
-/// How long a file that no device has uploaded counts toward the ceiling.
+/// How long a referenced file counts toward its payer's ceiling while no device has uploaded it.
 const PENDING_SECONDS: u64 = 24 * 3_600;
 
 /// Selects the [`PayerStorage`] of the payer `$1`, whose carry space is `$2`, for a request by the space
-/// `$3`. A reservation counts if it lasts beyond the time `$4`. A file to fetch counts if it became
-/// wanted after the time `$5`, and fits into the limit `$7` together with its space's stored data. `$6`
-/// is the time at which the paid plan ended. A space that awaits compaction counts with the size of its
-/// segments if that is larger, because segments keep superseded bodies until then.
+/// `$3`. A reservation counts if it lasts beyond the time `$4`. A file that is still to be fetched counts
+/// if it became wanted after the time `$5`, and if the file and its space's stored data together fit into
+/// `$7` bytes. `$6` is the time at which the payer's paid plan ended. Segments keep superseded bodies until
+/// they are compacted, so a space that awaits compaction counts with the larger of its segments' size and
+/// its versions' size.
 ///
 /// A space counts toward the payer that last reserved storage for it, even after that payer has stopped
 /// hosting it. If no payer has reserved any, as after a restore, the space counts toward a payer only if
 /// no other payer references it.
 ///
-/// Versions can claim any number and size of files, so the sum over files is bounded in both. `OFFSET`
-/// keeps the planner from repeating the subqueries for each use of their results.
+/// A version can claim any number of files of any size, so the sum over files caps both the number of files
+/// and each size. `OFFSET` keeps the planner from repeating the subqueries for each use of their results.
 const PAYER_STORAGE: &str = "SELECT count(*),
         CAST(coalesce(sum(size + reserved), 0) AS bigint),
         CAST(coalesce(sum(CASE WHEN is_current THEN current_size + reserved END), 0) AS bigint),
@@ -91,8 +92,9 @@ const PAYER_STORAGE: &str = "SELECT count(*),
 const LOCK_USAGE: &str = "INSERT INTO payer_usage (id) VALUES ($1)
     ON CONFLICT (id) DO UPDATE SET hour = payer_usage.hour RETURNING overdrawn_bytes";
 
-/// Records a space's reservation, and makes the space count toward the payer `$2`. If the reservation
-/// exceeds the ceiling (`$5`), a space that has a previous payer keeps counting toward that payer.
+/// Reserves storage for the space `$1`, up to a total size of `$3` bytes and until the time `$4`. The space
+/// then counts toward the payer `$2`. The exception is a reservation that exceeds the ceiling (`$5` is
+/// true): a space that has a previous payer then keeps counting toward that payer.
 const RESERVE: &str = "UPDATE spaces SET reserved_bytes = $3, reserved_until = $4,
         last_payer = CASE WHEN $5 THEN coalesce(last_payer, $2) ELSE $2 END
     WHERE id = $1";
@@ -125,8 +127,9 @@ impl Store {
                 ..
             } = request;
             let now = self.now().await?;
-            // After a paid plan, the size that was paid for adds to the limit. That size is known only
-            // after the query, so the query gets no limit.
+            // If a paid plan has ended, the size that the payer stored at that time is added to the limit.
+            // The query itself reads that size, so the full limit is not known yet, and the query runs
+            // without one.
             let limit = paid_plan_ended_at.map_or(request.limit, |_| u64::MAX);
             let referrer = payer.referrer_id();
             let wanted_after = now.saturating_sub(PENDING_SECONDS);
@@ -252,13 +255,13 @@ impl Store {
 struct PayerStorage {
     /// The number of the payer's spaces.
     spaces: u64,
-    /// Everything that is stored or reserved.
+    /// The size of all data that is stored or reserved for the payer.
     total: u64,
-    /// The part of `total` that the payer can free.
+    /// The part of `total` that the payer can free: the data of the spaces that it still hosts.
     current: u64,
-    /// The size of the files that are still to be fetched for the payer's current spaces.
+    /// The size of the files that are still to be fetched for the spaces that the payer hosts.
     pending: u64,
-    /// The size of the requesting space, with its files to fetch.
+    /// The size of the space that is requesting storage, including its files that are still to be fetched.
     own: u64,
     /// The payer's stored size when its paid plan ended, if a reservation has recorded that size.
     paid: Option<u64>,

@@ -25,10 +25,11 @@ const ALL: i16 = 0;
 /// The space accepts only `sys.*` collections, because it is hosted just as a carry space.
 const SYSTEM_ONLY: i16 = 1;
 
-/// Creates the missing rows of the referenced spaces among `$1`. A new space is scheduled for restore if
-/// `$3` is true, and also while the host is being restored, because the bucket may have lost only the
-/// space's metadata backup. The revision starts at the current time, as it does when the operator adds a
-/// space. The synthetic carry space of a self-funded space has no account, and gets no row.
+/// Creates a row for each space in `$1` that is referenced but has no row. A new space is scheduled for
+/// restore if `$3` is true. It is also scheduled while the whole host is being restored, because the bucket
+/// may have the space's data even if it has lost the metadata backup. The row's revision starts at the
+/// current time, to exceed that of any older backup. The synthetic carry space that stands for a
+/// self-funded space has no account, and gets no row.
 const CREATE_ROWS: Sql = Sql::PerDatabase {
     postgres: "WITH missing AS MATERIALIZED (
             SELECT requested.id, requested.shard, reference.read_key, reference.constitution
@@ -77,8 +78,8 @@ const CREATE_ROWS: Sql = Sql::PerDatabase {
         ON CONFLICT (id) DO NOTHING",
 };
 
-/// Selects [`References`]. Postgres avoids `EXISTS`, for which it may scan all passes once instead of
-/// searching for each space.
+/// Selects the [`References`] of the spaces `$1`. The Postgres statement avoids `EXISTS`, because the
+/// planner may implement that with a scan of all passes instead of an index lookup per space.
 pub(crate) const REFERENCES: Sql = Sql::PerDatabase {
     postgres: "SELECT s.space, s.id, s.is_hosted, s.is_carry_space, s.ingest_mode, s.is_unclaimed,
             s.delete_at, s.by_operator, s.retain_until, s.deleting_since IS NOT NULL,
@@ -155,12 +156,13 @@ struct References {
     id: ContentId,
     previous: DerivedState,
     by_operator: bool,
-    /// The end of the retention owed to former references, in seconds since 1970.
+    /// The time until which the space must be retained after it lost a reference, in seconds since 1970.
+    /// `None` if no such time is set.
     retain_until: Option<i64>,
     is_being_deleted: bool,
     is_suspended: bool,
-    /// Whether the space's attachment as a carry space is active rather than paused. `None` if the space
-    /// is not attached.
+    /// `Some(true)` if the space is attached as a carry space, `Some(false)` if it is attached but paused
+    /// (its service has ended or its account is suspended), and `None` if it is not attached.
     attachment_is_active: Option<bool>,
     /// Whether the space has an active pass, or a withheld pass that still retains it.
     has_pass: bool,
@@ -181,8 +183,8 @@ impl References {
             as_carry_space
         };
         let is_hosted = ingest_mode.is_some() && !self.is_suspended && !self.is_being_deleted;
-        // The references of a paused carry space still retain the space, because only the sweep ends a
-        // subscription's references.
+        // A subscription's references retain the space even while its carry space is paused and hosts
+        // nothing. They last until the sweep ends them.
         let is_retained = by_subscription || is_unclaimed || self.by_operator || self.is_suspended;
         let may_delete = !is_retained && !self.is_being_deleted;
         let may_prune = is_hosted && ingest_mode == Some(SYSTEM_ONLY) && !self.has_pass;
@@ -260,7 +262,8 @@ pub(in crate::sql) async fn recompute(
     unlocked.retain(|space| !locked.contains(space));
     if !unlocked.is_empty() {
         create_rows(tx, &unlocked, InitialContents::Empty).await?;
-        // Lock the rows, because a concurrent transaction may have created them first.
+        // Lock the rows, because a concurrent transaction may have created them before `create_rows` could.
+        // This transaction would then hold no lock on them.
         tx.lock_spaces(&unlocked).await?;
     }
     recompute_locked(tx, spaces).await

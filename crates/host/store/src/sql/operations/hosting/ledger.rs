@@ -1,4 +1,4 @@
-//! Ledger entries and the balances that are folded from them.
+//! Ledger entries, and the balances that are computed from them.
 
 use minca_hosting::billing::{Entry, LedgerState, Posting, Terms};
 use minca_hosting::subscription::SubscriptionId;
@@ -40,8 +40,9 @@ pub(crate) const BY_NAME: &str = "SELECT entry FROM ledger_entries WHERE id = $1
 /// Append-only ledgers (08 §18). Every write also updates the subscription's
 /// [`ledger`](minca_hosting::subscription::Subscription::ledger) state.
 impl Store {
-    /// Atomically appends `terms`, if they change the charge, and the postings whose keys are new.
-    /// Returns the new entries. `now` is in seconds since 1970.
+    /// Atomically appends to a subscription's ledger: an entry for the billing `terms` if they change what
+    /// the subscription is charged, and an entry for each of `postings` whose key the ledger lacks. Returns
+    /// the new entries. `now` is in seconds since 1970.
     ///
     /// A new posting also creates the subscription or raises its revision, so that a concurrent
     /// sweep cannot delete it.
@@ -77,8 +78,8 @@ impl Store {
             let inserted = insert_entries(&mut tx, id, entries, backup).await?;
             let is_backed_up = backup == BackupState::BackedUp;
             match tx.fetch_all(ENTRIES, &[id]).await {
-                // Another entry is damaged too, so the balance cannot be computed yet. Repairing the last
-                // damaged entry will update the balance.
+                // An entry was just repaired from the bucket, but another entry is still damaged, so the
+                // balance cannot be computed yet. Repairing the last damaged entry will update the balance.
                 Err(StoreError::Corrupt(_)) if is_backed_up && inserted > 0 => tx.commit().await?,
                 all => save_and_commit(tx, id, &LedgerState::fold(all?)).await?,
             }
@@ -86,7 +87,8 @@ impl Store {
         })
     }
 
-    /// Whether a ledger has the keys of all `postings`.
+    /// Whether the subscription's ledger already has an entry for each of `postings`. Entries are matched
+    /// by key.
     pub fn has_postings<'a>(
         &'a self,
         id: &'a SubscriptionId,
@@ -119,7 +121,8 @@ impl Store {
         })
     }
 
-    /// Returns the entry of a ledger whose key has the content id `name`.
+    /// Returns the entry of a subscription's ledger that is named `name`, if there is one. An entry's name
+    /// is the content id computed from its key.
     pub fn ledger_entry<'a>(
         &'a self,
         id: &'a SubscriptionId,
@@ -131,7 +134,8 @@ impl Store {
         })
     }
 
-    /// Returns the time of a milestone, in seconds since 1970. Returns `None` if it was never reached.
+    /// Returns the time that a recurring job has recorded as its progress under `milestone`, in seconds
+    /// since 1970. Returns `None` if the job has recorded none.
     pub fn milestone(&self, milestone: Milestone) -> StoreFuture<'_, Option<u64>> {
         let op = Operation::new("milestone", "maintenance");
         self.run(op, async move {
@@ -140,7 +144,8 @@ impl Store {
         })
     }
 
-    /// Replaces the time of a milestone, even with an earlier one.
+    /// Records `now` (seconds since 1970) as a recurring job's progress under `milestone`. The stored time
+    /// is replaced even if it is later.
     pub fn set_milestone(&self, milestone: Milestone, now: u64) -> StoreFuture<'_, ()> {
         let op = Operation::new("set_milestone", "maintenance");
         self.run(op, async move {
@@ -154,8 +159,8 @@ impl Store {
     }
 }
 
-/// Implements [`Store::append_to_ledger`] within a transaction. The caller must pass the returned state
-/// to [`save_and_commit`]. If `terms` is `None`, the ledger keeps its current terms.
+/// Implements [`Store::append_to_ledger`] within a transaction. The caller must pass the returned state to
+/// [`save_and_commit`]. If `terms` is `None`, the subscription continues to be charged as before.
 pub(super) async fn append(
     tx: &mut Transaction<'_>,
     id: &SubscriptionId,
@@ -220,7 +225,8 @@ pub(super) async fn save_and_commit(
     tx.commit().await
 }
 
-/// Copies the dates of a balance, if there is one, to a subscription's new or restored row.
+/// Copies two dates from a subscription's balance to its new or restored row: when the balance runs out,
+/// and when the subscription then lapses. Does nothing if the subscription has no balance.
 pub(super) async fn restore_dates(
     tx: &mut Transaction<'_>,
     id: &SubscriptionId,

@@ -12,7 +12,8 @@ use crate::sql::param::Params;
 use crate::sql::row::{Row, impl_from_row};
 use crate::sql::transaction::Transaction;
 
-/// The lifetime of a published blob, in seconds. It covers a lost notification and clock skew.
+/// How long a blob that is only published to watchers, and not stored, stays in the table, in seconds. That
+/// is long enough for other processes to read it despite a lost notification or clock skew.
 const PUBLISHED_TTL: u64 = 30;
 const MAX_PUBLISHED: usize = 1024;
 const EXPIRY_BATCH: usize = 256;
@@ -31,9 +32,11 @@ const RELEASE: &str = "UPDATE mailbox SET bytes = bytes - $1 WHERE id = 1";
 const INSERT: &str = "INSERT INTO mail (seq, expires_at, sender, source, size, id, topic, blob)
     VALUES ($1, $2, $3, $4, $5, $6, $7, $8)";
 
-// `expires_at - $n > 0` keeps the planner from using the expiry index.
+// The next statements test expiry as `expires_at - $n > 0` instead of `expires_at > $n`, which keeps the
+// planner from using the index on `expires_at`.
 
-/// For each blob of a topic, whether it has the hash `$2` and whether it has the source `$3`.
+/// Selects a row for each stored blob of the topic `$1` that has not expired at the time `$4`. The row says
+/// whether the blob has the hash `$2`, and whether it came from the client network that `$3` identifies.
 pub(crate) const TOPIC_BLOBS: &str = "SELECT id = $2, source = $3 FROM mail
     WHERE topic = $1 AND id IS NOT NULL AND expires_at - $4 > 0";
 
@@ -55,7 +58,8 @@ pub(crate) const HOSTED_LINK: &str = "SELECT l.blob FROM hosted_links l
 pub(crate) const AFTER: &str = "SELECT seq, id IS NOT NULL, sender, topic, blob FROM mail
     WHERE seq > $1 AND expires_at - $3 > 0 ORDER BY seq LIMIT $2";
 
-/// Deletes the oldest published blob once there are more than `$1` published blobs.
+/// Deletes one old published blob if there are more than `$1` of them. A published blob is only passed on
+/// to watchers, and has no `id`, unlike a stored blob.
 const TRIM_PUBLISHED: &str = "DELETE FROM mail WHERE seq = (
     SELECT seq FROM mail WHERE id IS NULL ORDER BY seq DESC LIMIT 1 OFFSET $1)";
 
@@ -72,8 +76,8 @@ pub(crate) const EXPIRE: &str = "DELETE FROM mail WHERE seq IN (
 /// Blobs by topic. Writes are serialized across all processes and need no lease. Every `now` is in
 /// seconds since 1970, and expired blobs are never returned.
 impl Store {
-    /// Stores a blob, unless that would exceed a quota of a mailbox of `capacity` bytes. Succeeds
-    /// without a change if the topic already has the blob.
+    /// Stores a blob. Returns a refusal instead if the blob would exceed one of the mailbox's quotas, given
+    /// a mailbox of `capacity` bytes. Succeeds without a change if the topic already has the blob.
     pub fn store_mail<'a>(
         &'a self,
         mail: &'a NewMail,
@@ -128,12 +132,14 @@ impl Store {
         })
     }
 
-    /// Adds a blob that only [`Self::mail_after`] returns. It expires after a few seconds, and only
-    /// a fixed number of the newest are kept.
+    /// Publishes a blob to the topic's current watchers: only [`Self::mail_after`] returns it, and a fetch
+    /// does not. The blob expires after 30 seconds, and only a fixed number of the newest published blobs
+    /// are kept.
     pub fn publish_mail<'a>(&'a self, post: &'a Post, now: u64) -> StoreFuture<'a, ()> {
         let op = Operation::new("publish_mail", "mailbox");
         self.run(op, async move {
-            // Allocating the sequence number takes the lock.
+            // The mailbox needs no explicit lock here, because `insert` locks its row when it allocates the
+            // sequence number.
             let mut tx = self.begin(TransactionKind::Plain).await?;
             insert(&mut tx, post, None, 0, 0, PUBLISHED_TTL, now).await?;
             tx.execute(TRIM_PUBLISHED, &[&MAX_PUBLISHED]).await?;
@@ -168,8 +174,9 @@ impl Store {
         })
     }
 
-    /// Returns at most `limit` stored or published blobs of all topics with a sequence number above
-    /// `after`, each with that number. Blobs are committed in this order, so none is skipped.
+    /// Returns at most `limit` blobs of all topics whose sequence numbers are above `after`, each with its
+    /// number. Blobs that were only published to watchers are included. Blobs are committed in the order of
+    /// their numbers, so a caller that continues from the last number misses none.
     pub fn mail_after(
         &self,
         after: u64,
@@ -183,7 +190,8 @@ impl Store {
         })
     }
 
-    /// Deletes a topic's stored blobs with these hashes, or all of them. Returns their number.
+    /// Deletes a topic's stored blobs whose hashes are in `ids`, or all of the topic's stored blobs if
+    /// `ids` is `None`. Returns the number deleted.
     pub fn purge_mail<'a>(
         &'a self,
         topic: &'a str,

@@ -20,13 +20,14 @@ const PREPAID_SECONDS: u64 = 5 * 60;
 /// for about a month, so this number covers a whole retention period.
 const MAX_OUTAGES: usize = 1_000;
 
-/// The space `$1`, and the spaces of its passes, that have been offline since `$2` or longer. Columns 4
-/// and 5 come from all the subscriptions that retain a space.
+/// Selects the spaces that went offline at or before the time `$2`, among the space `$1` and the spaces of
+/// its passes. Columns 4 and 5 (counting from 0) are the latest `excused_until` and `charged_until` of all
+/// the subscriptions that retain the space.
 ///
-/// The last column says whether the space is new: no pass of the account has hosted it, and no
-/// subscription of this carry space was its last payer. A pass has hosted its space if it does so
-/// now, retains it, or was withheld by a limit. Another subscription that merely names the account
-/// is no evidence, because only the account can write a pass.
+/// The last column says whether the space is new to the account. A space is new if no pass of the account
+/// has hosted it, and no subscription of this carry space was its last payer. A pass counts as having
+/// hosted its space if it hosts or retains the space now, or if a limit withheld it. Passes are the
+/// evidence because only the account can write one, whereas any subscription can name the account.
 pub(crate) const OFFLINE: &str = "SELECT s.id, s.bytes + s.file_bytes - s.outsider_bytes,
         s.offline_since, coalesce(s.retain_until, 0),
         coalesce((SELECT max(u.excused_until) FROM subscriptions u WHERE u.carry_space IN (
@@ -93,9 +94,10 @@ impl Store {
         })
     }
 
-    /// Records an outage of the host, which is excluded from every space's time offline. The outage
-    /// replaces whatever is recorded from `start` on. The call is therefore safe to repeat, and corrects
-    /// an outage that a clock jump caused. Only the leader may call this method.
+    /// Records that the host was down from `start` to `end` (seconds since 1970). An outage does not count
+    /// toward any space's time offline. The new outage replaces whatever is recorded from `start` on, so
+    /// the call is safe to repeat, and it corrects a false outage that a clock jump caused. Only the leader
+    /// may call this method.
     pub fn record_outage(&self, start: u64, end: u64) -> StoreFuture<'_, ()> {
         let op = Operation::new("record_outage", "maintenance");
         self.run(op, async move {
@@ -125,9 +127,9 @@ impl Store {
             .map_err(|_| corrupt("the list of outages is malformed"))
     }
 
-    /// Atomically marks the time offline of `spaces` as paid, and appends the `postings` whose keys are
-    /// new. Returns false, and changes nothing, if one of the spaces was paid for or hosted in the
-    /// meantime.
+    /// Atomically marks the time offline of `spaces` as paid, and appends to the ledger of the subscription
+    /// `id` those `postings` whose keys it lacks. Returns false, and changes nothing, if one of the spaces
+    /// was paid for or hosted again after the caller read `spaces`.
     pub fn pay_offline_time<'a>(
         &'a self,
         id: &'a SubscriptionId,

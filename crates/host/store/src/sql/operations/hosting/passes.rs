@@ -26,8 +26,10 @@ use crate::sql::param::{Params, column};
 use crate::sql::row::{FromRow, Row, impl_from_row};
 use crate::sql::transaction::Transaction;
 
-/// Queues all records in the collection `$2` of the carry spaces `$1`, oldest first. SQLite takes a
-/// single carry space. The `LIMIT` keeps Postgres from scanning all spaces. No pass or link has a packed key.
+/// Queues all records in the collection `$2` of the carry spaces `$1` for processing, oldest first. On
+/// SQLite, `$1` is a single carry space. The `LIMIT` keeps Postgres from scanning all spaces. Record keys
+/// that are stored in compressed form (first byte `ff`) are skipped, because no pass or short link has such
+/// a key.
 pub(crate) const QUEUE_ALL: Sql = Sql::PerDatabase {
     postgres:
         "INSERT INTO changed_passes AS queued (shard, carry_space, key, version)
@@ -99,8 +101,10 @@ pub(crate) const UNCLAIMED_BY_KEY: &str =
 const CURRENT_TARGET: &str = "SELECT p.space, coalesce(p.is_withdrawn, false) FROM carry_spaces c
     LEFT JOIN passes p ON p.carry_space = c.carry_space AND p.key = $2 WHERE c.carry_space = $1";
 
-/// Marks a pass as deleted at the time `$3`, if the pass retains a space that no other pass hosts. The
-/// row then stays until its notice comes due. A pass that is deleted again keeps its first notice.
+/// Marks the pass `$2` of the carry space `$1` as deleted at the time `$3`. Applies only if the pass hosts
+/// or retains its space, and no other pass hosts that space. The pass's row then stays, and retains the
+/// space, until its notice comes due. A pass that is deleted a second time keeps the date of its first
+/// deletion.
 const WITHDRAW_PASS: &str = "UPDATE passes
     SET is_waiting = true, withheld_bytes = 0, is_withdrawn = true, end_cause = 'passDeleted',
         ended_at = CASE WHEN end_cause = 'passDeleted' THEN ended_at ELSE $3 END
@@ -111,8 +115,9 @@ const WITHDRAW_PASS: &str = "UPDATE passes
                 AND other.carry_space <> $1 AND NOT c.is_paused
         )";
 
-/// The space of the pass `$2` in the carry space `$1`, if that pass has hosted it and another pass
-/// hosts it too. [`WITHDRAW_PASS`] may then keep no row.
+/// Selects the space of the pass `$2` in the carry space `$1`, if that pass has hosted the space and
+/// another carry space's pass hosts it now. When such a pass is deleted, [`WITHDRAW_PASS`] may not apply,
+/// and then no row remains to show that the pass existed.
 pub(crate) const SHARED_SPACE: &str = "SELECT space FROM passes
     WHERE carry_space = $1 AND key = $2 AND NOT is_withdrawn AND coalesce(end_cause, '') <> 'removed'
         AND (NOT is_waiting OR ended_at IS NOT NULL OR end_cause <> 'passDeleted')
@@ -127,10 +132,10 @@ const UNDO_WITHDRAWAL: &str = "UPDATE passes SET is_withdrawn = false
     WHERE carry_space = $1 AND key = $2
         AND (SELECT offline_since <= $3 FROM spaces WHERE id = passes.space)";
 
-/// Withholds a new pass whose space has been offline since the time `$3` or longer. If the account's
-/// previous carry space left the space without a reference, nobody would be warned of the space's
-/// deletion. The withheld pass then retains the space, unless the space went offline at or before the
-/// time `$4`.
+/// Withholds the new pass `$2` of the carry space `$1` if its space has unpaid time offline, that is, if
+/// the space went offline at or before the time `$3`. The withheld pass also retains the space if the
+/// account's previous carry space left the space without a reference, because otherwise nobody would be
+/// warned of the space's deletion. It does not retain a space that went offline at or before the time `$4`.
 const WITHHOLD_UNPAID: &str = "UPDATE passes
     SET is_waiting = true, withheld_bytes = 0, end_cause = 'passDeleted', ended_at = (
         SELECT offline_since FROM spaces WHERE id = passes.space AND delete_at > $3
@@ -140,22 +145,24 @@ const WITHHOLD_UNPAID: &str = "UPDATE passes
         AND (SELECT NOT is_paused FROM carry_spaces WHERE carry_space = $1)
         AND (SELECT offline_since <= $3 FROM spaces WHERE id = passes.space)";
 
-/// A withheld new pass retains its space only if the space has been offline for less than this long. See
-/// [`WITHHOLD_UNPAID`].
+/// A new pass that is withheld for its space's unpaid time offline can still retain the space, but only if
+/// the space has been offline for less than this many seconds. See [`WITHHOLD_UNPAID`].
 const MAX_UNCLAIMED_SECONDS: u64 = 45 * 86_400;
 
 const KEPT_UNTIL: &str =
     "SELECT coalesce(max(kept_until), 0) FROM subscriptions WHERE carry_space = $1";
 
 /// Forgets that the account of the carry space `$1` was removed from the space `$2`, if that space is not
-/// hosted. Such a space cannot learn that the account was added again. A pass that is rewritten or
-/// attached again therefore hosts the space until its access history is checked once more.
+/// hosted. A space that is not hosted does not sync, so the host would never learn that the account was
+/// added again. Forgetting the removal lets a rewritten or reattached pass host the space, until the host
+/// checks the space's access history again.
 const FORGET_REMOVAL: &str = "DELETE FROM readers
     WHERE space = $2 AND did = (SELECT account FROM carry_spaces WHERE carry_space = $1) AND is_removed
         AND NOT EXISTS (SELECT 1 FROM spaces WHERE id = $2 AND is_hosted)";
 
-/// Removes a processed change from the queue; a requeued change stays, and its `is_requeued` flag
-/// is cleared. Selects false if a newer version of the record is queued.
+/// Removes the processed version `$3` of the record `$2` from the queue of the carry space `$1`. If the
+/// same version was queued again in the meantime (`is_requeued`), the entry stays for another run and only
+/// loses that flag. Selects false if a newer version of the record is queued, and true otherwise.
 const DEQUEUE: Sql = Sql::PerDatabase {
     postgres: "WITH dequeued AS (
             DELETE FROM changed_passes
@@ -183,12 +190,15 @@ const DELETE_PASS: &str = "DELETE FROM passes WHERE carry_space = $1 AND key = $
 pub(super) const RETAIN_SPACE: &str = "UPDATE spaces
     SET retain_until = greatest(coalesce(retain_until, 0), $2), pass_key = $3 WHERE id = $1";
 
-/// Inserts or updates a pass. An existing pass keeps its position in the order of passes, never returns
-/// to waiting, and stays withheld if it is withheld. A new pass waits if it needs quota (`$4`), or if it
-/// belongs to an account and the shared-space limit has stopped its space. There are two exceptions,
-/// because the pass may have retained the space before, and then only a review may withhold it. No pass
-/// waits while its space is unclaimed or the host is being restored. And a pass for a space that is
-/// stored but offline waits for quota only if the space exceeds the ceiling (`$7`).
+/// Inserts or updates a pass. A pass that *waits* does not host its space yet. An existing pass keeps its
+/// position in the order of passes, never starts to wait again, and stays withheld if it is withheld.
+///
+/// A new pass waits if the quota has no room for it (`$4`), or if it belongs to an account and the
+/// shared-space limit has stopped its space. There are two exceptions, for passes that may have retained
+/// their space before, because only a review may withhold such a pass. First, no pass waits while the host
+/// is being restored, or while its space is restored but not yet referenced by a subscription (unclaimed).
+/// Second, a pass for a stored but offline space waits for quota only if the space exceeds the ceiling
+/// (`$7`).
 const UPSERT_PASS: &str = "INSERT INTO passes AS p
         (carry_space, key, space, is_waiting, read_key, constitution)
     VALUES ($1, $2, $3,
@@ -201,8 +211,9 @@ const UPSERT_PASS: &str = "INSERT INTO passes AS p
     ON CONFLICT (carry_space, key) DO UPDATE
     SET is_waiting = p.is_waiting AND (excluded.is_waiting OR p.withheld_bytes IS NOT NULL)";
 
-/// Deletes a hosted link if its times differ from `$3` and `$4`. The topic and the blob need no
-/// comparison, because the key determines them.
+/// Deletes the hosted link with the record key `$2` in the carry space `$1`, if its time of writing differs
+/// from `$3` or its expiry differs from `$4`. The link's topic and blob need no comparison, because the
+/// record key determines them.
 const DELETE_CHANGED_LINK: &str = "DELETE FROM hosted_links WHERE carry_space = $1 AND key = $2
     AND (written_at IS DISTINCT FROM $3 OR until IS DISTINCT FROM $4)";
 
@@ -272,9 +283,10 @@ impl Store {
         })
     }
 
-    /// Records the `target` of a processed pass, or `None` if the key has no valid pass, and dequeues it.
-    /// `lease` must be the lease of the carry space's shard. Does nothing if the record has a newer
-    /// version or the carry space is not attached.
+    /// Records the result of processing the queued pass `changed`, and dequeues it. `target` is the space
+    /// that the pass names, or `None` if the record is deleted or is not a valid pass. `lease` must be the
+    /// lease of the carry space's shard. Does nothing if the record has a newer version or the carry space
+    /// is not attached.
     ///
     /// If a deleted pass was the last one to host its space, the pass retains the space until the pass is
     /// [released](Self::change_passes). Otherwise the space is retained until `delete_at` (seconds since
@@ -385,8 +397,9 @@ impl Store {
         })
     }
 
-    /// Records in the carry space's subscriptions that a pass for a shared space is about to be deleted.
-    /// It is safe to repeat, and harmless if the pass stays, so it is not part of that transaction.
+    /// Records in the carry space's subscriptions that `pass` is about to be deleted, if another carry
+    /// space's pass hosts the same space. This write is safe to repeat, and harmless if the pass is not
+    /// deleted after all. It therefore need not be part of the transaction that deletes the pass.
     async fn record_deleted_pass(&self, pass: &ChangedPass, now: u64) -> StoreResult<()> {
         let params: Params = &[&pass.carry_space, &pass.key];
         let Some(space): Option<ContentId> = self.read_optional(SHARED_SPACE, params).await? else {
@@ -427,7 +440,8 @@ impl Store {
         self.run(op, async move {
             let (mut tx, _) = self.begin_for_space(lease, carry_space).await?;
             let versions = column(passes, |pass| pass.version);
-            // A requeued change stays for another run, as in `DEQUEUE`.
+            // A change that was queued again during processing (`is_requeued`) stays for another run, and
+            // only loses that flag.
             let sql = "DELETE FROM changed_passes
                 WHERE carry_space = $1 AND version = ANY ($2) AND NOT is_requeued AND (NOT $3 OR (
                     SELECT true FROM passes p WHERE p.carry_space = $1 AND p.key = changed_passes.key
@@ -502,10 +516,11 @@ impl Store {
         self.run(op, async move { self.read_all(sql, &[carry_space]).await })
     }
 
-    /// Replaces the recorded readers of a space, and requests reviews of the accounts with a pass for the
-    /// space. In `readers`, `true` marks a removed account or a replaced read key, and `false` marks a
-    /// member. A pass hosts nothing if its account was removed, or if its read key was replaced and its
-    /// account is not a member. Writes nothing if the readers are unchanged.
+    /// Replaces the recorded list of who may read a space, and requests reviews of the accounts with a pass
+    /// for the space. Each entry of `readers` is the DID of an account or a read key, with a flag. The flag
+    /// is `true` for a removed account or a replaced read key, and `false` for a member. A pass hosts
+    /// nothing if its account was removed, or if its read key was replaced and its account is not a member.
+    /// Writes nothing if the list is unchanged.
     pub fn set_readers<'a>(
         &'a self,
         space: &'a ContentId,
@@ -538,7 +553,8 @@ impl Store {
         })
     }
 
-    /// Deletes the readers of spaces that have neither data nor a pass.
+    /// Deletes the recorded members and read keys (the table `readers`) of every space that has neither a
+    /// row in `spaces` nor a pass.
     pub fn prune_readers(&self) -> StoreFuture<'_, ()> {
         let op = Operation::new("prune_readers", "maintenance");
         self.run(op, async move {
@@ -549,8 +565,10 @@ impl Store {
         })
     }
 
-    /// Returns the space that a pass at record key `key` names, for when the pass itself is unreadable.
-    /// Finds only spaces that have a pass in `carry_space`, were restored, or once lost a pass.
+    /// Returns the space that the pass with the record key `key` names. Use this method when the pass
+    /// record itself cannot be read. The store knows a space's pass key only if `carry_space` has a row for
+    /// the pass, if the space was restored, or if the space has lost a pass before. Otherwise the result is
+    /// `None`.
     pub fn space_by_pass_key<'a>(
         &'a self,
         carry_space: &'a ContentId,
@@ -563,9 +581,10 @@ impl Store {
     }
 }
 
-/// Finds a pass that was deleted before the database was restored. Returns the unclaimed space that the
-/// pass named and the time of the deletion, but only if one of the carry space's subscriptions has a
-/// notice about a deleted pass.
+/// Finds the space of a pass that was deleted before the database was restored, and so has no row. Returns
+/// the space and the time of the deletion. Returns `None` unless the record key `key` belongs to a restored
+/// space that no subscription references yet, and one of the carry space's subscriptions has a notice about
+/// a deleted pass.
 async fn withdrawn_before_restore(
     tx: &mut Transaction<'_>,
     carry_space: &ContentId,
@@ -637,7 +656,8 @@ impl_from_row!(ChangedPass {
     version
 });
 
-/// Decodes an id and a constitution. The read key is the constitution's.
+/// Decodes a row with a space's id and constitution. The read key is taken from the constitution's
+/// `readKey` field.
 impl FromRow for NewSpace {
     fn from_row(row: Row) -> StoreResult<NewSpace> {
         let constitution: Vec<u8> = row.get(1)?;

@@ -15,8 +15,8 @@ use crate::sql::param::Params;
 use crate::sql::row::Row;
 
 /// Selects up to 16 subscriptions in service that host the space `$1`. The subscription with the oldest
-/// pass for the space comes first, followed by those that are paid furthest ahead. Other accounts' passes
-/// therefore cannot crowd out a space's owner.
+/// pass for the space comes first, so that later passes of other accounts cannot push the space's owner out
+/// of the result. The others are ordered by how far ahead they are paid, furthest first.
 const PAYERS: &str = select_subscriptions!(where
     "NOT is_ended AND carry_space IN (
         SELECT p.carry_space FROM spaces s INNER JOIN passes p ON p.space = s.id
@@ -61,8 +61,8 @@ const LIMITED_PAYERS: &str = "SELECT id, slowed_at, refused_at FROM payer_usage
     WHERE (slowed_at > 0 OR refused_at > 0) AND id > $1 AND greatest(slowed_at, refused_at) >= $2
     ORDER BY id LIMIT $3";
 
-/// Selects the `$1` payers with the largest `$amount` in `payer_usage`, after decaying each amount to the
-/// hour `$2`.
+/// Selects the `$1` payers with the largest `$amount` in `payer_usage`. Each amount is first reduced for
+/// its age at the hour `$2` (hours since 1970): it falls linearly to zero over 720 hours.
 macro_rules! top_recent {
     ($amount:literal) => {
         concat!(
@@ -79,7 +79,8 @@ macro_rules! top_recent {
     };
 }
 
-/// Ranks payers by an amount in `worker_usage`.
+/// Selects the `$1` payers with the largest total of the column `$amount` in `worker_usage`, summed over
+/// the live workers.
 macro_rules! top_current {
     ($amount:literal) => {
         concat!(
@@ -95,8 +96,9 @@ macro_rules! top_current {
     };
 }
 
-/// Selects the `$1` payers with the most storage. A payer's storage is the greater of its billed size and
-/// its size under a ceiling, so the query needs only the top `$1` payers by each size.
+/// Selects the `$1` payers with the most storage. A payer has two recorded sizes: the one that it is billed
+/// for, and the one that was last checked against its ceiling. Its storage is the greater of the two, so
+/// the query needs only the top `$1` payers by each size.
 const TOP_STORAGE: &str = "SELECT id, max(bytes) AS amount FROM (
         SELECT * FROM (SELECT id, bytes FROM subscriptions WHERE bytes > 0 ORDER BY bytes DESC LIMIT $1) billed
         UNION ALL
@@ -123,7 +125,8 @@ impl Store {
         })
     }
 
-    /// Returns a payer's usage as recorded by all workers, decayed to the present.
+    /// Returns a payer's usage as recorded by all workers. Recorded usage decays over 30 days, and the
+    /// result is its present value.
     pub fn recent_usage<'a>(&'a self, payer: &'a SubscriptionId) -> StoreFuture<'a, RecentUsage> {
         let op = Operation::new("recent_usage", "subscriptions").with_kind(Read);
         self.run(op, async move {
@@ -133,8 +136,8 @@ impl Store {
         })
     }
 
-    /// Returns at most `limit` payers after `after` that have met a limit since `since`, in seconds since
-    /// 1970. They are ordered by id.
+    /// Returns at most `limit` payers that a limit has slowed or refused at or after the time `since`
+    /// (seconds since 1970). The payers are ordered by id, starting after `after`.
     pub fn limited_payers(
         &self,
         since: u64,
@@ -152,8 +155,8 @@ impl Store {
         })
     }
 
-    /// Adds to the payers' usage in one transaction, and returns their totals. `added` must be
-    /// sorted by payer, which is the order of locking.
+    /// Adds to the payers' usage in one transaction, and returns each payer's new total. `added` must be
+    /// sorted by payer, so that concurrent transactions lock the payers' rows in the same order.
     pub fn add_usage<'a>(
         &'a self,
         added: &'a [(SubscriptionId, RecentUsage)],
@@ -192,8 +195,8 @@ impl Store {
         })
     }
 
-    /// Replaces the loads that a worker has reported for its heaviest payers. Also deletes the loads of
-    /// workers that are no longer registered.
+    /// Replaces a worker's report of the memory and sockets that its heaviest payers use. Also deletes the
+    /// reports of workers that are no longer registered.
     pub fn report_payer_loads<'a>(
         &'a self,
         worker: Holder,
@@ -243,7 +246,7 @@ impl Store {
         })
     }
 
-    /// Deletes the usage that has decayed to nothing.
+    /// Deletes the usage rows of payers whose last recorded usage is so old that it no longer counts.
     pub fn prune_payer_usage(&self) -> StoreFuture<'_, ()> {
         let op = Operation::new("prune_payer_usage", "maintenance");
         self.run(op, async move {
@@ -254,7 +257,7 @@ impl Store {
     }
 }
 
-/// Decodes [`usage_columns`] at `now`, in seconds since 1970.
+/// Decodes the [`usage_columns`] of a row, and decays the usage to the time `now`, in seconds since 1970.
 fn decode_usage(row: &Row, now: u64) -> StoreResult<RecentUsage> {
     let mut usage = RecentUsage {
         hour: row.get(0)?,

@@ -17,8 +17,9 @@ use crate::sql::Store;
 use crate::sql::param::{Params, column};
 use crate::sql::row::Row;
 
-/// Selects the size and state of each pass of the carry space `$1`. Column 7 computes the same as
-/// `Subscription::unpaid_from`, for the space's own subscription if the space is self-funded.
+/// Selects the size and state of each pass of the carry space `$1`. Column 7 (counting from 0) is the time
+/// from which a self-funded space's own subscription is unpaid, or 0 if the space is not self-funded. Its
+/// formula must match `Subscription::unpaid_from`.
 pub(crate) const PASS_USAGE: &str = "SELECT p.pass, p.space,
         greatest(
             coalesce(s.bytes + s.file_bytes - s.outsider_bytes, 0),
@@ -69,8 +70,9 @@ pub(crate) const WITHHOLD: &str =
     "UPDATE passes SET is_waiting = true, withheld_bytes = $3, ended_at = $4, end_cause = $5
     WHERE carry_space = $1 AND space = $2 AND NOT is_waiting";
 
-/// Makes a pass stop retaining its space. The first statement removes the row of a deleted pass, and the
-/// second keeps the row of any other pass.
+/// Makes the pass for the space `$2` in the carry space `$1` stop retaining that space. If the account has
+/// deleted the pass, the first statement removes its row. For any other pass, the second statement keeps
+/// the row and clears its `ended_at`.
 const RELEASE: [&str; 2] = [
     "DELETE FROM passes WHERE carry_space = $1 AND space = $2 AND is_withdrawn
     RETURNING key",
@@ -138,7 +140,8 @@ impl Store {
         })
     }
 
-    /// Admits the waiting passes of a carry space, except the passes for the spaces in `waiting`.
+    /// Lets the passes of a carry space that are waiting for quota host their spaces. The passes for the
+    /// spaces in `waiting` continue to wait, and withheld passes stay withheld.
     pub fn admit_passes<'a>(
         &'a self,
         carry_space: &'a ContentId,
@@ -159,8 +162,10 @@ impl Store {
         })
     }
 
-    /// Withholds, releases or resumes the passes for the given spaces, and requests another review.
-    /// A space that loses its last reference may be deleted from `delete_at` (seconds since 1970).
+    /// Applies `changes` to the carry space's passes, each identified by its space, and requests another
+    /// review. A change withholds a pass, lets a withheld pass host its space again, or releases a pass so
+    /// that it stops retaining its space. A space that loses its last reference may be deleted from
+    /// `delete_at` (seconds since 1970).
     pub fn change_passes<'a>(
         &'a self,
         carry_space: &'a ContentId,
@@ -196,7 +201,8 @@ impl Store {
                 }
             }
             hosting_state::recompute(&mut tx, &affected, &locked).await?;
-            // A space that is hosted again counts with its actual size.
+            // Request another review, because a space that is hosted again counts toward the quota with its
+            // actual size, and no longer with the size recorded when it was withheld.
             reviews::request(&mut tx, None, Some(carry_space)).await?;
             tx.commit().await
         })

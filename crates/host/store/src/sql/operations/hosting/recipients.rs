@@ -34,7 +34,7 @@ pub(crate) const BY_SUBSCRIPTION: &str = select_recipients!(where "subscription 
 
 pub(crate) const PAGE: &str = select_recipients!(where "id > $1 ORDER BY id LIMIT $2");
 
-/// The subscriptions of the recipients in a range of ids.
+/// Selects the subscriptions of the reminder recipients whose ids are above `$1` and at most `$2`.
 pub(crate) const SUBSCRIPTIONS: &str = select_subscriptions!(where
     "id IN (SELECT subscription FROM recipients WHERE recipients.id > $1 AND recipients.id <= $2)"
 );
@@ -54,12 +54,14 @@ const UPSERT: &str = "INSERT INTO recipients
         address_key = $7
     WHERE recipients.revision <= $5";
 
-/// The revision at which every removed recipient is deleted. It exceeds all other revisions, so that not
-/// even a database rollback can revive an unsubscribed address. A recipient's id is never reused.
+/// The revision in the tombstone of every removed recipient. It exceeds all other revisions, so that not
+/// even a database rollback can revive an unsubscribed address. That blocks no later recipient, because a
+/// recipient's id is never reused.
 const FINAL_REVISION: u64 = i64::MAX.unsigned_abs();
 
-/// Claims a recipient for `$3` seconds, unless an earlier claim has not expired. A claim that expires
-/// over a day from now was made under a wrong clock, and is ignored.
+/// Reserves the right to mail the recipient `$1` for `$3` seconds, if the recipient is still at the
+/// revision `$2`. Changes no row while an earlier reservation lasts. A reservation that expires over a day
+/// from now was made under a wrong clock, and is ignored.
 const CLAIM: &str = "UPDATE recipients SET claimed_until = extract(epoch FROM now())::bigint + $3
     WHERE id = $1 AND revision = $2
         AND claimed_until - extract(epoch FROM now())::bigint NOT BETWEEN 1 AND 86400";
@@ -75,8 +77,9 @@ pub(crate) const REMOVE: &str = "DELETE FROM recipients
             UNION ALL SELECT id FROM recipients WHERE unsubscribe_key = $1)
     RETURNING id";
 
-/// Reminder recipients (08 §20). Writes check revisions and claims instead of the leader's term,
-/// because a former leader must still record a mail that it has sent.
+/// The recipients of reminders (08 §20). These writes are not fenced by the leader's term, because a former
+/// leader must still record a mail that it has sent. They check the recipient's revision instead, and a
+/// sender first reserves (claims) the recipient for a limited time.
 impl Store {
     /// Atomically adds a recipient, unless its address is already listed or a limit is reached.
     pub fn add_recipient<'a>(
@@ -103,8 +106,9 @@ impl Store {
         })
     }
 
-    /// Stores a recipient, unless it was removed or its row has a later revision. `backup` says whether
-    /// the bucket already has the recipient in this host's layout.
+    /// Stores a reminder recipient from a backup, unless the recipient was removed or its row has a later
+    /// revision. `backup` says whether the bucket already has the recipient in Holdfast's own format. If
+    /// not, a backup is queued.
     pub fn restore_recipient<'a>(
         &'a self,
         row: &'a RecipientRow,
@@ -177,7 +181,8 @@ impl Store {
         })
     }
 
-    /// Ends the claim on a recipient that is still at `revision`.
+    /// Gives up the right to mail a recipient that `claim_recipient` reserved. Does nothing if the
+    /// recipient is no longer at `revision`.
     pub fn release_recipient<'a>(
         &'a self,
         id: &'a ContentId,
@@ -190,8 +195,8 @@ impl Store {
         })
     }
 
-    /// Replaces the document of a recipient that is still at `revision`, increments the revision and
-    /// ends any claim.
+    /// Replaces a recipient's encrypted data with `sealed`, increments its revision, and ends any
+    /// reservation made with `claim_recipient`. Does nothing if the recipient is no longer at `revision`.
     pub fn update_recipient<'a>(
         &'a self,
         id: &'a ContentId,
@@ -258,7 +263,8 @@ fn operation(name: &'static str) -> Operation {
     Operation::new(name, "subscriptions")
 }
 
-/// The reason not to insert `new` into its subscription's `list`, if there is one.
+/// Returns the reason not to add the recipient `new` to `list`, its subscription's existing recipients: the
+/// address is already listed, or a limit is reached. Returns `None` if `new` can be added.
 fn find_conflict(
     new: &RecipientRow,
     list: &[RecipientRow],

@@ -1,9 +1,9 @@
 //! The references that keep spaces hosted (08 §11).
 //!
-//! A space is hosted while the operator references it, a subscription has attached it as its carry
-//! space, or a pass within the quota names it, unless the space is suspended or the carry space paused. A
-//! self-funded space has a synthetic carry space, [`Subscription::referrer_id`], with a single
-//! pass.
+//! A space is hosted while the operator references it, a subscription has attached it as its carry space,
+//! or a pass within the quota names it. A suspended space is never hosted. A carry space is *paused* while
+//! its service has ended or its account is suspended. A self-funded space has a synthetic carry space,
+//! [`Subscription::referrer_id`], with a single pass.
 //!
 //! Every change to a reference updates the hosting state in the same transaction. A space that
 //! loses its last reference is *orphaned*, and is deleted after a retention period. A restored
@@ -71,9 +71,10 @@ pub(crate) const ARE_REFERENCES_CURRENT: &str = "SELECT NOT EXISTS (
         WHERE s.is_hosted
     )";
 
-/// Selects up to `$1` unclaimed spaces, but none while any carry space awaits a restore or has
-/// unprocessed passes. A suspended account's carry space is processed only when the suspension ends, and
-/// its spaces must not be deleted in the meantime.
+/// Selects up to `$1` unclaimed spaces: restored spaces that no subscription has referenced yet. Selects
+/// none while any carry space awaits a restore or has unprocessed passes, because those passes may
+/// reference the spaces. That includes the carry space of a suspended account. Its passes are processed
+/// only when the suspension ends, and its spaces must not be deleted in the meantime.
 pub(crate) const UNCLAIMED: &str = "SELECT id FROM spaces
     WHERE is_unclaimed AND NOT EXISTS (SELECT 1 FROM changed_passes queued) AND NOT EXISTS (
         SELECT 1 FROM spaces
@@ -114,8 +115,8 @@ impl Store {
         })
     }
 
-    /// Whether no hosted space needs a restore or has unprocessed passes. Until then, a space that
-    /// looks unreferenced may still have a reference.
+    /// Returns true if no hosted space needs a restore or has unprocessed passes. While the result is
+    /// false, a space that looks unreferenced may still have a reference.
     pub fn are_references_current(&self) -> StoreFuture<'_, bool> {
         let op = Operation::new("are_references_current", "subscriptions");
         self.run(op, async move {
@@ -141,9 +142,10 @@ impl Store {
         })
     }
 
-    /// Stops hosting at most `limit` restored spaces that no subscription has claimed, and returns
-    /// their number. Does nothing while any carry space needs a restore or has unprocessed passes.
-    /// Unlike [`Self::are_references_current`], that includes paused carry spaces.
+    /// Stops hosting at most `limit` restored spaces that no subscription has referenced since their
+    /// restore, and returns their number. Does nothing while any carry space needs a restore or has
+    /// unprocessed passes. Unlike [`Self::are_references_current`], this check also covers carry spaces
+    /// that are not hosted at present.
     ///
     /// The spaces are retained until `delete_at` (seconds since 1970), or until the latest deletion date
     /// that any subscription was given, if that is later. Every subscription counts, because the spaces'
@@ -190,7 +192,8 @@ impl Store {
             let (mut tx, number) = self.begin_for_space(lease, space).await?;
             let is_marked = tx.execute(BEGIN_DELETING_ORPHAN, &[&number, &now]).await? == 1;
             if !is_marked {
-                // Corrects a damaged `delete_at`, which would keep the space at the head of the queue.
+                // The space was listed as due for deletion but is not, so its `delete_at` may be damaged.
+                // Recompute it, or the space would stay at the head of the queue of orphaned spaces.
                 hosting_state::recompute_locked(&mut tx, &[*space]).await?;
             }
             tx.commit().await?;

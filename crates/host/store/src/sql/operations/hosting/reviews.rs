@@ -1,4 +1,5 @@
-//! The review queue, usage history and idle deadlines.
+//! The review queue, usage history and idle deadlines. An account's *idle deadline* is the time at which it
+//! becomes idle, unless it syncs or signs a request first.
 //!
 //! To avoid deadlocks, a transaction writes to `reviews` after it has taken its other locks, and in
 //! id order.
@@ -26,8 +27,9 @@ const HISTORY_ROWS_PER_PRUNE: usize = 5_000;
 /// those spaces wait for the transaction.
 const RESIZED_PER_WRITE: usize = 100;
 
-/// The value of `reviews.due_at` for a review that a change requests now: the current time minus 2^40.
-/// Such reviews are due at once, and are ordered by the time of their request.
+/// The value of `reviews.due_at` for a review that is requested because something has changed: the current
+/// time in seconds, minus 2^40. The value is negative, so such reviews are due at once, and still sort by
+/// the time of their request.
 macro_rules! changed_now {
     () => {
         "extract(epoch FROM now())::bigint - 1099511627776"
@@ -94,9 +96,11 @@ const MARK_REVIEWED: Sql = Sql::PerDatabase {
     sqlite: "UPDATE spaces SET reviewed_bytes = $2 WHERE id = $1",
 };
 
-/// Selects the first `$2` reviews of the shards `$4` that are due at the time `$1`, from each of three
-/// queues: changes (0), deadlines (1) and changes of policy (2). The last column is the queue. A hash of
-/// the subscription's id assigns a review to one of the `$3` shards.
+/// Selects the reviews of the shards `$4` that are due at the time `$1`. It takes the first `$2` from each
+/// of three queues, and the last column is the queue's number. Queue 0 has the reviews that a change to a
+/// subscription requested, queue 1 those scheduled for a date, and queue 2 those that a change of the
+/// host's billing policy requested. A hash of the subscription's id assigns a review to one of the `$3`
+/// shards.
 pub(crate) const DUE: Sql = Sql::PerDatabase {
     postgres: "SELECT due.*, queue FROM (VALUES (0, -1099511627776, 0), (1, 2, $1), (2, 1, least($1, 1)))
             AS queues (queue, first, last)
@@ -112,8 +116,8 @@ pub(crate) const DUE: Sql = Sql::PerDatabase {
         SELECT * FROM (SELECT id, requests, 0, 2 FROM reviews WHERE due_at = 1 AND $1 > 0 LIMIT $2) AS counted",
 };
 
-/// Moves a review to the end of the queue of changes, so that a subscription that keeps changing does not
-/// stay at the front.
+/// Moves the review of the subscription `$1` behind all other reviews that changes have requested, so that
+/// a subscription that keeps changing does not stay at the front of the queue.
 const REQUEUE: &str = concat!(
     "UPDATE reviews SET due_at = ",
     changed_now!(),
@@ -139,8 +143,9 @@ const PRUNE_NOTICES: &str = "DELETE FROM quota_notices WHERE clears_at <= $1 AND
     WHERE c.account = quota_notices.account
         AND (SELECT due_at FROM reviews r WHERE r.id = u.id) <= $1)";
 
-/// Postpones the idle deadlines of the subscriptions that `$filter` selects to the time `$2`. Returns
-/// each changed subscription's id, and whether the subscription may have a notice.
+/// Postpones to the time `$2` the date at which a subscription counts as idle, for the subscriptions that
+/// `$filter` selects. Returns each changed subscription's id, and whether the subscription may have a
+/// notice.
 macro_rules! postpone_idle {
     ($filter:literal) => {
         concat!(
@@ -198,8 +203,9 @@ impl Store {
                 .iter()
                 .map(|row| row.get(1))
                 .collect::<Result<_, _>>()?;
-            // Use two transactions, so that no space is locked while the requests are written. A crash
-            // between the two only repeats the requests.
+            // Request the reviews and mark the spaces as reviewed in separate transactions, so that no
+            // space is locked while the requests are written. After a crash between the two, the requests
+            // are merely made again.
             self.write(REQUEST_FOR_RESIZED, &[&ids]).await?;
             let mut tx = self.begin(TransactionKind::Plain).await?;
             tx.lock_spaces(&ids).await?;
@@ -211,9 +217,10 @@ impl Store {
         })
     }
 
-    /// Requests low-priority reviews of at most `limit` subscriptions after `after`, and postpones
-    /// their idle deadlines to at least `idle_at`. Returns the last id, or `None` if there were no
-    /// more, in which case `policy` becomes the [`reviewed_policy`](Self::reviewed_policy).
+    /// Requests low-priority reviews of one page of subscriptions: at most `limit`, with ids after `after`.
+    /// If `idle_at` is given, none of them counts as idle before that time. Returns the page's last id. If
+    /// no subscription is left, returns `None` and records `policy`, which identifies the host's billing
+    /// policy, as the [`reviewed_policy`](Self::reviewed_policy).
     pub fn request_all_reviews<'a>(
         &'a self,
         policy: &'a str,
@@ -238,7 +245,8 @@ impl Store {
         })
     }
 
-    /// Returns the policy for which reviews of all subscriptions were last requested.
+    /// Returns the text that identifies the billing policy under which reviews of all subscriptions were
+    /// last requested. Returns `None` if that never happened, or if a restore has cleared the text.
     pub fn reviewed_policy(&self) -> StoreFuture<'_, Option<String>> {
         let op = Operation::new("reviewed_policy", "maintenance");
         self.run(op, async move {
@@ -247,9 +255,10 @@ impl Store {
         })
     }
 
-    /// Clears the reviewed policy, all quota notices and all shared-space limits. After a rollback, the
-    /// stored dates of notices, limits and idle deadlines may be earlier than the dates that users were
-    /// given.
+    /// Makes the reviews start over after a restore or rollback. Deletes all quota notices and the state of
+    /// all spaces over the shared-space limit, and clears `reviewed_policy` so that every subscription is
+    /// reviewed again. The reason is that a rollback can bring back deadlines that are earlier than the
+    /// ones that users were given.
     ///
     /// Afterwards, [`Self::is_restoring`] returns true until [`Self::finish_restoring`] is called.
     pub fn reset_reviews(&self) -> StoreFuture<'_, ()> {
@@ -266,8 +275,8 @@ impl Store {
         })
     }
 
-    /// Whether the passes may still be incomplete after a restore. Until they are complete, nothing
-    /// is paused or withheld, and a pass for a stored space does not wait.
+    /// Whether the table of passes may still be incomplete after a restore. While it may be, no carry space
+    /// stops being served, no pass is withheld, and a pass for a stored space does not wait for quota.
     pub fn is_restoring(&self) -> StoreFuture<'_, bool> {
         let op = Operation::new("is_restoring", "maintenance");
         self.run(op, async move {
@@ -276,8 +285,8 @@ impl Store {
         })
     }
 
-    /// Records that the passes are complete, and clears the reviewed policy so that all
-    /// subscriptions are reviewed again.
+    /// Records that all passes have been processed after a restore. Also clears `reviewed_policy`, so that
+    /// all subscriptions are reviewed again.
     pub fn finish_restoring(&self) -> StoreFuture<'_, ()> {
         let op = Operation::new("finish_restoring", "maintenance");
         self.run(op, async move {
@@ -287,8 +296,10 @@ impl Store {
         })
     }
 
-    /// Returns at most `limit` reviews that are due at `now`. Changes, deadlines and changes of policy
-    /// take turns, so that no backlog of one kind delays the others.
+    /// Returns at most `limit` reviews that are due at `now` (seconds since 1970). A review is due because
+    /// its subscription changed, because its scheduled date has come, or because the billing policy
+    /// changed. The result alternates between these three kinds, so that a backlog of one does not delay
+    /// the others.
     pub fn due_reviews(&self, now: u64, limit: usize) -> StoreFuture<'_, Vec<DueReview>> {
         self.due_reviews_in((0..self.backend.shards()).map(Shard).collect(), now, limit)
     }
@@ -318,8 +329,9 @@ impl Store {
         })
     }
 
-    /// Finishes a review: makes it due again at `next_at`, or dequeues it if `next_at` is `None`. A
-    /// review that was requested again while it ran moves to the end of the queue of changes instead.
+    /// Finishes a review: makes it due again at `next_at` (seconds since 1970), or dequeues it if `next_at`
+    /// is `None`. If the review was requested again while it ran, it stays due instead, behind the other
+    /// reviews that changes have requested.
     pub fn finish_review<'a>(
         &'a self,
         review: &'a DueReview,
@@ -343,9 +355,10 @@ impl Store {
         })
     }
 
-    /// Records a subscription's size at `now`, and the time `sweep_at` at which the sweep must check the
-    /// subscription. Sets the idle deadline to `idle_at` unless the subscription already has one. If the
-    /// subscription was deleted, deletes its usage history instead.
+    /// Records a subscription's size in `bytes` at `now`, and the time `sweep_at` at which the sweep must
+    /// check the subscription. `idle_at` is the time at which the subscription will count as idle, and is
+    /// stored only if no such time is stored yet. If the subscription was deleted, deletes its usage
+    /// history instead.
     pub fn record_usage<'a>(
         &'a self,
         id: &'a SubscriptionId,
@@ -385,8 +398,8 @@ impl Store {
         self.run(op, async move { self.read_all(HISTORY, &[id]).await })
     }
 
-    /// Deletes a batch of expired history, and the quota notices that have cleared at `now` unless
-    /// their account has a review due.
+    /// Deletes a batch of usage history that is over 400 days old. Also deletes the quota notices whose
+    /// `clears_at` is at or before `now`, except those whose account has a review due.
     pub fn prune_reviews(&self, now: u64) -> StoreFuture<'_, ()> {
         let op = Operation::new("prune_reviews", "maintenance");
         self.run(op, async move {
@@ -411,7 +424,8 @@ impl Store {
         })
     }
 
-    /// Moves an existing idle deadline to `idle_at`, if that is later.
+    /// Postpones the time at which an account becomes idle to `idle_at` (seconds since 1970). Does nothing
+    /// if the account has no such deadline, or already has a later one.
     pub fn postpone_idle_deadline<'a>(
         &'a self,
         id: &'a SubscriptionId,
@@ -432,8 +446,9 @@ impl Store {
         })
     }
 
-    /// Runs a statement that postpones idle deadlines. Also requests a review of each changed
-    /// subscription that may have a notice, because the review withdraws an idle notice.
+    /// Runs a statement that postpones the time at which subscriptions count as idle. Also requests a
+    /// review of each changed subscription that may have a notice. If the notice was about idleness, that
+    /// review cancels it.
     async fn postpone_idle(&self, sql: &'static str, params: Params<'_>) -> StoreResult<()> {
         let mut tx = self.begin(TransactionKind::ChangeReferences).await?;
         let mut postponed: Vec<(SubscriptionId, bool)> = tx.fetch_all(sql, params).await?;

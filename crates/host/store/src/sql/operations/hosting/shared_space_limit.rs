@@ -1,4 +1,4 @@
-//! The writers and readers of spaces, and their limits.
+//! Tracks who writes to and reads each space, and which spaces are over the shared-space limit.
 
 use std::ops::RangeInclusive;
 
@@ -16,7 +16,8 @@ use crate::sql::backend::TransactionKind;
 use crate::sql::param::{Params, id_cursor};
 use crate::sql::row::{FromRow, Row};
 
-/// The stages of a limit. The column `shared_space_limits.stage` is an index into this array.
+/// The stages that a space over the shared-space limit goes through. The column `shared_space_limits.stage`
+/// is an index into this array.
 const STAGES: [Stage; 4] = [
     Stage::Notice,
     Stage::Stopped,
@@ -24,9 +25,10 @@ const STAGES: [Stage; 4] = [
     Stage::Forgotten,
 ];
 
-/// Records that a user wrote to (`$1`) or read the space `$2` on the day `$4`. A new user is ignored if
-/// the space already has `$5` users in that role. Unless `$6` is NULL, the event is also ignored if the
-/// space was created after the time `$6`, because the space is then still catching up on its history.
+/// Records that the user with the hash `$3` used the space `$2` on the day `$4`: as a writer if `$1` is
+/// true, and otherwise as a reader. A new user is ignored if the space already has `$5` users of that kind.
+/// If `$6` is not NULL and the space was created on this host after the time `$6`, nothing is recorded,
+/// because the space is still receiving its old versions.
 pub(crate) const RECORD_USER: &str = "INSERT INTO space_users (is_writer, space, hash, day)
     SELECT $1, $2, $3, $4
     WHERE (SELECT count(*) FROM space_users WHERE is_writer = $1 AND space = $2 AND hash <> $3) < $5
@@ -80,8 +82,9 @@ const INSERT_LIMIT: &str =
 
 /// The writers and readers of spaces, and the state of those that are over the shared-space limit.
 impl Store {
-    /// Applies `events` in order, at `now` in seconds since 1970. A space keeps at most `max_users`
-    /// writers and as many readers; further ones are ignored. Idempotent.
+    /// Updates the recorded writers and readers of spaces from `events`, in order. `now` is in seconds
+    /// since 1970. At most `max_users` writers and `max_users` readers are recorded per space, and further
+    /// ones are ignored. The call is idempotent.
     pub fn record_users<'a>(
         &'a self,
         events: &'a [UserEvent],
@@ -119,7 +122,8 @@ impl Store {
         })
     }
 
-    /// Returns a page of the spaces that have a limit or several writers, ordered by the bytes of their
+    /// Returns a page of the spaces to check against the shared-space limit: those that have several
+    /// writers, or are already recorded as over the limit. The spaces are ordered by the bytes of their
     /// ids.
     pub fn shared_space_candidates<'a>(
         &'a self,
@@ -133,8 +137,9 @@ impl Store {
         })
     }
 
-    /// Returns the status of each of `spaces`, in no particular order. Only the writers and readers that
-    /// were active on or after `first_day` are counted.
+    /// Returns the activity and the shared-space limit state of each of `spaces`, in no particular order.
+    /// Only the writers and readers that were active on or after `first_day` (a day number from `day_of`)
+    /// are counted.
     pub fn shared_space_statuses<'a>(
         &'a self,
         spaces: &'a [ContentId],
@@ -146,7 +151,8 @@ impl Store {
         })
     }
 
-    /// Returns the limits of the spaces that a carry space has passes for.
+    /// Returns the spaces that a carry space has passes for and that are recorded as over the shared-space
+    /// limit, each with its state.
     pub fn shared_space_limits_for<'a>(
         &'a self,
         carry_space: &'a ContentId,
@@ -159,9 +165,9 @@ impl Store {
         })
     }
 
-    /// Replaces a space's limit, or deletes it if `limit` is `None`. A limit at [`Stage::Forgotten`] also
-    /// deletes the space's recorded writers. Requests reviews of the accounts with a pass for the space,
-    /// and those reviews apply the change.
+    /// Replaces a space's state under the shared-space limit, or deletes the state if `limit` is `None`. If
+    /// the new stage is [`Stage::Forgotten`], the space's recorded writers are deleted too. Also requests
+    /// reviews of the accounts with a pass for the space, and those reviews apply the change.
     pub fn write_shared_space_limit<'a>(
         &'a self,
         space: &'a ContentId,

@@ -29,13 +29,15 @@ pub(in crate::sql) use select_subscriptions;
 /// The JSON in the `details` column: the fields that no statement inspects.
 #[derive(Serialize, Deserialize)]
 struct Details {
-    /// The carry space's account, and the invite.
+    /// The DID of the carry space's account, and the invite that gives the host the carry space's key.
+    /// `None` if no carry space is attached.
     carry: Option<(String, Box<str>)>,
     pass: Option<String>,
     invoice: Option<String>,
     #[serde(default)]
     lifecycle: Lifecycle,
-    /// The name and JSON of each unknown member, and whether it was sealed.
+    /// The fields of the subscription's JSON that this release does not recognize. Each entry has the
+    /// field's name, its JSON text, and whether it was encrypted.
     unknown: Vec<(Box<str>, String, bool)>,
 }
 

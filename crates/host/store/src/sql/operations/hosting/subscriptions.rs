@@ -65,11 +65,13 @@ const IS_BACKED_UP: &str = "SELECT EXISTS (
     SELECT 1 FROM subscriptions s WHERE id = $1 AND $2 <= coalesce(
         (SELECT coalesce(backup_revision, -1) FROM pending_backups WHERE key = $3), s.revision))";
 
-/// Each new request deletes up to this many expired ones, so the table cannot grow without bound.
+/// Recording a signed request for replay protection also deletes up to this many expired requests, so that
+/// the table cannot grow without bound.
 const EXPIRED_PER_REQUEST: i64 = 10;
 
-/// Deletes requests that have expired by both `$1` and the retention clock. Skips the rows that a
-/// concurrent write is deleting.
+/// Deletes up to `$2` of the signed requests that are recorded for replay protection. A request must have
+/// expired according to both the time `$1` and the retention clock. Skips the rows that a concurrent write
+/// is deleting.
 pub(crate) const DELETE_EXPIRED_REQUESTS: Sql = Sql::PerDatabase {
     postgres: "DELETE FROM accepted_requests WHERE key = ANY (ARRAY(
         SELECT key FROM accepted_requests
@@ -87,9 +89,9 @@ const INSERT_REQUEST: &str = "INSERT INTO accepted_requests (key, expires_at) VA
     ON CONFLICT (key) DO UPDATE SET expires_at = excluded.expires_at
     WHERE accepted_requests.expires_at < $3";
 
-/// Records in the host property `$3` whether a free mode is on (`$1`). The value is `free` while the mode
-/// is on, and afterwards the time `$2` at which it was turned off. The property has no row if the mode
-/// was never on.
+/// Records in the host property `$3` whether a way of hosting without payment (a free host, or the free
+/// tier) is on, as given by `$1`. The value is `free` while it is on, and afterwards the time `$2` at which
+/// it was turned off. The property has no row if it was never on.
 const RECORD_BILLING_MODE: &str = "INSERT INTO host_properties (name, value)
     SELECT $3, 'free'
     WHERE $1 OR EXISTS (SELECT 1 FROM host_properties WHERE name = $3)
@@ -170,8 +172,10 @@ impl Store {
         })
     }
 
-    /// Pauses or resumes a carry space to match its subscriptions. That is necessary if a restore has
-    /// deferred the pause, or if the carry space's last subscription in service was deleted.
+    /// Pauses a carry space, so that it hosts nothing, if none of its subscriptions is in service or its
+    /// account is suspended. Otherwise resumes it. Writing a subscription normally does this. A separate
+    /// call is needed after a restore, during which no carry space is paused, and after the carry space's
+    /// last subscription in service was deleted.
     pub fn apply_pause<'a>(&'a self, carry_space: &'a ContentId) -> StoreFuture<'a, ()> {
         let op = Operation::new("apply_pause", "subscriptions");
         self.run(op, async move {
@@ -185,8 +189,9 @@ impl Store {
         })
     }
 
-    /// Atomically writes a subscription, its request, and the resulting hosting states. A carry
-    /// space that loses its last subscription also loses its passes.
+    /// Atomically writes a subscription, records the signed request that changed it for replay protection,
+    /// and updates the hosting states of the affected spaces. A carry space that loses its last
+    /// subscription also loses its passes.
     ///
     /// # Errors
     /// [`StoreError::NotHosted`](crate::StoreError::NotHosted) if [`SubscriptionChange::space`] is
@@ -207,8 +212,9 @@ impl Store {
         })
     }
 
-    /// Deletes a subscription, detaches its carry space, and queues its backup for deletion. Returns
-    /// false if it is not at `revision`.
+    /// Deletes a subscription, detaches its carry space, and queues its backup for deletion. Spaces that
+    /// lose a reference are retained until at least `delete_at` (seconds since 1970). Returns false if the
+    /// subscription is not at `revision`.
     pub fn delete_subscription<'a>(
         &'a self,
         id: &'a SubscriptionId,
@@ -234,9 +240,9 @@ impl Store {
         self.run(op, async move { self.read_optional(sql, &[id]).await })
     }
 
-    /// Atomically inserts subscriptions from their backups, each with the space that it references
-    /// directly. That space is scheduled for restore unless it has a row. Skips a subscription that
-    /// exists, or that was swept at the same or a later revision. Returns the number inserted.
+    /// Atomically inserts subscriptions from their backups, each with its carry space or self-funded space.
+    /// That space is scheduled for restore unless it has a row. Skips a subscription that exists, or that
+    /// was deleted at the backup's revision or a later one. Returns the number inserted.
     pub fn restore_subscriptions<'a>(
         &'a self,
         backups: &'a [(Subscription, Option<NewSpace>)],
@@ -296,8 +302,9 @@ impl Store {
         })
     }
 
-    /// Returns at most `limit` subscriptions that the sweep must look at by `now` (seconds since 1970),
-    /// each with that deadline. They follow `after`, ordered by deadline and id.
+    /// Returns at most `limit` subscriptions that are due for the sweep at `now`, each with the time at
+    /// which it became due. Times are in seconds since 1970. The results are ordered by that time and then
+    /// by id, and start after the entry `after`.
     pub fn subscriptions_to_sweep<'a>(
         &'a self,
         now: u64,
@@ -325,8 +332,8 @@ impl Store {
         })
     }
 
-    /// Records whether the host is free. Returns when it began to charge, or 0 if it is free or has
-    /// always charged. Times are in seconds since 1970.
+    /// Records whether the host charges nobody (`is_free`). Returns the time at which the host began to
+    /// charge, or 0 if it charges nobody or has always charged. Times are in seconds since 1970.
     pub fn record_billing_mode(&self, is_free: bool, now: u64) -> StoreFuture<'_, u64> {
         let op = Operation::new("record_billing_mode", "subscriptions");
         self.run(op, async move {
@@ -385,15 +392,16 @@ pub(in crate::sql) async fn delete(
     Ok(true)
 }
 
-/// Records in the property `name` whether a free mode is on. Returns the time at which the mode was
-/// turned off, or 0 if it is on or never was.
+/// Records in the host property `name` whether a way of hosting without payment (a free host, or the free
+/// tier) is on. Returns the time at which it was turned off, or 0 if it is on or never was.
 async fn record_mode(store: &Store, name: &str, is_free: bool, now: u64) -> StoreResult<u64> {
     let params: Params = &[&is_free, &now.to_string(), &name];
     let mut stored: Vec<String> = store.write_returning(RECORD_BILLING_MODE, params).await?;
     Ok(stored.pop().and_then(|mode| mode.parse().ok()).unwrap_or(0))
 }
 
-/// Writes a subscription and updates its references. The caller rolls back unless it was written.
+/// Writes a subscription and updates its references to spaces. The caller must roll back the transaction
+/// unless the outcome is `Written`.
 async fn write_change(
     tx: &mut Transaction<'_>,
     change: &SubscriptionChange<'_>,
@@ -405,7 +413,8 @@ async fn write_change(
         return Ok(WriteOutcome::Replayed);
     }
 
-    // Lock the row first, because its current carry space determines the next locks.
+    // Lock the subscription's row first, because its current carry space determines which other rows must
+    // be locked.
     let sql = "SELECT carry_space FROM subscriptions WHERE id = $1 FOR UPDATE";
     let old: Option<ContentId> = tx.fetch_optional(sql, &[&subscription.id]).await?.flatten();
     let new = subscription.referrer_id();
@@ -430,7 +439,8 @@ async fn write_change(
 
     let key = RecordKey::subscription(&subscription.id);
     let mut row = Cow::Borrowed(subscription);
-    // A recreated subscription continues above the deleted one, whose backup may still exist.
+    // If a subscription with this id was deleted before, start above its revision, because its backup may
+    // still be in the bucket.
     if change.replaces.is_none()
         && let Some(deleted) = records::deleted_revision(tx, &key).await?
     {
@@ -441,7 +451,8 @@ async fn write_change(
         return Ok(WriteOutcome::Conflict);
     }
     if change.replaces.is_none() {
-        // A balance outlives an erased subscription.
+        // Erasing a subscription keeps its balance, so a new subscription may already have one. Copy that
+        // balance's dates to the new row.
         ledger::restore_dates(tx, &subscription.id).await?;
     }
     if let Some(pause) = pause {
@@ -464,13 +475,14 @@ async fn write_change(
                 .fetch_all(erasure::HELD_SPACES, &[&old, &subscription.id])
                 .await?;
         }
-        // Keep only the spaces of the detachment, because the transaction has locked no others.
+        // Keep only the spaces that are being detached, because the transaction has not locked the others.
         held.retain(|space| detachment.spaces.contains(space));
         detachment.apply(tx, delete_at, &locked).await?;
         if !held.is_empty() {
-            // Make the subscription the last payer of these spaces, so that the new carry space's passes
-            // count as a returning subscriber's and not as a new subscriber's. A space whose pass only
-            // waited is left out, because it may belong to a stranger.
+            // The subscription is switching to another carry space. Make it the last payer of the spaces
+            // that the old carry space hosted or retained, so that the new carry space's passes count as
+            // returning to those spaces. A space whose pass never hosted it is left out, because it may
+            // belong to a stranger.
             let sql = "UPDATE spaces SET last_payer = $2
                 WHERE id = ANY ($1) AND NOT is_hosted";
             tx.execute(sql, &[&held, &subscription.id]).await?;

@@ -8,8 +8,8 @@ use crate::sql::Store;
 use crate::sql::backend::TransactionKind;
 use crate::sql::param::Params;
 
-/// The most pending accounts in total. Anyone can create accounts, so the list must be bounded. The next
-/// constant limits it per client network.
+/// The most accounts that can await an operator's approval at once. Anyone can create accounts, so the list
+/// must be bounded. `MAX_PENDING_PER_SOURCE` also limits it per client network.
 const MAX_PENDING: usize = 200;
 const MAX_PENDING_PER_SOURCE: usize = 20;
 
@@ -19,9 +19,10 @@ const UPSERT: &str =
     "INSERT INTO pending_accounts (account, source, requested_at) VALUES ($1, $2, $3)
     ON CONFLICT (account) DO UPDATE SET source = $2, requested_at = $3";
 
-/// Deletes the requests over the limits, but never the new request of the account `$1`. The first
-/// statement deletes the oldest requests from the same source. The second deletes expired requests, and
-/// then the requests of the sources that have the most, so that a flood displaces its own requests first.
+/// Trims the list of requests for an operator's approval, but never deletes the new request of the account
+/// `$1`. The first statement keeps only the `$4` newest requests from the client network `$2`. The second
+/// deletes expired requests, and keeps at most `$5` in total. It deletes first from the networks that have
+/// the most requests, so that a flood displaces its own requests.
 const TRIM: [&str; 2] = [
     "DELETE FROM pending_accounts WHERE source = $2 AND account NOT IN (
         SELECT account FROM pending_accounts WHERE source = $2
@@ -59,8 +60,8 @@ impl Store {
         })
     }
 
-    /// Returns the accounts that have asked within the 30 days before `now`, each with the time of its
-    /// last request, newest first.
+    /// Returns the accounts that have asked for an operator's approval within the 30 days before `now`,
+    /// each with the time of its last request, newest first. Times are in seconds since 1970.
     pub fn pending_accounts(&self, now: u64) -> StoreFuture<'_, Vec<(Did, u64)>> {
         self.run(operation("pending_accounts"), async move {
             let sql = "SELECT account, requested_at FROM pending_accounts WHERE requested_at >= $1

@@ -119,7 +119,8 @@ impl Store {
     }
 
     /// Puts a decision from the bucket in force, unless this database has replaced or withdrawn it.
-    /// A space that only loses its references is retained until `delete_at`, in seconds since 1970.
+    /// `delete_at` (seconds since 1970) matters only for an erasure: the spaces that the erased
+    /// subscriptions referenced, but that are not erased themselves, are retained until then.
     pub fn restore_decision<'a>(
         &'a self,
         decision: &'a Decision,
@@ -302,7 +303,8 @@ async fn put_in_force(
     }
 }
 
-/// See [`Store::withdraw_up_to`]. The transaction must have the same kind as for [`make`].
+/// Implements [`Store::withdraw_up_to`] within a transaction. As for [`make`], the transaction must have
+/// the kind `TransactionKind::ChangeAllReferences`.
 pub(super) async fn withdraw(
     tx: &mut Transaction<'_>,
     content: &DecisionContent,
@@ -378,7 +380,8 @@ async fn update_subscribers(
     }
     if let Some(space) = space {
         hosting_state::recompute(tx, &[space], &locked).await?;
-        // A suspension alone gives a space a metadata backup, so that backup may now be outdated.
+        // For a space that is not hosted, a suspension may be the only reason to have a metadata backup.
+        // Raise the revision, so that the backup is brought up to date with this change.
         let sql = "UPDATE spaces SET revision = revision + 1
             WHERE id = $1 AND revision = backup_revision AND NOT is_hosted";
         tx.execute(sql, &[&space]).await?;

@@ -26,8 +26,9 @@ use crate::sql::param::{Params, column};
 use crate::sql::row::{FromRow, Row};
 use crate::sql::transaction::Transaction;
 
-/// An erasure covers this many revisions beyond the current one. After a rollback, the old rows may
-/// change a few times before the erasure is applied to them again.
+/// An erasure deletes a subscription or space up to this many revisions beyond its current one. The margin
+/// is for a database rollback, which brings the erased rows back. Their revisions may then rise a few times
+/// before the erasure is applied again.
 const REVISION_MARGIN: u64 = 1_000;
 
 /// Selects the carry space `$1`, the spaces that its passes host or retain, and the retained spaces whose
@@ -51,8 +52,9 @@ pub(crate) const PLANNED_SPACES: &str = "SELECT s.id, s.bytes + s.file_bytes,
 
 const SPACES_IN_RANGE: &str = "SELECT id, revision FROM spaces WHERE id > $1 AND id <= $2";
 
-/// The first statement marks the space for deletion, whatever references it. The deletion itself
-/// covers the tables that refer to the space by its number.
+/// Starts erasing the space `$1`. The first statement marks the space for deletion, even if it is still
+/// referenced. The others clear the tables that refer to the space by its id. The tables that refer to it
+/// by its row number are cleared later, when the marked space is deleted.
 const ERASE_SPACE: [&str; 4] = [
     "UPDATE spaces SET by_operator = false, is_unclaimed = false, is_deletion_confirmed = true,
         deleting_since = coalesce(deleting_since, clock_timestamp()) WHERE id = $1",
@@ -91,7 +93,8 @@ impl Store {
     }
 
     /// Atomically deletes the subscriptions of the plan `expected` with their reminder addresses, and
-    /// starts deleting their spaces. Ledgers remain. `by` and `at` are as for [`Store::decide`].
+    /// starts deleting their spaces. Ledgers remain. As for [`Store::decide`], `by` is the operator and
+    /// `at` is the time in seconds since 1970.
     ///
     /// Returns the key of the new decision. Returns `None`, and changes nothing, if the plan is out of
     /// date or a subscription has a monthly payment.
@@ -130,8 +133,8 @@ impl Store {
                 recipients: column(&plan.recipients, |id| ErasedRecipient(*id)),
                 spaces: describe_spaces(&mut tx, &spaces).await?,
             };
-            // Only a pass shows that the account itself uses a carry space. Erasing any other
-            // subscription must not end the account's admission.
+            // A subscription can name any account, but only the account can write a pass. Erasing a
+            // subscription may therefore end the account's admission only if its carry space has a pass.
             let mut proven = Vec::new();
             for carry in plan.subscriptions.iter().flat_map(|erased| &erased.carry) {
                 let sql = "SELECT EXISTS (SELECT 1 FROM passes WHERE carry_space = $1)";
@@ -152,8 +155,9 @@ impl Store {
         })
     }
 
-    /// Starts deleting a space's data, whatever references it. Returns the key of the new decision,
-    /// or `None` if the space has no row. Suspend the space first, or its devices upload it again.
+    /// Starts deleting a space's data, even if the space is still referenced. Returns the key of the new
+    /// decision, or `None` if the space has no row. Suspend the space first, or its devices will upload it
+    /// again.
     pub fn erase_space<'a>(
         &'a self,
         space: &'a ContentId,
@@ -223,8 +227,9 @@ async fn describe_spaces(
     }))
 }
 
-/// Deletes whatever the database has of the erased data, and leaves the tombstones that keep a
-/// restore from reading it from the bucket. The subscriptions' other spaces are retained until `delete_at`.
+/// Deletes the erased subscriptions, reminder addresses and spaces from the database. Leaves tombstones, so
+/// that a restore does not read them back from the bucket. Spaces that the subscriptions referenced, but
+/// that are not erased, are retained until `delete_at` (seconds since 1970).
 pub(super) async fn apply(
     tx: &mut Transaction<'_>,
     erasure: &Erasure,
@@ -241,7 +246,8 @@ pub(super) async fn apply(
         spaces.extend(rows.into_iter().filter(is_erased).map(|(space, _)| space));
         tombstones::raise(tx, &erased.digest, erased.revision).await?;
     }
-    // All spaces are locked in one call, in the order that commits use.
+    // Collect all affected spaces first and lock them in one call. That takes the locks in the same order
+    // as commits do, which avoids deadlocks.
     let mut affected = spaces.clone();
     let mut rows = Vec::new();
     for erased in &erasure.subscriptions {

@@ -1,8 +1,8 @@
 //! Finds subscriptions by id, account, space and state.
 //!
-//! The state filters mirror `Subscription::state`. In both statements that have one, `$1` and `$2`
-//! bound the id, `$3` is the limit, `$4` the current time, `$5` when charging began, and `$6` is
-//! whether accounts have a free tier.
+//! The filters by state must match `Subscription::state`. The statements `ALL_OR_ACTIVE` and `UNPAID` share
+//! these parameters: `$1` and `$2` are the bounds of the id, `$3` is the row limit, `$4` is the current
+//! time, `$5` is when the host began to charge, and `$6` is whether accounts have a free tier.
 
 use minca_hosting::policy::Policy;
 use minca_hosting::subscription::{State, SubscriptionId};
@@ -25,9 +25,10 @@ pub(crate) const ALL_OR_ACTIVE: &str = select_subscriptions!(where
     ORDER BY id LIMIT $3"
 );
 
-/// Selects the subscriptions in their grace period if `$7` is true, and otherwise the lapsed ones. `$9`
-/// is the earliest paid date that is still in grace. Reads only the unpaid part of
-/// `subscriptions_by_end`: the concatenation keeps the planner from walking the primary key instead.
+/// Selects the subscriptions in their grace period if `$7` is true, and otherwise the lapsed ones. A
+/// subscription is still in grace if it was paid until `$9` or later. The statement should read only the
+/// unpaid part of the index `subscriptions_by_end`. It uses `id || ''` instead of `id`, so that the planner
+/// cannot scan the primary key instead.
 pub(crate) const UNPAID: &str = "SELECT id
     FROM subscriptions /*sqlite INDEXED BY subscriptions_by_end*/
     WHERE substr(id, 1, 1) IN ('s', CASE WHEN $6 THEN 's' ELSE 'd' END)
@@ -113,7 +114,8 @@ impl Store {
 }
 
 impl Store {
-    /// The result of [`RELATED`] after the id `after`, in order.
+    /// Returns the ids that [`RELATED`] selects for `id`: the subscriptions of that account, or those that
+    /// reference that space. The ids are sorted, and only those after `after` are included.
     async fn related_subscriptions(
         &self,
         id: SubscriptionId,

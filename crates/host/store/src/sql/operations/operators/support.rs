@@ -67,7 +67,8 @@ impl Store {
         })
     }
 
-    /// Returns the state of a space's data, or `None` if the space has no row.
+    /// Returns a summary of a space for an operator, such as its size, last activity and pending work.
+    /// Returns `None` if the space has no row.
     pub fn space_facts<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, Option<SpaceFacts>> {
         let find = async move { self.read_optional(FACTS, &[space]).await };
         self.run(read("space_facts"), find)
@@ -87,7 +88,8 @@ impl Store {
         })
     }
 
-    /// Returns at most `limit` subscriptions whose reminder address has this keyed hash.
+    /// Returns at most `limit` subscriptions that send reminders to one email address. `address_key` is the
+    /// keyed hash of that address.
     pub fn subscriptions_by_address<'a>(
         &'a self,
         address_key: &'a ContentId,
@@ -98,7 +100,8 @@ impl Store {
         self.run(read("subscriptions_by_address"), find)
     }
 
-    /// Returns at most `limit` subscriptions, which need not exist any more, whose ledgers have this key.
+    /// Returns the ids of at most `limit` subscriptions whose ledgers have an entry with the key `key`. A
+    /// ledger outlives its subscription, so the subscriptions may no longer exist.
     pub fn subscriptions_by_ledger_key<'a>(
         &'a self,
         key: &'a str,

@@ -78,9 +78,9 @@ pub(crate) const WITHHELD_VERSIONS: Sql = Sql::PerDatabase {
         ORDER BY w.version LIMIT $3",
 };
 
-/// Selects a file's upload, with one row per uploaded part. If no part is uploaded, it selects a single
-/// row whose part columns are NULL. The stage is checked after the lookup by key, so that Postgres does
-/// not scan the index of files to fetch.
+/// Selects a file's upload, with one row per uploaded part. If no part is uploaded, it selects a single row
+/// whose part columns are NULL. The condition `stage = 0` (still to be fetched) is applied after the lookup
+/// by key, so that Postgres does not scan the index of files to fetch.
 pub(crate) const UPLOAD: &str = "WITH found AS MATERIALIZED (
         SELECT f.space, f.id, f.size, f.stage, f.writer, f.upload
         FROM spaces s INNER JOIN files f ON f.space = s.space AND f.id = $2 AND f.size = $3
@@ -109,10 +109,11 @@ const UPDATE_PART: &str = "UPDATE file_parts SET tag = $5
 const ADD_PART_BYTES: &str = "UPDATE files SET part_bytes = part_bytes + $4
     WHERE space = $1 AND id = $2 AND size = $3";
 
-/// Records a complete file at the stage `$4`. An id has only one true size, so if the file is now stored
-/// (`$6`), the rows that claim another size for its id are no longer fetched. Returns the `part_bytes` of
-/// those rows. Postgres first finds them by id alone, so that it does not scan the index of files to
-/// fetch.
+/// Records that a file is complete in the bucket, and sets its `Stage` to `$4`. `$6` is whether that stage
+/// is `Stored`. Versions can claim different sizes for one file id, and each size has its own row, but only
+/// one size is true. So if `$6` is true, the rows with other sizes stop being fetched, and the statement
+/// returns their `part_bytes`. Postgres first finds those rows by id alone, so that it does not scan the
+/// index of files to fetch.
 const FINISH_UPLOAD: Sql = Sql::PerDatabase {
     postgres: "WITH parts AS (
             DELETE FROM file_parts WHERE space = $1 AND id = $2 AND size = $3
@@ -169,8 +170,10 @@ pub(crate) const NEXT_KEPT_FILE: &str = "SELECT id, size, writer, stage = 0 FROM
         AND stage < 2 AND is_complete
     ORDER BY id LIMIT 1";
 
-/// Selects true if a file to fetch was complete once, or was already missing when its space was restored.
-/// The second case counts because a restore cannot tell a lost file from a file that was never uploaded.
+/// Selects true if the file `$2` of the space `$1` is still to be fetched, but may have been in the bucket
+/// before. That is so if the file was once complete, or if it was already missing when its space was
+/// restored. The second case counts because a restore cannot tell a lost file from a file that was never
+/// uploaded.
 pub(crate) const MAY_REAPPEAR: &str = "SELECT true
     FROM spaces s INNER JOIN files f ON f.space = s.space AND f.id = $2
     WHERE s.id = $1 AND f.stage = 0 AND (f.is_complete OR f.since <= s.restored_at) LIMIT 1";
@@ -260,8 +263,8 @@ pub(crate) const UPDATE_SPACE: &str = "UPDATE spaces SET
             (SELECT since FROM files WHERE space = $1 AND stage = 0 ORDER BY since LIMIT 1)
     WHERE space = $1";
 
-/// The upload, lookup and deletion of files. Commits maintain the references: dropping a version's
-/// body also drops its references.
+/// The upload, lookup and deletion of files. These methods do not change which versions reference a file.
+/// Commits do that: when a commit drops a version's body, it also drops the version's file references.
 impl Store {
     /// Returns at most `limit` files to fetch, continuing after `after`. The most recently wanted file
     /// comes first; ties are in descending order of id and size.
@@ -373,7 +376,8 @@ impl Store {
     ) -> StoreFuture<'a, bool> {
         let op = Operation::new("begin_file_upload", "files").with_kind(Backup);
         self.run(op, async move {
-            // A folder bucket usually shares the volume, and files must leave it room for backups.
+            // A bucket that is a local folder is usually on the same disk as the database. Start no upload
+            // if that disk is nearly full, so that room remains for backups.
             self.ensure_room(0).await?;
             let (mut tx, number) = self.begin_for_space(lease, space).await?;
             let key: Params = &[&number, &file.id, &file.size];
@@ -433,9 +437,9 @@ impl Store {
         })
     }
 
-    /// Records that a file and its chunk list are complete in the bucket. The whole file then counts
-    /// toward the space's size, and other sizes of its id are no longer fetched. Returns false if the
-    /// file is unreferenced or being deleted, in which case it is queued for deletion.
+    /// Records that a file and its chunk list are complete in the bucket. The whole file then counts toward
+    /// the space's size, and the host stops fetching any file with the same id but another claimed size.
+    /// Returns false if the file is unreferenced or being deleted, in which case it is queued for deletion.
     pub fn finish_file_upload<'a>(
         &'a self,
         lease: &'a Lease,
@@ -555,8 +559,8 @@ impl Store {
         })
     }
 
-    /// Returns at most `limit` spaces with files that were dropped by `cutoff` (seconds since 1970),
-    /// oldest first.
+    /// Returns at most `limit` spaces with files that lost their last reference at or before `cutoff`
+    /// (seconds since 1970). The space with the oldest such file comes first.
     pub fn spaces_with_dropped_files(
         &self,
         shard: Shard,
@@ -570,9 +574,10 @@ impl Store {
         })
     }
 
-    /// Starts deleting at most `limit` files dropped by `cutoff`, oldest first. Unfinished
-    /// deletions are returned again. For a space that is being deleted, this covers every file with
-    /// objects in the bucket.
+    /// Marks at most `limit` files as being deleted, and returns them. It picks the files that lost their
+    /// last reference at or before `cutoff` (seconds since 1970), oldest first. Files whose deletion was
+    /// begun but not finished are returned again. If the space itself is being deleted, referenced files
+    /// with objects in the bucket are picked too, once no unreferenced ones are left.
     pub fn begin_deleting_files<'a>(
         &'a self,
         lease: &'a Lease,
@@ -610,8 +615,8 @@ impl Store {
                 &column(files, |file| file.size),
             ];
             tx.execute_batch(FINISH_DELETING, columns).await?;
-            // A previous owner's DELETE request may still reach the bucket. Close that owner's store
-            // writers, so that a new upload of the same file gets another key.
+            // A DELETE request from the shard's previous owner may still reach the bucket. Stop using that
+            // owner's store writers, so that a new upload of the same file gets another object key.
             tx.fetch_rows(&close_writers(&[(number, lease.term)]))
                 .await?;
             add_file_bytes(&mut tx, number, 0).await?;

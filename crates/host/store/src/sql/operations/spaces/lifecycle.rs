@@ -23,15 +23,15 @@ use crate::sql::param::id_cursor;
 use crate::sql::row::{FromRow, Row, impl_from_row};
 use crate::sql::transaction::Transaction;
 
-/// Parsed in place of a missing read key, so that `read_policy` takes the same time for every
-/// space.
+/// A DID that `read_policy` parses when a space is unknown or has no read key. Parsing a DID in every case
+/// keeps the response time from revealing whether the space exists.
 const PLACEHOLDER_DID: &str = "did:key:zDnaed8DYZ8Hx21hjLc7fE9TXMkDUV65S3ys8HtLrnPC1piwd";
 
 /// The approximate number of rows that one call of `delete_rows` deletes.
 const ROWS_PER_DELETE: u64 = 5_000;
 
-/// The tables with rows of a space, each with a column for selecting a batch of them. A table comes
-/// before those that it refers to.
+/// The tables that hold a space's rows, in the order in which the rows are deleted. A table comes before
+/// the tables that it refers to. Each name is paired with the column by which a batch of rows is selected.
 const SPACE_TABLES: [(&str, &str); 19] = [
     ("flush_queue", "version"),
     ("dropped_bodies", "version"),
@@ -62,11 +62,12 @@ const DELETE_CONSTITUTION: Sql = Sql::PerDatabase {
     sqlite: "",
 };
 
-/// Inserts a space's row, or updates it if it changes.
+/// Adds the operator's reference to the space `$1`, with the read key `$3`. Inserts the space's row if
+/// there is none. An existing row is written only if the reference or the read key is new.
 ///
-/// The revision starts at the current time, so that it exceeds that of any backup written from a database that was lost. A
-/// space that has versions and is hosted only for subscriptions keeps the read key from its access
-/// history.
+/// A new row's revision starts at the current time, so that it exceeds the revision of any backup written
+/// from a database that was lost. A space that has versions and is hosted only for subscriptions ignores
+/// `$3`, and keeps the read key from its access history.
 const UPSERT: Sql = Sql::PerDatabase {
     postgres: "WITH written AS (
             INSERT INTO spaces AS s (id, shard, is_hosted, by_operator, read_key, revision)
@@ -214,7 +215,7 @@ impl Store {
         })
     }
 
-    /// Returns at most `limit` hosted spaces with ids after `after`, ordered by digest.
+    /// Returns at most `limit` hosted spaces with ids after `after`, ordered by the ids' binary form.
     pub fn hosted_spaces(
         &self,
         after: Option<ContentId>,
@@ -266,8 +267,10 @@ impl Store {
         })
     }
 
-    /// Returns whether a space or a quarantined copy is being deleted under this id, or `None` if neither
-    /// is. A deletion mark that lacks its confirmation can only be damage, and is removed.
+    /// Returns what is being deleted under the id `space`: the space itself, or a quarantined copy of a
+    /// space. Returns `None` if no deletion is pending. A genuine deletion sets both `deleting_since` and
+    /// `is_deletion_confirmed`. A row with only the first is damaged, so this method clears that mark and
+    /// keeps the space.
     pub fn pending_deletion<'a>(
         &'a self,
         lease: &'a Lease,
@@ -307,7 +310,8 @@ impl Store {
     ) -> StoreFuture<'a, bool> {
         let op = Operation::new("delete_rows", "maintenance").with_kind(Space);
         self.run(op, async move {
-            // Each deleted row can add several pages to the WAL, so a nearly full disk takes small steps.
+            // Each deleted row can add several pages to the WAL, so delete fewer rows per transaction if
+            // the disk is nearly full.
             let has_room = self.backend.has_room(ROWS_PER_DELETE * 4_096).await;
             let rows = ROWS_PER_DELETE / if has_room { 1 } else { 100 };
             let kind = TransactionKind::DeleteVersions;
