@@ -62,12 +62,12 @@ fn with_envelope_context<T>(
     convert(context, &[a, b, c, d, note.unwrap_or_default()])
 }
 
-/// The packed columns of a batch.
+/// The envelopes, bodies and notes of a batch, encoded as they are stored in the database.
 #[derive(Debug)]
 pub(crate) struct EncodedBatch {
     /// The envelope and the body of each insert, in order.
     pub(crate) inserts: Vec<(Vec<u8>, Option<Vec<u8>>)>,
-    /// The added bodies, in order.
+    /// The encoded bodies that the batch adds to stored stubs, in the order of `Batch::add_bodies`.
     pub(crate) bodies: Vec<Vec<u8>>,
     /// The notes of the inserts, by their hashes.
     pub(crate) notes: HashMap<[u8; 32], Vec<u8>>,
@@ -119,7 +119,8 @@ pub(crate) fn decode_body(id: &ContentId, column: &[u8]) -> Option<Vec<u8>> {
     Some(unpack(packed, Context::default()))
 }
 
-/// The value of `notes.bytes`. The checksum of each envelope covers its note.
+/// Encodes a note as the value of `notes.bytes`. The note gets no checksum of its own, because the checksum
+/// of each envelope covers the envelope's note.
 fn encode_note(note: &[u8]) -> Vec<u8> {
     pack(note, Context::default())
 }
@@ -196,7 +197,8 @@ pub(crate) struct VersionColumns<'a> {
     pub(crate) body_bytes: u64,
 }
 
-/// Unpacks a version. Returns `None` if a checksum does not match, or if its body is missing.
+/// Unpacks a version. Returns `None` if a checksum does not match, or if the body is missing although
+/// `body_bytes` says that the version has one.
 pub(crate) fn decode_intact(
     space: &ContentId,
     columns: VersionColumns<'_>,

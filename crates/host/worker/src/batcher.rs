@@ -5,9 +5,9 @@
 //! transaction, and repeats. Groups therefore grow with the load, and a single write waits for no
 //! timer.
 //!
-//! All small commands share the *express* lane, which makes the groups as large as possible. Commits
-//! that would delay that lane go to the *bulk* lanes, by shard: large or expensive commits, and
-//! commits of a space that another transaction has locked.
+//! All small commands share the *express* lane, which makes the groups as large as possible. A commit that
+//! would delay the express lane goes to one of the *bulk* lanes, which is chosen by shard. That applies to
+//! large or expensive commits, and to commits of a space that another transaction has locked.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -31,31 +31,32 @@ use crate::flush_queue::FlushQueue;
 use crate::metrics::WorkerMetrics;
 use crate::shards::LeaseWatch;
 
-/// The most commands that can wait in one lane.
+/// The most reads and commits that can wait in the queue of one of the batcher's tasks.
 const QUEUE_CAPACITY: usize = 1_024;
 /// A group takes no more commands once it has reached this weight, which bounds how long the group
 /// runs. A command's weight is its number of rows, or its size in units of [`BYTES_PER_WEIGHT`] if
 /// that is more.
 const MAX_GROUP_WEIGHT: usize = 2_048;
-/// The heaviest command that may use the express lane. A heavier commit goes to a bulk lane. A
-/// heavier read bypasses the lanes, so that a bulk upload can be judged while its previous commit is
-/// in flight.
+/// The highest weight, in rows or the equivalent in bytes, of a read or commit that may use the express
+/// lane. A heavier commit goes to a bulk lane. A heavier read goes directly to the store, so that a bulk
+/// upload can be judged while its previous commit is in flight.
 const MAX_EXPRESS_WEIGHT: usize = 32;
 const BYTES_PER_WEIGHT: u64 = 4 << 10;
-/// How often a failing group is halved to find the spaces with corrupt data. Needing more splits
-/// suggests that the whole database is failing.
+/// The most times that a failing group of reads or commits is halved to find the spaces with corrupt data.
+/// Needing more splits suggests that the whole database is failing.
 const MAX_SPLITS: usize = 32;
 
 /// Whether a command's weight (its rows and bytes) is a reliable bound on its cost to the database.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Cost {
     Bounded,
-    /// The command may cost much more than its weight suggests, so it must stay out of the express
-    /// lane.
+    /// The read or commit may cost much more than its rows and bytes suggest. It must not be grouped with
+    /// the small commands of other spaces, which it would delay.
     Unbounded,
 }
 
-/// Submits reads and commits to the lanes, which run them in groups. Clones share the lanes.
+/// Submits reads and commits to background tasks, called lanes, which run them in groups. Clones of a
+/// batcher share the same tasks.
 #[derive(Clone)]
 pub(crate) struct Batcher {
     store: Arc<Store>,
@@ -91,7 +92,7 @@ struct Commit {
     _queued: QueuedCommit,
 }
 
-/// The number of commits of each space that a lane has not finished.
+/// For each space, the number of commits that were submitted and have not finished yet.
 type QueuedCommits = Arc<Mutex<HashMap<ContentId, usize>>>;
 
 /// Counts a commit in [`QueuedCommits`] until dropped.
@@ -119,7 +120,8 @@ impl Drop for QueuedCommit {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum CommitOutcome {
     Committed,
-    /// Nothing was written, because the express lane does not wait for a locked space.
+    /// Nothing was written, because another transaction has locked the space and the express lane does not
+    /// wait for locks. The commit must be submitted again to a bulk lane.
     Busy,
 }
 
@@ -182,7 +184,8 @@ impl Batcher {
         }
     }
 
-    /// Whether a lane's task has ended. While a `Batcher` exists, only a panic can cause that.
+    /// Whether one of the tasks that run the reads and commits has ended. While a `Batcher` exists, only a
+    /// panic can end such a task.
     pub(crate) fn has_failed(&self) -> bool {
         self.express.is_closed() || self.bulk.iter().any(mpsc::Sender::is_closed)
     }
@@ -224,8 +227,8 @@ impl Batcher {
         query: RowQuery,
         cost: Cost,
     ) -> Result<RowSet, StoreFailure> {
-        // Only queries for ingesting versions ask for records. Other queries serve peers, and bypass
-        // the lanes so that they never wait for a commit.
+        // A query that asks for records is for ingesting versions. Any other query serves a peer, and goes
+        // directly to the store so that it never waits behind a commit.
         let is_express = cost == Cost::Bounded
             && !query.records.is_empty()
             && query.bodies.is_empty()
@@ -245,9 +248,8 @@ impl Batcher {
         submit(&self.express, command).await
     }
 
-    /// Commits a batch of a space that was opened under `lease`. Fails with
-    /// [`StoreFailure::NotOwner`] if the lease has ended, and with [`StoreFailure::Unavailable`]
-    /// while it is paused.
+    /// Commits a batch of a space that was opened under `lease`. Fails with [`StoreFailure::NotOwner`] if
+    /// the lease has ended, and with [`StoreFailure::Unavailable`] while the lease is paused.
     pub(crate) async fn commit(
         &self,
         lease: Lease,
@@ -289,7 +291,8 @@ async fn submit<T>(
     command: impl FnOnce(Reply<T>) -> Command,
 ) -> Result<T, StoreFailure> {
     let (reply, outcome) = oneshot::channel();
-    // A lane that has died drops the reply.
+    // Ignore a failed send. If the lane's task has ended, `reply` is dropped, and the next line reports the
+    // failure.
     let _ = lane.send(command(reply)).await;
     outcome.await.unwrap_or(Err(StoreFailure::NotOwner))
 }
@@ -304,8 +307,8 @@ enum LaneKind {
 
 /// A task that runs queued commands, one group at a time.
 ///
-/// A reply that cannot be delivered is dropped. Its space has closed, and reloads its state when it
-/// reopens.
+/// The task ignores a failure to deliver a reply. Such a failure means that the requesting space has
+/// closed, and the space reloads its state when it reopens.
 struct Lane {
     kind: LaneKind,
     store: Arc<Store>,
@@ -435,8 +438,9 @@ impl Lane {
         catch_panic(commit.instrument(span)).await
     }
 
-    /// Sends each commit its outcome, and schedules a flush of its space. The flush is scheduled here
-    /// because the space may have closed in the meantime.
+    /// Replies to each commit with its outcome, and schedules a flush of the commit's space. The space's
+    /// own task cannot be relied on to schedule the flush, because the space may have closed in the
+    /// meantime.
     fn finish(
         &self,
         group: Vec<Commit>,
@@ -470,7 +474,8 @@ async fn catch_panic<T>(operation: impl Future<Output = StoreResult<T>>) -> Stor
     })
 }
 
-/// The bytes that a batch adds to the flush backlog.
+/// Returns the bytes of a batch that must later be flushed to the bucket. Inserted versions that are
+/// already in the bucket do not count.
 fn backlog_bytes(batch: &Batch) -> u64 {
     let inserted = batch.inserts.iter();
     let inserted = inserted.filter(|row| !batch.in_bucket.contains(&row.id));

@@ -11,7 +11,8 @@ use engine::EngineConfig;
 pub struct WorkerConfig {
     /// Identifies the worker to the operator, for example a pod name. Need not be unique.
     pub name: String,
-    /// The `host:port` at which other processes reach the worker's link, if they can.
+    /// The `host:port` at which other processes connect to this worker with the link protocol. `None` if
+    /// other processes cannot connect to the worker.
     pub link_address: Option<String>,
     /// Threads in the CPU pool, at least 1.
     pub verify_threads: usize,
@@ -23,8 +24,8 @@ pub struct WorkerConfig {
     pub file_memory: usize,
     /// Capacity of the small-file cache, in bytes.
     pub file_cache_bytes: usize,
-    /// How long a joining peer waits for memory before it is told to redial. Must be shorter than
-    /// the front-end's admission timeout.
+    /// How long a joining peer waits for memory to open its space before the peer is told to redial. Must
+    /// be shorter than the time for which a front-end waits for the worker to admit a peer.
     pub memory_wait_timeout: Duration,
     /// The time for which a shard's lease is valid. Leases are renewed after each third of this time.
     pub lease: Duration,
@@ -71,9 +72,9 @@ impl WorkerConfig {
         wait.saturating_add(Duration::from_secs(60))
     }
 
-    /// The most bytes of memory that one space may need; a larger space is not opened. Uploads are
-    /// refused well below this size, so only an import or a lowered `space_memory` leads to such a
-    /// space.
+    /// Returns the most bytes of memory that one space may need. A larger space is not opened. Peers'
+    /// writes are refused well below this size, so a space can exceed it only after an import or after
+    /// `space_memory` was lowered.
     pub fn max_space_bytes(&self) -> usize {
         (self.space_memory.max(32 << 20) / 2).saturating_mul(3)
     }

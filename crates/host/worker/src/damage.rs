@@ -19,7 +19,7 @@ pub(crate) enum Damage {
     /// A stored file could not be read from the bucket, or a peer asks for a file that may have
     /// reappeared there.
     File(FileId),
-    /// A file was found missing or damaged a while ago, and is due for a second check.
+    /// An earlier check found the file missing or damaged, and the second check of the file is now due.
     LostFile(FileId),
 }
 

@@ -25,8 +25,8 @@ impl Row {
         T::from_column(self, index)
     }
 
-    /// Decodes a value of `collections.name`. Invalid UTF-8 yields a wrong name, like any other damage
-    /// to a name, and the checksums of the collection's versions reveal that.
+    /// Decodes a value of `collections.name`. Invalid UTF-8 is not an error here, and yields a wrong name.
+    /// The damage is detected later, because the checksum of each version covers its collection's name.
     pub(crate) fn collection_name(&self, index: usize) -> StoreResult<String> {
         let bytes = match self {
             Row::Postgres(row) => row.try_get_unchecked(index),
@@ -41,14 +41,16 @@ impl Row {
         codec::sums(self.get(index)?, self.get(index + 1)?, self.get(index + 2)?)
     }
 
-    /// Decodes the first column as a position in a list of `len` rows.
+    /// Decodes the first column as a 0-based index into the list of `len` requests that the statement was
+    /// given. Fails if the index is out of range.
     pub(crate) fn position(&self, len: usize) -> StoreResult<usize> {
         let position = usize::try_from(self.integer(0)?).ok();
         let position = position.filter(|position| *position < len);
         position.ok_or_else(|| corrupt("a query returned a row that was not requested"))
     }
 
-    /// The element of `list` at the position in the first column.
+    /// Returns the element of `list` that this row answers. The row's first column holds that element's
+    /// index.
     pub(crate) fn requested<'a, T>(&self, list: &'a [T]) -> StoreResult<&'a T> {
         Ok(&list[self.position(list.len())?])
     }
@@ -205,7 +207,8 @@ pub(crate) fn required<T>(row: Option<T>) -> StoreResult<T> {
     row.ok_or_else(|| driver_error(&sqlx::Error::RowNotFound))
 }
 
-/// Groups rows by their 0-based position among `count` requests, and sorts each group by `key`.
+/// Splits `rows` into `count` groups, one for each request, and sorts each group by `key`. Each row comes
+/// paired with the 0-based index of the request that it answers.
 pub(crate) fn group_by_position<T, K: Ord>(
     rows: impl Iterator<Item = StoreResult<(i64, T)>>,
     count: usize,

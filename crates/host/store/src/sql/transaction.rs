@@ -13,8 +13,9 @@ use super::row::{self, FromRow, Row};
 use crate::error::StoreResult;
 use crate::model::{Lease, Shard};
 
-/// An open transaction. End it explicitly unless an error occurred: dropping it rolls it back, but
-/// costs a Postgres connection. The locking methods are available through `Deref`.
+/// An open transaction. Commit it or roll it back explicitly, unless an error occurred. Dropping the
+/// transaction also rolls it back, but on Postgres the connection is then lost. The methods that take locks
+/// are available through `Deref`.
 pub(super) struct Transaction<'a> {
     inner: Box<dyn BackendTransaction + 'a>,
     shards: u32,
@@ -59,7 +60,8 @@ impl<'a> Transaction<'a> {
         row::required(self.fetch_optional(sql, params).await?)
     }
 
-    /// Runs a list statement and returns its rows. If the list is empty, the database is not called.
+    /// Runs a statement that takes a list of input rows, and returns the result rows. If the input list is
+    /// empty, the database is not called.
     pub(super) async fn fetch_rows(
         &mut self,
         statement: &ListStatement<'_>,

@@ -15,8 +15,9 @@ use crate::sql::backend::{Coordinator, ReleaseKind};
 use crate::sql::dialect::Sql;
 use crate::sql::param::Params;
 
-// `clock_timestamp()` is rewritten to milliseconds since 1970, the unit of `expires_at`. Renewals
-// round it up to a multiple of `expiry_step`, and SQLite does not write a row that is unchanged.
+// In these statements, `clock_timestamp()` is rewritten to milliseconds since 1970, the unit of
+// `expires_at`. A renewal rounds `expires_at` up to a multiple of `expiry_step`. A renewal within the same
+// step therefore leaves the row unchanged, and SQLite does not write an unchanged row to the disk.
 
 const IS_LIVE: &str = "SELECT 1 FROM workers WHERE id = $1 AND expires_at > clock_timestamp()";
 
@@ -42,7 +43,8 @@ const RELEASE: &str =
     WHERE shard = $1 AND holder = $2 AND term = $3";
 
 impl SqliteBackend {
-    /// Renews a lease for `ttl`. Returns whether the lease was current.
+    /// Renews a lease for `ttl`. Returns false, and renews nothing, if the lease was released or taken
+    /// over.
     async fn renew(
         &self,
         executor: impl SqliteExecutor<'_>,

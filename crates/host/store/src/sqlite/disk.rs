@@ -1,8 +1,9 @@
 //! Returns freed pages to the disk, erases deleted contents, and keeps a reserve of free space.
 //!
-//! The writer overwrites what it deletes. Bulk deletions leave whole pages as they are, so that they
-//! need little room in the WAL, and the vacuum then overwrites or truncates those pages. Earlier copies
-//! stay in the database file and the WAL until the next checkpoint.
+//! The regular write connection overwrites the data that it deletes. Bulk deletions do not overwrite the
+//! pages that they free, so that they need little room in the WAL. The vacuum later overwrites or truncates
+//! those pages. Earlier copies of a page stay in the database file and the WAL until the next WAL
+//! checkpoint.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -20,12 +21,12 @@ const PAGE_BYTES: u64 = 4_096;
 /// WAL for each page that it frees, so steps shrink as the disk fills.
 const VACUUM_PAGES: std::ops::RangeInclusive<u64> = 16..=2_048;
 
-/// How long a checkpoint waits for readers. Writers are blocked during that wait, so the checkpoint gives
-/// up early and is tried again later.
+/// How long a WAL checkpoint waits for readers. Writers are blocked during that wait, so the checkpoint
+/// gives up early and is tried again later.
 const CHECKPOINT_WAIT: Duration = Duration::from_millis(100);
 
-/// How often the WAL of an idle host is checkpointed. The leases and heartbeats of an idle host delete
-/// nothing, so there is nothing to erase sooner.
+/// How often the WAL of an idle host is checkpointed. The interval can be long, because an idle host writes
+/// only leases and heartbeats, and so has no deleted contents to erase.
 const IDLE_INTERVAL: Duration = Duration::from_secs(3_600);
 
 /// The state that determines when deleted contents must next be erased and their pages returned to the
@@ -33,14 +34,15 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(3_600);
 #[derive(Debug)]
 pub(super) struct DiskState {
     wal: std::path::PathBuf,
-    /// Whether a transaction may have deleted something since the last complete reclaim.
+    /// Whether a transaction may have deleted something since free pages were last vacuumed and the WAL was
+    /// emptied.
     has_changes: AtomicBool,
     reclaimed_at: Mutex<Instant>,
 }
 
 impl DiskState {
-    /// Creates a state in which a reclaim is due, because the previous process may have crashed before
-    /// its last reclaim.
+    /// Creates a state in which the vacuum and the WAL checkpoint are already due. The previous process may
+    /// have crashed before it erased the contents that it had deleted.
     pub(super) fn new(folder: &std::path::Path) -> DiskState {
         DiskState {
             wal: folder.join(format!("{}-wal", super::DATABASE_FILE)),
@@ -50,7 +52,7 @@ impl DiskState {
     }
 
     /// Records that a transaction may delete something. Call this method while holding the writer
-    /// connection, so that a concurrent reclaim cannot miss the change.
+    /// connection. Otherwise a concurrent vacuum could clear the record before the transaction has run.
     pub(super) fn record_change(&self) {
         self.has_changes.store(true, Ordering::Relaxed);
     }
@@ -69,7 +71,8 @@ impl SqliteBackend {
 
     /// See [`Backend::has_room`](crate::sql::backend::Backend::has_room).
     pub(super) async fn has_room_after_reclaim(&self, bytes: u64) -> bool {
-        // Rows and indexes take more than their contents, in the WAL and again in the database file.
+        // Require four times `bytes`. Rows and their indexes take more space than their contents, and they
+        // are written both to the WAL and to the database file.
         let needed = bytes.saturating_mul(4);
         if self.room() > needed {
             return true;
@@ -79,8 +82,9 @@ impl SqliteBackend {
         self.room() > needed
     }
 
-    /// Empties the WAL if it has grown into the disk's reserve. Call this method before any write:
-    /// SQLite's automatic checkpoint comes too late for a small volume, and needs free space itself.
+    /// Empties the WAL if it has grown into the space that must stay free on the disk. Call this method
+    /// before any write. SQLite's automatic checkpoint comes too late for a small volume, and needs free
+    /// space itself.
     pub(super) async fn protect_reserve(&self) {
         self.has_room_after_reclaim(0).await;
     }
@@ -121,7 +125,7 @@ impl SqliteBackend {
             .fetch_optional(&mut *writer)
             .await
             .map_err(store_error)?;
-        // A reader of an older snapshot prevents the checkpoint.
+        // The WAL may not be empty, because a reader of an older database snapshot prevents the checkpoint.
         let is_checkpointed = !self.disk.wal.metadata().is_ok_and(|wal| wal.len() > 0);
         let has_more = free_pages.is_some_and(|pages| pages > 0);
         if is_checkpointed && !has_more {

@@ -1,4 +1,5 @@
-//! Runs list statements on SQLite. The statements of one `write` take one call to the connection's thread.
+//! Runs list statements, which take a list of input rows, on SQLite. `write` sends all of its statements to
+//! the connection's thread in a single call.
 
 use std::fmt::Write;
 
@@ -44,8 +45,9 @@ pub(super) async fn write(
 /// Returns the statement's text with `$rows` expanded. `parameters` counts the parameters of the
 /// preceding statements. This statement's parameters are numbered after them, and added to the count.
 ///
-/// With arrays, the first parameter is the JSON array. A string takes two of its elements: its 1-based
-/// offset in the second parameter, and its length.
+/// With `Binding::Arrays`, the statement has two parameters: a JSON array with one array per input row, and
+/// a blob with all text and byte values concatenated. Each such value takes two elements of its row's
+/// array: its 1-based offset in the blob, and its length.
 pub(super) fn text(
     statement: &ListStatement<'_>,
     binding: Binding,

@@ -60,8 +60,8 @@ const RECLAIM_TIMEOUT_AT_CLOSE: Duration = Duration::from_secs(2);
 struct SqliteBackend {
     /// The pool with the single connection that writes.
     writer: SqlitePool,
-    /// A single connection that does not check foreign keys, for deleting versions. `records` has
-    /// no index on its versions, so each check would scan that table.
+    /// A single connection that does not check foreign keys, for deleting versions. The `records` table has
+    /// no index on the columns that refer to versions, so each foreign key check would scan that table.
     unchecked_writer: SqlitePool,
     readers: SqlitePool,
     /// The data folder's lock. `None` in a [`SqliteReader`].
@@ -85,12 +85,12 @@ impl Backend for SqliteBackend {
         &self.detector
     }
 
-    /// There is no server that could be unreachable, so no time limit applies.
+    /// Runs `body` without a time limit, because SQLite has no server that could be unreachable.
     fn supervise<'a>(&'a self, _: Operation, body: Next<'a>) -> Next<'a> {
         body
     }
 
-    /// A commit becomes visible only after it is synced.
+    /// Does nothing, because SQLite syncs a commit to the disk before the commit becomes visible.
     async fn confirm_durable(&self) -> StoreResult<()> {
         Ok(())
     }
@@ -199,7 +199,7 @@ impl Backend for SqliteBackend {
         self.readers.close().await;
         self.unchecked_writer.close().await;
         self.writer.close().await;
-        // Release the folder now, even if handles to the store remain.
+        // Release the data folder's lock now, even if handles to the store remain.
         if let Some(Err(error)) = self.lock.as_ref().map(File::unlock) {
             tracing::warn!(%error, "cannot unlock the data folder; the lock is released when the process exits");
         }

@@ -31,7 +31,7 @@ pub const DATABASE_FILE: &str = "holdfast.sqlite";
 
 /// The number of read connections.
 const READERS: u32 = 8;
-/// Statements each connection keeps prepared. The store has about 150.
+/// The number of prepared statements that each connection caches. The store has about 150 statements.
 const PREPARED_STATEMENTS: usize = 256;
 /// The number of result rows that a read connection buffers. The buffer is small because one row can be a
 /// version of 15 MiB.
@@ -40,10 +40,11 @@ pub(super) const ROWS_READ_AHEAD: usize = 16;
 /// splitting a run reads many of them. With a small buffer, the connection's thread and the caller would
 /// wake each other for every row.
 const WRITER_ROWS_READ_AHEAD: usize = 2 * MAX_RUN_ITEMS;
-/// The writer's page cache. A negative value is in KiB.
+/// The size of the writer connection's page cache: 16 MiB. SQLite reads a negative value as KiB.
 const WRITER_CACHE: &str = "-16384";
-/// The WAL size that triggers a checkpoint, in pages: 32 MiB. Ids are spread over the whole index,
-/// so a longer interval merges more writes to the same page.
+/// The WAL size that triggers a checkpoint, in pages (32 MiB). The size is large because inserts of ids
+/// touch pages all over the index. With fewer checkpoints, more writes to the same page are merged into
+/// one.
 const WAL_CHECKPOINT_PAGES: &str = "8192";
 /// The size to which the WAL is truncated after a checkpoint: 64 MiB.
 const WAL_SIZE_LIMIT: &str = "67108864";
@@ -63,7 +64,7 @@ pub enum OpenError {
     /// SQLite did not apply a setting that durability depends on.
     #[error("the SQLite setting {setting} must be {expected}, but is {found}")]
     Setting {
-        /// The pragma.
+        /// The name of the SQLite pragma.
         setting: &'static str,
         /// The acceptable values.
         expected: &'static str,
@@ -82,9 +83,10 @@ impl Store {
         Box::pin(async move { SqliteBackend::open(folder).await.map(Store::new) })
     }
 
-    /// Like [`Store::open_sqlite`], but the expiry of renewed leases and reports is rounded up to the
-    /// next full ten minutes. Most renewals then write nothing to the disk. Use this only in a process
-    /// with one worker, whose leases are already exclusive through the folder's lock.
+    /// Like [`Store::open_sqlite`], but rounds the expiry times of renewed leases and process reports up to
+    /// the next full ten minutes. Most renewals then write nothing to the disk. Use this function only in a
+    /// process with one worker. The late expiry is harmless there, because the data folder's lock already
+    /// keeps other workers out.
     pub fn open_sqlite_quiet(folder: &Path) -> BoxFuture<'_, Result<Store, OpenError>> {
         Box::pin(async move {
             let mut backend = SqliteBackend::open(folder).await?;
@@ -97,8 +99,9 @@ impl Store {
 impl SqliteBackend {
     pub(super) async fn open(folder: &Path) -> Result<SqliteBackend, OpenError> {
         let lock = lock_folder(folder)?;
-        // SQLite would create the file world-readable, and the root of a volume is often
-        // world-readable too. If this fails for a reason that matters, connecting reports it.
+        // Create the database file here with restricted permissions. SQLite would create it world-readable,
+        // and the root of a volume is often world-readable too. An error is ignored, because connecting
+        // reports any problem that matters.
         let _ = File::options()
             .write(true)
             .create_new(true)
@@ -113,16 +116,18 @@ impl SqliteBackend {
             .busy_timeout(BUSY_TIMEOUT)
             .statement_cache_capacity(PREPARED_STATEMENTS)
             .row_buffer_size(ROWS_READ_AHEAD)
-            // A checkpoint on a busy disk is slow but harmless, and the metrics time every operation.
+            // Do not log slow statements. A WAL checkpoint on a busy disk is slow but harmless, and the
+            // metrics already time every operation.
             .disable_statement_logging()
             .pragma("wal_autocheckpoint", WAL_CHECKPOINT_PAGES)
             .pragma("journal_size_limit", WAL_SIZE_LIMIT)
-            // A container may have no writable temporary directory.
+            // Keep temporary data in memory, because a container may have no writable temporary directory.
             .pragma("temp_store", "MEMORY")
             // On macOS, flushing a file does not flush the drive's cache unless this pragma is set.
             .pragma("fullfsync", "1");
-        // Connect once directly, because the pools would retry a failure until they time out.
-        // `auto_vacuum` can be chosen only for an empty file, and setting it later would write.
+        // Connect once without a pool, because the pools would retry a failure until they time out. Set
+        // `auto_vacuum` only for a new file: the mode can be chosen only while the file is empty, and
+        // setting the pragma on an existing file would cause a write.
         let is_new = !folder
             .join(DATABASE_FILE)
             .metadata()
@@ -221,15 +226,17 @@ enum ForeignKeys {
     Unchecked,
 }
 
-/// Options for a pool whose connections never expire and are checked when they are opened.
+/// Returns the options for a pool whose connections never expire. The pool checks each new connection's
+/// durability and foreign key settings.
 fn pool(connections: u32, foreign_keys: ForeignKeys) -> SqlitePoolOptions {
     SqlitePoolOptions::new()
         .max_connections(connections)
         .idle_timeout(None)
         .max_lifetime(None)
-        // Every write waits for the one writer, so a slow disk would log a warning for each.
+        // Never warn about a slow wait for a connection. All writes queue for the single writer connection,
+        // so on a slow disk each write would log a warning.
         .acquire_slow_threshold(Duration::MAX)
-        // A connection to a file cannot go stale.
+        // Do not test a connection before using it, because a connection to a local file cannot go stale.
         .test_before_acquire(false)
         // On a full or failing disk, SQLite rolls a transaction back by itself. sqlx still
         // considers it open and could never begin another, so discard the connection.
@@ -245,7 +252,8 @@ fn pool(connections: u32, foreign_keys: ForeignKeys) -> SqlitePoolOptions {
         })
 }
 
-/// Reads back the settings that durability depends on.
+/// Checks that the connection really uses the settings that durability depends on, and that it enforces
+/// foreign keys as `foreign_keys` requires.
 async fn check_settings(
     connection: &mut SqliteConnection,
     foreign_keys: ForeignKeys,

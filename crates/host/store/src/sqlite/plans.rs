@@ -48,9 +48,9 @@ fn is_unbounded(step: &str) -> bool {
         "SCAN selected",
         "SCAN filled",
         "SCAN one",
-        // Limited by a parameter.
+        // A parameter limits the number of rows in this scan.
         "SCAN counted",
-        // Read from the start, and normally empty.
+        // These scans read from the start of a table or index that is normally empty.
         "SCAN queued",
         "INDEX spaces_unclaimed",
     ];
@@ -234,11 +234,13 @@ async fn statements_read_only_the_requested_rows() {
             "{sql:?}"
         );
     }
-    // This scans only the requested versions, to add up their sizes.
+    // The one scan in `VERSIONS` is allowed, because it reads only the requested versions to add up their
+    // sizes.
     let mut steps = unbounded_steps(&backend.writer, read::VERSIONS).await;
     steps.retain(|step| !step.starts_with("SCAN (subquery") && step != "SCAN measured");
     assert_eq!(steps, [""; 0]);
-    // This sorts only the subscriptions that host one space, to lock them in order.
+    // The sort in `POSTPONE_BY_SPACE` is allowed, because it covers only the subscriptions that host one
+    // space. The statement sorts them to lock them in order.
     let steps = unbounded_steps(&backend.writer, reviews::POSTPONE_BY_SPACE).await;
     assert_eq!(steps, ["USE TEMP B-TREE FOR ORDER BY"]);
     let steps = unbounded_steps(&backend.unchecked_writer, prune::REMOVE_VERSIONS).await;

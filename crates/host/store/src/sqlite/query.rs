@@ -1,4 +1,4 @@
-//! Runs the shared code's statements on SQLite.
+//! Runs on SQLite the statements that the `sql` module defines for both databases.
 
 use sqlx::query::Query;
 use sqlx::sqlite::SqliteArguments;
@@ -35,7 +35,8 @@ pub(super) async fn execute(
     Ok(result.map_err(store_error)?.rows_affected())
 }
 
-/// Runs `sql` once for each index of the array parameters.
+/// Runs `sql` once for each element of the array parameters. The nth execution binds the nth element of
+/// each array. Returns the total number of affected rows.
 pub(super) async fn execute_batch(
     connection: &mut SqliteConnection,
     sql: Sql,

@@ -52,10 +52,10 @@ pub(super) const ITEMS: &str =
     CROSS JOIN requested
     WHERE s.id = ?1";
 
-/// Selects, in a single row, the requested versions that fit into `?3` bytes, and the first version even
-/// if it does not fit. The first column lists [`LAYOUT_FIELDS`] numbers for each version: its position,
-/// `body_bytes`, and the lengths of its values in the other columns, or -1 for NULL. Those columns
-/// concatenate the values in the same order.
+/// Selects the requested versions that fit into `?3` bytes, and the first version even if it does not fit.
+/// The result is a single row. Each column after the first concatenates one field of all those versions.
+/// The first column says how to split the other columns, with [`LAYOUT_FIELDS`] numbers for each version:
+/// its position in the request, its `body_bytes`, and its length in each other column (-1 for NULL).
 pub(super) const VERSIONS: &str =
     "SELECT group_concat(concat_ws(',', measured.position, v.body_bytes,
             ifnull(octet_length(c.name), -1), length(v.key), length(v.envelope),
@@ -136,7 +136,8 @@ pub(super) async fn items(
     group_by_position(items, spans.len(), |item| *item)
 }
 
-/// The position of a request, and a comma-separated list unless the result is empty.
+/// One result row: the index of the request that it answers, and the results as a comma-separated list. The
+/// list is `None` if the request has no results.
 type ListRow = (i64, Option<String>);
 
 /// Parses every list element and pairs it with its row's position.
@@ -218,7 +219,8 @@ pub(super) async fn versions(
     Ok(versions.into_iter().map(|(_, version)| version).collect())
 }
 
-/// The unflushed versions that fit into `max_bytes`, and always the first, each with its number.
+/// Returns a space's unflushed versions in commit order, each with its row number. The result has as many
+/// versions as fit into `max_bytes`, but always includes the first version.
 pub(super) async fn unflushed_versions(
     readers: &SqlitePool,
     space: &ContentId,

@@ -39,8 +39,8 @@ const ALL_VERSIONS: &str = "SELECT v.id, c.name, v.key, v.envelope, n.bytes, v.b
 /// A read-only view of a data folder. It takes no lock or lease, so a host may run or start on the
 /// same folder.
 ///
-/// All reads see the snapshot of the first one. Do not keep it open for long, because the host
-/// cannot truncate its WAL in the meantime.
+/// All reads see the database as it was at the first read. Do not keep the reader open for long, because
+/// the host cannot truncate its WAL in the meantime.
 pub struct SqliteReader {
     /// A single connection, in a transaction that is never committed.
     pool: SqlitePool,
@@ -61,7 +61,8 @@ impl SqliteReader {
         }
         let options = SqliteConnectOptions::new()
             .filename(file)
-            // A read-only connection would create the WAL files and leave them behind.
+            // Open read-only only if the WAL already exists. Otherwise a read-only connection would create
+            // the WAL files and leave them behind.
             .read_only(folder.join(format!("{DATABASE_FILE}-wal")).exists())
             .pragma("temp_store", "MEMORY")
             .busy_timeout(BUSY_TIMEOUT)

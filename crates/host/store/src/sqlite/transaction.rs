@@ -30,7 +30,8 @@ macro_rules! select_spaces {
 
 pub(super) const SPACES: &str = select_spaces!();
 
-/// Selects [`SPACES`]. Then increments and returns the shard's write count, if the lease is current.
+/// Two statements that begin a commit. The first is [`SPACES`]. The second increments and returns the write
+/// count of the shard `$2`, but only if the holder `$3` still has the shard's lease with the term `$4`.
 pub(super) const BEGIN_COMMIT: &str = concat!(
     select_spaces!(),
     "; INSERT INTO shard_writes (shard, writes)
@@ -47,7 +48,8 @@ pub(super) async fn begin(writer: &SqlitePool) -> StoreResult<Transaction<'stati
         .map_err(store_error)
 }
 
-/// Increments the shard's write count and commits, unless the database was rolled back.
+/// Increments the shard's write count and commits. Fails without committing if the count shows that the
+/// database has lost transactions that were committed earlier.
 pub(super) async fn commit_counted(
     mut transaction: Transaction<'_, Sqlite>,
     detector: &RollbackDetector,
@@ -78,16 +80,20 @@ async fn commit_with_count(
 pub(super) struct SqliteTransaction<'a> {
     inner: Transaction<'static, Sqlite>,
     detector: &'a RollbackDetector,
-    /// The rows of the fence's spaces, if they were read together with the lease.
+    /// The rows of the spaces that the transaction writes, if `begin` already read them when it checked the
+    /// lease.
     fenced_spaces: Option<Vec<Row>>,
-    /// The shard's write count, if it was incremented together with the lease.
+    /// The shard's new write count, if `begin` already incremented it when it checked the lease.
     writes: Option<i64>,
-    /// The regular writer, reserved while `inner` runs on the unchecked one.
+    /// The regular writer connection. It is held unused while `inner` runs on the connection without
+    /// foreign key checks, so that no other write runs at the same time.
     _idle_writer: Option<PoolConnection<Sqlite>>,
 }
 
 impl<'a> SqliteTransaction<'a> {
-    /// Begins a transaction during which the fence's leases stay current.
+    /// Begins a write transaction. Fails with `StoreError::Fenced` unless all leases in `fence` are
+    /// current. The leases then stay current until the transaction ends, because SQLite runs one writer at
+    /// a time.
     pub(super) async fn begin(
         backend: &'a SqliteBackend,
         kind: TransactionKind,

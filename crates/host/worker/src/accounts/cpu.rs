@@ -9,8 +9,8 @@ use engine::Millis;
 
 use crate::scheduling::PayerId;
 
-/// Recorded usage is halved once per period. The total of a steady consumer therefore stays below
-/// what it uses in two periods.
+/// Recorded CPU time is halved once per period of this length. The recorded total of a steady consumer
+/// therefore stays below the CPU time that the consumer uses in two periods.
 const DECAY_PERIOD: Millis = 1_000;
 
 /// Whom CPU time is charged to: a space's payer, or the client address of peers that are not members.

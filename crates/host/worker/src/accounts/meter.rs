@@ -13,12 +13,12 @@ use super::{Membership, SpaceAccount, Urgency};
 /// request's reads from the bucket.
 const FILE_REQUEST_BYTES: u64 = 10_000;
 
-/// How long a slowed file request waits for the minimum rate to admit its first part. It must be
-/// below the 20 s after which the engine ends a reply.
+/// How long a file request that exceeds the payer's allowance waits for the minimum rate to admit the first
+/// part. The timeout must be below the 20 s after which the engine ends a reply.
 const FIRST_PART_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// The timeout for file data that must not queue for the minimum rate. It is not zero, so that other
-/// work that the rate admits at once can pass first.
+/// How long file data waits for the minimum rate when it is not allowed to queue for long. The timeout is
+/// not zero, because the data may be queued briefly behind other work that the rate admits at once.
 const SHORT_WAIT_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// Whether a metered peer is still connected, and whether it is a member of the space.
@@ -70,7 +70,7 @@ impl PeerMeter {
             .send_if_modified(|old| std::mem::replace(old, new) != new);
     }
 
-    /// Ends all waits, because the peer has disconnected.
+    /// Marks the peer as disconnected, which ends all of the peer's waits for the minimum rate.
     pub(crate) fn close(&self) {
         self.state.send_replace(PeerState::Disconnected);
     }
@@ -90,8 +90,8 @@ impl PeerMeter {
         !self.try_charge(0)
     }
 
-    /// Charges a message of `bytes` to the peer's credit, or else to the allowance. Returns false if
-    /// neither covers the message.
+    /// Charges a message of `bytes` to the peer's prepaid bytes, or else to a payer's allowance. Returns
+    /// false if neither covers the message.
     pub(crate) fn try_send(&self, bytes: u64) -> bool {
         let spend = |credit: u64| credit.checked_sub(bytes);
         let credit = self
@@ -100,13 +100,13 @@ impl PeerMeter {
         credit.is_ok() || self.try_charge(bytes)
     }
 
-    /// The bytes that are paid for and not sent yet.
+    /// Returns the bytes that were charged in advance for this peer and have not been sent yet.
     pub(crate) fn credit(&self) -> u64 {
         self.credit.load(Ordering::Relaxed)
     }
 
-    /// Waits until the minimum rate admits `bytes`, and adds them to the peer's credit. Returns false
-    /// if the peer disconnected meanwhile.
+    /// Waits until the minimum rate admits `bytes`, and adds them to the peer's prepaid bytes. Returns
+    /// false if the peer disconnected meanwhile.
     pub(crate) async fn pay(&self, bytes: u64, urgency: Urgency) -> bool {
         let is_paid = self.wait(bytes, urgency).await;
         self.credit.fetch_add(bytes, Ordering::Relaxed);
@@ -130,8 +130,9 @@ impl PeerMeter {
         is_paid
     }
 
-    /// Returns whether a file download may continue with its next part, which takes `bytes` to send.
-    /// If the peer is slowed, the part is paid for first.
+    /// Returns whether a file download may continue with its next part, which takes `bytes` to send. If the
+    /// allowance is used up, the download may continue only if the minimum rate admits the part almost at
+    /// once. The part is then charged in advance.
     pub(crate) async fn continue_file(&self, bytes: u64) -> bool {
         !self.is_slowed()
             || timeout(SHORT_WAIT_TIMEOUT, self.pay(bytes, Urgency::Bulk)).await == Ok(true)

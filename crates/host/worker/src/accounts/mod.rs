@@ -43,7 +43,8 @@ pub(crate) use usage::UsageThreshold;
 /// How often usage is written to the database. Other workers learn of the usage from there.
 const RECORD_INTERVAL: Duration = Duration::from_secs(5);
 
-/// A worker reports this many payers with the most memory, and as many more with the most sockets.
+/// The size of each of the two groups of payers that a worker reports: the payers that use the most memory,
+/// and, among the remaining payers, those with the most sockets.
 const REPORTED_PAYERS: usize = 20;
 
 /// The usage of all payers that have an open space on this worker.
@@ -100,7 +101,8 @@ impl Payer {
         })
     }
 
-    /// Charges `bytes` to the payer's minimum rate, which delays the payer's later slowed traffic.
+    /// Charges `bytes` to the payer's minimum rate. Later traffic of the payer that exceeds its allowances
+    /// waits longer as a result.
     fn charge_rate(&self, bytes: u64) {
         if let Some((_, allowances)) = &self.plan {
             let rate = allowances.minimum_rate(&self.usage.current());
@@ -110,7 +112,8 @@ impl Payer {
 }
 
 impl Accounts {
-    /// Creates the accounts. Each space adds its payer to `index` for as long as the space is open.
+    /// Creates the worker's resource accounting. Each space adds its payer to `index` for as long as the
+    /// space is open.
     pub(crate) fn new(
         store: Arc<Store>,
         policy: Option<SharedPolicy>,
@@ -131,7 +134,7 @@ impl Accounts {
         }
     }
 
-    /// The payer of each open space.
+    /// Returns the shared index that maps each open space to its payer.
     pub(crate) fn index(&self) -> PayerIndex {
         self.index.clone()
     }
@@ -185,8 +188,9 @@ impl Accounts {
         );
     }
 
-    /// Adds the payers' pending usage to the database, and forgets the payers without an open space.
-    /// Usage below `threshold` stays pending, unless its payer has no open space.
+    /// Writes to the database the usage that this worker has counted but not yet written, and forgets the
+    /// payers without an open space. A payer's usage is left for a later call if it is below `threshold`
+    /// and the payer still has an open space.
     pub(crate) async fn record_usage(&self, threshold: UsageThreshold) -> Result<(), StoreError> {
         let mut due = Vec::new();
         self.usage.lock().retain(|_, usage| {

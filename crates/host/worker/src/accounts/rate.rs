@@ -1,4 +1,4 @@
-//! The minimum rate that all of one payer's slowed traffic shares.
+//! The minimum rate: the speed that all of one payer's traffic beyond its allowances shares.
 //!
 //! Admitting bytes adds the time that they would take at the minimum rate to a *backlog*, which
 //! shrinks as time passes. Each [`Priority`] has a *burst*: its work may start while the backlog is
@@ -12,9 +12,9 @@ use parking_lot::Mutex;
 use tokio::sync::{MutexGuard, OwnedMutexGuard};
 use tokio::time::{Duration, Instant};
 
-/// The most bytes that are admitted in one turn at the head of a queue. This is enough for an encoded
-/// file chunk. It adds far less backlog than the difference between two bursts, so a turn cannot
-/// delay work of a higher priority.
+/// The most bytes that the minimum rate admits in one turn at the head of a queue. This is enough for an
+/// encoded file chunk. One turn adds far less to the backlog than the difference between the backlog limits
+/// of two priorities. A turn therefore cannot delay work of a higher priority.
 pub(super) const MAX_TURN_BYTES: u64 = 512 << 10;
 
 /// A write or a message of up to this many bytes is urgent.
@@ -42,15 +42,16 @@ impl Urgency {
     }
 }
 
-/// The priority of slowed traffic, as an index into [`BURST_MINUTES`]. A higher index is served
-/// first.
+/// The priority of traffic that waits for the minimum rate, as an index into [`BURST_MINUTES`]. A higher
+/// index is served first.
 #[derive(Clone, Copy)]
 pub(super) struct Priority(usize);
 
 impl Priority {
-    /// Ranks traffic: public traffic comes last, and otherwise urgent work comes before bulk work.
-    /// All non-public bulk work shares one priority. If some of it had a larger burst, the rest would
-    /// stall for as long as the difference between the bursts.
+    /// Returns the priority for traffic of this scope and urgency. Traffic of non-members in public spaces
+    /// comes last. Within that traffic, and within the rest, urgent work comes before bulk work. All
+    /// non-public bulk work shares one priority. If some of that work could start at a longer backlog, the
+    /// rest would stall until the extra backlog had cleared.
     pub(super) fn new(scope: Scope, urgency: Urgency) -> Priority {
         Priority(match (scope, urgency) {
             (Scope::Public, Urgency::Bulk) => 0,
@@ -110,7 +111,8 @@ impl MinimumRate {
         *caught_up_at = Instant::now().max(*caught_up_at) + added;
     }
 
-    /// Replaces the local backlog with `backlog`, the total of all workers.
+    /// Replaces this worker's backlog with `backlog`, the total of all workers. The backlog is the time
+    /// that the minimum rate needs to catch up with the traffic that it has admitted.
     pub(super) fn set_backlog(&self, backlog: Duration) {
         *self.caught_up_at.lock() = Instant::now() + backlog;
     }

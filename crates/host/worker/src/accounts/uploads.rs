@@ -16,13 +16,15 @@ const BYTES_PER_UNIT: usize = 1 << 10;
 pub(crate) struct UploadBudget {
     units: Arc<Semaphore>,
     total_units: u32,
-    /// Permits for the half of the budget that a payer's second and later parts may use.
+    /// Permits for the unreserved half of the budget. A part needs them if another part of the same payer
+    /// already holds the payer's `FirstPartSlot`.
     extra_units: Arc<Semaphore>,
     /// The number of waiting reservations.
     waiting: watch::Sender<usize>,
 }
 
-/// Lets one part of a payer at a time use the reserved half of the budget.
+/// A payer's slot in the upload budget. Half of that budget is reserved for the file parts that hold such a
+/// slot, and a slot admits one part at a time.
 #[derive(Clone, Debug)]
 pub(crate) struct FirstPartSlot(Arc<Semaphore>);
 
@@ -68,7 +70,8 @@ impl UploadBudget {
         }
     }
 
-    /// Waits for `bytes` of memory, capped at the whole budget.
+    /// Waits until `bytes` of memory are free, and reserves them. A request for more than the whole budget
+    /// reserves the whole budget. `first` is the slot of the payer whose file part needs the memory.
     pub(crate) async fn reserve(&self, bytes: usize, first: FirstPartSlot) -> Option<Reservation> {
         let units = u32::try_from(bytes.div_ceil(BYTES_PER_UNIT)).unwrap_or(u32::MAX);
         let units = units.min(self.total_units);

@@ -12,7 +12,8 @@ use super::FirstPartSlot;
 use super::rate::MinimumRate;
 use crate::scheduling::PayerId;
 
-/// The smallest pending traffic that is worth a database write, indexed by [`Traffic`].
+/// The smallest amount of unwritten traffic that is worth a database write, indexed by [`Traffic`]: bytes
+/// of egress, and then the number of bucket writes.
 const MIN_RECORDED_TRAFFIC: [u64; 2] = [256 << 10, 16];
 const MIN_RECORDED_MICROS: u64 = 100_000;
 const MIN_RECORDED_BACKLOG_MS: u64 = 5_000;
@@ -20,7 +21,7 @@ const MIN_RECORDED_BACKLOG_MS: u64 = 5_000;
 /// While a payer keeps hitting a limit, the hit is written to the database once in this many seconds.
 const HIT_INTERVAL_SECONDS: u64 = 60;
 
-/// How much pending usage a payer must have before it is written to the database.
+/// How much usage a payer must have accumulated in memory before the usage is written to the database.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum UsageThreshold {
     /// Only an amount that is worth a database write.
@@ -110,7 +111,8 @@ impl PayerUsage {
         self.usage.lock().pending.charge(traffic, scope, amount);
     }
 
-    /// Records slowed traffic that takes `millis` at the minimum rate.
+    /// Records traffic beyond the payer's allowances. `millis` is the time that the traffic would take at
+    /// the minimum rate.
     pub(super) fn charge_backlog(&self, millis: u64) {
         let pending = &mut self.usage.lock().pending;
         pending.backlog_ms += millis;
@@ -118,7 +120,7 @@ impl PayerUsage {
         self.rate.add_backlog(Duration::from_millis(millis));
     }
 
-    /// Records that one of the payer's own writes did not fit.
+    /// Records that one of the payer's own writes was refused for lack of storage.
     pub(super) fn record_refusal(&self) {
         self.usage.lock().pending.hits.refused_at = clock::unix_seconds();
     }
@@ -154,7 +156,8 @@ impl PayerUsage {
         (is_large || (includes_small && pending != RecentUsage::default())).then_some(pending)
     }
 
-    /// Records a successful write: `added` is no longer pending, and the database now holds `total`.
+    /// Records that the usage `added` was written to the database, so that it is not written again. `total`
+    /// is the payer's usage in the database after that write.
     pub(super) fn mark_recorded(&self, added: &RecentUsage, total: RecentUsage) {
         let Counters { recorded, pending } = &mut *self.usage.lock();
         let amounts = pending.traffic.as_flattened_mut().iter_mut();

@@ -25,16 +25,17 @@ use crate::scheduling::{CpuPool, FairSemaphore, Submitter, estimate_micros};
 
 /// Messages longer than this are parsed on the CPU pool instead of on the connection's task.
 const MAX_INLINE_BYTES: usize = 32 << 10;
-/// Messages longer than this are parsed on a thread of their own, which the operating system can
-/// preempt. On the CPU pool, one could occupy a thread for a second.
+/// Messages longer than this are parsed on a thread of their own, which the operating system can preempt.
+/// On the CPU pool, such a message could occupy one of the pool's threads for a second.
 const MAX_POOLED_BYTES: usize = 1 << 20;
 /// Maximum threads for messages over [`MAX_POOLED_BYTES`] (04 §7.2).
 const MAX_LARGE_PARSES: usize = 4;
 /// An ordinary message has at least this many bytes per JSON value, on average. A denser message
 /// needs a reservation for the excess memory that parsing it takes.
 const BYTES_PER_VALUE: usize = 8;
-/// The bytes of excess parsing memory that a connection may hold without a reservation, so that small
-/// messages never wait for another peer.
+/// A parsed message can take more memory than an ordinary message of its length. A connection may hold this
+/// many bytes of such excess memory without a reservation, so that small messages never wait for another
+/// peer.
 pub(crate) const UNRESERVED_BYTES: usize = 128 << 10;
 /// The minimum time between warnings about an unknown sync protocol version. Any peer can cause the
 /// warning.
@@ -91,8 +92,9 @@ impl Parser {
         }
     }
 
-    /// Parses one message. Stops waiting once `disconnected` is cancelled, because the front-end's
-    /// memory budget then no longer covers the message.
+    /// Parses one message, which may first have to wait for memory or a thread. The wait ends with an error
+    /// once `disconnected` is cancelled, because the front-end's memory budget no longer covers the message
+    /// of a disconnected peer.
     pub(crate) async fn parse(
         &self,
         from: Submitter,

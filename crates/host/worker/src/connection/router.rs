@@ -25,8 +25,8 @@ use crate::space::{self, AuthenticatedPeer, DisconnectCause, Input, RestoreOutco
 
 const COMMAND_QUEUE_CAPACITY: usize = 16;
 
-/// How long a read policy lookup waits for its turn. The timeout bounds the queue while the database
-/// hangs, and the front-end retries.
+/// How long a read policy lookup waits for its turn to query the database. The timeout keeps the queue of
+/// lookups from growing while the database hangs. The front-end retries a lookup that timed out.
 const LOOKUP_QUEUE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Lets the rest of the worker reach the tasks of spaces.
@@ -56,7 +56,7 @@ impl RouterHandle {
         restored.await.ok()
     }
 
-    /// Makes a space look for pending files, if it is open.
+    /// If the space is open, makes it look for files that it has yet to fetch.
     pub(crate) async fn rescan_files(&self, space: ContentId) {
         let _ = self.commands.send((space, Input::RescanFiles)).await;
     }
@@ -224,7 +224,8 @@ impl Router {
         }
     }
 
-    /// Sends without waiting for capacity on the link.
+    /// Sends a message to the front-end from a new task, so that the router does not wait for capacity on
+    /// the link.
     fn send(&self, message: ToFront) {
         let to_front = self.to_front.clone();
         tokio::spawn(async move { to_front.send(message).await });

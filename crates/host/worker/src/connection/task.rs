@@ -1,8 +1,9 @@
 //! The task of one connection: parses a peer's messages in order and forwards them to the space's
 //! task.
 //!
-//! The link window bounds the queue. While the space is busy no credit is returned, so the
-//! front-end stops reading the socket. The router never waits for a connection.
+//! The link's flow-control window limits how many messages are queued for a connection. While the space is
+//! busy, the worker returns no credit, so the front-end stops reading the socket. The router therefore
+//! never has to wait for a connection.
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -32,8 +33,8 @@ const QUEUE_CAPACITY: usize = link::INBOUND_WINDOW / 64;
 /// The router's handle to a connection's task.
 #[derive(Debug)]
 pub(super) struct Connection {
-    /// The queue to the connection's task. A tokio channel would keep 1.5 KB allocated even while
-    /// empty.
+    /// The queue to the connection's task. It is a `futures` channel, because a tokio channel would
+    /// keep 1.5 KB allocated even while empty.
     messages: queue::Sender<InboundMessage>,
     credit: Arc<PendingCredit>,
     _connected: DropGuard,
@@ -98,7 +99,8 @@ impl Connection {
         !result.is_err_and(|error| error.is_full())
     }
 
-    /// Reports a message that the front-end dropped for its size.
+    /// Tells the connection's task that the front-end dropped a message from the peer because it was too
+    /// large.
     pub(super) fn report_oversized(&mut self) {
         let _ = self.messages.try_send(InboundMessage::Oversized);
     }
@@ -129,7 +131,8 @@ impl Task {
     ) -> Result<(), Close> {
         let connection = self.connection;
         self.send(Input::Join(authenticated)).await?;
-        // Credit must keep flowing while a message waits: the engine may need it to make progress.
+        // Forward credit concurrently with messages. While a message waits for the engine, the engine may
+        // need credit to make progress.
         let result = tokio::select! {
             biased;
             () = self.space.closed() => Err(Close::InternalError),
@@ -164,8 +167,9 @@ impl Task {
                 span,
             })
         };
-        // The excess parsing memory of the messages that were forwarded since the last barrier, in
-        // bytes.
+        // The bytes of memory that the forwarded messages use beyond ordinary messages of the same length.
+        // The count restarts whenever the space confirms, by dropping a `Barrier`, that it has handled
+        // them.
         let mut excess = 0;
         while let Some(next) = inbound.next().await {
             let InboundMessage::Message(bytes) = next else {

@@ -1,8 +1,8 @@
 //! Tracks database outages for the log and `/ready`.
 //!
-//! A database can fail in part: a full disk rejects commits but serves reads and lease renewals.
-//! Failures are therefore tracked per kind of operation. Each one also schedules a write probe,
-//! which keeps the state current when an unready host gets no traffic.
+//! A database can fail in part: with a full disk, it rejects commits but serves reads and lease renewals.
+//! Failures are therefore tracked per kind of operation. Each failure also schedules a probe, which is a
+//! test write. Probes keep the outage state current while a host that is not ready gets no traffic.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,10 +17,11 @@ const RECOVERY_PERIOD: Duration = Duration::from_secs(1);
 /// Failures further apart than this do not count as consecutive. The engine retries a failed commit
 /// at least every 5 s.
 const MAX_FAILURE_GAP: Duration = Duration::from_secs(15);
-/// A failed operation that is not retried within this time no longer keeps an outage open.
+/// If a kind of operation has not failed again within this time, its last failure no longer prevents an
+/// outage from counting as over.
 const FAILURE_EXPIRY: Duration = Duration::from_secs(60);
-/// The timeout of a write probe. Together with the probe interval it must stay below
-/// [`MAX_FAILURE_GAP`], so that failed probes count as consecutive.
+/// The timeout of a probe, which is a test write to the database. The sum of this timeout and the interval
+/// between probes must stay below [`MAX_FAILURE_GAP`], so that failed probes count as consecutive.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The error of an operation that the worker stopped waiting for.
@@ -30,8 +31,8 @@ fn timed_out() -> StoreError {
     )
 }
 
-/// A kind of operation whose failures are tracked separately. A success clears the failures of its
-/// own kind and of all kinds that are ordered before it.
+/// A kind of operation whose failures are tracked separately. When an operation succeeds, the monitor
+/// clears the failures of that kind, and of every kind that compares as less than it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Operation {
     Store(OperationKind),
@@ -48,12 +49,14 @@ pub(crate) struct StoreMonitor {
 }
 
 impl StoreMonitor {
-    /// Creates a monitor. Its grace period is derived from `lease`, the duration of a shard's lease.
+    /// Creates a monitor. `lease` is the duration of a shard's lease. It determines how long operations
+    /// must keep failing before the host reports that it is not ready.
     pub(crate) fn new(lease: Duration) -> StoreMonitor {
         StoreMonitor {
             outage: Mutex::new(None),
             probe_due: AtomicBool::new(false),
-            // A lease that cannot be renewed is also paused after two thirds of its duration.
+            // Use two thirds, to match the fraction of its duration after which an unrenewed lease is
+            // paused.
             grace: lease.min(MAX_FAILURE_GAP) * 2 / 3,
         }
     }
@@ -102,7 +105,8 @@ impl StoreMonitor {
         Some(self.outage.lock().as_ref()?.logged_cause.clone())
     }
 
-    /// The cause of a failure that has outlasted the grace period and is still occurring.
+    /// Returns the cause of a failure that is still occurring, and has lasted long enough for the host to
+    /// report that it is not ready. Returns `None` if there is no such failure.
     pub(crate) fn persistent_failure(&self) -> Option<String> {
         let outage = self.outage.lock();
         let streak = outage.as_ref()?.streaks.values().rfind(|streak| {

@@ -123,9 +123,9 @@ enum State {
 }
 
 impl Download {
-    /// Returns the next frames of the reply. The last result also lists the parts that were not sent.
-    /// If the peer is slowed, the reply ends between two chunks, because the reference client gives
-    /// up on a reply that arrives too slowly.
+    /// Returns the next frames of the reply. The last result also lists the parts that were not sent. If
+    /// the payer's allowance is used up and the next chunk would have to wait, the reply ends before that
+    /// chunk. The protocol's reference client gives up on a reply that arrives too slowly.
     pub(crate) async fn next(&mut self) -> FileRead {
         let mut reader = match std::mem::replace(&mut self.state, State::Done) {
             State::New => {
@@ -133,8 +133,9 @@ impl Download {
                 else {
                     return self.missing_from(0);
                 };
-                // A client probes all of its files in every sync. Answer without reading the file, or
-                // the probes would use up the payer's allowance.
+                // In every sync, a client sends a probe for each of its files, to ask whether the host has
+                // the file. Answer without reading the file, or the probes would use up the payer's
+                // allowance.
                 if self.want.selection == PartSelection::Probe && self.meter.has_limits() {
                     return self.missing_from(u32::MAX);
                 }
@@ -189,7 +190,8 @@ impl Download {
         };
         let list = match cached {
             Some(_) => None,
-            // Without the list the chunks are sent unverified. The peer verifies them too.
+            // If the chunk list cannot be read, the host sends the chunks without verifying them. That is
+            // safe, because the peer verifies them too.
             None => ok_or_log(read_list_cached(cache, bucket, space, &file).await)
                 .and_then(|list| self.or_report(list)),
         };
@@ -201,8 +203,8 @@ impl Download {
         })
     }
 
-    /// Returns `part` unchanged. If it is `None`, because the bucket did not return it, asks the
-    /// repair job to check the file.
+    /// Returns `part` unchanged. `None` means that the bucket did not deliver the part intact, and in that
+    /// case this method also asks the repair job to check the file.
     fn or_report<T>(&self, part: Option<T>) -> Option<T> {
         if part.is_none() {
             let damage = Damage::File(self.want.file);
@@ -223,8 +225,8 @@ impl Download {
         }
     }
 
-    /// Ends the reply before `chunk` because the peer is slowed. The peer must request the remaining
-    /// chunks again.
+    /// Ends the reply before `chunk`, because the payer's allowance is used up and the minimum rate did not
+    /// admit the data in time. The peer must request the remaining chunks again.
     fn slowed_from(&self, chunk: u32) -> FileRead {
         FileRead {
             is_slowed: true,
@@ -308,9 +310,9 @@ impl ChunkReader {
         }
     }
 
-    /// Returns the `length` bytes at `self.offset`, which the caller must then advance. Returns
-    /// `None` if the bucket does not deliver them intact. Each chunk is verified before its first
-    /// bytes are returned.
+    /// Returns the `length` bytes at `self.offset`. The caller must then advance `self.offset` by `length`.
+    /// Returns `None` if the bucket does not deliver the bytes intact. If the chunk list is available, each
+    /// chunk is verified before its first bytes are returned.
     async fn read(&mut self, bucket: &HostBucket, length: usize) -> Option<Bytes> {
         if let Some(cached) = &self.file.cached {
             let start = self.offset as usize;

@@ -255,7 +255,8 @@ impl Upload {
         if recorded.await? {
             return Ok(UploadOutcome::Stored);
         }
-        // The file is unreferenced or its upload was restarted. Reload the state from the store.
+        // The store did not record the part: either no version references the file any more, or the upload
+        // was restarted. Clear the cached upload, so that it is read from the store again.
         *self.multipart.lock().await = None;
         Ok(UploadOutcome::Expired)
     }
@@ -291,7 +292,8 @@ impl Upload {
         }
     }
 
-    /// Discards the recorded parts of an upload that no longer exists in the bucket.
+    /// Handles a multipart upload that no longer exists in the bucket, by deleting the store's record of
+    /// the parts that were uploaded.
     async fn reset_multipart(&self, expired: &Multipart) -> Result<UploadOutcome, UploadError> {
         let mut upload = self.multipart.lock().await;
         *upload = None;
@@ -317,7 +319,8 @@ impl Upload {
         })
     }
 
-    /// Resumes or starts the multipart upload. `None` if the file is no longer referenced.
+    /// Resumes or starts the file's multipart upload. Returns `None` if no version references the file any
+    /// more.
     async fn ensure_multipart(&self) -> Result<Option<Multipart>, UploadError> {
         let mut upload = self.multipart.lock().await;
         if let Some(upload) = &*upload {
@@ -347,17 +350,17 @@ impl Upload {
         Ok(upload.clone())
     }
 
-    /// Records the file's location in the store, unless it is already recorded. This precedes any
-    /// upload, and the location stays the same if the shard changes owner. Returns `None` if the file
-    /// is no longer referenced.
+    /// Records in the store where the file will be in the bucket, unless that is already recorded. This
+    /// step comes before any bytes are uploaded. The location stays the same if the shard changes owner.
+    /// Returns `None` if no version references the file any more.
     async fn ensure_recorded(&self) -> Result<Option<FileUpload>, UploadError> {
         let store = self.store();
         if let Some(recorded) = store.file_upload(&self.space, &self.file).await? {
             return Ok(Some(recorded));
         }
         let writer = self.writer().await?;
-        // Flush the referencing version now, or the file would look orphaned after a database
-        // rollback.
+        // Flush the version that references the file now. Otherwise a database rollback could lose that
+        // version, and the file would look unused.
         self.uploader.flush_queue.expedite(self.space);
         let recorded = store.begin_file_upload(&self.lease, &self.space, &self.file, writer, None);
         Ok(recorded.await?.then(|| FileUpload {

@@ -10,7 +10,8 @@ use crate::database::StoreMonitor;
 
 /// The dependencies for hosting spaces on behalf of subscriptions.
 pub struct Hosting {
-    /// Must be the same database as the worker's space store.
+    /// The store for subscriptions and passes. It must use the same database as the store in which the
+    /// worker keeps its spaces.
     pub store: Arc<Store>,
     /// Requirements and quotas for carry spaces.
     pub policy: SharedPolicy,

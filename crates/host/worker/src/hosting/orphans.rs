@@ -64,7 +64,8 @@ pub(crate) async fn spaces_to_prune(
     hosting.read(spaces).await
 }
 
-/// Removes one batch of application records. Returns true when there is nothing more to do.
+/// Removes one batch of the records outside `sys.*` from a space that is now hosted only as a carry space.
+/// Returns true if nothing more can be removed now, and false if the caller should call again.
 pub(crate) async fn prune(
     hosting: &HostingContext,
     lease: &Lease,

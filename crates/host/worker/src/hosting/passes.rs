@@ -1,7 +1,8 @@
 //! Applies passes (08 §10.2): a space named in an account's carry space becomes hosted.
 //!
-//! A commit marks the passes it writes as pending. An access change marks all passes of the carry
-//! space, because it may withdraw or reinstate any of them.
+//! A commit marks the passes that it writes as *pending*, which means that they have yet to be applied. An
+//! access change marks all passes of the carry space as pending, because it may withdraw or reinstate any
+//! of them.
 //!
 //! A carry space applies its pending passes when it opens and after each commit, before any peer
 //! learns of the commit ([`PassApplier::apply`]). A background job applies the passes that are still
@@ -43,14 +44,15 @@ use crate::scheduling::{FairSemaphore, SpaceLocks, Submitter, estimate_micros};
 const PAGE_SIZE: usize = 256;
 const PAGE_BYTES: usize = 4 << 20;
 
-/// The number of carry spaces whose readers are cached. Each entry takes a few hundred bytes.
+/// The number of carry spaces for which the `Readers` that decrypt their records are cached. Each entry
+/// takes a few hundred bytes.
 const CACHED_READERS: usize = 2_048;
 
 /// The estimated CPU time to check and decrypt one pass, in microseconds.
 const PASS_MICROS: u64 = 200;
 
-/// Readers by carry space, with the invites they were built from. Cached because building a reader
-/// verifies signatures.
+/// For each carry space, the `Readers` that decrypt its records, and the attachments from which they were
+/// built. The readers are cached because building one verifies signatures.
 type ReaderCache = Mutex<Cache<ContentId, (Arc<[Carry]>, Readers)>>;
 
 /// Whether a commit in a carry space may change the effect of its passes.
@@ -60,7 +62,8 @@ pub(crate) fn may_change_passes(batch: &Batch) -> bool {
             || row.key.starts_with(LINK_KEY_PREFIX)
             || is_access_collection(&row.collection.as_str().into())
     };
-    // A filled-in body does not name its collection, so it may belong to a pass.
+    // Assume that any body added to a stub belongs to a pass, because the batch does not give its
+    // collection.
     !batch.add_bodies.is_empty() || batch.inserts.iter().any(is_relevant)
 }
 
@@ -88,11 +91,12 @@ struct PageContext<'a> {
     /// The subscriptions that have the carry space attached.
     subscriptions: Vec<Subscription>,
     tracker: QuotaTracker,
-    /// The read key in each recorded pass, by its record key.
+    /// The read key of each pass that the store has already recorded, indexed by the pass's record key.
     reader_keys: HashMap<String, String>,
     account: Arc<SpaceAccount>,
-    /// Whether the host has restored spaces that no reference has claimed yet. If so, even a deleted
-    /// pass that was never recorded must be written, because it may retain such a space.
+    /// Whether the host has spaces that were restored from the bucket and that have no reference yet. If
+    /// so, a deleted pass must be applied to the store even if the store never recorded that pass, because
+    /// the pass may cause such a space to be retained.
     has_unclaimed_spaces: bool,
     /// The passes that are recorded in the store and whose effect has not changed.
     unchanged_recorded: Vec<ChangedPass>,
@@ -146,8 +150,8 @@ impl PassApplier {
             if passes.len() < rows || spaces.len() == limit {
                 return Ok(spaces);
             }
-            // One space's passes can fill a whole page. Read more rows, so that they do not hide the
-            // other spaces.
+            // One carry space's passes can fill the whole result. Read more rows, so that the other carry
+            // spaces are found too.
             rows *= 8;
         }
     }
@@ -198,7 +202,8 @@ impl PassApplier {
         lease: &Lease,
         carry_space: ContentId,
     ) -> Result<bool, StoreError> {
-        // Read under the lock, or a stale page could overwrite a newer pass.
+        // Take the carry space's lock before reading the pending passes. Otherwise a concurrent call could
+        // apply an outdated version of a pass over a newer one.
         let _lock = self.locks.lock(carry_space).await;
         let store = self.hosting.store();
         let changed = store.changed_passes_in(&carry_space, PAGE_SIZE);
@@ -271,7 +276,7 @@ impl PassApplier {
                 result = self.hosting.write(dequeued).await.and(result);
             }
         }
-        // Even after an error, some passes may have been written.
+        // Notify the shard owners even after an error, because some passes may have been written.
         self.control.notify().await;
         if limits.charges_offline_time {
             // Request a billing review, because a pass for a space that is offline takes effect only
@@ -379,7 +384,8 @@ impl PassApplier {
                 return Ok(());
             }
             PassRecord::Pass(parsed) => ("valid", Some(NewSpace::from(parsed.space()))),
-            // An unreadable pass keeps its space, which the pass's record key still identifies.
+            // If a pass cannot be read, keep hosting the space that it named before. The pass's record key
+            // still identifies that space.
             PassRecord::Unreadable => {
                 let store = self.hosting.store();
                 let stored = store.space_by_pass_key(&context.carry_space, &pass.key);
@@ -439,7 +445,8 @@ impl PassApplier {
         self.hosting.write(written).await
     }
 
-    /// Handles `carry:closed`: the account has left this host.
+    /// Handles the `carry:closed` record, with which an account says that it has left this host. `closed`
+    /// is that account and the record's date, in Unix seconds.
     async fn close(
         &self,
         context: &mut PageContext<'_>,

@@ -13,7 +13,8 @@ pub(super) struct QuotaTracker {
     usage: Usage,
     /// Spaces by the record key of their pass.
     by_key: HashMap<String, ContentId>,
-    /// The size of the stored spaces that were added since `usage` was read.
+    /// The total bytes that are already stored for the spaces whose passes were added since `usage` was
+    /// read.
     added_bytes: u64,
 }
 
@@ -30,15 +31,15 @@ impl QuotaTracker {
         }
     }
 
-    /// Whether the pass at `key` must be checked with [`QuotaTracker::exceeds_ceiling`]: the pass is
-    /// new, and the account has a free ceiling.
+    /// Whether the pass at `key` must be checked with [`QuotaTracker::exceeds_ceiling`]. That is the case
+    /// if the pass is new and the free plan's ceiling applies to the account.
     pub(super) fn has_ceiling_for(&self, key: &str) -> bool {
         self.limits.free_ceiling().is_some() && !self.by_key.contains_key(key)
     }
 
-    /// Whether a new pass for a space that already stores `bytes` would take a free account over its
-    /// ceiling. If the space fits, its bytes are counted. Without this check, new accounts could take
-    /// turns at hosting a space of any size.
+    /// Returns whether a new pass would take a free account over its ceiling. `bytes` is the size that the
+    /// pass's space already has on this host. If the space fits, `bytes` is added to the account's usage.
+    /// Without this check, new free accounts could take turns at hosting a space of any size.
     pub(super) fn exceeds_ceiling(&mut self, bytes: u64) -> bool {
         let hosted = self
             .usage
@@ -55,8 +56,9 @@ impl QuotaTracker {
         exceeds
     }
 
-    /// Adds the space that a pass names. Returns whether it must wait for quota, or `None` if the
-    /// pass is ignored because there are too many.
+    /// Adds the space that the pass at `key` names. Returns `Some(false)` if the space can be hosted now,
+    /// and `Some(true)` if it must wait for quota. Returns `None` if the pass is ignored because the carry
+    /// space has too many passes.
     pub(super) fn add(&mut self, key: &str, space: ContentId) -> Option<bool> {
         if !self.by_key.contains_key(key) {
             if self.usage.passed.len() >= MAX_PASSES {

@@ -1,9 +1,9 @@
 //! The eviction policy for open spaces, without I/O or a clock.
 //!
-//! When usage exceeds the limit, idle spaces close first, then active spaces drop their caches, both
-//! in least recently used order. If memory is still short, the largest space of the payer that uses
-//! the most memory is closed in favour of payers that use much less. Otherwise new spaces wait, and
-//! open spaces ingest smaller batches.
+//! When memory usage exceeds the limit, idle spaces close first, and then active spaces drop their caches.
+//! Both steps go in least recently used order. If memory is still short, the budget finds the payer that
+//! uses the most memory, and closes that payer's largest space to make room for payers that use much less.
+//! If that is not possible, new spaces wait, and open spaces ingest smaller batches.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::hash::Hash;
@@ -71,8 +71,9 @@ pub(crate) struct Budget<K> {
     /// indexed because tens of thousands of spaces may be waiting.
     requests: HashMap<K, Request>,
     waiters: BTreeMap<Request, K>,
-    /// Each payer's smallest waiting request. The payer that would then use the least memory goes
-    /// first; ties go to the oldest request.
+    /// Each payer's smallest waiting request, in the order in which the requests are granted. The key is
+    /// the memory that the payer would use once the request is granted, and then the request's arrival
+    /// number.
     candidates: BTreeMap<(usize, u64), Request>,
     arrivals: u64,
     is_exhausted: bool,
@@ -94,7 +95,7 @@ struct Entry {
 }
 
 impl<K: Copy + Eq + Hash + Ord> Budget<K> {
-    /// Creates a budget of `limit` bytes. A space that is the only one open may exceed the limit.
+    /// Creates a budget of `limit` bytes. A space may exceed the limit if no other space is open.
     pub(crate) fn new(limit: usize) -> Budget<K> {
         Budget {
             limit,
@@ -151,7 +152,8 @@ impl<K: Copy + Eq + Hash + Ord> Budget<K> {
         self.change_payer(payer, |budget| budget.waiters.insert(request, space));
     }
 
-    /// Updates a space's usage, which also answers any outstanding request to close or shrink.
+    /// Updates a space's memory usage. The report also counts as the space's response to any earlier
+    /// instruction to close or shrink.
     pub(crate) fn report(&mut self, space: K, usage: MemoryUsage) {
         if self.open.get(&space).is_some_and(|entry| !entry.is_evicted)
             && let Some(payer) = self.untrack(&space)
@@ -205,9 +207,9 @@ impl<K: Copy + Eq + Hash + Ord> Budget<K> {
                 self.reclaim(&space, |usage| usage.reclaimable);
                 return Some(Action::Shrink(space));
             }
-            // Evict only from a payer that uses over twice as much as the waiting payer would, so
-            // that similar payers do not evict each other in turn. If resident memory alone exceeds
-            // the limit, evict regardless.
+            // Evict a space only if its payer uses over twice the memory that the waiting payer would use,
+            // so that similar payers do not evict each other in turn. This condition is waived if the
+            // memory that only closing spaces can free already exceeds the limit.
             let is_overfull = self.resident > self.limit
                 && self
                     .open

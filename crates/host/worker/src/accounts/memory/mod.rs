@@ -74,7 +74,7 @@ impl SpaceMemory {
         }
     }
 
-    /// The bytes of each payer's open spaces.
+    /// Returns the bytes of memory that each payer's open spaces use.
     pub(crate) fn by_payer(&self) -> HashMap<PayerId, usize> {
         self.inner.lock().budget.payers().clone()
     }
@@ -85,8 +85,8 @@ impl SpaceMemory {
         self.inner.lock().budget.choose_payer(payers)
     }
 
-    /// Requests `bytes` to open a space; await [`MemoryShare::granted`] next. A space must have at
-    /// most one share at a time.
+    /// Requests `bytes` of memory to open a space. The caller must then await [`MemoryShare::granted`]
+    /// before it opens the space. A space must have at most one `MemoryShare` at a time.
     pub(crate) fn share(
         self: &Arc<Self>,
         space: ContentId,
@@ -192,7 +192,8 @@ impl MemoryShare {
         }
     }
 
-    /// Whether the budget is waiting for a report in response to a signal.
+    /// Whether the space must report its memory usage, because it has not done so since the budget's last
+    /// instruction.
     pub(crate) fn is_report_due(&self) -> bool {
         self.is_report_due
     }

@@ -24,7 +24,7 @@ use super::{Accounts, FirstPartSlot, Membership, MemoryShare, Payer};
 use crate::scheduling::{IndexEntry, PayerId};
 use storage::{ReservationRequest, Reservations};
 
-/// How long a space that is in use caches its list of payers.
+/// How long an open space may use its cached list of payers before it reads the list again.
 const PAYERS_TTL: Duration = Duration::from_secs(60);
 
 /// How often a space that has reached a limit checks whether the limit still applies.
@@ -46,8 +46,8 @@ pub(crate) struct SpaceAccount {
     /// The space's storage reservations. The lock is held while reserving, because each reservation
     /// replaces the previous one.
     storage: tokio::sync::Mutex<Reservations>,
-    /// The bytes of the messages that are being ingested. `uploading` counts the bytes of the file
-    /// parts that are being uploaded.
+    /// `ingesting` counts the bytes of the messages that are being ingested. `uploading` counts the bytes
+    /// of the file parts that are being uploaded.
     ingesting: AtomicU64,
     uploading: AtomicU64,
 }
@@ -66,13 +66,16 @@ struct State {
     /// The account of the last member whose write was refused. Cleared together with
     /// `refused_request`.
     refused_account: Option<Did>,
-    /// The payer at whose minimum rate writes must wait, because the last reservation did not fit at
-    /// full speed beside the payer's retained data.
+    /// The payer at whose minimum rate the space's writes must wait, or `None` if they need not wait.
+    /// Writes wait if the last storage reservation fitted under the payer's ceiling only because the
+    /// payer's retained data was not counted.
     slowed_by_storage: Option<PayerId>,
-    /// Whether traffic was slowed since the last poll.
+    /// Whether some traffic found every payer's allowance used up since `poll_for_storage` last started a
+    /// poll.
     is_slowed: bool,
     is_polling: bool,
-    /// When the next flush of the space is expected. Its bucket writes have already been charged.
+    /// When the next flush of the space is expected. The bucket writes of that flush have already been
+    /// charged to a payer.
     flush_at: Option<Instant>,
     unflushed: u64,
     /// An upper bound of the space's size, in bytes. `None` unless the space is hosted only as a
@@ -81,7 +84,7 @@ struct State {
 }
 
 impl SpaceAccount {
-    /// Reads the space's payers from the database and creates its account.
+    /// Reads the space's payers from the database, and starts counting the space's use of resources.
     pub(crate) async fn open(
         accounts: &Arc<Accounts>,
         space: ContentId,
@@ -119,8 +122,8 @@ impl SpaceAccount {
         }))
     }
 
-    /// Records the space's founders. A space that a payer did not found counts as a joined space for
-    /// that payer.
+    /// Records the space's founders. If a payer is not among them, the space's usage counts in that payer's
+    /// `Scope::Joined`.
     pub(crate) fn set_founders(&self, constitution: &Constitution) {
         let founders = constitution
             .founders()
@@ -183,13 +186,14 @@ impl SpaceAccount {
         self.accounts.memory.share(self.space, self.payer(), bytes)
     }
 
-    /// Returns the slot that lets one file part of the space's payer at a time use the reserved half
-    /// of the upload budget.
+    /// Returns the upload slot of the space's payer. Half of the upload memory budget is reserved for the
+    /// file parts that hold such a slot, and each payer's slot admits one part at a time.
     pub(crate) fn first_part(&self) -> FirstPartSlot {
         self.primary.first_part()
     }
 
-    /// Records the space's sockets, and the bytes of the messages that it is ingesting.
+    /// Records the space's number of sockets, and the total bytes of the messages that the space is
+    /// ingesting.
     pub(crate) fn set_load(&self, sockets: usize, ingesting: usize) {
         self.ingesting.store(ingesting as u64, Ordering::Relaxed);
         let before = std::mem::replace(&mut self.state.lock().sockets, sockets);
@@ -221,9 +225,10 @@ impl SpaceAccount {
             .charge(consumer, micros, payers, now)
     }
 
-    /// Returns a future that reads the space's payers again and resolves to whether a refused storage
-    /// request now fits. Returns `None` if a poll is already running, or if the space is neither at a
-    /// limit nor in use with an outdated list of payers.
+    /// Starts a poll: returns a future that waits briefly, reads the space's payers again, and resolves to
+    /// whether a refused storage request now fits. Returns `None` if a poll is already running or none is
+    /// needed. A poll is needed if the space has reached a storage or traffic limit, or if it is sending
+    /// data and its list of payers is outdated.
     pub(crate) fn poll_for_storage(self: &Arc<Self>) -> Option<impl Future<Output = bool> + use<>> {
         let mut state = self.state.lock();
         let is_waiting = state.is_slowed || (state.refused_request.is_some() && state.sockets > 0);

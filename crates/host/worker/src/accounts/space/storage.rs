@@ -21,16 +21,16 @@ use crate::scheduling::PayerId;
 /// The delay before a reservation is repeated during a database outage.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Before a write is refused, the payers are read again if they are older than this, in case a payer
-/// has just paid.
+/// The maximum age of the cached list of payers when a write is about to be refused. An older list is read
+/// again first, in case a payer has just paid.
 const PAYERS_TTL_BEFORE_REFUSAL: Duration = Duration::from_secs(1);
 
-/// The longest that a non-member's versions wait for the minimum rate. While they wait, they delay
-/// the versions of members too.
+/// The longest that a non-member's versions wait for the minimum rate before they are refused. The wait is
+/// limited because it also delays the versions of members.
 const NON_MEMBER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The weight of record bytes that are stored at the minimum rate. Each counts as this many bytes of
-/// egress, which cost as much as storing the byte for two months. File bytes have a weight of one.
+/// When versions are stored at the minimum rate, each of their bytes counts as this many bytes of egress.
+/// That much egress costs as much as storing one byte for two months. A byte of a file counts as one byte.
 const RECORD_BYTE_WEIGHT: u64 = 4;
 
 /// A fraction of a payer's storage ceiling.
@@ -53,10 +53,12 @@ impl Fraction {
     }
 }
 
-/// The fraction of a payer's ceiling up to which personal spaces and self-funded spaces may grow.
+/// The fraction of a payer's ceiling up to which self-funded spaces and personal spaces may grow. A
+/// personal space is a private space that never had a member other than the payer.
 const PERSONAL_SPACE_STORAGE: Fraction = Fraction::new(30, 32);
-/// The fraction of a payer's ceiling up to which its shared and public spaces may grow. It is lower,
-/// so that their members cannot use up the storage of the payer's personal spaces.
+/// The fraction of a payer's ceiling up to which the shared and public spaces that the payer founded may
+/// grow. The fraction is lower than that for the payer's personal spaces, so that other members cannot use
+/// up the storage that the personal spaces need.
 const SHARED_SPACE_STORAGE: Fraction = Fraction::new(26, 32);
 /// The fraction of a payer's ceiling up to which spaces that other accounts founded may grow. It is
 /// the lowest, so that nobody can block the payer's own spaces by inviting the payer to a space and
@@ -95,11 +97,13 @@ pub(super) struct ReservationRequest {
 pub(super) struct Reservations {
     /// The bytes that may be added without another reservation.
     slack: u64,
-    /// Bytes of versions that were granted, and may not be committed yet.
+    /// The bytes of the versions for which storage was reserved, and which possibly are not committed yet.
     granted: u64,
-    /// The files that the granted versions name and that do not count toward the space's size yet.
+    /// The files for which storage was reserved together with their versions, and which do not count toward
+    /// the space's size yet.
     granted_files: BTreeSet<FileRef>,
-    /// The payer without a ceiling to which the space's storage was last assigned in the database.
+    /// The payer without a ceiling to which the space's storage was last assigned in the database. `None`
+    /// if there was no such assignment, or if storage has since been reserved under a payer's ceiling.
     taken_over_by: Option<PayerId>,
 }
 
@@ -123,9 +127,9 @@ impl Drop for UploadGuard {
 }
 
 impl SpaceAccount {
-    /// Returns the highest ceiling among the space's payers, in bytes. If any payer is unlimited,
-    /// returns `None`, except that a space hosted only as a carry space gets
-    /// [`MAX_CARRY_SPACE_BYTES`] once it is half full.
+    /// Returns the highest ceiling among the space's payers, in bytes, or `None` if any payer has no
+    /// ceiling. There is one exception to `None`: if the space is hosted only as a carry space and has used
+    /// over half of [`MAX_CARRY_SPACE_BYTES`], that constant is returned.
     pub(crate) fn ceiling(&self) -> Option<u64> {
         let state = self.state.lock();
         let is_half_full = state.carry_bytes > Some(MAX_CARRY_SPACE_BYTES / 2);
@@ -136,18 +140,19 @@ impl SpaceAccount {
             .or(is_half_full.then_some(MAX_CARRY_SPACE_BYTES))
     }
 
-    /// Measures a space that is hosted only as a carry space, and limits its records from now on
-    /// (08 §10.1). Returns the bytes that are still available for records.
+    /// Reads the size of a space that is hosted only as a carry space. From this call on, the size limit
+    /// for carry spaces applies to the space's records (08 §10.1). Returns the bytes that are still
+    /// available for records.
     pub(crate) async fn measure_carry_space(&self) -> Result<u64, StoreError> {
         let bytes = self.accounts.store.bytes_used(&self.space).await?;
         self.state.lock().carry_bytes = Some(bytes);
         Ok(MAX_CARRY_SPACE_BYTES.saturating_sub(bytes))
     }
 
-    /// Reserves storage for as many of a message's versions as fit, and returns which ones do. The
-    /// versions' files must fit too if `with_files` is set. If the payer is slowed, also waits for
-    /// the minimum rate. During a database outage the reservation is retried, because an outage must
-    /// not look like a full account.
+    /// Reserves storage for as many of a message's versions as fit, and returns which versions fit. If
+    /// `with_files` is set, the versions' files must fit too. If the payer's writes are limited to the
+    /// minimum rate, the call also waits for that rate. During a database outage the reservation is
+    /// retried, because an outage must not look like a full account.
     pub(crate) async fn admit(
         &self,
         versions: &[&ValidatedVersion],
@@ -244,7 +249,8 @@ impl SpaceAccount {
         Ok(Some(room).filter(|room| *room < u64::MAX))
     }
 
-    /// Whether the smallest refused request now fits.
+    /// Returns whether the smallest storage request that was refused now fits, and forgets the refusal if
+    /// so. Returns false if no request was refused.
     pub(super) async fn retry_refusal(&self) -> bool {
         let Some(request) = self.state.lock().refused_request else {
             return false;
@@ -398,9 +404,9 @@ impl SpaceAccount {
         Ok(&files - &storage.granted_files)
     }
 
-    /// Lowers `storage.granted` to the bytes of the other messages that are still being ingested,
-    /// because any excess has been committed and the database counts it. `bytes` is the size of the
-    /// caller's own message.
+    /// Stops counting reserved bytes that have since been committed, because the database now counts them.
+    /// Only messages that are still being ingested can be uncommitted, so `storage.granted` is capped at
+    /// their total size. That total excludes the caller's own message, whose size is `bytes`.
     fn forget_committed(&self, storage: &mut Reservations, bytes: u64) {
         let others = self.ingesting.load(Ordering::Relaxed).saturating_sub(bytes);
         storage.granted = storage.granted.min(others);
@@ -415,7 +421,8 @@ impl SpaceAccount {
         bytes
     }
 
-    /// The bytes that were granted, and that the database may not count yet.
+    /// Returns the bytes of versions and files that are reserved but that the database possibly does not
+    /// count yet.
     fn unstored(&self, storage: &Reservations) -> u64 {
         size_of_files(storage.granted_files.iter())
             .saturating_add(storage.granted + self.uploading.load(Ordering::Relaxed))
@@ -466,8 +473,8 @@ impl SpaceAccount {
         Ok(limit.map_or(room, |limit| limit.min(room)))
     }
 
-    /// Reserves storage with one of the space's payers, and returns whether the request fitted. A
-    /// payer that can take the data at full speed is preferred to one that would be slowed.
+    /// Reserves storage with one of the space's payers, and returns whether the request fitted. A payer
+    /// that can take the data at full speed is preferred to one that can take it only at the minimum rate.
     async fn reserve(
         &self,
         storage: &mut Reservations,
@@ -530,8 +537,9 @@ impl SpaceAccount {
             if room.bytes >= unstored {
                 let is_slowed = room.at_full_speed < unstored;
                 self.state.lock().slowed_by_storage = is_slowed.then(|| payer.usage.payer());
-                // Keep no slack after a reservation for changes: other writes could use it to enter
-                // the headroom that is kept for changes.
+                // After a reservation for deletes and access changes, let no further bytes be added without
+                // a new reservation. Ordinary writes could otherwise use the headroom that is kept for
+                // those changes.
                 let has_slack = !is_slowed && purpose != ReservationPurpose::Changes;
                 storage.slack = if has_slack { request.slack } else { 0 };
                 storage.taken_over_by = None;
@@ -541,7 +549,8 @@ impl SpaceAccount {
         Ok(false)
     }
 
-    /// A request for `bytes` under the payer's ceiling. `None` if the payer has no ceiling.
+    /// Builds the store request that reserves `bytes` under the payer's ceiling. Returns `None` if the
+    /// payer has no ceiling.
     fn storage_request<'a>(
         &self,
         payer: &'a Payer,
@@ -557,7 +566,8 @@ impl SpaceAccount {
         };
         let (headroom, ignores_pending_files_below) = match purpose {
             ReservationPurpose::Changes => (CHANGE_HEADROOM.of(ceiling), u64::MAX),
-            // An account within its quota can always write.
+            // Ignore files that are still to be fetched until the stored data is well over the quota, so
+            // that an account within its quota can always write records.
             ReservationPurpose::Records => (0, ceiling / CEILING_FACTOR * 5 / 4),
             ReservationPurpose::Files => (0, 0),
             ReservationPurpose::Parts => (0, u64::MAX),

@@ -9,8 +9,8 @@ use super::{POLL_INTERVAL, Payer, SpaceAccount, State};
 use crate::accounts::Membership;
 use crate::accounts::rate::{MAX_TURN_BYTES, Priority, Urgency};
 
-/// The number of bucket writes that are charged for one segment or file part, including the
-/// checkpoint and metadata.
+/// The number of bucket writes that are charged for one segment or file part. The number includes the
+/// accompanying writes of the checkpoint and the metadata backup.
 const WRITES_PER_OBJECT: u64 = 3;
 
 /// At the minimum rate, one bucket write counts as this many bytes of egress, which cost about the
@@ -22,7 +22,7 @@ const BYTES_PER_WRITE: u64 = 56_000;
 pub(super) enum SlowdownCause {
     /// Every payer has used up its allowance for this kind of traffic.
     Allowance(Traffic, Membership),
-    /// The data does not fit at full speed, because of the payer's retained data.
+    /// The data fits under the payer's ceiling only if the payer's retained data is not counted.
     Storage(Membership),
 }
 
@@ -51,9 +51,10 @@ impl SpaceAccount {
         self.charge(Traffic::Egress, bytes, membership);
     }
 
-    /// Tries to take the slot that lets a slowed file request stay open while it waits. A payer has
-    /// one slot for public traffic and one for all other traffic, because the keepalives of many
-    /// waiting requests would use up its minimum rate.
+    /// Tries to take the slot that lets a file request stay open while it waits for the minimum rate.
+    /// Returns `None` if the slot is taken or the request need not wait. A payer has only two slots, one
+    /// for public traffic and one for all other traffic, because the keepalives of many waiting requests
+    /// would use up the payer's minimum rate.
     pub(crate) fn try_file_slot(&self, membership: Membership) -> Option<OwnedMutexGuard<()>> {
         let cause = SlowdownCause::Allowance(Traffic::Egress, membership);
         let (payer, scope) = self.slowing_payer(cause)?;
@@ -100,7 +101,8 @@ impl SpaceAccount {
         }
     }
 
-    /// Records that the segments for `bytes` of versions were charged.
+    /// Adds `bytes` of versions to the estimate of the space's unflushed data, after their bucket writes
+    /// have been charged. `segments_for` uses the estimate, so that a segment is not charged twice.
     pub(super) fn add_unflushed(&self, bytes: u64) {
         let mut state = self.state.lock();
         let now = Instant::now();

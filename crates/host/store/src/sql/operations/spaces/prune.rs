@@ -1,5 +1,5 @@
-//! Removes everything but `sys.*` from a space that is now hosted only as a carry space
-//! (05 §10.1 "Removing"). Each transaction removes one run.
+//! Prunes a space that is now hosted only as a carry space: removes every collection outside `sys.*`
+//! (05 §10.1 "Removing"). Each transaction removes the versions of one run, which has up to 128 items.
 
 use minca_record::content_id::ContentId;
 use minca_sync::shallow::Sums;
@@ -24,7 +24,8 @@ pub(crate) const TO_PRUNE: &str = "SELECT s.id FROM spaces s
     ) IS NOT NULL
     ORDER BY s.delete_at, s.space LIMIT $3";
 
-/// Selects a [`FirstRun`], if the space is due for pruning at `$2`.
+/// Selects the [`FirstRun`] of the space with the number `$1`. Selects no row unless the space is due for
+/// pruning at the time `$2`.
 pub(crate) const FIRST_RUN: &str = "SELECT c.collection, c.items, c.sum, c.shallow,
         r.first, r.items, r.sum, r.shallow
     FROM spaces s
@@ -35,7 +36,8 @@ pub(crate) const FIRST_RUN: &str = "SELECT c.collection, c.items, c.sum, c.shall
         AND s.delete_at <= $2
     ORDER BY c.collection, r.first LIMIT 1";
 
-/// The first `$3` versions of a collection, which are those of its first run.
+/// Selects the first `$3` versions of the collection `$2` in the space `$1`. The caller passes the size of
+/// the collection's first run, and so gets the versions of that run.
 pub(crate) const FIRST_VERSIONS: &str = "SELECT v.no, v.id, v.key, v.body IS NOT NULL, v.stub_bytes
     FROM versions v /*sqlite INDEXED BY versions_by_item*/
     WHERE v.space = $1 AND v.collection = $2 ORDER BY v.timestamp, v.id LIMIT $3";
@@ -163,7 +165,8 @@ pub(in crate::sql) async fn prune_one_run(
     };
     let params: Params = &[&number, &run.collection, &run.items];
     let versions: Vec<PrunedVersion> = tx.fetch_all(FIRST_VERSIONS, params).await?;
-    // Dropping the bodies as a commit does also releases the files that they reference.
+    // Drop the bodies through the regular commit code, because that code also releases the files that the
+    // bodies reference.
     let with_body = versions.iter().filter(|version| version.has_body);
     let batch = Batch {
         drop_bodies: with_body.map(|version| version.id).collect(),
@@ -171,7 +174,7 @@ pub(in crate::sql) async fn prune_one_run(
     };
     commit::write_batch(&mut tx, lease, *space, batch).await?;
     remove_versions(&mut tx, number, &versions).await?;
-    // Read the run again, because dropping the bodies has changed its shallow sums.
+    // Read the run again, because dropping the bodies has changed the sums of its shallow set.
     let run = tx.fetch_one(FIRST_RUN, &[&number, &now]).await?;
     remove_run(&mut tx, number, run).await?;
     let is_finished = tx.fetch_one(IS_FINISHED, &[&number]).await?;

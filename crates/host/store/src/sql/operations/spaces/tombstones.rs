@@ -1,4 +1,5 @@
-//! The tombstones of deleted spaces, which tell deleted data from data whose row was lost.
+//! The tombstones of deleted spaces. When the bucket has data of a space that has no database row, a
+//! tombstone shows that the space was deleted on purpose, and that the row was not just lost.
 //!
 //! A tombstone's revision is higher than every revision that the deleted space had. If the space is
 //! hosted again, its revisions start at or above the tombstone's. Tombstones are never removed.
@@ -19,23 +20,24 @@ use crate::sql::operations::backup::records;
 use crate::sql::param::column;
 use crate::sql::transaction::Transaction;
 
-/// Writes the tombstone of the space with the number `$1`. A quarantined copy gets no tombstone, because
-/// its synthetic id belongs to no real space.
+/// Writes the tombstone of the space with the number `$1`, under the key `$2` and with the deletion time
+/// `$3`. A quarantined copy of a space gets no tombstone, because the copy's id belongs to no real space.
 const RECORD: &str = "INSERT INTO tombstones (digest, revision, deleted_at)
     SELECT $2, revision + 1, $3 FROM spaces
     WHERE space = $1 AND deleting_since IS NOT NULL AND quarantine_of IS NULL
     ON CONFLICT (digest) DO UPDATE
     SET revision = greatest(tombstones.revision, excluded.revision), deleted_at = excluded.deleted_at";
 
-/// Selects when the space `$1`, or the subject of the tombstone `$2`, was deleted. A space whose
-/// retention has ended by the time `$3` counts as deleted even while it still has rows.
+/// Selects a deletion time, or NULL if there is none. If the space `$1` has no row, the time comes from the
+/// tombstone with the key `$2`. A space that still has a row counts as deleted if it is not hosted and its
+/// retention has ended by the time `$3`.
 const DELETED_AT: &str = "SELECT CASE WHEN EXISTS (SELECT 1 FROM spaces WHERE id = $1)
     THEN (SELECT delete_at FROM spaces WHERE id = $1 AND NOT is_hosted AND delete_at <= $3)
     ELSE (SELECT deleted_at FROM tombstones WHERE digest = $2) END";
 
-/// Inserts the row of a space that is already marked for deletion. The row's revision is the current time
-/// `$3`, which exceeds the revisions of the space's objects in the bucket, because those started at the
-/// space's creation time.
+/// Inserts a row for the space `$1`, with the row already marked for deletion. The row's revision is the
+/// current time `$3`. A space's revisions start at its creation time, so `$3` exceeds the revisions of the
+/// space's objects in the bucket.
 const INSERT_DELETED: &str = "INSERT INTO spaces
         (id, shard, is_hosted, by_operator, revision, backup_revision, deleting_since,
         is_deletion_confirmed /*sqlite , constitution*/)
@@ -49,7 +51,7 @@ pub(crate) const WITHOUT_ROW: &str =
     "SELECT requested.id FROM unnest($1::bytea[]) AS requested (id)
     WHERE (SELECT true FROM spaces s WHERE s.id = requested.id) IS NULL";
 
-/// Deleted spaces.
+/// Operations on deleted spaces and their tombstones.
 impl Store {
     /// Returns the tombstone's revision for each of `spaces` that this host has ever deleted.
     pub fn tombstones<'a>(
@@ -85,9 +87,9 @@ impl Store {
         })
     }
 
-    /// Returns the subset of `spaces` that has no row. Read the spaces' tombstones after this call and
-    /// not before it: one transaction deletes a row and writes its tombstone, so the other order could
-    /// find neither.
+    /// Returns those of `spaces` that have no row in the database. A caller that also needs the spaces'
+    /// tombstones must read them after this call. One transaction deletes a row and writes its tombstone,
+    /// so a caller that read the tombstones first could find neither the tombstone nor the row.
     pub fn unknown_spaces<'a>(
         &'a self,
         spaces: &'a [ContentId],
@@ -99,8 +101,8 @@ impl Store {
         )
     }
 
-    /// Starts deleting a space that only the bucket has. Returns false, and changes nothing, if it has a
-    /// row.
+    /// Starts deleting a space that exists in the bucket but not in the database, by inserting a row that
+    /// is marked for deletion. Returns false, and changes nothing, if the space already has a row.
     pub fn insert_deleted_space<'a>(
         &'a self,
         lease: &'a Lease,
@@ -141,7 +143,8 @@ pub(super) async fn record_deletion(
         .map(drop)
 }
 
-/// Raises the revisions of new rows to those of their tombstones.
+/// For each of the newly inserted `spaces` that was deleted before, raises the space's revision to that of
+/// its tombstone. The space's new data then does not count as deleted data.
 pub(in crate::sql) async fn continue_revisions(
     tx: &mut Transaction<'_>,
     spaces: &[ContentId],

@@ -27,7 +27,7 @@ use crate::sql::param::Params;
 use crate::sql::row::Row;
 use crate::version_codec::{decode_body, decode_meta, decode_version, id_of_damaged};
 
-// The row kinds of `OPEN`.
+// The values of the first column of the `OPEN` statement, which says what kind of data a row has.
 const SPACE: i64 = 0;
 const COLLECTION: i64 = 1;
 const ACCESS_VERSION: i64 = 2;
@@ -37,8 +37,9 @@ const PENDING_FILE: i64 = 3;
 const WAITING_VERSION: i64 = 4;
 const OUTSIDER_BYTES: i64 = 5;
 
-/// Selects everything that the engine needs to open the space `$1`, with the access collections `$2`. The
-/// first column is the row's kind. This is a single statement, so that all rows come from one snapshot.
+/// Selects everything that the engine needs to open the space `$1`. `$2` lists the names of the collections
+/// that hold access changes. The first column is the row's kind. This is a single statement, so that all
+/// rows come from one database snapshot.
 pub(crate) const OPEN: Sql = Sql::PerDatabase {
     postgres: "WITH target AS (
             SELECT space, read_key, restore_priority, is_carry_space, ingest_mode, is_hosted, outsider_bytes
@@ -104,8 +105,9 @@ pub(crate) const OPEN: Sql = Sql::PerDatabase {
         ) OR EXISTS (SELECT 1 FROM withheld_versions w WHERE w.space = target.space)",
 };
 
-/// Selects `$columns` from the access versions `v` of the space `$1`. `$2` has the names of the access
-/// collections. Only Postgres indexes a collection's name by its digest.
+/// Selects `$columns` from the versions `v` that are access changes of the space `$1`. `$2` lists the names
+/// of the collections that hold access changes. Postgres compares the hashes of the names, because its
+/// index is on the hash. SQLite compares the names themselves.
 macro_rules! select_access {
     ($columns:literal) => {
         concat!(
@@ -126,9 +128,10 @@ pub(crate) const ACCESS_IDS: &str = select_access!("v.id");
 const ACCESS_BYTES: &str =
     select_access!("CAST(coalesce(sum(v.stub_bytes + v.body_bytes), 0) AS bigint)");
 
-/// An SQL condition: whether the space `target` has lost rows. It compares the version counter with the
-/// counts in `collections` and `runs`, and looks for the rows that the newest version and one file
-/// reference need. That detects a table which was not loaded from a dump, without reading all versions.
+/// An SQL condition that is true if the space `target` has lost rows. The condition compares the space's
+/// version counter with the counts in `collections` and `runs`. It also checks two samples, the newest
+/// version and one file reference, for the rows that they refer to. These checks detect a table that was
+/// left out when a database dump was loaded, without reading all versions.
 macro_rules! lacks_sampled_rows {
     () => {
         "(target.versions <> (SELECT coalesce(sum(items), 0) FROM collections WHERE space = target.space)
@@ -180,9 +183,9 @@ pub(crate) const BYTES_USED: &str = "SELECT CASE WHEN s.ingest_mode = 1 AND EXIS
 // looks up whole keys. In a plan made for empty tables, it would otherwise scan any index that
 // contains the id.
 
-/// Selects each requested version, and the current version of each requested record. The last three
-/// columns say whether the version is the record's current version, whether it has the record's key, and
-/// which version is the record's first.
+/// Selects each requested version, and the current version of each requested record. The last three columns
+/// describe the requested record: whether the selected version is its current version, whether the selected
+/// version has its key, and the id of its first version.
 const READ: &str = "WITH keys AS MATERIALIZED (
         SELECT requested.position, s.space, requested.id, requested.key
         FROM $rows INNER JOIN spaces s ON s.id = requested.space
@@ -202,8 +205,9 @@ const READ: &str = "WITH keys AS MATERIALIZED (
     LEFT JOIN accounts a ON a.space = m.space AND a.account = m.account
     LEFT JOIN versions first ON first.space = found.space AND first.no = found.first";
 
-/// One row of the list for [`READ`], with up to one version id and one record key of a query. The id and
-/// the key are unrelated. They share a row so that a query for a new record needs only one row.
+/// One input row of the [`READ`] statement. The row holds at most one version id and at most one record key
+/// that a query asks for. The id and the key are unrelated. They share a row so that the query for a new
+/// record, which has one of each, needs only one row.
 pub(crate) struct RowKeys<'a> {
     query: usize,
     space: &'a ContentId,
@@ -220,8 +224,8 @@ pub(crate) fn read_statement<'a>(keys: &'a [RowKeys<'a>]) -> ListStatement<'a> {
         .statement(READ)
 }
 
-/// Selects the bodies of the versions `$2`. The engine requests only bodies that are never dropped, so
-/// this statement need not share a snapshot with [`READ`].
+/// Selects the bodies of the versions `$2` in the space `$1`. The engine requests only bodies that are
+/// never dropped, so this statement need not see the same database snapshot as [`READ`].
 pub(crate) const BODIES: &str = "WITH ids AS MATERIALIZED (
         SELECT s.space, requested.id
         FROM spaces s CROSS JOIN unnest($2::bytea[]) AS requested (id) WHERE s.id = $1
@@ -237,7 +241,8 @@ pub(crate) const WAITING_VERSIONS: &str = "WITH ids AS MATERIALIZED (
     WHERE w.version IS NOT NULL";
 
 impl Store {
-    /// Runs a statement that selects an id and a byte string for some ids of a space.
+    /// Runs `sql` with the parameters `space` and `ids`. The statement must select an id and a byte string
+    /// in each row. Returns the byte strings by id.
     async fn read_by_id(
         &self,
         sql: &'static str,
@@ -284,7 +289,7 @@ impl Store {
         })
     }
 
-    /// Returns the size of a space's access versions, in bytes.
+    /// Returns the total size of the versions in a space's access history, in bytes.
     pub fn access_bytes<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, u64> {
         let op = Operation::new("access_bytes", "read").with_kind(Read);
         self.run(op, async move {
@@ -293,7 +298,8 @@ impl Store {
         })
     }
 
-    /// Returns the ids of a space's access versions, from one snapshot and in no order.
+    /// Returns the ids of the versions in a space's access history. The ids come from one database
+    /// snapshot, and are in no particular order.
     pub fn access_ids<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, Vec<ContentId>> {
         let op = Operation::new("access_ids", "read").with_kind(Read);
         self.run(op, async move {
@@ -333,7 +339,8 @@ impl Store {
             let (mut tx, number) = self.begin_for_space(lease, space).await?;
             let sql = "DELETE FROM waiting WHERE space = $1 AND since < $2";
             if tx.execute(sql, &[&number, &before]).await? > 0 {
-                // The next commit records the exact size.
+                // Set `waiting_bytes` to an estimate for now. The space's next commit records the exact
+                // size.
                 let sql = "UPDATE spaces SET waiting_bytes = least(waiting_bytes, (
                         SELECT coalesce(sum(octet_length(version)), 0) FROM waiting WHERE space = $1
                     )) WHERE space = $1";
@@ -350,7 +357,7 @@ impl Store {
         self.read_space(space, &ACCESS_COLLECTIONS)
     }
 
-    /// Like [`Store::open_space`], without the access versions.
+    /// Like [`Store::open_space`], but does not load the versions of the access history.
     pub fn space_summary<'a>(
         &'a self,
         space: &'a ContentId,
@@ -370,8 +377,8 @@ impl Store {
         })
     }
 
-    /// Like [`Store::read`] for several spaces, with a result for each query, in order. All
-    /// versions and heads are read in one statement.
+    /// Like [`Store::read`], but for several spaces. Returns one result for each query, in order. A single
+    /// statement reads all requested versions and the current versions of all requested records.
     pub fn read_many<'a>(
         &'a self,
         queries: &'a [(ContentId, &'a RowQuery)],
@@ -422,8 +429,9 @@ impl Store {
         })
     }
 
-    /// Returns the runs of each collection, in order and from one snapshot. Runs have the same boundaries
-    /// at both depths, so a run of the shallow set may be empty.
+    /// Returns the runs of each of `collections`, in order and from one database snapshot. `depth` chooses
+    /// between the full set of items and the shallow set. Runs have the same boundaries in both sets, so a
+    /// run of the shallow set may be empty.
     pub fn runs<'a>(
         &'a self,
         space: &'a ContentId,
@@ -434,7 +442,8 @@ impl Store {
         self.run(op, self.backend.runs(space, collections, depth))
     }
 
-    /// Returns the items of a collection within each span, in sync order.
+    /// Returns one list for each of `spans`, with the collection's items in that range. The items are
+    /// sorted by timestamp and then by id.
     pub fn items<'a>(
         &'a self,
         space: &'a ContentId,
@@ -446,9 +455,9 @@ impl Store {
         self.run(op, self.backend.items(space, collection, depth, spans))
     }
 
-    /// Returns the stored versions among `ids`, in the order requested. Stops before exceeding
-    /// `max_bytes`, but always returns the first stored one. Some may be
-    /// [damaged](StoredVersion::is_damaged).
+    /// Returns the stored versions among `ids`, in the order requested. The result ends before its total
+    /// size would exceed `max_bytes`, but always includes the first stored version. Some returned versions
+    /// may be [damaged](StoredVersion::is_damaged).
     pub fn versions<'a>(
         &'a self,
         space: &'a ContentId,
@@ -469,9 +478,10 @@ impl Store {
         })
     }
 
-    /// Commits batches for spaces of the leases' shards in one transaction, and returns a result
-    /// for each, in order. A rejected batch does not affect the others. The outer error applies to
-    /// all batches, and is [`Fenced`](crate::StoreError::Fenced) unless every lease is current.
+    /// Commits `batches` in one transaction, and returns a result for each batch, in order. Each batch's
+    /// space must be in the shard of one of `leases`. A rejected batch does not affect the other batches.
+    /// The outer error applies to all batches. It is [`Fenced`](crate::StoreError::Fenced) if any lease is
+    /// no longer current.
     pub fn commit<'a>(
         &'a self,
         leases: &'a [Lease],
@@ -483,8 +493,8 @@ impl Store {
         })
     }
 
-    /// Like [`Store::commit`], but rejects a batch with [`BatchError::Busy`] instead of
-    /// making the others wait for a lock on its space.
+    /// Like [`Store::commit`], but does not wait for a space that another transaction has locked. That
+    /// space's batch is rejected with [`BatchError::Busy`], so that it does not delay the other batches.
     pub fn try_commit<'a>(
         &'a self,
         leases: &'a [Lease],
@@ -496,7 +506,8 @@ impl Store {
         })
     }
 
-    /// Looks up the stored versions, record heads and bodies that an inbound batch refers to.
+    /// Looks up the stored data that an inbound batch refers to: versions, the current version of each
+    /// record, and bodies.
     pub fn read<'a>(
         &'a self,
         space: &'a ContentId,
@@ -553,7 +564,8 @@ fn decode_opened_space(space: &ContentId, rows: Vec<Row>) -> StoreResult<Option<
     }))
 }
 
-/// Adds a row of [`READ`]. Returns `None` if the version's row or the record's row is damaged.
+/// Decodes one result row of [`READ`] and adds it to `found`. Returns `None` if the stored version or the
+/// stored record is damaged.
 fn add_row(found: &mut RowSet, row: &Row, dids: &mut DidCache) -> Option<()> {
     let version = decode_meta(row, 1, dids)?;
     if row.get(11).ok()? {
