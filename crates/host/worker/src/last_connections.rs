@@ -9,12 +9,14 @@ use minca_record::content_id::ContentId;
 use parking_lot::Mutex;
 use store::Store;
 
-/// Connections are collected for this long, and then written with one statement.
+/// How long the spaces to which devices connect are collected in memory before one statement records
+/// their connections in the database.
 const WRITE_DELAY: Duration = Duration::from_secs(2);
 
 const BATCH_SIZE: usize = 1_000;
 
-/// The most spaces that wait to be written, which bounds memory while the database is unavailable.
+/// The most spaces whose latest connection may wait to be written to the database. The limit bounds
+/// memory while the database is unavailable.
 const MAX_PENDING: usize = 100_000;
 
 /// The spaces whose latest connection is not in the database yet.
@@ -33,7 +35,7 @@ impl LastConnections {
         })
     }
 
-    /// Starts the job that writes the connections.
+    /// Starts the job that writes the time of each space's latest connection to the database.
     pub(crate) fn spawn(self: &Arc<Self>, runner: &Runner) {
         let job = Job::new("record_connections");
         runner.spawn(job, &self.queue, Arc::clone(self), Self::write);

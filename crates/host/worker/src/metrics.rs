@@ -8,7 +8,8 @@ use prometheus::{
     Counter, Histogram, HistogramOpts, IntCounter, IntCounterVec, IntGauge, IntGaugeVec,
 };
 
-/// Label values for the limits that the engine, the parser and a space's admission enforce.
+/// The values of the `limit` label in the metric of limit hits. Each names a limit that is enforced by
+/// the engine, by the message parser, or when a peer joins a space.
 const LIMITS: &[&str] = &[
     "ceiling",
     "cpu",
@@ -75,8 +76,8 @@ pub struct WorkerMetrics {
     pub cpu_busy: Counter,
     pub limit_hits: IntCounterVec,
     pub connections: IntGauge,
-    /// The limit on connections. The link enforces it, so the code that creates the link sets this
-    /// gauge.
+    /// The most device connections that this worker accepts. The link enforces the limit, so the code
+    /// that creates the link sets this gauge.
     pub connections_limit: IntGauge,
     pub open_spaces: IntGauge,
     pub space_opens: IntCounterVec,

@@ -48,7 +48,7 @@ pub enum StartError {
 pub struct Stores {
     /// Spaces and their versions.
     pub spaces: Arc<Store>,
-    /// `None` if the host does not offer subscriptions.
+    /// The handles for subscriptions and passes. `None` if the host does not offer subscriptions.
     pub hosting: Option<Hosting>,
 }
 
@@ -61,7 +61,8 @@ impl From<Arc<Store>> for Stores {
     }
 }
 
-/// A running worker. Dropping it skips the final flush; call [`Worker::stop`].
+/// A running worker. Shut it down with [`Worker::stop`], because merely dropping it does not flush its
+/// committed versions to the bucket.
 pub struct Worker {
     monitor: Arc<StoreMonitor>,
     manager: LeaseManager<Shutdown>,
@@ -80,7 +81,8 @@ struct Tasks {
     jobs: Jobs,
 }
 
-/// Lets the lease manager finish the commits and stop the jobs at the right points of a handover.
+/// The shutdown steps that the lease manager calls while the worker stops. They finish the queued
+/// commits, flush the remaining shards and stop the background jobs.
 struct Shutdown {
     batcher: Batcher,
     jobs: Jobs,
@@ -127,11 +129,11 @@ impl Worker {
             let store = stores.spaces.with_middleware(middleware);
             metrics.total_shards.set(store.shards().into());
             let retention = Arc::new(RetentionClock::new(store.clone(), unix_seconds));
-            // Read the clock before any retention deadline is computed.
+            // Read the retention clock once now, before any deletion deadline is computed from it.
             retention.read().await?;
             let pause = Arc::new(Pause::load(store.clone(), metrics.paused.clone()).await?);
 
-            // Leases and the write path.
+            // Create the lease table and the components that verify and commit versions.
             let flush_queue = Arc::new(FlushQueue::new(config.flush_policy()));
             let queues = Queues::new(flush_queue.clone());
             let scans = queues.clone();
@@ -185,7 +187,7 @@ impl Worker {
                 ))
             });
 
-            // Spaces and their connections.
+            // Create the components that open spaces and route connections to them.
             let cache = Arc::new(FileCache::new(config.file_cache_bytes));
             let services = EffectServices {
                 storage: Arc::new(SpaceStorage::new(
@@ -333,7 +335,8 @@ impl Worker {
         Ok(())
     }
 
-    /// Returns the cause if database operations have been failing for longer than the grace period.
+    /// Returns the cause of the failure if database operations have been failing for longer than the
+    /// store monitor tolerates. Returns `None` otherwise.
     pub fn database_fault(&self) -> Option<String> {
         self.monitor.persistent_failure()
     }
@@ -351,13 +354,14 @@ impl Worker {
             .collect()
     }
 
-    /// The leader lease while this worker holds it. Singleton jobs run under it.
+    /// Returns a receiver whose value is the leader lease while this worker holds it, and `None`
+    /// otherwise. The host-wide jobs run under that lease.
     pub fn leadership(&self) -> watch::Receiver<Option<LeaderLease>> {
         self.manager.leadership()
     }
 
-    /// Whether the router, a batcher lane or the lease manager has died. Their state cannot be
-    /// rebuilt, so the process must then restart.
+    /// Whether the router, one of the batcher's tasks or the lease manager has died. Their state cannot
+    /// be rebuilt, so the process must then restart.
     pub fn has_failed(&self) -> bool {
         self.router.is_closed() || self.batcher.has_failed() || self.manager.has_ended()
     }
@@ -367,9 +371,9 @@ impl Worker {
         self.pause.is_requested()
     }
 
-    /// Hands the shards over to the other workers and deregisters. The last worker flushes its
-    /// shards before it releases them, unless a successor registers. Keep the link up until this
-    /// returns, so that commits in flight are acknowledged.
+    /// Hands the shards over to the other workers and deregisters this worker. If no other worker is
+    /// running, this worker flushes its shards before it releases them, unless a new worker registers
+    /// meanwhile. Keep the link up until this method returns, so that commits in flight are acknowledged.
     ///
     /// Returns whether every shard was either taken over or completely flushed.
     pub fn stop(&self) -> BoxFuture<'_, bool> {
@@ -389,7 +393,8 @@ impl Worker {
     }
 }
 
-/// Samples the load for each heartbeat.
+/// Returns a function that reports the worker's load: its open spaces, its connections and the number of
+/// versions that it has committed. Each heartbeat calls the function.
 fn load_reporter(
     spaces: OpenSpaces,
     router: RouterHandle,

@@ -14,10 +14,12 @@ use minca_record::note::Note;
 use minca_record::version::{VerifiedVersion, check_scope_in_own_space};
 use rows::StoredVersion;
 
-/// Keys to a carry space's records: one for each subscription that has it attached.
+/// The readers that decrypt a carry space's records. There is one reader for each subscription that has
+/// attached the carry space.
 pub(super) type Readers = Arc<[CarrySpaceReader]>;
 
-/// Builds one reader per attachment, skipping invites that are no longer valid.
+/// Builds a reader for each attachment of a carry space. An attachment holds an invite to the carry
+/// space, and is skipped if that invite is no longer valid.
 pub(super) fn build_readers(attached: &[Carry]) -> Readers {
     let readers = attached.iter().filter_map(|carry| open_carry(carry).ok());
     readers.map(|invited| invited.reader).collect()
@@ -29,20 +31,23 @@ pub(super) struct OpenedCarrySpace {
     readers: Readers,
 }
 
-/// What a pending record of a carry space asks the host to do.
+/// What a record of a carry space asks the host to do.
 pub(super) enum PassRecord {
     /// A request to host a space.
     Pass(Box<Pass>),
-    /// This account has closed the carry space, in a version with this date in Unix seconds.
+    /// An account has closed the carry space. The fields are that account and the timestamp of the
+    /// closing version, in Unix seconds.
     Closed(Did, u64),
     /// The body cannot be decrypted or parsed, so the meaning is unknown. This is never treated as a
     /// deletion.
     Unreadable,
-    /// The pass was deleted, in a version with this date in Unix seconds.
+    /// The pass was deleted. The value is the timestamp of the deleting version, in Unix seconds.
     Deleted(u64),
-    /// The version does not stand, is another account's, or is not a pass.
+    /// The record hosts nothing: its current version does not stand, was written by an account other than
+    /// the one that attached the carry space, or is not in the collection of passes.
     Removed,
-    /// A record at a short link's key. `None` if it has no link to serve.
+    /// A record whose key is reserved for a hosted link. The value is the link to serve, or `None` if the
+    /// record has no valid link.
     Link(Option<HostedLink>),
 }
 
@@ -64,8 +69,9 @@ impl OpenedCarrySpace {
         {
             return PassRecord::Removed;
         }
-        // If the carry space is also an ordinary space, apps can write to it. Only a version that was
-        // written for the account itself can be a pass or a link.
+        // If the carry space is also an ordinary space, apps can write to it under notes of limited
+        // scope. Such a version must not count as a pass or a hosted link, so require the account's own
+        // authority.
         if !is_written_for_account(&current) {
             return if current.version.key().starts_with(LINK_KEY_PREFIX) {
                 PassRecord::Link(None)

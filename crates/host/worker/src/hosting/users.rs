@@ -26,20 +26,22 @@ use store::{Lease, Store, UserAction, UserEvent};
 
 use super::Hosting;
 
-/// The most events that are queued, and the most that are cached for deduplication.
+/// The most user events that may wait to be written to the store. It is also the capacity of each cache
+/// that detects duplicate events.
 const MAX_EVENTS: usize = 100_000;
 
 const EVENTS_PER_TRANSACTION: usize = 100;
 const BATCH_DELAY: Duration = Duration::from_millis(250);
 
-/// The store stops counting a space's users at this number above the free tier's limit on writers.
+/// The store counts a space's users only up to the free tier's limit on writers plus this number.
 const MAX_EXCESS_USERS: u64 = 1_000;
 
-/// The accounts and read keys of a space, each with whether it has lost access. See
-/// [`Store::set_readers`].
+/// The DIDs of a space's accounts and replaced read keys. The flag is `true` for a removed account or a
+/// replaced read key, and `false` for a current member. See [`Store::set_readers`].
 type Readers = BTreeSet<(Did, bool)>;
 
-/// Queues the user events of all open spaces, and writes them to the store in the background.
+/// Queues the events that report who reads or writes each open space, and writes them to the store in the
+/// background.
 pub(crate) struct UserRecorder {
     store: Arc<Store>,
     secret: Arc<BucketSecret>,
@@ -49,16 +51,16 @@ pub(crate) struct UserRecorder {
     /// For each space that is queued in `removals`, the readers to write to the store.
     removed: Mutex<HashMap<ContentId, Arc<Readers>>>,
     removals: Queue<ContentId>,
-    /// The day on which each space was last queued in `syncs`.
+    /// For each space, the last day on which a write to record its activity was queued in `syncs`.
     synced: Mutex<Cache<ContentId, u64>>,
     syncs: Queue<ContentId>,
 }
 
 struct Events {
     queued: VecDeque<UserEvent>,
-    /// For each user hash, the last queued action with its lease term and day. Used to skip
-    /// duplicates. The term is included because another worker may have changed the row between two
-    /// terms.
+    /// The last event that was queued for each user, as its action, lease term and day. The key is a
+    /// keyed hash that identifies the user within a space. An event that repeats this entry is skipped.
+    /// The term is included because another worker may have changed the user's row between two terms.
     recent: Cache<[u8; 16], (UserAction, u64, u64)>,
 }
 
@@ -150,8 +152,9 @@ impl UserRecorder {
         })
     }
 
-    /// Queues an event. Does nothing if the host has no free tier, the queue is full, or an
-    /// equivalent event was already queued today.
+    /// Queues an event that records `action` by the user `did` in `space`, under the lease term `term`.
+    /// Does nothing if the host has no free tier, the queue is full, or an equivalent event was already
+    /// queued today.
     fn push(&self, space: ContentId, term: u64, did: &str, action: UserAction) {
         if self.policy.get().free_tier.is_none() {
             return;
@@ -187,8 +190,8 @@ pub(crate) struct UserTracker {
     term: u64,
     /// The batch of the commit in flight.
     committing: Option<Arc<Batch>>,
-    /// The accounts that have written and whose membership is not yet checked. The flag is whether
-    /// the version is dated before the period in which the free tier counts writers.
+    /// The accounts that have written to the space and whose membership is not yet checked. The flag is
+    /// `true` if the account's version is dated before the period in which the free tier counts writers.
     writers: HashSet<(Did, bool)>,
     has_access_changes: bool,
     /// Whether the space's access history names more than one account.
@@ -219,8 +222,9 @@ impl UserTracker {
         tracker
     }
 
-    /// Counts an admitted session as a reader. Private spaces with one account are skipped: they are
-    /// the most common kind, and counting them would add a row for every session.
+    /// Counts the session key of an admitted peer as a reader of the space. Does nothing for a private
+    /// space with only one account. Such spaces are the most common kind, and counting their readers
+    /// would add a row for every session.
     pub(crate) fn on_admitted(&self, session: &Did, is_public: bool) {
         if is_public || self.is_shared {
             self.push(&session.to_string(), UserAction::Read);
@@ -260,9 +264,9 @@ impl UserTracker {
         }
     }
 
-    /// Reports the pending writers that are members, and the accounts that have lost their
-    /// membership. Does nothing while the engine has uncommitted access changes, so call this after
-    /// each engine event.
+    /// Reports to the `UserRecorder` which of the recent writers are members, and which accounts have
+    /// lost their membership. The check is postponed while the engine has uncommitted access changes, so
+    /// call this after each engine event.
     pub(crate) fn check_membership(&mut self, engine: &mut Engine) {
         if self.writers.is_empty() && !self.has_access_changes {
             return;

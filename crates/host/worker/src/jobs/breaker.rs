@@ -1,4 +1,5 @@
-//! A circuit breaker, so that a bucket outage does not cost requests for every pending space.
+//! A circuit breaker for writes to the bucket. Without it, every space that awaits a backup would keep
+//! sending failing requests during a bucket outage.
 
 use backup::{BackupError, HostBucket};
 use jobs::Error;

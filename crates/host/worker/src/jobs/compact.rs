@@ -1,4 +1,5 @@
-//! Rewrites segments that are small or contain dropped bodies.
+//! The compaction job. It rewrites segments that are small, or that contain version bodies which the
+//! database has dropped.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,16 +20,16 @@ use crate::damage::{Damage, DamageQueue};
 use crate::random::random_writer_id;
 use crate::scheduling::SpaceLocks;
 
-/// The most concurrent compactions. It is high because concurrent runs share transactions and
-/// checkpoints.
+/// The most spaces that are compacted at once. The limit is high because concurrent compactions share
+/// database transactions and checkpoints, which makes each one cheaper.
 const CONCURRENCY: usize = 100;
 
-/// The memory budget of all compactions together, in full segments. It is enough for two of the
-/// largest compaction steps.
+/// The memory budget of all compactions together, as a multiple of the size of a full segment. A
+/// compaction proceeds in steps, and the budget fits two steps of the largest size.
 pub(super) const MEMORY_SEGMENTS: u32 = 64;
 
-/// The memory that planning a compaction reserves, in full segments. Planning reads all of a space's
-/// segment rows, so it reserves as much as the largest step.
+/// The memory that planning a compaction reserves, as a multiple of the size of a full segment. Planning
+/// reads all of a space's segment rows, so it reserves as much as the largest single rewrite of segments.
 const PLAN_SEGMENTS: u64 = 32;
 
 /// The compaction job.
@@ -77,11 +78,12 @@ impl SpaceJob for Compactor {
 }
 
 impl Compactor {
-    /// Compacts one space. Releases the locks between steps, so that the space's own flush and a
-    /// pause wait for one step only.
+    /// Compacts one space in a series of steps. The space's lock and the maintenance permit are released
+    /// between steps. A flush of the space, or an operator's `bucket pause`, therefore waits for at most
+    /// one step.
     ///
-    /// Stops if a repair has scheduled a restore of the space, because its rows are then incomplete.
-    /// The end of the restore queues another compaction.
+    /// Stops early if a repair has scheduled a restore of the space, because the space's rows are then
+    /// incomplete. Another compaction is queued when the restore ends.
     async fn compact(&self, lease: &Lease, space: ContentId) -> Result<(), Error> {
         let store = &*self.store;
         let bucket = &self.bucket;

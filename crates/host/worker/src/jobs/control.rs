@@ -1,7 +1,8 @@
 //! Applies the control changes that any process commits through [`store::Control`].
 //!
-//! Disconnects, flushes and the pause are separate jobs, so a job that waits for the bucket or for a
-//! busy space does not delay the others. A request stays in the database until it has been applied.
+//! Separate jobs disconnect the peers of changed spaces, serve `bucket flush` and apply `bucket pause`. A
+//! job that waits for the bucket or for a busy space therefore does not delay the other two. A request
+//! stays in the database until it has been applied.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,20 +23,23 @@ use crate::space::{DisconnectCause, OpenSpaces};
 /// How often the outbox is polled, which bounds the delay that a lost notification causes.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-/// How often flush and pause requests are polled. It can be long, because a command repeats its
-/// notification while it waits. Polling is needed only for the request of an interrupted command.
+/// How often the database is polled for `bucket flush` and `bucket pause` requests. The interval can be
+/// long, because the operator's command repeats its notification while it waits for the result. Polling
+/// matters only if that command was interrupted.
 const MAINTENANCE_POLL_INTERVAL: Duration = Duration::from_secs(30);
 
-/// The number of outbox rows that one run reads, in addition to the rows of spaces that are already
-/// queued for a disconnect.
+/// The number of outbox rows that are read at a time. The query's limit is raised further to allow for
+/// the rows of spaces that are already queued for a disconnect.
 const PAGE_SIZE: usize = 512;
 
-/// The settings of a control job.
+/// Returns the settings of the job `name`, which applies control changes. A failed attempt is retried
+/// sooner than the next poll of the outbox.
 fn control_job(name: &'static str) -> Job {
     Job::new(name).backoff(POLL_INTERVAL / 8, POLL_INTERVAL / 2)
 }
 
-/// Triggers `queue` now and whenever `listener` wakes.
+/// Starts a job that triggers `queue` once at the start, and again whenever `listener` reports a possible
+/// change in the database.
 pub(super) fn spawn_listener(runner: &Runner, listener: Listener, queue: &Queue) {
     let listener = Arc::new(Mutex::new(listener));
     runner.spawn_periodic(
@@ -99,14 +103,16 @@ impl Outbox {
         })
     }
 
-    /// Applies the changes of one open space.
+    /// Applies the outbox's pending changes to one open space, and deletes them from the outbox. The
+    /// space's peers are disconnected if a change has made the state of the space's task outdated.
     async fn disconnect(self: Arc<Self>, space: ContentId) -> Result<Next, Error> {
         let store = &self.store;
         let changes = store
             .pending_changes(self.worker, Some(space), PAGE_SIZE)
             .await?;
-        // All of a space's changes carry the same current state, so apply each kind once. The
-        // operator's changes go first, because the first disconnect determines the close code.
+        // Every pending change of a space carries the space's current hosting state, so it is enough to
+        // apply one change of each kind. The operator's changes go first, because the first disconnect
+        // determines the close code that the peers receive.
         let mut ordered: Vec<_> = changes.iter().collect();
         ordered.sort_by_key(|change| std::cmp::Reverse(change.kind as u8));
         ordered.dedup_by_key(|change| change.kind);
@@ -124,9 +130,9 @@ impl Outbox {
         Ok(Next::Done)
     }
 
-    /// Triggers the jobs that `changes` need, then deletes the changes from the outbox. A trigger
-    /// that is lost in a crash or handover does no harm, because the next owner's first scan finds
-    /// the same work.
+    /// Triggers the jobs that `changes` need, then deletes the changes from the outbox. A trigger that is
+    /// lost in a crash or handover does no harm, because the shard's next owner scans the database and
+    /// finds the pending work there.
     async fn complete(&self, changes: &[SpaceChange]) -> Result<(), StoreError> {
         if changes.is_empty() {
             return Ok(());
@@ -197,8 +203,9 @@ impl MaintenanceRequests {
         Ok(Next::Done)
     }
 
-    /// Reloads the pause state and acknowledges it in the database. A pause is acknowledged only once
-    /// no maintenance step is in progress.
+    /// Reloads from the database whether an operator's `bucket pause` is in effect, and records there
+    /// that this worker has seen that state. The worker acknowledges a pause only after its running
+    /// maintenance steps have finished.
     async fn follow_pause(self: Arc<Self>, (): ()) -> Result<Next, Error> {
         let store = &self.store;
         let state = self.pause.reload().await?;
@@ -206,8 +213,8 @@ impl MaintenanceRequests {
         if !unacknowledged.contains(&self.worker) {
             return Ok(Next::Done);
         }
-        // Wait with a timeout, so that a hung maintenance step cannot keep this job from noticing a
-        // resume.
+        // Wait for the running maintenance steps with a timeout, so that a hung step cannot keep this job
+        // from noticing an operator's `bucket resume`.
         if state.is_paused && timeout(POLL_INTERVAL, self.pause.drain()).await.is_err() {
             return Ok(Next::Continue);
         }

@@ -1,7 +1,9 @@
-//! Copies pending files that other store writers have put in the bucket (05 §16.6 "Mirrors").
+//! Copies pending files from the objects that other store writers have put in the bucket (05 §16.6
+//! "Mirrors"). A file is pending if a version references it but the host has not stored it yet.
 //!
-//! A copy is verified and uploaded under the host's own store writer, like a file from a peer,
-//! because the other writer may delete its objects. Peers cannot trigger the job.
+//! The other writer may delete its objects at any time. The host therefore verifies each file and uploads
+//! it under the host's own store writer, as it does with a file from a peer. Peers cannot trigger this
+//! job.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -24,19 +26,20 @@ use crate::accounts::{Accounts, FirstPartSlot, SpaceAccount, UploadBudget};
 use crate::connection::RouterHandle;
 use crate::files::Uploader;
 
-/// Pending files per store query.
+/// The most pending files that one query reads from the store.
 const PAGE_SIZE: usize = 1_000;
 
-/// The longest backoff between listings of one space, in pull intervals. A power of two.
+/// The longest wait between two listings of a space's files in the bucket, as a multiple of the interval
+/// between pulls. The wait doubles up to this value, so the value is a power of two.
 const MAX_BACKOFF_INTERVALS: u64 = 32;
 
-/// The most spaces whose backoff is remembered. If a space's entry is evicted, its files are listed
-/// at its next run.
+/// The most spaces for which the job remembers how many times it has found nothing to copy. If a space's
+/// entry is evicted, its backoff restarts, and the job lists its files at the next opportunity.
 const MAX_BACKOFFS: usize = 16_384;
 
-/// The position at which each shard's unfinished scan continues. A scan cannot start from the
-/// beginning for each page, because spaces whose files are unavailable stay in the results. Clones
-/// share the cursors.
+/// For each shard, the position at which the unfinished scan for spaces with pending files continues. A
+/// space whose files are unavailable stays in the query's results, so a scan that always started from the
+/// beginning might never get past such spaces. Clones share the cursors.
 #[derive(Clone, Default)]
 pub(super) struct ScanCursors(Arc<Mutex<HashMap<Shard, Option<FetchingSpace>>>>);
 
@@ -63,7 +66,8 @@ struct Progress {
     stored_bytes: u64,
 }
 
-/// Counts each space's consecutive runs without progress.
+/// Counts, for each space, how many times in a row the copy job has found the space's pending files
+/// unchanged.
 pub(super) struct IdleRuns(Mutex<Cache<ContentId, (Progress, u64)>>);
 
 impl Default for IdleRuns {
@@ -92,11 +96,11 @@ pub(super) struct FileCopier {
     pub(super) budget: Arc<UploadBudget>,
     pub(super) accounts: Arc<Accounts>,
     pub(super) router: RouterHandle,
-    /// The limit on one space's file bytes.
+    /// The most bytes of files that one space may store, or `None` if there is no limit.
     pub(super) file_quota: Option<u64>,
-    /// How often shards are scanned. `None` if the bucket is not shared with other writers. The job
-    /// then runs only after a restore, and once per lease to repeat any copy that a restart or a
-    /// handover interrupted.
+    /// How often shards are scanned for spaces with pending files. `None` if the bucket is not shared
+    /// with other writers. In that case the job runs after a restore, and also whenever a lease is
+    /// acquired or resumed, to repeat any copy that a restart or a handover interrupted.
     pub(super) interval: Option<Duration>,
     pub(super) cursors: ScanCursors,
     pub(super) idle_runs: IdleRuns,
@@ -148,7 +152,8 @@ impl SpaceJob for FileCopier {
             pending_files: pending.files.len(),
             stored_bytes: pending.stored_bytes,
         };
-        // A version may name a file that does not exist, so listings back off exponentially.
+        // A version may name a file that does not exist anywhere. While the pending files stay unchanged,
+        // list the bucket at exponentially growing intervals.
         let runs = self.idle_runs.get(&space, progress) + 1;
         if runs.is_power_of_two() || runs.is_multiple_of(MAX_BACKOFF_INTERVALS) {
             self.copy_all(lease, space, pending.files).await?;
@@ -175,7 +180,7 @@ impl FileCopier {
         let own = self.store.store_writers(&space).await?;
         listed.retain(|file| !own.contains(&file.location.writer));
         let mut copies: HashMap<FileRef, Vec<FileLocation>> = HashMap::new();
-        // The size is part of the key, so a truncated copy matches no pending file.
+        // The map's key includes the file's size, so a truncated copy matches no pending file.
         for ListedFile { location, size, .. } in listed {
             let id = location.file;
             copies
@@ -205,8 +210,9 @@ impl FileCopier {
         }
     }
 
-    /// Whether the file may be stored, under the same limits as a file that is fetched from a peer. A
-    /// partly stored file has already passed the payers' limits.
+    /// Whether the space may store `file`, under the limits that also apply to a file fetched from a
+    /// peer. The payers' quotas are not checked for a partly stored file, because they were checked when
+    /// its upload began.
     async fn fits_quota(&self, space: &ContentId, file: &PendingFile) -> Result<bool, StoreError> {
         let bytes = file.remaining_bytes();
         let is_started = !file.stored_parts.is_empty();

@@ -1,4 +1,5 @@
-//! Backs up committed versions to the bucket, one segment per run, as the [`FlushQueue`] schedules.
+//! The flush job, which backs up committed versions to the bucket. The [`FlushQueue`] decides when the
+//! job runs for a space, and each execution writes one segment.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -26,13 +27,14 @@ use crate::random::random_writer_id;
 use crate::scheduling::SpaceLocks;
 use crate::shards::LeaseWatch;
 
-/// The most concurrent flushes. It is high because concurrent runs share transactions and
-/// checkpoints. It also exceeds the number of spaces that compaction and deletion can lock together,
-/// so flushes that wait for those locks cannot take every slot.
+/// The most spaces that are flushed at once. The limit is high because concurrent flushes share database
+/// transactions and checkpoints. It also exceeds the number of per-space locks that compaction and
+/// deletion can hold at once, so the flushes that wait for those locks cannot block all other flushes.
 const CONCURRENCY: usize = 128;
 
-/// The memory budget of all flushes together, in full segments. A run reserves a full segment while
-/// it reads, so this is also the most runs that read at once.
+/// The memory budget of all flushes together, as a multiple of the size of a full segment. A flush
+/// reserves the size of a full segment while it reads from the database, so this is also the most flushes
+/// that read at once.
 const MEMORY_SEGMENTS: u32 = 8;
 
 /// The most concurrent flushes of a version that is larger than a segment. Such a version (up to 15
@@ -52,7 +54,8 @@ pub(super) fn backup_job(name: &'static str, flush_after: Duration) -> Job {
         .timeout(Duration::from_secs(300))
 }
 
-/// Counts the segments that flushes and compactions write, as evidence that the bucket works.
+/// Counts the segments that flushes and compactions write. A rising count shows that the bucket is
+/// accepting writes.
 #[derive(Clone)]
 pub(super) struct SegmentCounter {
     count: Arc<AtomicU64>,
@@ -119,9 +122,9 @@ impl Flusher {
         runner.spawn(job, self.queue.shards(), Arc::clone(self), Flusher::scan);
     }
 
-    /// Finds a shard's spaces with unflushed versions, in case the queue does not know of them.
-    /// Versions left by a previous owner are flushed at once: restarting their timer at every
-    /// handover could postpone the flush indefinitely.
+    /// Finds a shard's spaces with unflushed versions, in case the flush queue does not know of them.
+    /// Versions that the shard's previous owner left unflushed are flushed at once. If the usual flush
+    /// delay restarted at every handover, repeated handovers could postpone their flush indefinitely.
     async fn scan(self: Arc<Self>, shard: Shard) -> Result<Next, Error> {
         let Some(lease) = self.leases.for_shard(shard) else {
             return Ok(Next::Done);
@@ -177,7 +180,8 @@ impl Flusher {
         };
         let write = Box::pin(self.write_segment(&lease, space, on_packed));
         let Some(flushed) = self.leases.while_valid(lease, write).await.transpose()? else {
-            // The next run checks the lease again.
+            // The lease expired or was lost during the write. Run the job again, which first checks
+            // whether this worker still has a valid lease.
             return Ok(Next::Continue);
         };
         Ok(match work {
@@ -237,7 +241,7 @@ impl Flusher {
         self.breaker.close();
         let mut runs = FuturesUnordered::new();
         for shard in self.leases.shards() {
-            // The store middleware logs errors.
+            // The error can be discarded, because the store's middleware has already logged it.
             let Ok(backups) = self.store.pending_metadata_backups(shard, usize::MAX).await else {
                 return false;
             };

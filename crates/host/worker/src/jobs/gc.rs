@@ -74,9 +74,9 @@ impl GarbageCollector {
         Ok(Next::After(UPLOAD_INTERVAL))
     }
 
-    /// Returns the time, in Unix seconds, by which a file must have become unreferenced to be deleted
-    /// now. Files are kept for `compact_after`, as long as the dropped bodies that named them stay in
-    /// the bucket.
+    /// Returns the cutoff for deleting files, in Unix seconds: a file may be deleted if it became
+    /// unreferenced by that time. An unreferenced file is kept for `compact_after`, because the dropped
+    /// version bodies that named it stay in the bucket for that long.
     async fn file_cutoff(&self) -> Result<u64, StoreError> {
         let now = self.retention.read().await?.trusted();
         Ok(now.saturating_sub(self.compact_after.as_secs()))
@@ -132,8 +132,8 @@ impl SpaceJob for SpaceDeletion {
         };
         let _repair = gc.repairs.guard(lease, space);
         let deletion = delete_space(&gc.store, &gc.bucket, lease, &space, unix_seconds());
-        // A pause cancels the deletion instead of waiting: a large space takes too long, and
-        // deletion can resume at any point.
+        // An operator's `bucket pause` cancels the deletion rather than waiting for it to finish.
+        // Deleting a large space takes too long to wait for, and a deletion can resume from any point.
         let Some(result) = gc.pause.unless_paused(deletion).await else {
             return Ok(Next::Continue);
         };

@@ -1,5 +1,5 @@
-//! Reports how far the bucket lags behind the database, and logs when the lag stays above its
-//! bound.
+//! Reports how far the bucket lags behind the database, and logs an error when the lag stays above the
+//! highest value that is considered healthy.
 
 use std::sync::Arc;
 
@@ -17,11 +17,13 @@ use crate::shards::LeaseWatch;
 
 const MAX_INTERVAL: Duration = Duration::from_secs(15);
 
-/// The most pending files that are counted, which caps the cost of the query.
+/// The metric of files that the host has yet to fetch counts at most this many files, which caps the cost
+/// of its query.
 const MAX_FILES: usize = 10_000;
 
-/// Returns the maximum healthy lags. The compaction bound is twice `compact_after`, which by default
-/// is the one day within which a dropped body must be gone (08 §14.4).
+/// Returns the highest flush lag and compaction lag that are considered healthy. The bound on the
+/// compaction lag is twice `compact_after`. With the default settings that is one day, the time within
+/// which a dropped version body must be gone from the bucket (08 §14.4).
 fn bounds(config: &WorkerConfig) -> BackupLag {
     BackupLag {
         flush: config.max_flush_lag(),
@@ -47,7 +49,8 @@ pub(super) fn spawn(
     metrics: &WorkerMetrics,
 ) {
     let bounds = bounds(config);
-    // After long downtime the lag starts above its bounds, so allow time to catch up.
+    // After long downtime, the lags are above their bounds from the start. Delay the alerts, so that the
+    // jobs have time to catch up.
     let grace = bounds.flush;
     let lag = |label, bound| {
         let seconds = metrics.backup_lag_threshold.with_label_values(&[label]);
@@ -105,10 +108,11 @@ fn whole_seconds(duration: Duration) -> i64 {
     gauge_value(duration.as_secs())
 }
 
-/// A change in the state of a lag, which is logged once.
+/// An event to log when a backup lag becomes overdue or returns within its bound. Each such change is
+/// logged once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Alert {
-    /// The lag has exceeded its bound for the whole grace period.
+    /// The lag has stayed above its bound for the time set in `Lag::grace`. The value is the current lag.
     Overdue(Duration),
     CaughtUp,
 }
@@ -119,7 +123,7 @@ struct Lag {
     bound: Duration,
     grace: Duration,
     seconds: IntGauge,
-    /// The last reading and its time.
+    /// When the lag was last observed, and its value at that time.
     last: Option<(Instant, Duration)>,
     over_since: Option<Instant>,
     is_alerting: bool,
@@ -167,7 +171,7 @@ mod tests {
         Duration::from_secs(seconds)
     }
 
-    /// A bound of 100 seconds and a grace period of 20.
+    /// Returns a tracker that alerts once the lag has stayed above 100 seconds for 20 seconds.
     fn lag() -> Lag {
         let gauge = IntGauge::new("lag", "lag").unwrap();
         Lag::new(seconds(100), seconds(20), gauge)
@@ -185,7 +189,7 @@ mod tests {
         assert_eq!(observe(500, 600), None);
         assert_eq!(observe(501, 100), Some(Alert::CaughtUp));
         assert_eq!(observe(502, 0), None);
-        // Each episode gets a new grace period.
+        // The lag exceeds the bound a second time, and the alert is again delayed by 20 seconds.
         assert_eq!(observe(600, 101), None);
         assert_eq!(observe(619, 120), None);
         assert_eq!(observe(620, 121), Some(Alert::Overdue(seconds(121))));
@@ -213,7 +217,7 @@ mod tests {
         assert_eq!(lag.seconds.get(), 120);
         let alert = lag.observe(start + seconds(50), None);
         assert_eq!(alert, Some(Alert::Overdue(seconds(140))));
-        // A lag of zero does not grow.
+        // If the last reading was zero, a failed query does not increase the reported lag.
         lag.observe(start + seconds(60), Some(Duration::ZERO));
         lag.observe(start + seconds(600), None);
         assert_eq!(lag.seconds.get(), 0);

@@ -49,7 +49,8 @@ impl SpaceJob for MetadataBackup {
     }
 
     async fn run(&self, lease: &Lease, space: ContentId) -> Result<Next, Error> {
-        // Read under the lock, or a stale row could recreate a deleted space's metadata backup.
+        // Take the space's lock before reading its row. Otherwise the space could be deleted after the
+        // read, and this job would recreate the deleted space's metadata backup.
         let _lock = self.locks.lock(space).await;
         let Some(pending) = self.store.pending_metadata_backup(&space).await? else {
             return Ok(Next::Done);
@@ -61,16 +62,17 @@ impl SpaceJob for MetadataBackup {
     }
 }
 
-/// Identifies a scheduled rewrite of a metadata backup. The delay is part of the key, so that the
-/// queue does not merge the immediate and the delayed rewrite that follow one write.
+/// Identifies a scheduled rewrite of a metadata backup by its space, lease and delay. One write can
+/// schedule both an immediate and a delayed rewrite. The delay is part of the key so that the queue does
+/// not merge the two.
 type RepairKey = (ContentId, Lease, Duration);
 
-/// Rewrites metadata backups that were written around a change of owner. The backup is the only
-/// object that successive owners overwrite, so a request that outlives its lease can undo the next
-/// owner's write.
+/// Rewrites a space's metadata backup if it was written at about the time that the space's shard changed
+/// owner. The metadata backup is the only object that successive owners overwrite. A bucket request of
+/// the old owner that completes after its lease has ended can therefore undo the new owner's write.
 ///
-/// Both owners schedule a rewrite, because neither is enough alone: the old owner may exit, and the
-/// new owner cannot know how long the old one stays frozen.
+/// Both owners schedule a rewrite, because neither rewrite is enough alone. The old owner may exit before
+/// its rewrite, and the new owner cannot know how long the old owner's process stays frozen.
 pub(super) struct MetadataRepair {
     store: Arc<Store>,
     leases: LeaseWatch,
@@ -100,7 +102,8 @@ impl MetadataRepair {
         repairs
     }
 
-    /// Hold the guard while writing or deleting the space's metadata backup.
+    /// Returns a guard that the caller must hold while writing or deleting the space's metadata backup.
+    /// When dropped, the guard schedules a rewrite if the shard changed owner at about that time.
     pub(super) fn guard(&self, lease: &Lease, space: ContentId) -> RepairGuard<'_> {
         RepairGuard {
             repairs: self,
@@ -112,7 +115,8 @@ impl MetadataRepair {
 
     /// Makes the current owner rewrite the space's metadata backup.
     async fn repair(self: Arc<Self>, (space, lease, _): RepairKey) -> Result<Next, Error> {
-        // Revision 0 marks the backup as outdated. The store does so even if the lease is fenced.
+        // Recording revision 0 marks the backup as outdated. The store records it even if another worker
+        // has taken over the lease.
         match self.store.mark_metadata_backed_up(&lease, &space, 0).await {
             Ok(()) => self.backups.trigger(space),
             Err(StoreError::Fenced | StoreError::NotHosted) => {}

@@ -1,11 +1,11 @@
 //! The worker's background jobs, for the shards it owns.
 //!
-//! The database records all pending work. Scans and local commits put it into in-memory queues
-//! keyed by space, so a slow or failing space occupies one slot of one job and nothing else.
+//! The database records all pending work. Periodic scans of the database, and this worker's own commits,
+//! put that work into in-memory queues that are keyed by space. A slow or failing space therefore
+//! occupies only one of a job's concurrent executions, and does not hold up other spaces.
 //!
-//! Each job is a struct of the handles it uses. To add one that runs per space, implement
-//! `scan::SpaceJob`, add its queue to [`Queues`] and to `Queues::scan`, and start it in
-//! [`Jobs::start`].
+//! Each job is a struct of the handles it uses. To add a job that runs per space, implement
+//! `scan::SpaceJob`, add its queue to [`Queues`] and to `Queues::scan`, and start it in [`Jobs::start`].
 
 mod breaker;
 mod budget;
@@ -92,7 +92,7 @@ pub(crate) struct JobSetup {
 
 /// The running jobs. Dropping this value cancels them.
 pub(crate) struct Jobs {
-    /// The jobs that run until the final flush has finished.
+    /// Runs the jobs that must continue during shutdown, until the worker's last flush has finished.
     backup: Runner,
     maintenance: Runner,
     flusher: Arc<Flusher>,
@@ -101,8 +101,8 @@ pub(crate) struct Jobs {
 }
 
 impl Jobs {
-    /// Reads the outbox once and starts the jobs. Call this before any space opens, so that old
-    /// changes disconnect no peer.
+    /// Reads the outbox once and starts the jobs. Call this before any space opens. Otherwise a change
+    /// that was left in the outbox from before the start could needlessly disconnect that space's peers.
     pub(crate) async fn start(
         setup: JobSetup,
         config: &WorkerConfig,
@@ -142,8 +142,8 @@ impl Jobs {
         let _ = outbox.read().await;
 
         let backup = Runner::new(metrics.jobs.clone());
-        // The jobs share the space locks, because a deletion must not overlap a write. Flush and
-        // compaction also share the segment counter.
+        // The jobs share one set of per-space locks, because deleting a space's objects must not overlap
+        // with writing them. The flush and compaction jobs also share one counter of written segments.
         let locks = SpaceLocks::default();
         let segments = SegmentCounter::new(metrics.segments_written.clone());
         let cooldown = config.flush_after.min(MAX_BREAKER_COOLDOWN);
@@ -297,8 +297,8 @@ impl Jobs {
         }
     }
 
-    /// Starts the jobs that probe the database for the monitor and reclaim disk space. `store` must
-    /// be a handle without the monitor's middleware.
+    /// Starts two periodic jobs. One probes the database on behalf of `monitor`, and the other reclaims
+    /// the database's disk space. `store` must be a handle without the monitor's middleware.
     pub(crate) fn spawn_database_jobs(&self, monitor: Arc<StoreMonitor>, store: Arc<Store>) {
         self.maintenance.spawn_periodic(
             Job::new("reclaim_disk"),
@@ -317,7 +317,8 @@ impl Jobs {
         );
     }
 
-    /// Stops the jobs that the final flush does not need. Idempotent.
+    /// Stops the jobs that the worker's last flush at shutdown does not need. Calling this again is
+    /// harmless.
     pub(crate) async fn stop_maintenance(&self) {
         let _ = timeout(SHUTDOWN_GRACE, self.pause.shut_down()).await;
         self.maintenance.stop().await;

@@ -1,7 +1,8 @@
-//! This worker's view of `bucket pause`, which suspends compaction, deletion and scrubbing.
+//! This worker's view of an operator's `bucket pause`, which suspends compaction, deletion and scrubbing.
 //!
-//! The cached state is used only to make jobs wait and to cancel them. Before a maintenance step may
-//! start, the pause state is always checked in the database.
+//! The worker caches whether maintenance is paused, and uses the cached value to make jobs wait and to
+//! cancel them. The cached value never suffices to start a maintenance step: the database is checked
+//! before each one.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,7 +19,8 @@ pub(crate) struct Pause {
     control: Control,
     is_paused: watch::Sender<bool>,
     is_shut_down: AtomicBool,
-    /// The version number of the pause state in the database, while maintenance is paused.
+    /// While maintenance is paused, the version number that the database gave to the pause state. `None`
+    /// while maintenance is not paused.
     paused_at: Mutex<Option<i64>>,
     gauge: IntGauge,
 }
@@ -38,13 +40,15 @@ impl Pause {
         Ok(pause)
     }
 
-    /// Whether the database recorded a pause when it was last read.
+    /// Whether an operator's `bucket pause` was in effect when the pause state was last read from the
+    /// database.
     pub(crate) fn is_requested(&self) -> bool {
         self.paused_at.lock().is_some()
     }
 
-    /// Reads the pause state from the database into the cache. If a database rollback has lost a
-    /// pause, pauses again.
+    /// Reads from the database whether maintenance is paused, and caches the result. If a database
+    /// rollback has lost an operator's `bucket pause` that this worker had seen, writes that pause to the
+    /// database again.
     pub(super) async fn reload(&self) -> Result<PauseState, StoreError> {
         let store = &self.store;
         let mut state = store.pause_state().await?;
@@ -78,19 +82,20 @@ impl Pause {
         self.drain().await;
     }
 
-    /// Returns a permit for one maintenance step, or `None` while maintenance is paused. A pause is
-    /// not acknowledged until all permits are dropped.
+    /// Returns a permit for one maintenance step, or `None` while maintenance is paused. The worker does
+    /// not acknowledge an operator's `bucket pause` until all permits are dropped.
     pub(super) async fn try_permit(&self) -> Result<Option<RwLockReadGuard<'_, ()>>, StoreError> {
         let permit = self.control.maintenance_permit().await?;
         if permit.is_none() {
-            // Update the cached state, in case the pause's notification was lost. Jobs then wait
-            // until a reload finds that the pause has ended.
+            // Maintenance is paused, but the notification of that may have been lost, so update the
+            // cached state. Jobs then wait until `reload` finds that maintenance has resumed.
             self.is_paused.send_replace(true);
         }
         Ok(permit.filter(|_| !*self.is_paused.borrow()))
     }
 
-    /// Like [`Pause::try_permit`], but waits out a pause. Do not hold a space's lock while waiting.
+    /// Like [`Pause::try_permit`], but if maintenance is paused, waits until it resumes. The caller must
+    /// not hold a space's lock during this call.
     pub(super) async fn permit(&self) -> Result<RwLockReadGuard<'_, ()>, StoreError> {
         loop {
             self.resumed().await;

@@ -1,4 +1,5 @@
-//! The queues of all jobs. They exist before the jobs start, so that leases can trigger scans.
+//! The queues of all background jobs. The queues are created before the jobs start, so that a worker that
+//! acquires a lease during startup can already queue the scans of that shard.
 
 use std::sync::Arc;
 
@@ -63,12 +64,12 @@ impl Queues {
         self.passes.spaces()
     }
 
-    /// Returns the repair job's queue, to which reads report damage.
+    /// Returns the repair job's queue. Code that finds damage while reading a space reports it there.
     pub(crate) fn damage(&self) -> DamageQueue {
         self.damage.clone()
     }
 
-    /// Returns the rate limiter for searches for lost files.
+    /// Returns the rate limiter that bounds how often the bucket is searched for lost files.
     pub(crate) fn file_lookups(&self) -> FileLookups {
         self.file_lookups.clone()
     }

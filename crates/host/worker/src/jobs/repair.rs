@@ -1,4 +1,5 @@
-//! Repairs what a scrub or an ordinary read has found, while the worker keeps serving.
+//! Repairs the damage that a scrub or an ordinary read has found in a space, while the worker keeps
+//! serving.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -27,8 +28,8 @@ use crate::space::DisconnectCause;
 /// fault that survives every rebuild would otherwise fill the database.
 const MAX_QUARANTINED_COPIES: u64 = 5;
 
-/// How long after a file is found missing it is checked again and reported as lost. The delay lets a
-/// transient fault end, or a device send the file.
+/// When a file is found missing, the repair job waits this long and checks the file again before it
+/// reports the loss. During the delay, a transient fault may end or a device may send the file.
 const LOST_FILE_DELAY: Duration = Duration::from_secs(20);
 
 /// The throttle for checking suspected damage: one thread, with no rate limit.
@@ -42,13 +43,13 @@ const THROTTLE: ScrubThrottle = ScrubThrottle {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum CheckOutcome {
     Intact,
-    /// The space was not read, because it is unchanged.
+    /// The space was not read, because it has not changed since a scrub found it intact.
     Skipped,
     /// Damage was repaired, and a second check found nothing wrong.
     Repaired,
     /// Something is wrong that neither the database nor the bucket can correct.
     Damaged,
-    /// The database or the bucket failed, and the check will be repeated.
+    /// The check could not finish because of a database or bucket error, and will be repeated.
     Failed,
 }
 
@@ -126,8 +127,8 @@ impl Repairer {
             );
         }
         let report = Box::pin(self.scrubber(&space).find_damaged_rows()).await?;
-        // No damage was found, but it may be of a kind that only a full scrub finds. Return only if a
-        // scrub is already in progress; otherwise one is started below.
+        // This partial check can miss damage that a full scrub would find. So if the check found nothing,
+        // return only when a scrub is already in progress. Otherwise the code below starts one.
         if report.inconsistencies.is_empty() && row.schedule.started_at.is_some() {
             return Ok(());
         }
@@ -160,14 +161,16 @@ impl Repairer {
                 .damage
                 .schedule((space, Damage::LostFile(id)), LOST_FILE_DELAY);
         } else if report.inconsistencies.is_empty() {
-            // Run the job that copies other writers' files: an intact copy may exist under one of the
-            // host's own store writers whose marker is lost.
+            // Run the job that copies other writers' files. An intact copy may exist under one of the
+            // host's own store writers whose writer marker is lost, because such a writer looks like
+            // another client's.
             self.queues.copy_files.spaces().run_now(space).await;
         }
         Ok(())
     }
 
-    /// Checks a file for the second time, and counts it as repaired or damaged accordingly.
+    /// Checks a file again after an attempt to repair it. The scrub metric counts the file as repaired if
+    /// it is now intact, and as damaged otherwise.
     async fn recheck_file(&self, lease: &Lease, space: ContentId, id: FileId) -> Result<(), Error> {
         let (mut report, _) = self.scrubber(&space).scrub_file(id).await?;
         if self.repair(lease, space, &report).await?.is_attempted {
@@ -184,8 +187,9 @@ impl Repairer {
         Ok(())
     }
 
-    /// Begins a scrub that checks whether the findings in `report` were repaired. See
-    /// [`Store::begin_scrub`] for `due_since`.
+    /// Begins a scrub that checks whether the inconsistencies in `report` were repaired. If the recorded
+    /// time of the space's last scrub is later than `due_since` (Unix seconds), it is lowered to
+    /// `due_since`; see [`Store::begin_scrub`].
     pub(super) async fn begin_confirming_scrub(
         &self,
         space: ContentId,
@@ -201,7 +205,8 @@ impl Repairer {
         Ok(())
     }
 
-    /// Repairs the findings that need no restore. Pass the result to [`Repairer::replace_rows`].
+    /// Repairs those inconsistencies in `report` that can be fixed without a restore. The result says
+    /// whether the space also needs a rebuild or a restore, so pass it to [`Repairer::replace_rows`].
     pub(super) async fn repair(
         &self,
         lease: &Lease,

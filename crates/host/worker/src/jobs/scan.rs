@@ -13,7 +13,8 @@ use crate::shards::LeaseWatch;
 /// The shortest interval of a job, so that a setting of zero does not cause a busy loop.
 pub(super) const MIN_INTERVAL: Duration = Duration::from_millis(10);
 
-/// How often to scan for work that becomes due after `delay`.
+/// Returns the interval at which to scan the database for work that becomes due `delay` after it arises.
+/// The interval is a quarter of `delay`, within fixed limits.
 pub(super) fn scan_interval(delay: Duration) -> Duration {
     (delay / 4).clamp(MIN_INTERVAL, Duration::from_secs(3_600))
 }
@@ -21,7 +22,7 @@ pub(super) fn scan_interval(delay: Duration) -> Duration {
 /// The spaces of a shard that need a job, most urgent first.
 pub(super) type ScanResult = Result<Vec<ContentId>, StoreError>;
 
-/// A job that runs for the spaces a database query returns.
+/// A background job that runs once for each space that its database query returns.
 pub(super) trait SpaceJob: Send + Sync + 'static {
     /// The name of the job's scan in logs and metrics.
     const SCAN_NAME: &'static str;
@@ -34,7 +35,8 @@ pub(super) trait SpaceJob: Send + Sync + 'static {
         Duration::from_secs(300)
     }
 
-    /// Returns the pause state if `bucket pause` suspends this job, and `None` otherwise.
+    /// Returns the worker's pause state if this job must stop during an operator's `bucket pause`.
+    /// Returns `None` if the job keeps running then.
     fn pause(&self) -> Option<&Pause> {
         None
     }
@@ -42,8 +44,8 @@ pub(super) trait SpaceJob: Send + Sync + 'static {
     /// Returns at most `limit` spaces of the lease's shard that need the job.
     fn find(&self, lease: &Lease, limit: usize) -> impl Future<Output = ScanResult> + Send;
 
-    /// Whether the space still needs the job. Checked before each run, because a queued space may
-    /// have waited through a pause or a backoff.
+    /// Whether the space still needs the job. This is checked before each call of `run`, because the
+    /// space may have been queued long ago, before an operator's `bucket pause` or a retry delay.
     fn is_needed(
         &self,
         lease: &Lease,
@@ -61,7 +63,8 @@ pub(super) trait SpaceJob: Send + Sync + 'static {
     ) -> impl Future<Output = Result<Next, Error>> + Send;
 }
 
-/// The shards to scan for one job, and the spaces found. Clones share the queues.
+/// The two queues of one job: the shards to scan for work, and the spaces that the scans have found.
+/// Clones share the queues.
 #[derive(Clone, Default)]
 pub(super) struct ScanQueue {
     shards: Queue<Shard>,
@@ -83,7 +86,8 @@ impl ScanQueue {
         self.spaces.clone()
     }
 
-    /// Starts `job` and its scan on this queue.
+    /// Starts two tasks on `runner`. One scans the queued shards for spaces that need `job`, and the
+    /// other runs `job` for the queued spaces.
     pub(super) fn spawn<J: SpaceJob>(&self, runner: &Runner, leases: &LeaseWatch, job: Arc<J>) {
         let settings = job.settings();
         let driver = Arc::new(Driver {

@@ -1,9 +1,10 @@
-//! Compares each kept space with its backup, at a limited rate, and has the differences repaired.
-//! This job also does the work of `holdfast verify --repair`.
+//! Compares each kept space with its backup, at a limited rate, and passes the differences to the repair
+//! job. This job also does the work of `holdfast verify --repair`.
 //!
-//! One run is one slice of one space. The spaces that are due take turns, and the database records
-//! where each resumes, so a large space neither blocks the others nor starts over after a handover.
-//! A space whose digest has not changed since it was found intact is read only every few intervals.
+//! Each execution of the job checks a bounded part (a *slice*) of one space. The spaces that are due take
+//! turns, and the database records where each space's scrub resumes. A large space therefore neither
+//! blocks the others nor starts over after a handover. If a space appears unchanged since a scrub found
+//! it intact, several of its scheduled scrubs in a row are skipped.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,16 +31,19 @@ use super::scan::{ScanResult, SpaceJob, scan_interval};
 const SLICE_SECONDS: u64 = 2;
 const MAX_SLICE_BYTES: u64 = 256 << 20;
 
-/// The most consecutive scrubs that an unchanged space skips. Skipping delays only the discovery of
-/// damage that changes no count, size or entity tag. Data is lost only if such damage hits both the
-/// database and the bucket.
+/// The most consecutive scrubs that are skipped for a space that appears unchanged. Damage that changes a
+/// count, a size or an object's entity tag makes the space appear changed, so skipping does not delay its
+/// discovery. Other damage is found later, but it loses data only if it hits both the database and the
+/// bucket.
 const MAX_SKIPPED_SCRUBS: i32 = 7;
 
-/// A space that references no file is searched for orphaned files once in this many intervals.
+/// If a space references no files, the bucket is searched for leftover files of that space only once in
+/// this many scrub intervals.
 const ORPHAN_SEARCH_INTERVALS: u64 = 8;
 
-/// How often to check whether the database's clock has reached the next second. A scrub satisfies
-/// only requests from earlier seconds, so it may have to wait before it starts.
+/// How often a waiting scrub checks whether the database's clock has reached the next second. Times are
+/// recorded in whole seconds, and a scrub satisfies a scrub request only if it starts in a later second
+/// than the request.
 const CLOCK_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The longest time from the worker's start until it first lists the bucket's spaces. It is much
@@ -55,8 +59,8 @@ pub(super) struct Scrubber {
     /// How often each space is scrubbed.
     pub(super) interval: Duration,
     pub(super) bytes_per_second: u64,
-    /// The time of the last request to scrub everything for which this worker has scanned its shards,
-    /// or 0 if there was none.
+    /// The time, in Unix seconds, of the latest request to scrub all spaces that this worker has
+    /// responded to by scanning its shards. It is 0 if there has been no such request.
     pub(super) seen_request: AtomicU64,
     /// The queue of the job that compares the bucket's list of spaces with the database.
     pub(super) listings: Queue,
@@ -252,8 +256,9 @@ impl Scrubber {
                 tracing::warn!("the bucket has a space that the database lacks; restoring it");
                 let mut report = ScrubReport::default();
                 report.add(InconsistencyKind::MissingSpace, RepairSource::Bucket);
-                // If a request to scrub everything is still waiting for this shard's listing, it must
-                // wait for this space's scrub too.
+                // A request to scrub all spaces may still be waiting for the bucket's listing for this
+                // shard. In that case, mark this space as due since that request, so that the request
+                // also waits for this space's scrub.
                 let is_open = store
                     .listings_after(times.requested_at)
                     .await?
@@ -323,8 +328,9 @@ impl Scrubber {
         Ok(Next::Continue)
     }
 
-    /// Surveys the space cheaply to see whether it changed since its last scrub. Returns the checks
-    /// that the scrub need not repeat, or `None` if the space is unchanged and the scrub is skipped.
+    /// Computes a cheap digest of the space, to see whether the space has changed since its last scrub.
+    /// Returns `None` if the space is unchanged and the scrub is skipped. Otherwise returns the checks
+    /// that were completed along the way, which the scrub need not repeat.
     async fn survey(
         &self,
         lease: &Lease,
@@ -336,11 +342,11 @@ impl Scrubber {
         let turn = times.now / self.interval.as_secs().max(1) + u64::from(space.digest()[0]);
         let is_requested = row.schedule.scrubbed_at <= times.requested_at && times.requested_at > 0;
         let seeks_orphans = is_requested || turn.is_multiple_of(ORPHAN_SEARCH_INTERVALS);
-        // The time of the last request to scrub everything is part of the digest, so no space is
-        // skipped after a new request.
+        // The digest that detects changes to the space includes the time of the last request to scrub all
+        // spaces. A new request therefore makes every space look changed, and no scrub is skipped.
         let survey = survey_space(store, bucket, space, row, times.requested_at, seeks_orphans);
-        // If the survey fails or is paused, scrub the space in full. The scrub shows whether one
-        // object or the whole bucket is failing.
+        // If the survey fails, or an operator's `bucket pause` cancels it, scrub the space in full. The
+        // scrub shows whether one object or the whole bucket is failing.
         let Some(Ok(survey)) = self.pause.unless_paused(survey).await else {
             return Ok(Some(CompletedChecks::default()));
         };
@@ -349,7 +355,8 @@ impl Scrubber {
         Ok((!is_skipped.await?).then_some(survey.checked))
     }
 
-    /// Checks one slice, repairs its findings, and saves the cursor or the result.
+    /// Checks the next part of the space from `cursor`, and repairs the inconsistencies found there. Then
+    /// saves the new cursor, or the scrub's result if the scrub has finished.
     async fn continue_scrub(
         &self,
         lease: &Lease,
@@ -429,7 +436,8 @@ impl Scrubber {
         } else {
             repairer.count(CheckOutcome::Intact);
         }
-        // Scrub again if a request to scrub everything arrived during the last slice.
+        // A request to scrub all spaces may have arrived while this last part of the space was being
+        // checked. This scrub began too early to satisfy such a request, so scrub the space again.
         let is_superseded = started_at <= self.times().await?.requested_at;
         Ok(if is_superseded {
             Next::Continue

@@ -62,7 +62,8 @@ impl CpuPool {
             thread.spawn(move || {
                 while let Some(task) = queue.pop() {
                     let started = Instant::now();
-                    // The panic hook reports a panic, and the caller sees a dropped channel.
+                    // Keep the thread alive if the task panics. The panic hook reports the panic, and the
+                    // task's submitter sees that the result channel has closed.
                     let _ = catch_unwind(AssertUnwindSafe(task));
                     busy.inc_by(started.elapsed().as_secs_f64());
                 }
@@ -71,7 +72,7 @@ impl CpuPool {
         Ok(pool)
     }
 
-    /// The payer of each open space.
+    /// Returns the index that maps each open space to its payer.
     pub(crate) fn index(&self) -> PayerIndex {
         self.index.clone()
     }

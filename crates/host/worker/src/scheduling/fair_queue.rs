@@ -1,6 +1,6 @@
-//! Hierarchical fair queueing by cost: across lanes, then payers, then spaces, then principals
-//! (accounts or addresses), then peers. A light user is served promptly, and a sole user gets all the
-//! capacity.
+//! Hierarchical fair queueing by cost. Capacity is shared first between lanes, then between payers, then
+//! spaces, then principals (accounts or addresses), and finally peers. A submitter with little work is
+//! served promptly, and a submitter without competition gets all the capacity.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 
@@ -43,8 +43,8 @@ pub(crate) struct FairQueue<T> {
     lanes: FairScheduler<Lane>,
     index: PayerIndex,
     payers: BTreeMap<Lane, FairScheduler<PayerId>>,
-    /// The spaces with waiting items, by lane and payer. This map and the two below keep no empty
-    /// entries.
+    /// The spaces with waiting items, by lane and payer. The maps `spaces`, `peers` and `waiting` keep no
+    /// empty entries.
     spaces: HashMap<(Lane, PayerId), FairScheduler<ContentId>>,
     peers: HashMap<(Lane, ContentId), PeerScheduler>,
     waiting: HashMap<Submitter, VecDeque<(T, u64)>>,

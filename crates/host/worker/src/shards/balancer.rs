@@ -1,8 +1,9 @@
-//! Reconciles this worker's leases with the target assignment.
+//! Acquires and releases leases so that this worker owns the shards that are assigned to it.
 //!
-//! Each round compares one snapshot of the cluster with the lease table, so the next round repairs
-//! a failed request or a lost reply. A handover drains a shard and removes its lease from the
-//! table; the following round releases it in the database.
+//! The balancer works in rounds. Each round reads the cluster's state from the database and compares it
+//! with this worker's in-memory lease table, so a failed request or a lost reply is corrected by the next
+//! round. A handover closes a shard's spaces and removes its lease from the table. The following round
+//! releases the lease in the database.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -35,12 +36,13 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// Replaces [`POLL_INTERVAL`] while shards are moving.
 const FAST_POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// How long after a lease's expected expiry the next round starts. The margin is needed because the
-/// database rounds the remaining time.
+/// How long after a lease's expected expiry the balancer reads the cluster's state again. The margin is
+/// needed because the database rounds the lease's remaining time.
 const EXPIRY_MARGIN: Duration = Duration::from_millis(10);
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
-/// How long a stopping worker tries to hand over its shards. It is longer than the default lease, so
-/// that a successor that has crashed can expire in time.
+/// How long a stopping worker tries to hand over its shards. It is longer than the default lease
+/// duration. If the worker that should take the shards has crashed, its registration therefore expires
+/// before this timeout.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(20);
 /// A stopping worker gives up after failing to reach the database for this long.
 const LEAVE_RETRY_PERIOD: Duration = Duration::from_secs(2);
@@ -52,9 +54,10 @@ pub(super) struct Balancer {
     heartbeat: Arc<Heartbeat>,
     id: Holder,
     listener: Listener,
-    /// The workers that shards were assigned to in the last round. Workers whose registration expired
-    /// in a suspected database outage come first, which reserves the leader lease for them during the
-    /// grace period.
+    /// The workers to which shards were assigned in the last balancing round. After a suspected database
+    /// outage, workers whose registration has expired stay in the list for a short time. They come first,
+    /// and the first worker in the list is the one to acquire a free leader lease, so that lease is
+    /// reserved for them.
     members: Vec<Holder>,
     health: Health,
     handovers: FuturesUnordered<BoxFuture<'static, ()>>,
@@ -66,7 +69,7 @@ pub(super) struct Balancer {
     handover_duration: Histogram,
 }
 
-/// The result of one round.
+/// The result of one balancing round, which compares this worker's leases with the shards assigned to it.
 pub(super) struct Round {
     /// Whether every shard has an owner and no shard is moving to or from this worker.
     is_settled: bool,
@@ -113,12 +116,11 @@ impl Balancer {
         }
     }
 
-    /// Marks this worker as draining and hands its shards over. Returns whether every shard has an
-    /// owner.
+    /// Marks this worker as draining and hands its shards over. Returns whether every shard has an owner.
     ///
-    /// If no other worker can take over, this worker keeps its shards and also acquires the free
-    /// ones. Its final flush then covers any shards that it had released to a worker that has since
-    /// stopped.
+    /// If no other worker can take over, this worker keeps its shards and also acquires the free ones. A
+    /// shard may be free because this worker released it to another worker that has since stopped.
+    /// Acquiring it again ensures that this worker's last flush covers it.
     pub(super) async fn leave(&mut self) -> bool {
         self.is_leaving = true;
         let rounds = async {
@@ -150,8 +152,8 @@ impl Balancer {
         }
     }
 
-    /// Runs one round with a timeout. Returns `None` if the round failed; the store monitor logs the
-    /// error.
+    /// Runs one balancing round, with a timeout of a third of the lease duration. Returns `None` if the
+    /// round failed or timed out; the store monitor logs the error.
     async fn timed_round(&mut self) -> Option<Round> {
         let monitor = Arc::clone(&self.monitor);
         let limit = self.table.ttl() / 3;
@@ -226,8 +228,8 @@ impl Balancer {
         let expiries = leases.map(|lease| lease.expires_in).chain(workers);
         Ok(Round {
             is_settled: true,
-            // Run at least three rounds per lease, because this worker's rank is decided from
-            // frequent observations.
+            // Run about three balancing rounds per lease duration, or more. Each round also checks this
+            // worker for faults, and deciding its rank requires frequent checks.
             next_in: expiries.fold(self.table.ttl() / 3, Duration::min) + EXPIRY_MARGIN,
         })
     }
@@ -241,17 +243,18 @@ impl Balancer {
         }
     }
 
-    /// Updates the list of workers that shards are assigned to.
+    /// Updates `members`, the list of workers to which shards are assigned.
     ///
-    /// After a database outage, every registration has expired. The first worker to reconnect keeps
-    /// the others as members for a grace period instead of taking their shards.
+    /// After a database outage, every worker's registration has expired. The first worker to reconnect
+    /// keeps the other workers in the list for a short time, so that they can reconnect and keep their
+    /// shards.
     fn update_members(&mut self, snapshot: &ClusterSnapshot) {
         let keeps_expired = self.heartbeat.suspects_outage();
         let previous = self.members.clone();
         self.members
             .retain(|id| keeps_expired && snapshot.worker(*id).is_none());
-        // While expired workers are kept as members, add only healthy workers. The expired workers
-        // may have a better rank than any registered worker.
+        // While the list still contains workers whose registration has expired, add a new worker only if
+        // it is healthy. A worker with a fault might have a worse rank than the expired workers.
         let is_complete = self.members.is_empty();
         let active = snapshot.workers.iter().filter(|worker| {
             let was_member = previous.contains(&worker.info.id);

@@ -1,8 +1,8 @@
 //! Decides this worker's rank.
 //!
-//! Each worker decides only for itself and publishes the result, so that the assignment stays a pure
-//! function of the registry. A fault lowers the rank only while another worker is known not to have it.
-//! A fault that all workers share therefore moves nothing.
+//! Each worker decides only its own rank and publishes it in the database. All workers therefore compute
+//! the assignment of shards from the same data. A fault worsens a worker's rank only while another worker
+//! is known not to have that fault, so a fault that all workers share moves no shards.
 
 use prometheus::IntGauge;
 use store::{ClusterSnapshot, Rank, WorkerStatus};
@@ -11,16 +11,16 @@ use tokio::time::Duration;
 
 use super::hysteresis::{Fault, Hysteresis};
 
-/// The longest time for which a worker with a recurring fault stays out of service after the fault
-/// ends, in lease periods.
+/// A worker whose fault keeps recurring waits longer each time before it takes shards again. This is the
+/// longest such wait after the fault ends, as a multiple of the lease duration.
 const MAX_WAIT_PERIODS: u32 = 32;
 
 pub(super) struct Health {
-    /// The state of each kind of fault, with the rank that it gives the worker, from the best rank to
-    /// the worst.
+    /// One entry for each kind of fault: the rank that the fault gives the worker, and the state that
+    /// decides whether the fault is in effect. The entries are ordered from the better rank to the worse.
     faults: [(Rank, Hysteresis); 2],
-    /// Whether the worker has never been healthy. A new worker's rank follows its faults without a
-    /// delay.
+    /// Whether the worker has not yet been healthy since it started. While this is true, a fault changes
+    /// the worker's rank at once, without the usual delay.
     is_new: bool,
     cause: watch::Sender<Option<String>>,
     gauge: IntGauge,
@@ -44,8 +44,9 @@ impl Health {
         self.cause.subscribe()
     }
 
-    /// Records that other workers took over this worker's leases. That shows a fault of this worker
-    /// alone, so it leaves service at once.
+    /// Records that other workers took over this worker's leases. The takeover shows that the other
+    /// workers are working while this one was not, so this worker is marked as unable to serve without
+    /// the usual delay.
     pub(super) fn record_takeover(&mut self) {
         self.faults[1].1.leave();
     }
@@ -63,8 +64,9 @@ impl Health {
         let faults: Vec<_> = others()
             .map(|worker| (worker.info.id, snapshot.worker_fault(worker.info.id)))
             .collect();
-        // Only front-ends report whether a worker's link works. While there is none, a worker that is
-        // out of service for that fault stays out.
+        // Only front-ends report whether a worker's link works. While no front-end is running, a worker
+        // that was taken out of service as unable to sync cannot be seen to recover, so it stays out of
+        // service.
         let is_unobserved = !snapshot.processes.is_empty() && snapshot.fronts().next().is_none();
         for (rank, state) in &mut self.faults {
             let is_pending = is_unobserved && *rank == Rank::NoSync && state.is_out_of_service();
@@ -130,7 +132,8 @@ mod tests {
     }
 
     impl Cluster {
-        /// The workers have the ids below `workers`, and the front-ends the next ones. All links work.
+        /// Starts a cluster in which every front-end has a working link to every worker. The workers have
+        /// the ids `0..workers`, and the front-ends have the ids that follow.
         async fn start(workers: u8, fronts: u8) -> Cluster {
             let mut cluster = Cluster {
                 snapshot: ClusterSnapshot::default(),
@@ -175,7 +178,7 @@ mod tests {
             self.report(front).links = Some(ids.collect());
         }
 
-        /// Returns the ranks after `seconds`.
+        /// Advances the simulation by `seconds`, and returns each worker's rank.
         async fn run(&mut self, seconds: u32) -> Vec<Rank> {
             for _ in 0..seconds {
                 tokio::time::advance(Duration::from_secs(1)).await;

@@ -1,4 +1,5 @@
-//! Keeps the worker registered and its leases renewed, in one request every third of a lease.
+//! Keeps the worker registered and its leases renewed. One database request does both, and it is sent
+//! three times per lease duration.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -92,8 +93,8 @@ impl Heartbeat {
         let mut state = self.state.lock();
         if lost > 0 {
             state.has_lost_leases = true;
-            // Start no grace period: the workers that took over the leases could reach the database,
-            // so there was no outage.
+            // Do not treat the lost leases as a database outage. The workers that took them over could
+            // reach the database.
             tracing::warn!(
                 leases = lost,
                 "leases expired and were taken over by another process"
@@ -117,7 +118,8 @@ impl Heartbeat {
         state.last_success.elapsed() > self.table.ttl() / 2 || Instant::now() < state.grace_until
     }
 
-    /// Whether the registration is unexpired by this process's clock.
+    /// Whether this worker's registration in the database is still unexpired, according to this process's
+    /// clock.
     pub(super) fn is_registered(&self) -> bool {
         self.state.lock().last_success.elapsed() < self.table.ttl()
     }

@@ -2,12 +2,13 @@
 
 use tokio::time::{Duration, Instant};
 
-/// The accumulated time with the fault shrinks by the time without the fault, divided by this number.
-/// The total therefore grows if the fault is present more than a fifth of the time.
+/// `Hysteresis` accumulates the time for which a fault is present. Each second without the fault reduces
+/// that total by one second divided by this number. The total therefore grows if the fault is present
+/// more than a fifth of the time.
 const DECAY_DIVISOR: u32 = 4;
 
-/// Leaving service again counts as a relapse if it happens within this multiple of the current wait
-/// after returning to service.
+/// A process that has returned to service and soon leaves it again has a relapse, which doubles its wait
+/// before the next return. "Soon" means within this many times the current wait.
 const RELAPSE_WAITS: u32 = 4;
 
 /// Whether a process has a fault, and whether the other processes have it too.
@@ -33,7 +34,7 @@ pub struct Hysteresis {
     /// The accumulated time with the fault, which decays while the fault is absent.
     total: Duration,
     observed_at: Option<Instant>,
-    /// While out of service, when the fault was last seen.
+    /// When the fault was last seen, if the process is out of service. `None` while it is in service.
     failed_at: Option<Instant>,
     returned_at: Option<Instant>,
 }
@@ -112,7 +113,8 @@ mod tests {
 
     const PERIOD: Duration = Duration::from_secs(15);
 
-    /// Observes once a second, and returns whether the process is out afterwards.
+    /// Observes `fault` once a second for `seconds` seconds, and returns whether the process is then out
+    /// of service.
     async fn run(state: &mut Hysteresis, seconds: u32, fault: Fault) -> bool {
         for _ in 0..seconds {
             tokio::time::advance(Duration::from_secs(1)).await;

@@ -1,4 +1,4 @@
-//! The worker's leases, as spaces, the batcher and jobs read them.
+//! The read-only view of the worker's leases, which open spaces, the batcher and background jobs use.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -36,9 +36,9 @@ pub(super) struct Entry {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Phase {
     Serving,
-    /// Spaces finish their commits and close.
+    /// The shard's open spaces must finish their commits and then close.
     Draining,
-    /// Spaces close at once.
+    /// The shard's open spaces must close at once, without finishing their commits.
     Revoked,
 }
 
@@ -150,7 +150,8 @@ impl LeaseWatch {
     pub(crate) fn guard(&self, space: &ContentId) -> Option<ShardGuard> {
         let leases = self.current();
         let entry = leases.entries.get(&(self.shard_of)(space))?;
-        // Subscribe first, so that a concurrent handover either waits for the guard or prevents it.
+        // Create the guard before checking whether the shard admits peers. A concurrent handover then
+        // either waits for this guard, or makes the check fail.
         let guard = ShardGuard {
             lease: entry.lease,
             phase: entry.phase.subscribe(),
@@ -159,7 +160,8 @@ impl LeaseWatch {
         entry.is_admitting().then_some(guard)
     }
 
-    /// Waits while `lease` is paused, and forever if it has ended.
+    /// Resolves once `lease` is valid, which is at once unless the lease is paused. Never resolves if
+    /// this worker no longer holds the lease.
     pub(crate) fn until_valid(&self, lease: Lease) -> impl Future<Output = ()> + use<> {
         let mut leases = self.leases.clone();
         async move {
@@ -172,8 +174,10 @@ impl LeaseWatch {
 
     /// Runs `work`, or cancels it and returns `None` once `lease` is not valid.
     ///
-    /// The clock is checked before every poll: a process that was frozen in the middle of a job
-    /// must not send the job's next request to the bucket, which cannot fence it.
+    /// The lease's expiry is checked against the clock before every poll of `work`. A process that was
+    /// frozen in the middle of a job may have lost the lease meanwhile. It must not send the job's next
+    /// request to the bucket, because the bucket, unlike the database, cannot reject a former owner's
+    /// writes.
     pub(crate) async fn while_valid<T>(
         &self,
         lease: Lease,

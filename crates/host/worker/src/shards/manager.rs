@@ -16,19 +16,21 @@ use crate::metrics::WorkerMetrics;
 /// The timeout for each shutdown step that waits for the database.
 const STEP_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The steps that a stopping worker runs, in this order, while its leases are still being renewed.
-/// All but the last are repeated if a successor appears during the flush.
+/// The steps that a stopping worker runs, in the order of their declaration, while its leases are still
+/// being renewed. If another worker registers during `flush`, the stopping worker tries to hand its
+/// shards to that worker, and repeats every step except `stop_backups`.
 pub(crate) trait ShutdownSteps: Send + Sync + 'static {
     /// Waits for the shard's queued commits.
     fn settle_commits(&self, shard: Shard) -> impl Future<Output = ()> + Send;
 
-    /// Stops the jobs that the final flush does not need.
+    /// Stops the background jobs that the `flush` step does not need.
     fn stop_maintenance(&self) -> impl Future<Output = ()> + Send;
 
-    /// Backs up the remaining shards and returns whether that succeeded. May be cancelled.
+    /// Backs up the shards that this worker still owns, and returns whether that succeeded. The caller
+    /// may cancel the future.
     fn flush(&self) -> impl Future<Output = bool> + Send;
 
-    /// Stops the remaining jobs.
+    /// Stops the background jobs that `stop_maintenance` left running.
     fn stop_backups(&self) -> impl Future<Output = ()> + Send;
 }
 
@@ -42,8 +44,8 @@ pub(crate) struct LeaseManager<S> {
 }
 
 impl<S: ShutdownSteps> LeaseManager<S> {
-    /// Registers `worker`, acquires the free shards that are assigned to it, and starts the task.
-    /// Each heartbeat reports the result of `load`.
+    /// Registers `worker`, acquires the free shards that are assigned to it, and starts the task that
+    /// manages the leases. Each heartbeat calls `load` and writes the result to the database.
     pub(crate) async fn start(
         store: Arc<Store>,
         monitor: Arc<StoreMonitor>,
@@ -149,15 +151,17 @@ async fn hand_over_or_flush(
             is_flushed = steps.flush() => return is_flushed && is_settled,
             () = balancer.wait_for_successor(), if is_settled => {}
         }
-        // A successor has registered, so stop using the leases; the next round releases them in the
-        // database. If the successor stops too, this worker acquires them again.
+        // Another worker has registered and can take the shards, so stop using the leases. The next
+        // balancing round releases them in the database. If the other worker stops too, this worker
+        // acquires them again.
         for lease in table.all() {
             table.remove(&lease, "released");
         }
     }
 }
 
-/// Drains all remaining shards, so that nothing is acknowledged after the final flush.
+/// Closes the open spaces of all shards that this worker still owns, and waits for their commits. This
+/// ensures that no version is acknowledged after the worker's last flush.
 async fn close_spaces(table: &LeaseTable, steps: &impl ShutdownSteps) {
     let leases = table.all().into_iter();
     join_all(leases.map(|lease| table.drain(lease.shard, STEP_TIMEOUT))).await;

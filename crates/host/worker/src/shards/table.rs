@@ -13,8 +13,8 @@ use tokio::time::{Duration, Instant, timeout};
 use super::leases::{Entry, LeaseWatch, Leases, Phase};
 use crate::metrics::WorkerMetrics;
 
-/// How long peers stay connected to a shard whose lease is paused, in lease durations. With the
-/// default lease, peers stay connected through a database outage of one minute.
+/// How long peers stay connected to a shard whose lease is paused, as a multiple of the lease duration.
+/// With the default lease duration, peers stay connected through a database outage of one minute.
 const MAX_PAUSE_LEASES: u32 = 5;
 
 /// The leases that this worker holds.
@@ -90,7 +90,8 @@ impl LeaseTable {
         (self.on_valid)(lease.shard);
     }
 
-    /// Records a renewal by a request sent at `sent`. Ignores leases that have since been removed.
+    /// Extends the leases in `renewed`, which the database renewed in response to a request sent at
+    /// `sent`. Ignores leases that have since been removed from the table.
     pub(super) fn renew(&self, renewed: &[Lease], sent: Instant) {
         let mut resumed = Vec::new();
         self.update(|entries| {
@@ -137,8 +138,9 @@ impl LeaseTable {
         }
     }
 
-    /// Stops admissions to a shard now. The future waits until its spaces have finished their
-    /// commits and closed, or for at most `limit`.
+    /// Immediately stops admitting peers to the shard's spaces. The returned future waits until those
+    /// spaces have finished their commits and closed. After `limit`, it tells the remaining spaces to
+    /// close at once, and resolves.
     pub(super) fn drain(&self, shard: Shard, limit: Duration) -> impl Future<Output = ()> + use<> {
         let phase = self.get(shard).map(|entry| entry.phase);
         if let Some(phase) = &phase {

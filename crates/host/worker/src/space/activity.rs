@@ -99,7 +99,8 @@ impl Activity {
         });
     }
 
-    /// Waits for the memory budget's next signal. Cancel-safe.
+    /// Waits for the next signal from the worker's memory budget, such as a request that this space
+    /// shrink or close. Cancel-safe.
     pub(super) async fn pressure(&mut self) -> Pressure {
         self.memory.pressure().await
     }
@@ -110,7 +111,8 @@ impl Activity {
         self.memory.count_reclaim(action);
     }
 
-    /// The idle timeout or the next memory report, whichever is first.
+    /// Returns when the idle timeout expires or the next memory report is due, whichever is earlier.
+    /// Returns `None` if the space is not idle and its last memory report is up to date.
     pub(super) fn next_deadline(&self) -> Option<Instant> {
         let idle = self.idle_since.map(|since| since + self.idle_timeout);
         let report_at = self.clock.to_instant(self.reported_at + REPORT_INTERVAL);

@@ -1,8 +1,8 @@
-//! Charges a space's outgoing messages to its payers. Once their allowance is used up, each
-//! connection's messages are held, in order, until the minimum rate admits them.
+//! Charges a space's outgoing messages to its payers. Once the payers' allowance is used up, each
+//! connection's messages are held, in order, until the minimum rate allows them to be sent.
 //!
-//! Only small messages wait here. Versions and files are paid for before they are read, and the engine
-//! stops answering a slowed peer whose messages pile up.
+//! Only small messages have to wait here, because versions and files are charged earlier, when they are
+//! read. The queues stay short, because the engine stops answering a peer whose held messages pile up.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -13,11 +13,12 @@ use link::{ConnectionId, ToFront};
 
 use crate::accounts::{PeerMeter, SpaceAccount, Urgency};
 
-/// The meter and the held messages of one connection.
+/// One connection's traffic meter, and its outgoing messages that wait for the minimum rate.
 struct Output {
     meter: Arc<PeerMeter>,
-    /// The messages that wait for the minimum rate, each with its size in bytes. While this queue is
-    /// not empty, a payment for its messages is in progress.
+    /// The messages that wait for the minimum rate, each with its size in bytes. While this queue is not
+    /// empty, `Egress::payments` contains a future that waits until the rate allows more bytes for this
+    /// connection.
     held: VecDeque<(ToFront, u64)>,
 }
 

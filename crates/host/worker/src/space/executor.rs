@@ -28,9 +28,10 @@ use crate::scheduling::Submitter;
 use crate::shards::LeaseWatch;
 use crate::verify::{NoteVerifier, VersionVerifier};
 
-/// A space with a collection name longer than this many bytes does not use the batcher's express
-/// lane. The store returns the name with each version, and the protocol does not limit its length, so
-/// such a space's queries may be expensive.
+/// The longest collection name, in bytes, for which a space's database queries count as having a bounded
+/// cost. The store returns the name with each version, and the protocol does not limit its length. The
+/// queries of a space with a longer name may be expensive, so the batcher keeps them apart from the cheap
+/// queries.
 const MAX_EXPRESS_NAME_BYTES: usize = 1 << 10;
 
 /// The process-wide components to which executors delegate.
@@ -41,7 +42,7 @@ pub(crate) struct EffectServices {
     pub(crate) downloader: Arc<Downloader>,
     pub(crate) uploader: Arc<Uploader>,
     pub(crate) upload_budget: Arc<UploadBudget>,
-    /// `None` if hosting is disabled.
+    /// Records who reads and writes each space. `None` if the host does not offer subscriptions.
     pub(crate) users: Option<Arc<UserRecorder>>,
     pub(crate) connections: Arc<LastConnections>,
 }
@@ -49,7 +50,7 @@ pub(crate) struct EffectServices {
 /// An effect that the space's task must apply itself, in order.
 pub(super) enum Action {
     Send(ToFront),
-    /// The engine has handled the batch from the bucket.
+    /// The engine has finished with the batch of versions that a restore or a pull gave it.
     BatchIngested,
     ReadKeyChanged(Did),
     Count(Metric),
@@ -69,8 +70,8 @@ pub(super) struct Executor {
     account: Arc<SpaceAccount>,
     files: FileEffects,
     in_flight: FuturesUnordered<BoxFuture<'static, Event>>,
-    /// The peers that consider a file kept only after they have asked the host about it. Their
-    /// versions may be stored even if the files do not fit.
+    /// The peers that ask the host about each file before they count the file as kept. The host may store
+    /// such a peer's versions even if it has no room for the files that they reference.
     file_checkers: HashSet<PeerId>,
     passes: PassCommitState,
     cost: Cost,
@@ -128,7 +129,8 @@ impl Executor {
         &self.account
     }
 
-    /// Starts a poll of the space's payers for free storage, if one is due.
+    /// Starts a check of whether the space's payers now have room for data that was refused earlier, if
+    /// such a check is due.
     pub(super) fn poll_for_storage(&mut self) {
         if let Some(poll) = self.account.poll_for_storage() {
             self.start(poll.map(|has_room| {
@@ -141,7 +143,8 @@ impl Executor {
         }
     }
 
-    /// Sets whether a peer's versions may be stored even if their files do not fit.
+    /// Records whether `peer` asks the host about each file before it counts the file as kept. If it
+    /// does, the host may store its versions even without room for the files that they reference.
     pub(super) fn set_checks_files(&mut self, peer: PeerId, checks_files: bool) {
         if checks_files {
             self.file_checkers.insert(peer);
@@ -179,9 +182,9 @@ impl Executor {
         event
     }
 
-    /// Starts an asynchronous effect, or returns the action that the caller must perform for a
-    /// synchronous effect. For an effect that reads versions or a file for a peer, `meter` is that
-    /// peer's meter, or `None` if the peer has left.
+    /// Starts an asynchronous effect and returns `None`. For a synchronous effect, returns the action
+    /// that the caller must perform, if any. If the effect reads versions or a file for a peer, `meter`
+    /// must be that peer's traffic meter, or `None` if the peer has left.
     pub(super) fn execute(
         &mut self,
         effect: Effect,
@@ -346,8 +349,8 @@ impl Executor {
     }
 
     /// Like [`Executor::start`], but holds back the result of `read` while the lease is not valid.
-    /// Such a result could contain a new owner's commits, and this engine would not know which
-    /// members that owner has removed.
+    /// Another worker may have taken over the shard, so the result could contain that worker's commits.
+    /// This engine might then send them to members whose removal it has not seen.
     fn start_fenced(
         &mut self,
         read: impl Future<Output = Event> + Send + 'static,

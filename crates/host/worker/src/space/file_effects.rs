@@ -66,8 +66,8 @@ impl FileEffects {
                     .files_to_fetch(&space, after.as_ref(), max)
                     .await;
                 let quota = match &files {
-                    // Read the quota even if a later page is empty: the engine needs it for the files
-                    // from earlier pages.
+                    // Skip reading the quota only if the first page of pending files is empty. If a later
+                    // page is empty, the engine still needs the quota for the files from earlier pages.
                     Ok(page) if after.is_some() || !page.files.is_empty() => {
                         let sizes: Vec<_> =
                             page.files.iter().map(|file| file.file_ref.size).collect();
@@ -107,8 +107,8 @@ impl FileEffects {
                 let released = CancellationToken::new();
                 self.waits.insert(job, released.clone().drop_guard());
                 Box::pin(async move {
-                    // Wait for the minimum rate before reserving memory, so that a slowed payer holds
-                    // no memory while it waits.
+                    // Wait for the minimum rate before reserving memory, so that a payer that has used up
+                    // its allowance holds no memory while it waits.
                     let wait = released.run_until_cancelled(account.wait_for_part(bytes as u64));
                     if wait.await.is_some()
                         && let Some(reservation) = budget.reserve(bytes, first_part).await

@@ -28,8 +28,8 @@ pub(crate) enum Input {
         bytes: usize,
         span: tracing::Span,
     },
-    /// Pauses a connection. The space drops the barrier once it has handled the connection's earlier
-    /// messages.
+    /// Tells the space that a connection has stopped forwarding messages until the barrier is dropped.
+    /// The space drops the barrier once it has handled the connection's earlier messages.
     Barrier(ConnectionId, Barrier),
     /// The front-end has written `bytes` to the peer's socket, so the engine may send more.
     Credit {
@@ -40,14 +40,16 @@ pub(crate) enum Input {
     Leave {
         connection: ConnectionId,
     },
-    /// Restores the space if it needs it. `done` is dropped on failure.
+    /// Restores the space from the bucket, if it needs a restore. `done` receives the outcome, or is
+    /// dropped if the restore fails.
     Restore {
         done: oneshot::Sender<RestoreOutcome>,
     },
-    /// Makes the space look for pending files again, because a job may have changed them. An open
-    /// space does not poll for such changes.
+    /// Makes the space read again which files it has yet to fetch, because a background job may have
+    /// changed that list. An open space does not poll for such changes.
     RescanFiles,
-    /// Disconnects all peers and closes the space, if `cause` makes the task's state stale.
+    /// Reports a change to the space's database row. If the space's task does not already reflect the
+    /// change, it disconnects all peers and closes the space. `done` is signalled in either case.
     Disconnect {
         cause: DisconnectCause,
         done: oneshot::Sender<()>,
@@ -57,9 +59,10 @@ pub(crate) enum Input {
 /// A change to a space's database row that may require disconnecting its peers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DisconnectCause {
-    /// The bucket has versions that must be restored first.
+    /// The space must be restored from the bucket before it serves peers again.
     RestoreNeeded,
-    /// The space's read key has changed to this value.
+    /// The space's read key has changed to this value. `None` means that the space has no read key, and
+    /// so is public.
     ReadKey(Option<Did>),
     /// The space's hosting state has changed to this value. `None` means that the space is no longer
     /// hosted.
@@ -71,7 +74,8 @@ pub(crate) enum DisconnectCause {
 pub(crate) enum RestoreOutcome {
     /// The space needs no restore any more.
     Restored,
-    /// The space was closed because its row changed. The restore resumes when it is opened again.
+    /// The space was closed before the restore finished, because its database row changed or its memory
+    /// was reclaimed. The restore resumes when the space is opened again.
     Interrupted,
 }
 
@@ -84,8 +88,9 @@ pub(crate) struct AuthenticatedPeer {
     pub(crate) address: u64,
 }
 
-/// Pauses a connection, and holds its reserved memory, until dropped. The space drops it once it
-/// has handled all earlier messages of the connection.
+/// A guard that keeps a connection from forwarding more messages, and keeps the connection's memory
+/// reservation, until it is dropped. The space's task drops it after handling all earlier messages of the
+/// connection.
 #[derive(Debug)]
 pub(crate) struct Barrier {
     _reservation: Option<OwnedSemaphorePermit>,
@@ -93,7 +98,8 @@ pub(crate) struct Barrier {
 }
 
 impl Barrier {
-    /// The receiver resolves when the barrier is dropped.
+    /// Returns a barrier that holds `reservation`, and a receiver that resolves when the barrier is
+    /// dropped.
     pub(crate) fn new(
         reservation: Option<OwnedSemaphorePermit>,
     ) -> (Barrier, oneshot::Receiver<()>) {

@@ -1,5 +1,5 @@
-//! The hosting state that each open space's task uses, so that a change wakes only the affected
-//! tasks.
+//! Tracks the hosting state that each open space's task is using. When a space's hosting state changes in
+//! the database, its task is woken only if it is using a different state.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -13,14 +13,14 @@ use store::{ChangeKind, HostingState, SpaceChange};
 #[derive(Clone, Debug, Default)]
 pub(crate) struct OpenSpaces(Arc<Mutex<HashMap<ContentId, Option<HostingState>>>>);
 
-/// Keeps a space registered until dropped.
+/// Keeps a space's entry in `OpenSpaces` until this guard is dropped.
 pub(super) struct Registration {
     spaces: OpenSpaces,
     space: ContentId,
 }
 
 impl Registration {
-    /// Records the state that the space's task uses.
+    /// Records the hosting state that the space's task uses. `None` means that the space is not hosted.
     pub(super) fn set_state(&self, state: Option<HostingState>) {
         self.spaces.0.lock().insert(self.space, state);
     }

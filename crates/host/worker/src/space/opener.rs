@@ -71,8 +71,8 @@ impl SpaceOpener {
         }
     }
 
-    /// Waits for a peer, opens the space and runs it until it closes. Afterwards `inputs` may
-    /// contain a late join.
+    /// Waits for a peer to join, opens the space and runs it until it closes. When this returns, `inputs`
+    /// may still contain the join of a peer that arrived while the space was closing.
     pub(crate) async fn serve(
         &self,
         space: ContentId,
@@ -143,8 +143,9 @@ impl SpaceOpener {
             if bytes > config.max_space_bytes() {
                 return Err(Rejection::TooLarge.into());
             }
-            // Reserve extra memory for loading only up to half of the budget, so that a large space
-            // need not wait for all other spaces to close.
+            // Loading temporarily needs more memory than the open space does. Reserve that extra memory
+            // only while the total stays within half of the worker's budget for spaces, so that a large
+            // space need not wait for all other spaces to close.
             let with_peak = bytes.saturating_add(HistoryLoader::peak_bytes(&measured.size));
             let reserved = with_peak.min(config.space_memory / 2).max(bytes);
             let mut memory = measured.account.request_memory(reserved);
@@ -287,7 +288,7 @@ impl Waiters {
             Input::Disconnect { done, .. } => {
                 let _ = done.send(());
             }
-            // Opening the space finds its pending files.
+            // Ignore the request, because the space reads its pending files anyway when it opens.
             Input::RescanFiles => {}
             Input::Leave { connection } => self.joining.retain(
                 |input| !matches!(input, Input::Join(authenticated) if authenticated.connection == connection),
@@ -313,8 +314,8 @@ impl Waiters {
                 biased;
                 () = share.granted() => return Ok(()),
                 input = inputs.recv() => match input {
-                    // Start again, because the space may have been marked as damaged since its size
-                    // was read.
+                    // Abort this attempt to open the space, so that the caller starts a new one. The
+                    // space may have been marked as damaged since this attempt read its size.
                     Some(Input::Disconnect { cause: DisconnectCause::RestoreNeeded, done }) => {
                         let _ = done.send(());
                         break;

@@ -65,8 +65,8 @@ impl Peers {
         let _ = self.to_front.send(message).await;
     }
 
-    /// Sends one of the engine's messages, or holds it until the payers' minimum rate admits it.
-    /// Returns whether the receiving peer has just become slowed.
+    /// Sends one of the engine's messages, or holds it until the payers' minimum rate allows it. Returns
+    /// true if the receiving peer has just become limited to the minimum rate.
     pub(super) async fn send_metered(&mut self, message: ToFront, engine: &mut Engine) -> bool {
         let (ToFront::Send { connection, bytes } | ToFront::SendPriority { connection, bytes }) =
             &message
@@ -86,23 +86,27 @@ impl Peers {
         engine.set_slowed(peer, meter.was_slowed())
     }
 
-    /// Returns the meter of a connected peer, after updating it with whether the peer is a member.
+    /// Returns the traffic meter of a peer, or `None` if the peer is not connected. Also tells the meter
+    /// whether the peer is currently a member of the space.
     pub(super) fn meter(&self, peer: PeerId, engine: &mut Engine) -> Option<Arc<PeerMeter>> {
         let meter = self.egress.meter(to_connection_id(peer))?;
         meter.set_member(engine.is_member(peer));
         Some(Arc::clone(meter))
     }
 
-    /// Waits until held messages may be sent, and returns them. Cancel-safe.
+    /// Waits until the minimum rate allows some held outgoing messages to be sent, and returns those
+    /// messages. Cancel-safe.
     pub(super) async fn released(&mut self) -> Vec<ToFront> {
         self.egress.released().await
     }
 
-    /// Tells the front-end that a peer is admitted, so that it sends the welcome message.
+    /// Tells the front-end that a peer is admitted, so that the front-end sends the welcome message. Also
+    /// tells it which payer's share of sockets the connection counts against.
     ///
-    /// For a private space the payer is sent first, so that a full front-end can still refuse the
-    /// socket. For a public space it is sent afterwards, because only the peer's `who` message shows
-    /// which share of sockets the peer uses.
+    /// For a private space, the payer is sent before the admission, so that a full front-end can still
+    /// refuse the socket. For a public space, the payer is sent after the admission. Members and
+    /// anonymous readers of a public space have separate shares, and only the peer's later `who` message
+    /// shows which of the two it is.
     pub(super) async fn welcome(&mut self, connection: ConnectionId) {
         self.egress.add(connection);
         if !self.is_public() {
@@ -114,8 +118,9 @@ impl Peers {
         }
     }
 
-    /// Tells the front-end which share of its sockets a connection counts against. Each payer has two
-    /// shares: one for the anonymous readers of its public spaces, and one for all its other peers.
+    /// Tells the front-end which share of its sockets a connection counts against. The front-end divides
+    /// its limit on sockets into shares. Each payer has two: one for the anonymous readers of its public
+    /// spaces, and one for all its other peers.
     pub(super) async fn send_payer(&mut self, connection: ConnectionId, membership: Membership) {
         let is_anonymous = membership == Membership::NonMember && self.is_public();
         let payer = self.payer.0 ^ u64::from(is_anonymous);
@@ -176,7 +181,8 @@ impl Peers {
         self.barriers.push((to_peer_id(connection), barrier));
     }
 
-    /// Resumes the paused connections whose earlier messages the engine has handled.
+    /// Drops the barrier of each connection whose earlier messages the engine has all handled, which lets
+    /// that connection forward messages again.
     pub(super) fn release_barriers(&mut self, engine: &Engine) {
         self.barriers
             .retain(|(peer, _)| engine.has_pending_messages(*peer));

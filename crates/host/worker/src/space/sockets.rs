@@ -9,9 +9,9 @@ use tokio::time::{Duration, Instant};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
-/// The number of extra sockets, above `max_peers`, for peers on probation, which proved an outdated
-/// read key. The extra sockets keep anonymous readers from locking out a member that missed a key
-/// change.
+/// The number of extra sockets, above `max_peers`, for peers on probation. Such a peer has proved only an
+/// outdated read key, and may be a member that missed a key change. The extra sockets keep anonymous
+/// readers from locking that member out.
 const PROBATION_SLOTS: usize = 8;
 
 /// The sockets of one space.
@@ -68,9 +68,12 @@ impl Sockets {
         }
     }
 
-    /// Decides on a joining peer. A full space evicts the longest-connected peer of the lowest
-    /// rank, unless that is a member. A peer on probation therefore evicts a reader only if readers
-    /// and members also occupy all [`PROBATION_SLOTS`].
+    /// Decides whether a joining peer gets a socket. `rank` is that peer's priority, and `rank_of`
+    /// returns the priority of a connected peer.
+    ///
+    /// If the space is full, the longest-connected peer of the lowest priority is evicted, unless it is a
+    /// member. A peer on probation (one that proved only an outdated read key) may also use the extra
+    /// [`PROBATION_SLOTS`]. It evicts a reader only if readers and members occupy all of those slots too.
     pub(super) fn admit(
         &mut self,
         did: Did,
@@ -215,7 +218,9 @@ mod tests {
         assert_eq!(admit(6), Admission::Full);
     }
 
-    /// Admits the peers with these numbers. Peers from 100 on are on probation.
+    /// Admits one peer for each of `numbers`, and returns the decisions. Peers numbered 100 or higher
+    /// have the rank `Probation`, and lower-numbered peers have the rank `others` once they are
+    /// connected.
     fn admit_all(sockets: &mut Sockets, numbers: Range<u8>, others: PeerRank) -> Vec<Admission> {
         let rank_of = |connection: ConnectionId| match connection.0 {
             100.. => Probation,

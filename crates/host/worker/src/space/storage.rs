@@ -18,12 +18,12 @@ use crate::history::HistoryLoader;
 use crate::hosting::PassApplier;
 use crate::scheduling::{FairSemaphore, Submitter};
 
-/// The most bytes of versions that are read at a time for a slowed peer. The minimum rate admits this
-/// amount before the peer's request times out.
+/// The most bytes of versions that are read at a time for a peer that is limited to the minimum rate. At
+/// that rate, this amount can be sent before the peer's request times out.
 const SLOWED_READ_BYTES: usize = 64 << 10;
 
-/// The largest batch that is packed on the space's own task. Packing it takes less time than handing
-/// it to the CPU pool.
+/// The size of the largest batch that the space's own task encodes for the database, in bytes. Encoding a
+/// batch of this size takes less time than handing it to the CPU pool.
 const MAX_INLINE_PACK_BYTES: u64 = 16 << 10;
 const PACKED_BYTES_PER_MICRO: u64 = 100;
 
@@ -63,13 +63,14 @@ pub(super) struct MeasuredSpace {
 
 /// The initial state of a space's task.
 pub(super) struct LoadedSpace {
-    /// The stored state, without the access versions.
+    /// The space's stored state. The versions of the access history have been taken out to build `judge`.
     pub(super) stored: OpenedSpace,
-    /// Write permissions according to the access versions.
+    /// Decides write permissions according to the space's access history.
     pub(super) judge: Judge,
 }
 
-/// Adds grouped reads and commits, fair bulk reads and pass processing to the store.
+/// The store as open spaces use it. This type groups small reads and commits across spaces, shares large
+/// reads fairly between submitters, and applies the passes of carry spaces.
 pub(crate) struct SpaceStorage {
     store: Arc<Store>,
     batcher: Batcher,
@@ -77,7 +78,7 @@ pub(crate) struct SpaceStorage {
     loads: FairSemaphore,
     accounts: Arc<Accounts>,
     histories: Arc<HistoryLoader>,
-    /// `None` if the host does not offer subscriptions.
+    /// Applies the passes of carry spaces. `None` if the host does not offer subscriptions.
     passes: Option<Arc<PassApplier>>,
     damage: DamageQueue,
 }
@@ -109,8 +110,8 @@ impl SpaceStorage {
         self.damage.trigger((space, damage));
     }
 
-    /// Converts the error of a read for the engine. If the error is corrupt data, also reports it to
-    /// the repair job.
+    /// Converts the error of a store read into the failure type that the engine takes. If the error is
+    /// corrupt data, also reports the space to the repair job.
     pub(super) fn failure(&self, space: ContentId, error: StoreError) -> StoreFailure {
         if let StoreError::Corrupt(_) = error {
             self.report(space, Damage::CorruptRows);
@@ -118,7 +119,7 @@ impl SpaceStorage {
         to_store_failure(error)
     }
 
-    /// Returns the store, for small reads that need no bulk read permit.
+    /// Returns the store itself, for small reads that need not wait in the fair queue for large reads.
     pub(super) fn store(&self) -> &Store {
         &self.store
     }
@@ -155,8 +156,9 @@ impl SpaceStorage {
         let account = &measured.account;
         let size = &measured.size;
         let space = account.space();
-        // Use a different lane from `measure`. In the same lane, loads would wait behind every
-        // further space that begins to open, and after a mass reconnect none would finish.
+        // Wait for the permit in a different lane from the one that `measure` uses. In a shared lane,
+        // this load would wait behind the `measure` call of every other space that begins to open. After
+        // a mass reconnect, no space would then finish loading.
         let submitter = Submitter {
             lane: Lane::Live,
             ..Submitter::host(space)
@@ -176,7 +178,8 @@ impl SpaceStorage {
         if stored.policy.is_carry_space
             && let Some(passes) = &self.passes
         {
-            // Apply passes first: a peer whose sums match assumes that its passes are in effect.
+            // Apply pending passes before any peer is admitted. A peer that finds itself level with the
+            // host assumes that its passes are in effect.
             passes.apply(lease, space).await?;
         }
         let judge = match self.histories.replay(account, size, &mut stored).await {
@@ -234,8 +237,9 @@ impl SpaceStorage {
         };
         let outcome = self.batcher.commit(lease, batch, cost, span).await;
         if outcome == Err(StoreFailure::Conflict) {
-            // A conflict may mean that the space's version counter is damaged, which makes every new
-            // version number collide.
+            // A conflict may mean that the counter that numbers the space's version rows is damaged.
+            // Every new row would then get a number that is already in use, so have the repair job check
+            // the space.
             self.report(space, Damage::MissingRows);
         }
         // Apply the passes even after an error, because a commit that reported failure may have
@@ -246,9 +250,9 @@ impl SpaceStorage {
         outcome
     }
 
-    /// Reads versions to send to a peer. For a slowed peer, reads fewer versions and returns them
-    /// only once the minimum rate has admitted them. If `meter` is `None`, the peer has left and
-    /// nothing is read.
+    /// Reads versions to send to a peer. If the peer is limited to the minimum rate, reads fewer versions
+    /// and returns them only once that rate allows them to be sent. If `meter` is `None`, the peer has
+    /// left and nothing is read.
     pub(super) async fn versions_for_peer(
         self: Arc<Self>,
         from: Submitter,
@@ -263,8 +267,8 @@ impl SpaceStorage {
         let read = async |max_bytes| {
             let storage = Arc::clone(&self);
             let ids = Arc::clone(&ids);
-            // Read in a separate task, so that the bulk read permit is not held while a busy space's
-            // task fails to poll this future.
+            // Read in a separate task. The read holds one of a limited number of permits, and if it ran
+            // in a busy space's task, it would keep that permit for as long as the task did not poll it.
             let read = tokio::spawn(async move { storage.versions(from, &ids, max_bytes).await });
             read.await.unwrap_or(Err(StoreFailure::Unavailable))
         };
@@ -293,7 +297,8 @@ impl SpaceStorage {
         }
     }
 
-    /// Reads versions of the submitter's space under a bulk read permit.
+    /// Reads the versions with these `ids` from the submitter's space. First waits for a permit of the
+    /// fair semaphore that limits concurrent large reads.
     async fn versions(
         &self,
         from: Submitter,

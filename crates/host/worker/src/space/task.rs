@@ -26,19 +26,20 @@ use crate::accounts::{Membership, Pressure};
 use crate::hosting::UserTracker;
 use crate::shards::ShardGuard;
 
-/// The minimum cost that an event counts toward the task's budget for yielding to the runtime, in
-/// bytes.
+/// The space's task yields to the async runtime after it has handled a certain number of bytes. Each
+/// event counts as at least this many bytes.
 const MIN_EVENT_WEIGHT: usize = 4 << 10;
 
 /// How long a space may take to finish its work in flight before it closes.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// If restoring the access history takes longer, joining peers are told to redial (08 §15).
+/// If restoring a space's access history takes longer than this, the peers that wait to join are told to
+/// redial (08 §15).
 const ADMISSION_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How often a restore checks for shutdown. Joining peers also wait this long for the restore to
-/// complete before they are admitted. That is usually enough, and saves them from resending versions
-/// that the bucket has.
+/// How often the task of a space that is being restored checks for shutdown. It is also how long joining
+/// peers wait for the whole restore, even if the access history is ready sooner. Most restores finish in
+/// this time, which saves the peers from resending versions that the bucket has.
 const RESTORE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long the loop sleeps when no timer is set.
@@ -51,7 +52,8 @@ enum Flow {
     End,
 }
 
-/// One open space.
+/// The task of one open space. It owns the space's engine, and the components that feed the engine and
+/// perform its effects.
 pub(super) struct SpaceTask {
     guard: ShardGuard,
     engine: Engine,
@@ -96,7 +98,8 @@ impl SpaceTask {
         self
     }
 
-    /// Handles `joining`, then `inputs`, until the space is idle or must close.
+    /// Runs the space until it has been idle for too long or must close. `joining` holds the inputs that
+    /// arrived while the space was opening, and they are handled before those from `inputs`.
     pub(super) async fn run(
         mut self: Box<Self>,
         inputs: &mut Receiver<Input>,
@@ -130,7 +133,8 @@ impl SpaceTask {
                     biased;
                     () = self.guard.closing() => {
                         self.finish_work(|task| task.engine.is_ingesting()).await;
-                        // Peers redial and reach the next owner.
+                        // The shard is closing on this worker. Disconnect the peers, so that they redial
+                        // and reach its next owner.
                         return self.peers.disconnect_all(Close::ShuttingDown).await;
                     }
                     pressure = self.activity.pressure() => match pressure {
@@ -179,8 +183,9 @@ impl SpaceTask {
                                 let _ = done.send(());
                                 continue;
                             };
-                            // Finish a commit that changes passes first. If it contains
-                            // `carry:closed`, it causes this disconnect before it is acknowledged.
+                            // Finish a commit that changes passes before disconnecting. If that commit
+                            // closes the carry space (`carry:closed`), it is itself the cause of this
+                            // disconnect, and its writer has not received the acknowledgement yet.
                             self.finish_work(|task| task.executor.is_committing_passes()).await;
                             self.peers.disconnect_all(close).await;
                             self.bucket_reader.notify_waiters(RestoreOutcome::Interrupted);
@@ -342,8 +347,9 @@ impl SpaceTask {
         }
     }
 
-    /// Admits or refuses a peer (04 §5.3 steps 7–9). No other input is handled between closing the
-    /// socket it displaces, releasing its welcome and adding it to the engine.
+    /// Admits or refuses a peer (04 §5.3 steps 7–9). Admitting takes up to three actions: closing a
+    /// socket that the peer displaces, telling the front-end to send the welcome, and adding the peer to
+    /// the engine through the returned event. No other input is handled between these actions.
     async fn join(&mut self, authenticated: AuthenticatedPeer) -> Option<Event> {
         let connection = authenticated.connection;
         if !self.guard.is_admitting() {
@@ -474,7 +480,8 @@ impl SpaceTask {
         Event::RestoreComplete
     }
 
-    /// Tells joining peers to redial. Returns [`Flow::End`] if the space's row has changed.
+    /// Tells the peers that wait to join that they must redial. Returns [`Flow::End`] if a queued input
+    /// reports a change to the space's database row that requires the space to close.
     async fn reject_waiters(
         &mut self,
         inputs: &mut Receiver<Input>,
@@ -534,7 +541,8 @@ impl SpaceTask {
     }
 }
 
-/// Returns how much an event counts toward the task's budget for yielding to the runtime, in bytes.
+/// Returns the cost of handling an event, in bytes. The space's task yields to the async runtime whenever
+/// these costs add up to a fixed budget.
 fn event_weight(event: &Event) -> usize {
     match event {
         Event::Message { bytes, .. } => MIN_EVENT_WEIGHT.max(*bytes),

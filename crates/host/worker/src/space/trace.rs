@@ -11,7 +11,8 @@ use tracing::Span;
 /// duplicates, never lead to a commit.
 const MAX_VERIFIED: usize = 32;
 
-/// The `receive` spans of the messages in progress. Empty while tracing is off.
+/// The `receive` tracing spans of the messages whose versions are being verified or committed. Empty
+/// while tracing is off.
 #[derive(Default)]
 pub(super) struct WriteTrace {
     /// The span of the message that the engine is handling.

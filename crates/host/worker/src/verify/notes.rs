@@ -20,7 +20,8 @@ impl Default for NoteVerifier {
 }
 
 impl NoteVerifier {
-    /// The note in `payload`, if it is valid for `session` by this machine's clock.
+    /// Returns the note in `payload`, the content of a `who` message, if the note is valid for the
+    /// session key `session` according to this machine's clock. Returns `None` otherwise.
     pub(crate) async fn verify(&self, session: Did, payload: Value) -> Option<Note> {
         let _permit = self.0.acquire().await.ok()?;
         let check = move || verify_who_note(&payload, &session, clock::unix_seconds());

@@ -108,7 +108,8 @@ async fn run_checks(
             Outcomes { results, notes }
         }));
     }
-    // Await the last task first, so that the caller is woken about once instead of once per task.
+    // Await the tasks in reverse order. When the last task has finished, the others usually have too, so
+    // the caller is woken about once instead of once per task.
     let mut all = Outcomes::default();
     for task in tasks.into_iter().rev() {
         let outcomes = task.await?;

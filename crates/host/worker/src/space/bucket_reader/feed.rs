@@ -1,5 +1,5 @@
-//! The part of the bucket reader that runs in its subtask. It passes a segment's versions to the
-//! space's task, and then checks which of them were stored.
+//! Passes a segment's versions to the space's task, and then checks which of them were stored. This code
+//! runs in the separate task that restores the space or pulls its segments.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -76,10 +76,12 @@ pub(super) struct SegmentFeed {
     to_space: mpsc::Sender<TaskMessage>,
 }
 
-/// The stored state of a segment's versions after ingestion.
+/// Groups the ids of a segment's versions by what the store holds for them after the segment was
+/// ingested.
 #[derive(Debug, Default)]
 pub(super) struct IngestOutcome {
-    /// The versions that are stored, and for which the segment's copy is a sufficient backup.
+    /// The versions that are in the store and that the segment backs up. A version is excluded if the
+    /// segment has only its stub while the store has its body, unless the version is a deletion.
     pub(super) stored: Vec<ContentId>,
     /// The versions that have a body in the segment, but are stored as stubs.
     pub(super) dropped: Vec<ContentId>,
@@ -104,9 +106,11 @@ impl SegmentFeed {
         (feed, messages)
     }
 
-    /// Has the space ingest `versions`, and returns their stored state, or `None` if the space's task
-    /// has ended. Refused versions are left out of the result. The store may have a genuine version
-    /// with the same id, and a refused copy is no backup of it.
+    /// Sends `versions` to the space's task for ingestion, and returns what the store then holds for each
+    /// of them. Returns `None` if the space's task has ended.
+    ///
+    /// Refused versions are left out of the result. The store may have a genuine version with the same
+    /// id, and the refused copy must not count as a backup of that version.
     pub(super) async fn ingest(
         &self,
         versions: Vec<Value>,
@@ -171,8 +175,9 @@ impl SegmentFeed {
         Ok(())
     }
 
-    /// Records a fully ingested segment. Stubs that a peer has filled in since the lookup are
-    /// flushed again, because the segment lacks their bodies.
+    /// Records a fully ingested segment in the database. A version may be a stub in the segment, and a
+    /// peer may have sent its body since `ingested` was computed. Such a version is queued to be flushed
+    /// again, because the segment lacks its body.
     pub(super) async fn record_segment(
         &self,
         segment: &ListedSegment,

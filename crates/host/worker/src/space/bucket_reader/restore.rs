@@ -1,13 +1,16 @@
 //! Restores a space from the bucket after database loss (05 §16.4, 08 §15).
 //!
-//! The engine judges restored versions like a peer's: the access history first, then the rest. A
-//! version may depend on one in a later segment, so segments are reread until a round makes no
-//! progress. Fully ingested segments are recorded and not read again. Files are adopted from one
-//! listing and verified by the scrub that follows.
+//! The engine judges restored versions as it judges those from a peer. The access history is restored
+//! first, and then the other versions. A version may depend on one in a later segment, so the segments
+//! are read repeatedly until a repetition stores nothing new. Fully ingested segments are recorded and
+//! not read again. The space's files are adopted from one listing of the bucket, and a scrub verifies
+//! them after the restore.
 //!
-//! After a rebuild, the intact versions of the space's former rows are ingested too.
+//! If the restore is part of a rebuild, the intact versions in the space's quarantined rows are ingested
+//! too.
 //!
-//! Peers are admitted once the access history is restored, while the rest continues.
+//! Peers are admitted once the access history is restored, while the other versions are still being
+//! restored.
 
 use std::collections::HashSet;
 use std::pin::pin;
@@ -28,13 +31,13 @@ use tokio::time::Duration;
 use super::feed::{IngestOutcome, SegmentFeed, sort_by_write_time};
 use crate::scheduling::{Submitter, estimate_micros};
 
-/// The most times that the bucket is listed in one pass while listed segments keep turning out to be
-/// missing.
+/// When a listed segment turns out to be missing, a restore lists the bucket again. This is the most
+/// listings that it uses for the access history, and again for the other versions.
 const MAX_LISTINGS: usize = 5;
 const LISTING_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The most segments that are read at once while the access history is restored. Peers are waiting
-/// then, and concurrent reads hide the latency of each request.
+/// The most segments that are read at once while the access history is restored. Peers cannot join until
+/// that is done, so the reads run concurrently to hide the latency of each request.
 const MAX_CONCURRENT_READS: usize = 8;
 /// Segments are read concurrently only if none is larger than this, which bounds memory.
 const SMALL_SEGMENT_BYTES: u64 = 4 << 20;
@@ -74,13 +77,14 @@ impl From<BackupError> for RestoreError {
     }
 }
 
-/// Restores a space, beginning with the scope `restore_scope`. Returns false on failure, in which case a
+/// Restores a space from the bucket. If `restore_scope` is `Access`, the access history is restored
+/// before the other versions; otherwise that phase is skipped. Returns false on failure, in which case a
 /// later call resumes the restore.
 pub(super) async fn restore(feed: &SegmentFeed, restore_scope: RestoreScope) -> bool {
     match try_restore(feed, restore_scope).await {
         Ok(()) => true,
         Err(error) => {
-            // The monitor logs store errors.
+            // Log only bucket errors, because the store monitor already logs store errors.
             if let RestoreError::Bucket(error) = &error {
                 tracing::error!(%error, "a space could not be restored from the bucket");
             }
@@ -138,8 +142,8 @@ async fn try_restore(feed: &SegmentFeed, restore_scope: RestoreScope) -> Result<
     Ok(())
 }
 
-/// Whether no space in any shard needs a restore. The shard `first` is checked first because it is
-/// the likeliest to have one, so most calls take one query.
+/// Whether no space in any shard needs a restore. The search starts with the shard `first`, which should
+/// be the likeliest to contain such a space, so that most calls take one query.
 async fn are_all_restored(store: &Store, first: Shard) -> Result<bool, StoreError> {
     for offset in 0..store.shards() {
         let shard = Shard((first.0 + offset) % store.shards());
@@ -154,7 +158,7 @@ async fn are_all_restored(store: &Store, first: Shard) -> Result<bool, StoreErro
 struct Segments<'a> {
     feed: &'a SegmentFeed,
     pending: Vec<ListedSegment>,
-    /// The writer and counter of each recorded segment.
+    /// The store writer and sequence number of each segment that the database records.
     known: HashSet<([u8; 16], u64)>,
     /// The segments that the database records but the bucket does not list, for example because they
     /// were compacted after the database was backed up.
@@ -220,8 +224,8 @@ impl<'a> Segments<'a> {
             RestoreScope::Access if are_small => MAX_CONCURRENT_READS,
             RestoreScope::Access | RestoreScope::All => 1,
         };
-        // Pair each segment with the number of its versions that were stored after the previous
-        // round, to detect progress.
+        // Pair each segment with the number of its versions that were in the store after the loop last
+        // read it. A higher number after the next read means that the restore is making progress.
         let pending = std::mem::take(&mut self.pending).into_iter();
         let mut incomplete: Vec<(ListedSegment, usize)> =
             pending.map(|segment| (segment, 0)).collect();
@@ -308,8 +312,8 @@ impl<'a> Segments<'a> {
             let versions = source.pool.run(Submitter::host(*space), cost, parse).await;
             let ingested = self.feed.ingest(versions.unwrap_or_default()).await?;
             let ingested = ingested.ok_or(RestoreError::Cancelled)?;
-            // Do not count a version whose body was dropped as progress. It would be ingested again
-            // in every round, and the rounds would never end.
+            // A version that is stored without its body does not count as progress. Every repetition of
+            // the restore's loop would ingest it again, so the loop would never end.
             has_stored |= ingested.stored.len() > ingested.dropped.len();
             *missing += ingested.missing.len();
         }
@@ -330,9 +334,10 @@ impl<'a> Segments<'a> {
         skipped
     }
 
-    /// Records a fully ingested segment in the database, unless a recorded segment has the same
-    /// writer and counter. That happens after a flush that failed to record its upload. The duplicate
-    /// then stays in the bucket unchanged, and its stored versions are flushed again.
+    /// Records a fully ingested segment in the database, unless a recorded segment has the same store
+    /// writer and sequence number. Such a duplicate arises when a flush uploads a segment but fails to
+    /// record it. The duplicate stays in the bucket unchanged, and the versions that were restored from
+    /// it are flushed again.
     async fn record_ingested(
         &mut self,
         segment: &ListedSegment,
@@ -354,7 +359,8 @@ impl<'a> Segments<'a> {
 
 struct SegmentContents {
     versions: Vec<Value>,
-    /// Whether the scope covered every version of the segment.
+    /// Whether `versions` contains every version of the segment. It is false if some were filtered out
+    /// because only the access history is being restored.
     is_complete: bool,
 }
 
