@@ -98,7 +98,8 @@ impl Console {
             _ => (add_hint(error), remedy),
         };
         let message = format_error(&error);
-        // Several variants of `MemberError` do not expose their I/O error as a source, so search the text.
+        // Detect a full disk by searching the error's message. Walking the chain of causes would miss some
+        // cases, because several variants of `MemberError` do not expose their I/O error as a source.
         let disk_full = rustix::io::Errno::NOSPC.to_string();
         let remedy = remedy.or(message
             .contains(&disk_full)
@@ -132,8 +133,8 @@ fn write_remedy(error: &WriteError) -> Option<&'static str> {
     })
 }
 
-/// A progress bar on standard error, shown only if standard error is a terminal. Dropping the value clears
-/// the bar.
+/// A progress bar on standard error, shown only if standard error is a terminal. Dropping the `Progress`
+/// removes the bar from the terminal.
 pub(crate) struct Progress {
     template: String,
     started: Instant,

@@ -6,7 +6,7 @@ use clap::Parser;
 use hub::commands::{Cli, run};
 
 /// hub uses mimalloc for speed, because opening a large repository makes several small allocations per
-/// file.
+/// file, and mimalloc handles those faster than the system allocator.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

@@ -13,8 +13,8 @@ use super::Session;
 use crate::repository::{Location, state_from_environment};
 use crate::space::folder_name;
 
-/// The name of every space that hub creates. The host can read a space's name, so the folder's real name is
-/// stored separately.
+/// The name of every space that hub creates. The host can read a space's name, so hub does not put the
+/// folder's name there. It stores the folder's name in an encrypted record instead.
 pub(super) const SPACE_NAME: &str = "hub";
 
 #[derive(Serialize)]
@@ -70,7 +70,8 @@ pub(super) fn is_folder(entry: &SpaceEntry) -> bool {
     entry.space.constitution().name().as_str() == Some(SPACE_NAME)
 }
 
-/// Syncs the records of all spaces with the hosts that can be reached, without waiting for uploads.
+/// Syncs the records of all of the account's spaces with the hosts that can be reached. Does not wait for
+/// uploads of file contents.
 pub(super) async fn sync_records(member: &mut Member, session: &Session<'_>) -> Result<()> {
     let mut files = HashSet::new();
     for entry in member.folder().spaces()? {

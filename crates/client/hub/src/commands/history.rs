@@ -306,7 +306,7 @@ fn nodes_at(repository: &Repository, tree: &Tree, path: &Path) -> Result<HashSet
 #[derive(Serialize)]
 pub(super) struct VersionReport {
     version: String,
-    /// The version to which the changes are relative.
+    /// The id of the earlier folder version with which `version` was compared to compute `changes`.
     parent: String,
     author: Option<String>,
     time: Option<String>,
@@ -339,7 +339,8 @@ pub(super) fn show(repository: &mut Repository, name: &str) -> Result<VersionRep
         [op] => store.batch(op.replica),
         _ => None,
     };
-    // A merge is compared with the common ancestor of its heads.
+    // Choose the version to compare with. For a single recording, that is the version on which it was made.
+    // For a merge, it is the common ancestor of the merged versions.
     let mut heads = version.iter().map(|&op| Frontier::from(op));
     let parent = match batch {
         Some(batch) => batch.base().clone(),

@@ -11,7 +11,8 @@ use super::folders::{is_folder, sync_records};
 use super::{Session, fail_for};
 use crate::repository::{Handover, Location, Login, Repository, SyncOptions, hand_over_space};
 
-/// Whether a host may be left although it has the only copy of some contents.
+/// Whether the account may leave a host that has the only copy of some file contents. `Forced` allows this,
+/// and `Safe` does not.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Departure {
     Safe,
@@ -59,7 +60,8 @@ pub(super) async fn leave(
         result => result?,
     }
     member::run(args, &mut stdout()).await?;
-    // The remaining hosts must learn of the departure. A recovered device would otherwise dial the old host.
+    // Sync, so that the remaining hosts get the account's updated host list. Otherwise a device that
+    // recovers the account from one of them would get the old list, and connect to the host that was left.
     let folder = flags.open_or_create(Some(account), false, &mut stderr())?;
     Box::pin(sync_records(&mut Member::new(folder), session)).await
 }

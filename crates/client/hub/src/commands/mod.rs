@@ -52,8 +52,8 @@ pub fn run(cli: &Cli) -> ExitCode {
         return ExitCode::SUCCESS;
     }
     if let Some(IncompleteError(problems)) = error.downcast_ref() {
-        // Print the problems only to standard error. The report already includes them, and the JSON output
-        // must remain one object.
+        // Print the problems to standard error, and add no JSON error object to standard output. The
+        // command has already printed its report there, and the JSON output must remain one object.
         problems
             .lines()
             .for_each(|problem| session.console.notify(&format!("hub: {problem}")));
@@ -67,7 +67,7 @@ pub fn run(cli: &Cli) -> ExitCode {
     ExitCode::FAILURE
 }
 
-/// The global options of one invocation.
+/// The global options of one run of `hub`: the output format, and the flags that select the account.
 struct Session<'a> {
     console: Console,
     account: &'a AccountArgs,

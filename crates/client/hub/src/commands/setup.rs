@@ -144,7 +144,8 @@ pub(super) async fn clone(
                     None,
                 )
             }
-            // Convert the error to text, so that the console does not add the hint meant for `hub member`.
+            // Convert the error to text. For a typed `MemberError`, the console would append a hint that is
+            // meant for `hub member` and not for `hub clone`.
             Err(error) => bail!("{error}"),
         },
     };

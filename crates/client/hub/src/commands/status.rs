@@ -26,7 +26,8 @@ pub(super) struct Status {
     has_host: bool,
     changes: Vec<Change>,
     unsynced: usize,
-    /// The files whose contents a host lacks, or no host has confirmed.
+    /// The files that may not be uploaded yet. Either a host has reported a file's content as missing, or
+    /// no host has confirmed that it stores the content.
     unsent: Vec<UnsentFile>,
     removed: bool,
     kept_directories: Vec<String>,
@@ -228,8 +229,9 @@ impl Display for Warnings {
 pub(super) fn warnings(repository: &mut Repository) -> Result<Warnings> {
     let summary = repository.save_caches()?;
     let mut warnings = [summary.waiting, summary.warnings].concat();
-    // List the withdrawn versions here and not in the cached summary, because a later command may not load
-    // the same batches.
+    // List the withdrawn folder versions here and not in the cached summary. A command loads another
+    // device's withdrawn changes only while something refers to them, so a cached list could name versions
+    // that `hub show` no longer finds.
     let withdrawn = repository
         .store()
         .batches()

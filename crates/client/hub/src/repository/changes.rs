@@ -99,8 +99,8 @@ pub(crate) struct RecordOptions<'a> {
     /// Whether to record the deletion of most files, or of files that a changed mount point hides. Without
     /// this confirmation, such deletions stay unrecorded.
     confirm_deletions: bool,
-    /// The number of files whose deletion was recorded just before. They count towards a [mass
-    /// deletion](worktree::Scan::mass_deletion).
+    /// The number of files whose deletion an earlier recording stored a short time ago. This number is
+    /// added to the new deletions when checking for a [mass deletion](worktree::Scan::mass_deletion).
     pub(super) recent_deletions: usize,
     pub(super) deferral: Option<Deferral<'a>>,
 }

@@ -34,7 +34,8 @@ const MAX_NAMED_FILES: usize = 20;
 pub(super) struct MissingPacks(BTreeMap<String, BTreeSet<[u8; 32]>>);
 
 impl MissingPacks {
-    /// Reads the saved list. A missing or damaged file counts as empty, so every host is asked again.
+    /// Reads `.hub/missing-packs`, which lists the uploads that each host lacked. If that file is missing
+    /// or damaged, returns a list without entries, as if no host had been asked yet.
     pub(super) fn load(location: &Location) -> MissingPacks {
         let loaded = read_state(&location.state_path(FILE), FORMAT);
         loaded.ok().flatten().unwrap_or_default()
@@ -80,9 +81,10 @@ pub(crate) enum Repair {
 /// [`Repository::check_hosts`] uses this to skip needless requests and uploads.
 pub(super) enum ExchangeOutcome {
     Nothing,
-    /// Each host has confirmed these packs.
+    /// Every host has confirmed that it stores the packs (bundles of file contents) with these ids.
     Stored(HashSet<FileId>),
-    /// The exchange waited for the hosts to store these packs, and at least one pack was not stored.
+    /// The sync waited for the hosts to store the packs (bundles of file contents) with these ids, and at
+    /// least one pack was not stored.
     Refused(HashSet<FileId>),
 }
 
@@ -127,8 +129,9 @@ impl UnsentReport {
         problems
     }
 
-    /// Returns a warning for each host that lacks files which this device cannot upload as they are stored.
-    /// The warning suggests `hub sync --repair`.
+    /// Returns a warning for each host that lacks files which this device cannot upload, because the device
+    /// has no complete copy of the packs (bundles of file contents) that hold them. The warning suggests
+    /// `hub sync --repair`.
     pub(super) fn describe_unsendable(&self) -> Vec<String> {
         let describe = |(node, files): &(String, Vec<UnsentFile>)| {
             format!(
@@ -144,8 +147,9 @@ impl UnsentReport {
 }
 
 impl Repository {
-    /// Borrows the parts of the repository that are needed to upload packs to hosts. `working_files` is
-    /// left empty, because only a repair reads it.
+    /// Borrows the parts of the repository that are needed to upload file contents to hosts. The result's
+    /// `working_files` map is empty, because it is needed only to write new copies of contents that a host
+    /// lacks.
     fn hosts(&mut self, timeout: Duration) -> HostUploader<'_> {
         HostUploader {
             member: &mut self.member,
@@ -156,8 +160,8 @@ impl Repository {
         }
     }
 
-    /// Like [`hosts`](Repository::hosts), but a repair can also read contents from the files in the working
-    /// directory.
+    /// Like [`hosts`](Repository::hosts), but also fills `working_files`. The uploader can then read a
+    /// content that a host lacks from a file in the working directory.
     pub(super) fn hosts_with_files(&mut self, timeout: Duration) -> HostUploader<'_> {
         let root = self.location().root();
         let contents = self.index.contents();
@@ -209,9 +213,9 @@ impl Repository {
             }
         }
         let mut packs = self.store.packs_of(&blobs);
-        // A host is known to have all of this device's records only if it is the sole host and the repair
-        // added none. With several hosts, the first host lacks the records that this device then received
-        // from the others.
+        // After a sync, a host is known to have all of this device's records only if it is the sole host
+        // and the repair above added no record. Several hosts are synced one after another, so the first
+        // host may lack records that this device received from the later ones.
         let mut is_level = nodes.len() == 1 && self.replica.store().len() == known;
         let mut refused = HashSet::new();
         match exchanged {
@@ -257,7 +261,8 @@ impl Repository {
         Ok(())
     }
 
-    /// Returns the packs that a host lacked when it was last asked, and that this device can send.
+    /// Returns the packs (bundles of file contents) that the host `node` lacked when it was last asked, and
+    /// of which this device has a complete copy to upload.
     pub(super) fn resendable_packs(&self, node: &str) -> Vec<FileRef> {
         let missing = self.missing_packs.at(node).unwrap_or_default();
         if missing.is_empty() {

@@ -21,8 +21,8 @@ pub(crate) struct ConflictReport {
     path: String,
     description: String,
     show: Vec<Step>,
-    /// The alternative ways to resolve the conflict. For a conflict at a path, the first keeps the current
-    /// state.
+    /// The alternative ways to resolve the conflict. If the conflict concerns a file or directory and not a
+    /// ref, the first alternative keeps that file or directory as it is.
     resolve: Vec<Step>,
 }
 

@@ -23,8 +23,8 @@ use crate::worktree::{LocalChanges, Reason};
 /// can still be written.
 const RESERVED_BYTES: u64 = 1 << 20;
 const RESERVED_BYTES_PER_FILE: u64 = 256;
-/// The maximum size of a file that is downloaded even if this uses the disk space that `RESERVED_BYTES`
-/// keeps free.
+/// A file of up to this many bytes is always downloaded, even if it takes some of the disk space that
+/// `RESERVED_BYTES` keeps free.
 const SMALL_CONTENT_BYTES: u64 = 256 << 10;
 
 /// The free space on the file system of the working directory or of the data folder, whichever is less.
@@ -216,9 +216,9 @@ impl Repository {
     /// refused their old packs and at least a quarter of such a pack is no longer needed. Returns the new
     /// records.
     ///
-    /// A stalled upload looks like a refusal, and the host may still accept the old pack, which would then
-    /// use the quota twice. A pack is therefore replaced only if the user asks, or if every host reports
-    /// too little quota for it.
+    /// A stalled upload looks like a refusal, so the host may still accept the old pack later. The old and
+    /// the new pack would then both count towards the quota. To avoid that, a pack is replaced only if the
+    /// user asks for a repair, or if every host reports too little quota for the old pack.
     pub(super) async fn repack(&mut self, repair: &Repair) -> Result<Vec<Version>> {
         self.forget_confirmed_packs();
         let blobs = self.blobs_if_refused()?;
@@ -264,7 +264,7 @@ impl Repository {
         self.head_contents()
     }
 
-    /// Returns a sentence for each reason why updates of the files have failed.
+    /// Returns a sentence for each reason why a checkout failed to update files on disk.
     pub(crate) fn checkout_problems(&self) -> Vec<String> {
         self.describe_outdated(Reason::is_failure)
     }

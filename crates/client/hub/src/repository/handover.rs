@@ -60,8 +60,9 @@ impl Repository {
         let console = self.login.console.clone();
         let mut hosts = self.hosts_with_files(timeout);
         let remainder = Box::pin(hosts.hand_over(leaving, handover, &console)).await?;
-        // Refresh the list of missing packs for `hub status`. Ignore a failure: the old host may be gone,
-        // and the other hosts have just answered.
+        // Refresh the list of missing packs for `hub status`. This asks every host, so it fails if the host
+        // that is being left is gone. Ignore a failure, because the copy to the other hosts has already
+        // finished.
         let checked = self.check_hosts(ExchangeOutcome::Nothing, &Repair::NoHost, timeout);
         Box::pin(checked).await.ok();
         self.save_caches()?;

@@ -1,8 +1,9 @@
 //! Asks hosts which packs (encrypted bundles of file contents) they lack, and uploads those packs. This
 //! needs no working directory.
 //!
-//! Uploading an existing pack again is harmless. A new pack counts towards the quota permanently, so only a
-//! [repair](HostUploader::repair) writes new packs, and only for contents that the host has reported as missing.
+//! Uploading an existing pack again uses no extra quota, but a new pack counts towards the quota
+//! permanently. In this module, only a [repair](HostUploader::repair) therefore writes new packs, and only
+//! for contents that the host has reported as missing.
 
 use std::collections::{HashMap, HashSet};
 use std::path::PathBuf;
@@ -22,7 +23,9 @@ use minca_record::files::{FileId, FileRef};
 use crate::console::Progress;
 use crate::space::{BorrowedPack, SpaceError, Store, check_writable};
 
-/// Packs are copied between hosts in groups of about this many bytes, which bounds the disk space that a copy needs.
+/// Packs (bundles of file contents) are copied between hosts in groups of about this many bytes. This
+/// device downloads, uploads and then deletes one group at a time, so the group size bounds the disk space
+/// that a copy needs.
 const COPY_GROUP_BYTES: u64 = 128 << 20;
 
 /// Supplies the hosts of one folder with the contents that this device can obtain. The methods identify a
@@ -201,8 +204,8 @@ impl HostUploader<'_> {
         self.replica.sync().files().is_complete(pack)
     }
 
-    /// Connects to a host and exchanges records with it. A host fetches a pack only once it has a record
-    /// that refers to the pack.
+    /// Connects to a host and exchanges records with it. The exchange must precede any upload, because a
+    /// host fetches a pack (a bundle of file contents) only once it has a record that refers to the pack.
     async fn connect(&mut self, node: &str) -> Result<Connection> {
         let mut entry = self.member.folder().space(self.replica.space().id())?;
         let mut connection = self.member.connect(&mut entry, node, self.replica).await?;

@@ -1,7 +1,9 @@
 //! The lock on a working directory, which `watch` hands over to other commands.
 //!
-//! A process locks the file `queue`, then the file `lock`, and then unlocks `queue`. The holder of `lock`
-//! can therefore tell that another process is waiting, and cannot overtake that process by locking again.
+//! A process locks the file `queue`, then the file `lock`, and then unlocks `queue`. A process that waits
+//! for `lock` thus holds `queue`. The holder of `lock` detects the waiting process by testing `queue`.
+//! After releasing `lock`, it cannot take `lock` again ahead of that process, because it would first need
+//! `queue`.
 
 use std::fs::{File, TryLockError};
 use std::path::Path;

@@ -1,7 +1,8 @@
 //! Merges concurrent edits of text files.
 //!
-//! A merge is recorded as an ordinary edit, so devices converge whatever the merge algorithm does. Devices with the
-//! same algorithm record the same content, and equal edits do not conflict.
+//! The merged content is recorded and synced as an ordinary edit, so all devices reach the same state
+//! whatever the merge algorithm does. Several devices may merge the same edits concurrently. If they use
+//! the same algorithm, they record the same content, and equal edits cause no new conflict.
 
 use std::collections::{HashMap, HashSet};
 

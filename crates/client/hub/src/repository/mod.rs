@@ -216,8 +216,8 @@ impl Repository {
         self.tree(&self.index.base().clone())
     }
 
-    /// Fails if the history lacks the checked-out version. A checkout would then remove files that no known
-    /// version contains.
+    /// Fails if the local history lacks the checked-out folder version. In that state, a checkout of any
+    /// known version could remove files from the disk that the history cannot bring back.
     fn check_base(&self) -> Result<()> {
         anyhow::ensure!(
             self.store.history().has_version(self.index.base()),
@@ -232,8 +232,8 @@ impl Repository {
         Ok(self.store.reader(&mut self.replica).read(blob, out)?)
     }
 
-    /// Returns the folder's name, or `None` if it has not arrived yet. The founder sets the name before
-    /// recording any change.
+    /// Returns the folder's name, or `None` if it has not arrived yet. `hub init` sets the name before any
+    /// change is recorded, so even an empty folder has a name once it is synced.
     pub(crate) fn name(&self) -> Option<String> {
         folder_name(&self.replica)
     }

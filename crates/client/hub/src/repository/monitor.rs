@@ -36,7 +36,8 @@ const MAX_DEFERRAL: Duration = Duration::from_secs(300);
 /// Collects file system events, and decides when the working directory is scanned.
 pub(super) struct Monitor {
     _watcher: Option<RecommendedWatcher>,
-    /// The reason why events are unavailable for some or all directories.
+    /// The error that keeps file system events from arriving for some or all directories. It is unset while
+    /// events work.
     failure: Arc<OnceLock<String>>,
     paths: Receiver<PathBuf>,
     has_lost_events: Arc<AtomicBool>,
@@ -226,8 +227,8 @@ impl QuietPeriods {
 mod tests {
     use super::*;
 
-    /// Simulates a scan every second of a file that is written at the seconds in `writes`. Returns the
-    /// seconds at which the file is recorded.
+    /// Simulates a file of `size` bytes that is scanned once per second. `writes` lists the seconds at
+    /// which the file is written. Returns the seconds at which the file is recorded.
     fn records(size: u64, writes: impl Iterator<Item = u64>) -> Vec<u64> {
         let writes: Vec<_> = writes.into_iter().collect();
         let start = Instant::now();

@@ -41,7 +41,7 @@ pub(crate) struct Summary {
     /// A sentence for each change that cannot be applied yet.
     pub(crate) waiting: Vec<String>,
     pub(crate) warnings: Vec<String>,
-    /// The open conflicts of `target`.
+    /// The unresolved conflicts of files and directories in the checked-out folder version, `target`.
     tree_conflicts: Vec<ConflictReport>,
     ref_conflicts: Vec<ConflictReport>,
     /// Recent versions of the folder, oldest first, that are remembered so that commands can still find

@@ -83,8 +83,8 @@ impl Repository {
         let mut recorded = Ok(());
         let mut updated = Ok(());
         let mut failure = None;
-        // The first exchange with the hosts does not wait for uploads of file contents, so that an upload
-        // that a host refuses delays no other step.
+        // The first exchange with the hosts does not wait for uploads of file contents. Otherwise an upload
+        // that a host refuses would delay the recording and the checkout that follow.
         let mut unawaited = self.store.unsent_packs(&self.replica);
         if let Some(host) = options
             .host
@@ -105,8 +105,8 @@ impl Repository {
             if refusal.is_some() {
                 self.note_refused_packs();
             }
-            // Save the summary now, so that `hub status` is current during the sync. The final save reports
-            // any error.
+            // Save the summary now, so that `hub status` is current during the sync. Ignore an error,
+            // because the call of `save_caches` at the end of the sync reports errors.
             self.save_caches().ok();
             let known = self.replica.store().len();
             match self.recover_withdrawn() {
@@ -114,7 +114,8 @@ impl Repository {
                 Err(error) => failure = failure.or(Some(error)),
             }
             if recorded.is_err() {
-                // The exchange may have brought the membership, key or version that was missing.
+                // The last recording failed, perhaps for lack of a membership, key or folder version that
+                // the exchange has now brought. Reload the index before recording again.
                 self.load_index()?;
             }
             if round == 0 || recorded.is_err() {
@@ -362,7 +363,8 @@ impl Repository {
             .is_empty())
     }
 
-    /// Returns the URLs of the account's hosts. A new space gets them with its first sync.
+    /// Returns the URLs of the account's hosts. These can differ from the space's hosts, because a new
+    /// space has no hosts until its first sync adds those of the account.
     pub(crate) fn account_hosts(&mut self) -> Result<Vec<String>> {
         let hosts = self.member.hosts()?.into_iter();
         Ok(hosts.map(|host| host.url).collect())

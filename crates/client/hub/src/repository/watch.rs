@@ -173,8 +173,8 @@ struct Watcher<'a> {
     record_backoff: Backoff,
     /// The backoff for merging concurrent edits and checking out the folder's latest version.
     update_backoff: Backoff,
-    /// The backoff for checkouts whose only purpose is to retry paths that an earlier checkout left
-    /// outdated.
+    /// The backoff for repeating a checkout in order to retry the files that an earlier checkout could not
+    /// update.
     outdated_paths_backoff: Backoff,
     /// The backoff for downloading the missing contents.
     download_backoff: Backoff,
@@ -242,7 +242,8 @@ struct HostConnection {
     /// A sentence for each reason why hosts lack current files. `None` until the upload has ended and this
     /// host has been asked which files it lacks.
     host_problems: Option<Vec<String>>,
-    /// The number of chunks uploaded, and when the host last asked for one or received a record.
+    /// The number of file chunks uploaded to this host, and the time of the last progress. Progress means
+    /// that the host requested a chunk, or that this device pushed a record to the host.
     upload_progress: (usize, Instant),
 }
 
@@ -538,6 +539,7 @@ impl Watcher<'_> {
             .any(|(_, reason)| reason == Reason::Unrecorded)
         {
             // The checkout found an unrecorded edit, whose file system event has probably not arrived yet.
+            // Request a scan, so that the edit is recorded without waiting for that event.
             self.monitor.request_scan();
         }
         // Recompute the list of contents to download. The checkout may have freed disk space for more
@@ -557,8 +559,9 @@ impl Watcher<'_> {
             let exchanged = repository.exchange_records(&SyncOptions::default()).await;
             self.has_exchanged = true;
             (repository, failure) = exchanged?;
-            // Count the records before checking the hosts, because the check does not cover records that
-            // arrive during it.
+            // `last_exchange` stores how many records all hosts are known to have. Count them before
+            // `check_hosts`, because a record that arrives from one host during that call may not reach the
+            // others.
             let records = repository.replica.store().len();
             if failure.is_none() && repository.nodes()?.len() > 1 {
                 let checked = repository.check_hosts(
@@ -736,8 +739,9 @@ impl Watcher<'_> {
         }
         (repository.check_connected_host(&link.url, &mut link.connection, FETCH_TIMEOUT)).await?;
         let unsent = repository.unsent()?;
-        // Schedule an early sync with all hosts. Another device may upload the missing files, and only such
-        // a sync checks the hosts to which `watch` is not connected.
+        // If a host lacks files that this device cannot upload, schedule an early sync with all hosts.
+        // Another device may upload those files meanwhile. `watch` is connected to just one host, so it
+        // notices such an upload to another host only during a sync with all hosts.
         if let Some((time, _)) = self.last_exchange.filter(|_| link.has_other_hosts)
             && !unsent.describe_unsendable().is_empty()
         {

@@ -89,7 +89,8 @@ pub enum Defect {
     /// does not exclude the record's changes for good: they wait for an upgrade of hub.
     #[error("it has an unknown format, which may need a newer version of hub")]
     UnknownFormat,
-    /// The record lacks `retain`, so an edit could erase it.
+    /// The record's first version lacks the `retain` flag. A later version of the record would therefore
+    /// turn the first version into a stub, and erase the changes that it stores.
     #[error("its record is not retained")]
     NotRetained,
     /// The batch moves a published ref, but the id of that move (its *stamp*) has a replica id other than
@@ -136,8 +137,9 @@ pub enum Warning {
         /// The reason.
         defect: Defect,
     },
-    /// A batch cannot be applied, and its author has lost access. The missing input may never arrive, so a
-    /// sync does not wait for the batch.
+    /// A batch of changes cannot be applied because it lacks an input, such as a key or an earlier batch.
+    /// Its author has lost access and so may never supply that input. A sync therefore does not wait for
+    /// the batch.
     Abandoned(WaitingBatch),
     /// Batches of changes by an account are withdrawn, so the folder's latest version no longer includes
     /// them.

@@ -21,9 +21,10 @@ use super::{SpaceError, Store};
 pub struct MissingBlob {
     /// The hash of the content.
     pub id: BlobId,
-    /// The size of its content, in bytes.
+    /// The uncompressed size of the file content, in bytes.
     pub size: u64,
-    /// The stored size of the blocks that this device lacks, in bytes.
+    /// The number of bytes of the content that this device still has to download, measured after
+    /// compression.
     pub missing_bytes: u64,
 }
 
@@ -66,7 +67,8 @@ impl BorrowedPack {
     }
 
     /// Frees the disk space of the downloaded chunks. Call this only once a host has confirmed the pack,
-    /// because a crash here also drops the chunks that this device had before.
+    /// because this method deletes the whole pack and then writes back the chunks that this device had
+    /// before the download. A crash between the two steps loses those chunks too.
     ///
     /// # Errors
     /// An error of the disk.
@@ -119,8 +121,9 @@ impl Store {
                 }
                 missing_bytes += u64::from(!is_local) * u64::from(block.stored_length);
             }
-            // A blob with several locations may be complete in one of them. Only reading and hashing it
-            // shows whether that copy is valid.
+            // If a file content is stored more than once, this device may have one complete copy although
+            // it lacks blocks of another. That copy may be invalid, so read and hash it before skipping the
+            // download.
             let has_several = index.locations(&id).nth(1).is_some();
             if missing_bytes > 0 && !(has_several && reader.intact_location(&id).is_ok()) {
                 let size = self.blob_size(&id).unwrap_or_default();

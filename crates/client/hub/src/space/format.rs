@@ -316,10 +316,12 @@ impl Manifest {
         Ok(ops)
     }
 
-    /// Checks the sizes of the blocks, and that they lie within their packs.
+    /// Checks that each block (piece of a file content) has a valid size, and lies within its pack (bundle
+    /// of blocks). `inline_length` is the size in bytes of the pack inside the batch's last record.
     pub(super) fn check_blocks(&self, inline_length: usize) -> Result<(), Defect> {
         // Require a minimum size for all but a blob's last block. Otherwise a hostile member could list
-        // tiny blocks that alternate between chunks, and each block would cost a decryption.
+        // many tiny blocks that lie in different chunks. A reader would have to decrypt a whole 256 KiB
+        // chunk for each tiny block.
         let mut leading = self
             .blobs
             .iter()

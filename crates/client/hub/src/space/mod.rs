@@ -54,7 +54,8 @@ pub struct Store {
     retained: Vec<ReplicaId>,
     state: State,
     history: History,
-    /// Decoded batches that wait for a dependency.
+    /// The batches of changes that are decoded but not applied, because they depend on a batch that is not
+    /// applied yet.
     pending: BTreeMap<RecordId, receive::PendingBatch>,
     /// The records whose format this version of hub does not know. The set is not saved in the cache file,
     /// so that a newer version of hub tries to decode them again.
@@ -77,7 +78,8 @@ struct State {
     /// The withdrawn batches that were not applied because nothing depends on them. The value is `true` if
     /// the batch has file operations, a checkpoint or a move of a ref.
     skipped: BTreeMap<RecordId, bool>,
-    /// The records that are not the last of their batch.
+    /// A large batch of changes is split into several records. This set has the ids of all such records
+    /// except each batch's last one.
     parts: HashSet<RecordId>,
     /// Maps the replica id in a batch's operations to the batch's last record. If several batches have the
     /// same replica id, their contents are identical, and an applied batch is preferred to a skipped one.
@@ -204,8 +206,8 @@ impl Store {
         &self.labels
     }
 
-    /// Returns the applied batches that have ops, newest first: each batch precedes the batches that it
-    /// depends on.
+    /// Returns the applied batches of changes that have file operations, newest first: each batch precedes
+    /// the batches that it depends on.
     pub fn batches(&self) -> impl Iterator<Item = &Batch> {
         let batches = self.state.batches.values();
         let mut batches: Vec<_> = batches.filter(|batch| batch.op_count > 0).collect();

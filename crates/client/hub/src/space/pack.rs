@@ -1,8 +1,9 @@
 //! Stores and reads file contents (*blobs*). A blob is a list of individually compressed blocks. A *pack*
 //! is a concatenation of blocks, stored as a Minca file or inline in a record.
 //!
-//! Each batch of changes states where its blobs are stored, and that statement may be false. A blob can
-//! therefore have several locations, and every read verifies the blob's hash.
+//! Each batch of changes states where its blobs are stored, and that statement may be false. Every read
+//! therefore verifies the blob's hash. The index also keeps all stated locations of a blob, so that a false
+//! location cannot hide a true one.
 
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, VecDeque};

@@ -2,8 +2,8 @@
 //! device already has are not stored again.
 //!
 //! Block boundaries depend on the content, so an edit changes only the blocks around it. The boundaries
-//! also depend on a secret, so that a host cannot recognize a known edit of a known file by the size of the
-//! upload.
+//! also depend on a secret. Otherwise a host could compute the upload size for a known edit of a known
+//! file, and recognize that edit by its size.
 
 use std::collections::{HashMap, HashSet};
 use std::io::{self, Read};
@@ -63,8 +63,8 @@ pub(super) struct Packer {
     /// Their blocks are copied into new packs.
     pub(super) avoided: HashSet<FileId>,
     stored_bytes: u64,
-    /// The limit on `stored_bytes`, which protects the free disk space. A file that fits into one block is
-    /// stored even beyond this limit.
+    /// The maximum value of `stored_bytes`. The limit keeps the new packs from filling the disk. A file of
+    /// at most `MAX_BLOCK_SIZE` bytes is stored even beyond this limit.
     pub(super) max_stored_bytes: u64,
 }
 
@@ -246,8 +246,9 @@ impl Packer {
                 .map(|block| (block.fingerprint, *block))
                 .collect::<HashMap<_, _>>()
         });
-        // Compare the bytes before reusing a block. This shows that this device has the block, and that the
-        // block's author stated its true fingerprint.
+        // Read the known block and compare its bytes before reusing it. A matching fingerprint is not
+        // enough, because this device may not have downloaded the block, or the block's author may have
+        // stated a false fingerprint.
         let known = known.get(&fingerprint).copied();
         let known = known.filter(|block| {
             reader

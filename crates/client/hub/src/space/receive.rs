@@ -46,7 +46,8 @@ impl Store {
     /// checkpoints and refs, and the warnings. This needs no file contents to be downloaded.
     ///
     /// # Errors
-    /// [`SpaceError::InvalidBatch`] if the history refuses a checked op. Invalid records only cause warnings.
+    /// [`SpaceError::InvalidBatch`] if the history rejects a file operation that has passed validation. An
+    /// invalid record causes a warning and not an error.
     pub fn refresh(&mut self, replica: &Replica) -> Result<HeadChanges, SpaceError> {
         self.recheck_verdicts(replica);
         let mut blocked = BlockedBatches::new();
@@ -337,9 +338,9 @@ impl Store {
         let withdrawn = withdrawn.map(|(author, batches)| Warning::Withdrawn { author, batches });
         self.warnings = excluded.chain(withdrawn).collect();
 
-        // Wait only for batches whose authors still have access. Removing a member does not withdraw the
-        // batches that the remover had seen, so a hostile member's incomplete batch could otherwise make
-        // every later sync fail.
+        // Wait only for batches whose authors still have access. A hostile member could write a batch that
+        // never becomes complete. That batch still stands after the member's removal if the remover had
+        // seen it. Waiting for it would then make every later sync fail.
         let standing = blocked.keys().filter(|id| is_standing(replica, **id));
         let awaited = standing.filter(|id| has_access(replica, **id));
         let needed = closure(awaited.copied().collect(), |id| {

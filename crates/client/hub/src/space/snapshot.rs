@@ -23,8 +23,9 @@ impl Store {
     /// snapshot that is damaged or does not match the replica is ignored with a warning. This function
     /// writes no snapshot.
     ///
-    /// The history omits the withdrawn batches of other devices, unless head or the ops in `retained`
-    /// depend on them. Pass the versions that local state refers to, such as the working tree's base.
+    /// The history omits the withdrawn batches of other devices, unless the folder's latest version or the
+    /// file operations in `retained` depend on them. In `retained`, pass the operations that the working
+    /// directory refers to, such as those of the checked-out version.
     ///
     /// # Errors
     /// The errors of [`refresh`](Store::refresh).
@@ -97,8 +98,9 @@ impl Store {
 /// Rebuilds the state and the history from the contents of the cache file. Returns `None` if the replica
 /// lacks a record that `state` refers to, or if an operation in `ops` is invalid.
 fn restore(mut state: State, ops: Vec<Op>, replica: &Replica) -> Option<(State, History)> {
-    // Forget which batches were excluded as invalid, so that they are validated again. hub 0.1.0 also
-    // excluded batches of an unknown format, and every batch that depends on them.
+    // Forget which batches were excluded as invalid, so that they are validated again. The cache file may
+    // come from hub 0.1.0, which also excluded batches of an unknown format and every batch that depends on
+    // them. This version of hub may be able to read those batches.
     state.excluded.clear();
     let mut records = state
         .batches

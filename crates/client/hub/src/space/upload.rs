@@ -138,8 +138,9 @@ impl Store {
     }
 }
 
-/// Opens a regular file and returns it with its size, if its content is the blob. Without this check,
-/// a pack could publish an edit that the user has not recorded.
+/// Opens the regular file at `path`, and returns it with its size in bytes if its content has the hash
+/// `blob`. The caller uploads the file, so without the hash check it could publish an edit that the user
+/// has not recorded.
 fn open_if_equal(path: &Path, blob: &BlobId) -> Option<(File, u64)> {
     let metadata = path.symlink_metadata().ok()?;
     let mut file = metadata.is_file().then(|| File::open(path))?.ok()?;

@@ -60,8 +60,8 @@ impl BatchWriter {
         self.counter_floor
     }
 
-    /// Limits the disk space of the batch's packs. [`Store::add_blob`] refuses a large content that
-    /// would exceed it.
+    /// Sets the maximum number of bytes that the batch's new file contents may take on disk.
+    /// [`Store::add_blob`] refuses a large content that would exceed this limit.
     pub fn set_space_limit(&mut self, bytes: u64) {
         self.packer.max_stored_bytes = bytes;
     }
@@ -218,7 +218,8 @@ impl Store {
         let record =
             labels.move_published_ref(&self.history, name, target, batch.provisional_id())?;
         // Make the batch depend on the ref's new target and on the earlier moves of the ref that it
-        // supersedes. This move then stays valid even if those are withdrawn.
+        // supersedes. A dependency stays in the history even if it is withdrawn, so this move stays valid
+        // after a withdrawal of the target or of an earlier move.
         let mut deps = self.batches_of(&record.supersedes)?;
         deps.extend(self.batches_of(record.target.as_deref().unwrap_or_default())?);
         let manifest = Manifest {
@@ -265,8 +266,8 @@ impl Store {
         let inline = batch.inline;
         let mut chunks = data.chunks(self.limits.record_size);
         let mut packs = batch.packs.chunks(MAX_FILES);
-        // Leave space in the last record, which also holds the inline pack and the ids of the earlier
-        // records.
+        // Compute how many records precede the batch's last record. The last record also holds the small
+        // file contents in `inline`, so their size is counted too.
         let size = data.len() + inline.len();
         let parts = (size / self.limits.record_size).max(packs.len().saturating_sub(1));
         let mut versions: Vec<Version> = Vec::new();
