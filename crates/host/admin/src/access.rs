@@ -149,8 +149,9 @@ impl Admin {
     /// Checks that the operator's role allows the route of `request`, and adds `self` to the request as an
     /// extension.
     ///
-    /// Also refuses changes, except those below `/admin/cluster`, if this process has not reached the
-    /// bucket since it started. Its database may then be out of date.
+    /// Also refuses requests that change data, except those below `/admin/cluster`, if this process has not
+    /// reached the bucket since it started. Without the bucket, the process cannot tell whether its
+    /// database is out of date.
     pub(super) fn authorize(self: Arc<Self>, request: &mut Request) -> Result<(), AdminError> {
         let path = request.extensions().get().map_or("", MatchedPath::as_str);
         let required = required_role(request.method(), path);

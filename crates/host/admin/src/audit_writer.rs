@@ -65,8 +65,9 @@ impl AdminContext {
     }
 }
 
-/// Records `event`, runs `work` and records its outcome. The work runs to completion even if the client
-/// disconnects. `work` is boxed, so that this function is not compiled again for each handler.
+/// Records `event` in the audit log, runs `work` and records its outcome. The work runs to completion even
+/// if the client disconnects. `work` is boxed because each handler's future has its own type, and the
+/// compiler would otherwise generate a copy of this function for each type.
 async fn audited<T: Send + 'static>(
     audit_log: Arc<Store>,
     clock: fn() -> u64,

@@ -172,8 +172,8 @@ impl Admin {
             planned.kept_because = match self.membership(account.as_ref(), &status.row).await? {
                 Membership::OnlyMember => None,
                 Membership::NotAMember => Some(KeepReason::NotAMember),
-                // Keep a space whose retention period has not ended. The host may have promised that period
-                // to another member, and does not record to whom it promised it.
+                // Keep a space whose retention period has not ended. The host does not record to whom it
+                // promised that period, so erasing the space now could break a promise to another member.
                 Membership::Member | Membership::Unknown => {
                     (planned.retain_until > now).then_some(KeepReason::Retained)
                 }

@@ -81,8 +81,8 @@ impl IntoResponse for AdminError {
     }
 }
 
-/// Documents the same errors for all routes, because extractors can reject a request before its handler
-/// runs.
+/// Documents the same error responses for all routes in the OpenAPI document. A list for each handler would
+/// be incomplete, because axum's extractors can reject any request before its handler runs.
 impl IntoResponses for AdminError {
     fn responses() -> BTreeMap<String, RefOr<ResponseSpec>> {
         let text = ContentBuilder::new().schema(Some(String::schema()));

@@ -179,8 +179,8 @@ impl Admin {
                 candidates.push(passed.space);
             }
         }
-        // Include the spaces of deleted passes, because an app deletes its passes when its user removes
-        // the host.
+        // Include the spaces of deleted passes. An app deletes its passes when its user stops using this
+        // host, and that user may still want to export those spaces.
         candidates.extend(usage.withdrawn.iter().map(|(space, _)| *space));
         // Export the carry space only if it has or had a pass, which shows that the account uses it.
         // Otherwise it may be someone else's space that the subscriber has attached with an invite.
@@ -250,8 +250,8 @@ impl Admin {
         for space in spaces {
             let mut writer = [0; 16];
             getrandom::fill(&mut writer)?;
-            // Open new readers for each space, so that no database snapshot is held for the whole
-            // export.
+            // Open new database readers for each space. A reader keeps a read transaction open, and no
+            // transaction should last for the whole export.
             let readers = [(self.open_reader)().await?, (self.open_reader)().await?];
             let Some(versions) = archive.add_stored_space(readers, &space, writer).await? else {
                 continue;

@@ -122,9 +122,9 @@ impl Admin {
     /// subscription id, account DID, space id, payment id or reminder address. A space id resolves to the
     /// space's own subscription.
     ///
-    /// If several subscriptions name an account, its DID is rejected as ambiguous. They may belong to
-    /// different people, because anyone with one of the account's view-only invites can subscribe in the
-    /// account's name.
+    /// If several subscriptions name an account, the account's DID is rejected as ambiguous. Those
+    /// subscriptions may belong to different people, because anyone with one of the account's view-only
+    /// invites can subscribe in the account's name.
     ///
     /// # Errors
     /// The identifier matches nothing, or several subscriptions.

@@ -25,8 +25,8 @@ use super::{Admin, PAGE_SIZE, SuspendedView};
 /// each subscriber takes several queries.
 const LISTED_SUBSCRIBERS: usize = 50;
 
-/// The largest access history that the API explains. Replaying a larger history would take too much
-/// memory and time from a serving process.
+/// The size, in bytes, of the largest access history that the API replays to explain a space. Replaying a
+/// larger history would take too much memory and time from a process that also serves clients.
 const MAX_EXPLAINED_BYTES: u64 = 2 << 20;
 
 /// A space's state.

@@ -333,10 +333,10 @@ impl Admin {
                 let paid_until = subscription.paid_until;
                 change(&mut subscription);
                 if subscription.paid_until < paid_until {
-                    // Finish any pending backup of the subscription before shortening its paid period. A
-                    // backup that is in the bucket but not yet recorded in the database looks like a
-                    // database rollback. The host would then merge that backup into the subscription, which
-                    // would restore the longer period.
+                    // Finish any pending backup of the subscription before shortening its paid period. If
+                    // the bucket has a backup that the database has not recorded yet, the host concludes
+                    // that the database was rolled back. The host then merges that backup into the
+                    // subscription, which would restore the longer period.
                     let _ = service.back_up(&id).await;
                 }
                 subscription.revision += 1;

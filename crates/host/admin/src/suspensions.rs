@@ -270,9 +270,9 @@ impl Admin {
         update.await.map(|()| view)
     }
 
-    /// Applies a stored suspension of `target`, or its lifting, and waits until it is in effect. Callers
-    /// call this even if they stored no change, because an earlier request may have stored the change and
-    /// then timed out in this function.
+    /// Applies a stored suspension of `target`, or its lifting, and waits until it is in effect. Call this
+    /// even if the request stored no change. An earlier request may have stored the same change and then
+    /// timed out in this function, so the change may not be in effect yet.
     async fn propagate(&self, target: SuspensionTarget) -> Result<(), AdminError> {
         let own = async |id| {
             let found = self.store.subscription(&id).await;

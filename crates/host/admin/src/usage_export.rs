@@ -66,8 +66,8 @@ async fn next_page(
     Ok(Some((writer.into_inner()?, Some(cursor))))
 }
 
-/// Writes one subscription's row. No field is free text, so a spreadsheet cannot mistake a field for a
-/// formula.
+/// Writes one subscription's CSV row. The fields need no escaping against spreadsheet formulas, because
+/// none of them contains text that a user can choose freely.
 fn write_row(writer: &mut csv::Writer<Vec<u8>>, view: SubscriptionView) -> csv::Result<()> {
     let dollars = |micros: Option<i64>| micros.map(|micros| Money::from_micros(micros).to_string());
     writer.serialize((

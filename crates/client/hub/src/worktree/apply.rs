@@ -163,7 +163,8 @@ struct Applier<'a> {
 }
 
 impl Applier<'_> {
-    /// Writes the new contents to the staging directory, and drops the steps for which that fails.
+    /// Writes the new content of each `Step::Write` to the staging directory. If a content cannot be
+    /// written, its step is removed from `steps`, and its path is recorded as failed.
     fn stage(&mut self, steps: &mut Vec<Step>, blobs: &mut impl BlobSource) -> Result<(), Error> {
         let total = steps
             .iter()
@@ -295,7 +296,9 @@ impl Applier<'_> {
             Err(Errno::XDEV) => {}
             result => return Ok(result?),
         }
-        // The destination is below a mount point, so the file is copied under a temporary name.
+        // The destination is on another file system than the staging directory, so the staged file cannot
+        // be renamed there. Copy it to the destination directory under a temporary name, and rename the
+        // copy.
         let mut staged = staged.take().map_or_else(open_staged, Ok)?;
         let directory = rustix::io::fcntl_dupfd_cloexec(directory, 0)?;
         unlinkat(&directory, COPY_NAME, AtFlags::empty()).ok();
@@ -327,8 +330,9 @@ impl Applier<'_> {
         }
     }
 
-    /// Removes a file, provided that it still has `stat`. The file is first moved out of the tree and
-    /// checked there, so that a last-moment write is noticed and the file can be put back.
+    /// Removes the file at `path`, provided that its metadata still matches `stat`. The file is first moved
+    /// out of the working tree and compared with `stat` afterwards. If another process wrote to the file
+    /// just before the move, the comparison fails, and the file is moved back.
     fn remove_file(&mut self, path: &str, stat: Stat) -> Result<(), Reason> {
         let (directory, name) = self.cursor.parent(path)?;
         match renameat(directory, name, self.staging, REMOVED) {

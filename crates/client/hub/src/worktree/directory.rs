@@ -13,8 +13,9 @@ use rustix::io::Errno;
 
 use super::names::split;
 
-/// The maximum number of paths that are synced to disk with one `fsync` each. For more paths, the whole
-/// file system is synced. That is slower for a few paths, because it also waits for other programs' writes.
+/// The maximum number of paths that are synced to disk with one `fsync` each. For more paths, one call
+/// syncs the whole file system. That call also waits for other programs' writes, so it is slower than
+/// separate `fsync` calls when there are few paths.
 pub(super) const MAX_FSYNCS: usize = 16;
 /// The flags for opening a file to read it. `NONBLOCK` keeps a FIFO from blocking the call.
 pub(super) const READ: OFlags = OFlags::RDONLY

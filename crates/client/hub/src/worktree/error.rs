@@ -33,8 +33,9 @@ pub enum Error {
         list(.0)
     )]
     UnrecordedChanges(Vec<String>),
-    /// These paths cannot be recorded, because each differs only in case from synced paths that this file
-    /// system cannot hold. See [`BlockedPath`](super::BlockedPath).
+    /// These local paths cannot be recorded. For each of them, the repository already has several paths
+    /// that differ from it only in case, and this case-insensitive file system cannot hold those. See
+    /// [`BlockedPath`](super::BlockedPath).
     #[error("unmaterialized paths collide with {}; rename or remove the local files", list(.0))]
     Blocked(Vec<String>),
     /// A checkout was interrupted, so the working tree may mix files of the old and the new version.

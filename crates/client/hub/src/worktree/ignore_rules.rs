@@ -81,7 +81,8 @@ impl<'a> IgnoreRules<'a> {
     }
 
     /// Returns whether `.hubignore` could be read and compiled. If not, every path except `.hubignore` is
-    /// ignored. Failing the scan instead would also prevent recording the corrected file.
+    /// ignored. The scan continues in that case, because changes can be recorded only after a successful
+    /// scan, and the user must be able to record a corrected `.hubignore`.
     pub(super) fn are_usable(&self) -> bool {
         self.patterns.is_some()
     }
@@ -114,8 +115,9 @@ impl<'a> IgnoreRules<'a> {
         ancestors(path).any(|at| self.rule(at, at != path || is_directory).is_some())
     }
 
-    /// Returns whether `path` is an editor's temporary file. Real files may have the same names, so this
-    /// also checks the file's size or content, or that the edited file exists.
+    /// Returns whether `path` is an editor's temporary file. The name alone does not decide this, because a
+    /// user's own file may have such a name. Depending on the name, this function also checks the file's
+    /// size or content, or that the original file being edited exists.
     fn is_editor_file(&self, path: &str) -> bool {
         let (parent, name) = split(path);
         let metadata = |path: &str| fs::symlink_metadata(self.root.join(path));

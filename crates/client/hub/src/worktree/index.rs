@@ -46,8 +46,9 @@ pub enum Reason {
 }
 
 impl Reason {
-    /// Whether the reason is an error that occurred while updating the path. Returns `false` if the update
-    /// is only postponed, or if this device cannot hold the path's name.
+    /// Returns `true` if this reason is an error that occurred while a checkout updated a path. Returns
+    /// `false` if the update is only postponed, or if this device's file system does not allow the path's
+    /// name.
     pub fn is_failure(self) -> bool {
         use Reason::{InvalidContent, MountChanged, NoSpace, Unwritable};
         matches!(
@@ -153,8 +154,9 @@ pub struct Index {
     pub(super) withheld: Vec<String>,
     /// The directories that were mount points when recorded.
     pub(super) mounts: Vec<String>,
-    /// Whether the user has yet to confirm a mass deletion, such as that of most tracked files. While this
-    /// is set, deletions need confirmation even if they no longer affect most files.
+    /// Whether the user has yet to confirm a mass deletion, such as the deletion of most tracked files.
+    /// While this flag is set, any deletion needs confirmation, even if the deleted files are no longer the
+    /// majority.
     pub(super) is_deletion_pending: bool,
     /// The permissions of removed files and directories that were not readable by everyone, oldest first. A
     /// node that is restored gets its permissions back.
@@ -227,8 +229,9 @@ impl Index {
             .filter_map(|entry| Some((&*entry.path, entry.blob?)))
     }
 
-    /// Records the tracked directories that are mount points now as the expected ones. The next scan then
-    /// reports files that a mount or unmount has hidden as deleted, instead of skipping their directory.
+    /// Replaces the index's list of mount points with the tracked directories that are mount points now. A
+    /// scan skips a directory whose mount differs from what the index records. After this call none
+    /// differs, so the next scan reports the files that a mount or unmount has hidden as deleted.
     pub fn accept_mounts(&mut self, root: &Path) {
         self.mounts.clear();
         for entry in self.entries.iter_mut().filter(|entry| entry.is_directory()) {

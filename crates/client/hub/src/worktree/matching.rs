@@ -55,8 +55,8 @@ impl Matching {
                 != Some(split(&index.entries[entry].path))
     }
 
-    /// Whether the item and its directory are both paired with the entries at their current paths. This is
-    /// the common case, and needs no comparison of paths.
+    /// Whether `items[item]` and its parent directory are each paired with the index entry that has the
+    /// same path. If so, the item has not moved, and the caller can skip comparing its old and new paths.
     fn is_in_place(&self, items: &[Item], item: usize) -> bool {
         let has_own_entry =
             |at: usize| items[at].tracked.is_some() && self.entry_of[at] == items[at].tracked;
@@ -118,8 +118,8 @@ impl Matching {
                     (None, None) => true,
                     (None, Some(moved)) => !item.is_directory && is_backup(&items[moved], item),
                     (Some(_), None) => !item.is_directory,
-                    // The files were swapped or rotated, so each file keeps the node that its inode
-                    // identifies.
+                    // The files have exchanged names with each other. Keep the pairing by inode, so that
+                    // each file is recorded as renamed.
                     (Some(_), Some(_)) => false,
                 };
                 if is_same {

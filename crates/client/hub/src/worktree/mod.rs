@@ -146,9 +146,10 @@ impl Worktree {
     /// `projection` lists the files of `target`. Files that differ from it then appear as modified. Missing
     /// files count as not yet written rather than deleted.
     ///
-    /// Unless `target` is [`Self::last_target`], the tree becomes pinned to `target`. The reason is that
-    /// the differing files may be outdated, so recording them would revert newer work. Let the user review
-    /// the differences before the next checkout.
+    /// Unless `target` is [`Self::last_target`], the tree becomes pinned: it stays at `target` instead of
+    /// following the latest version. In that case it is unknown which version the files came from, so a
+    /// file that appears modified may just be outdated. Recording such a file would revert newer work. Let
+    /// the user review the differences before the next checkout.
     pub fn rebuild_index(&self, target: &Target, projection: &Projection) -> Result<Index, Error> {
         let mut index = plan::rebuild_index(self, target, projection)?;
         let last = self
@@ -241,8 +242,9 @@ impl Worktree {
         IgnoreRules::load(&self.root, index).ignores(path, is_directory)
     }
 
-    /// Returns the reason why this tree cannot hold `path`, if there is one. Of the path's names, only the
-    /// last is checked.
+    /// Returns the reason why `path` cannot exist in this working tree, or `None` if it can. The names of
+    /// the parent directories are not checked, only the last component and the path's total length and
+    /// depth.
     pub fn unusable(&self, path: &str) -> Option<Reason> {
         names::unusable(&self.root, path)
     }

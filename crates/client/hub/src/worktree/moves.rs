@@ -104,8 +104,9 @@ impl RenamedTree {
 }
 
 /// Returns the directories at or above the `changed` paths where a file system was mounted or unmounted. A
-/// checkout must skip them: it would write to the wrong file system, and once the original file system is
-/// back, the next recording would revert the update.
+/// checkout must skip them, because it would write the updates to the wrong file system. Once the original
+/// file system was back, its old files would look like local edits, and recording them would revert the
+/// updates.
 fn changed_mounts(
     worktree: &Worktree,
     index: &Index,
@@ -132,7 +133,7 @@ fn changed_mounts(
 }
 
 struct Mover<'a> {
-    /// The tracked paths as they are now.
+    /// The index entries, keyed by their paths after the renames performed so far.
     entries: BTreeMap<String, Entry>,
     paths: HashMap<NodeId, String>,
     wanted: &'a Index,
@@ -140,7 +141,7 @@ struct Mover<'a> {
     cursor: Cursor,
     is_resumed: bool,
     before_change: &'a mut dyn FnMut() -> Result<(), Error>,
-    /// The paths to flush.
+    /// The changed paths, which must be synced to disk.
     changed: Vec<String>,
     moved: RenamedTree,
 }
@@ -291,7 +292,8 @@ impl Mover<'_> {
                 return Ok(Err(error));
             }
             self.changed.extend([from.to_owned(), to.to_owned()]);
-            // A rename changes the ctime, which would make the next scan hash the file.
+            // A rename changes the file's ctime, and a scan hashes every file whose stat differs from the
+            // cached one. Update the cached stat, so that the next scan need not hash this file.
             if let (Some(entry), Ok(before), Ok(after)) =
                 (self.entries.get_mut(from), found, self.cursor.metadata(to))
                 && entry.stat == Stat::of(&before)

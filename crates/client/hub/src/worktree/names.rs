@@ -34,8 +34,9 @@ pub(super) fn ancestors(path: &str) -> impl Iterator<Item = &str> {
         .take_while(|path| !path.is_empty())
 }
 
-/// Returns the reason why `path` can be neither scanned nor written below `root`, if there is one. Of the
-/// path's names, only the last is checked.
+/// Returns the reason why `path` can be neither scanned nor written below `root`, or `None` if the path is
+/// usable. The names of the parent directories are not checked, only the last component and the path's
+/// total length and depth.
 pub(super) fn unusable(root: &Path, path: &str) -> Option<Reason> {
     let name = split(path).1;
     if is_reserved(name) || matches!(name, "" | "." | "..") || name.contains('\0') {
@@ -58,7 +59,8 @@ fn is_reserved(name: &str) -> bool {
             .filter(significant)
             .map(|c| c.to_ascii_lowercase())
     };
-    // A hook or a configuration file in `.git` would let another member run code on this device.
+    // `.git` is reserved so that it is never synced. Otherwise another member could sync a git hook or
+    // configuration file into it, and git would run that member's code on this device.
     [STATE_DIRECTORY, COPY_NAME, ".git"]
         .iter()
         .any(|reserved| folded().eq(reserved.chars()))

@@ -290,8 +290,9 @@ struct Planner<'a> {
     /// way.
     obstructed: HashSet<&'a str>,
     blocked: &'a HashMap<String, Reason>,
-    /// The inodes of the files and directories that the plan removes. Paths would not do, because a
-    /// case-insensitive file system also finds a file under other spellings.
+    /// The inodes of the files and directories that the plan removes. They are identified by inode rather
+    /// than by path, because on a case-insensitive file system, paths that differ in case lead to the same
+    /// file.
     removed: HashSet<Identity>,
     local_changes: LocalChanges,
     plan: Plan,
@@ -422,9 +423,10 @@ impl Planner<'_> {
             .push((path.to_owned(), reason));
     }
 
-    /// Whether this checkout resumes an interrupted one, and `entry` is no longer on disk. The interrupted
-    /// checkout may have removed even an entry that is the same in the old and the target version, because
-    /// a forced checkout also rewrites such entries.
+    /// Whether this checkout resumes an interrupted one, and `entry` is no longer on disk. This can happen
+    /// even if `entry` is the same in the old and the target version. A forced checkout replaces whatever
+    /// the user has changed at such a path, and may have been interrupted between the removal and the
+    /// write.
     fn was_removed(&mut self, entry: &Entry) -> bool {
         self.plan.resumed
             && self
@@ -471,9 +473,10 @@ impl Planner<'_> {
         }
     }
 
-    /// Plans to rename the file at `path`, which has unrecorded changes, out of the checkout's way. Returns
-    /// `false`, and plans nothing, unless the checkout is forced or resumed. A resumed checkout may rename
-    /// the file because it cannot tell whether the user edited the old or the new content.
+    /// Plans to rename the file at `path`, which has unrecorded changes, out of the checkout's way, and
+    /// returns `true`. Returns `false`, and plans nothing, unless the checkout is forced or resumed. A
+    /// resumed checkout cannot leave the file in place, because it does not know whether the user's edit is
+    /// based on the old or the new content.
     fn set_aside(&mut self, path: &str) -> bool {
         let is_allowed = self.local_changes == LocalChanges::Discard || self.plan.resumed;
         self.plan

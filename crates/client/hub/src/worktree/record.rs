@@ -71,7 +71,9 @@ impl Scan<'_> {
         let mut nodes = vec![ROOT; items.len()];
         let mut entries = Vec::with_capacity(items.len());
 
-        // Each directory is in its final place before anything moves into it, so no move forms a cycle.
+        // Process the items in path order, which puts parents before their children. Each directory is then
+        // in its final place before anything moves into it, so no directory is moved into its own
+        // descendant.
         let recreated = self.recreated_items(draft.base());
         let mut order: Vec<_> = (0..items.len()).collect();
         order.sort_unstable_by_key(|&item| &items[item].path);
@@ -198,10 +200,11 @@ impl Scan<'_> {
         })
     }
 
-    /// Returns the positions of the scanned items that must be recorded as new although they have an index
-    /// entry. This happens if the repository has deleted the item, a checkout could not remove it from
-    /// disk, and the user has since changed it or something below it. A change to the deleted node would
-    /// have no visible effect.
+    /// Returns the positions of the scanned files and directories that must be recorded as new although
+    /// they have an index entry. This happens if the repository has deleted one, a checkout could not
+    /// remove it from disk, and the user has since changed it or something below it. If the change were
+    /// recorded on the existing entry, it would apply to a deleted file or directory, and nobody would see
+    /// it.
     fn recreated_items(&self, base: &Tree) -> HashSet<usize> {
         let mut recreated = HashSet::new();
         let mut has_new_child = HashSet::new();
@@ -225,7 +228,8 @@ impl Scan<'_> {
     }
 
     /// Returns the index entries whose deletion is to be recorded. Leaves out the paths that a checkout has
-    /// yet to update, and their parent directories, because those have changes that the user has not seen.
+    /// yet to update, and their parent directories. The repository has changes at those paths that never
+    /// reached the disk, so recording the deletion would discard changes that the user has not seen.
     fn deletions(&self) -> Vec<&Entry> {
         let pending = self
             .index

@@ -308,9 +308,10 @@ impl<'a> Scan<'a> {
         blocked
     }
 
-    /// Scans the tree again, and returns the paths whose deletion or rename differs between `changes` and
-    /// the second scan, or that an editor is saving. A scan is not atomic, so it can miss a file that is
-    /// being saved or moved.
+    /// Scans the tree again, to confirm the deletions and renames in `changes`. A scan is not atomic, so it
+    /// can miss a file that is being saved or moved, and wrongly report that file as deleted. Returns the
+    /// unconfirmed paths: those on whose deletion or rename the two scans disagree, and those that an
+    /// editor is saving.
     pub(super) fn unconfirmed(&self, changes: &[Change]) -> Result<BTreeSet<String>, Error> {
         fn departures(changes: &[Change]) -> BTreeSet<(&String, Option<&String>)> {
             changes

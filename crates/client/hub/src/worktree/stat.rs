@@ -89,9 +89,10 @@ impl Stat {
         }
     }
 
-    /// Returns the stat to cache for a file that was renamed at `time`, and then had the stat `after`. A
-    /// rename changes only the ctime, so any other difference means that another process wrote, and makes
-    /// the result untrusted.
+    /// Returns the stat to cache for a file that was renamed at `time`. `self` is the file's stat before
+    /// the rename, and `after` is its stat afterwards. A rename changes only the ctime, so any other
+    /// difference means that another process changed the file. The result is then marked as untrusted,
+    /// which makes the next scan hash the file.
     pub(super) fn renamed(self, after: Self, time: SystemTime) -> Self {
         let expected = Self {
             ctime: after.ctime,

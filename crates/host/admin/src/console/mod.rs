@@ -1,7 +1,8 @@
 //! The operator console: pages on the admin port that call the admin API's operations.
 //!
-//! The console's session cookie is checked only in this module. Browsers send a cookie to every port of
-//! a host name, so the cookie must never authorize the JSON API.
+//! The console's session cookie is checked only in this module. Browsers send a cookie to every port of a
+//! host name, so another program on this host name can obtain the cookie. To limit what a leaked cookie
+//! allows, it must never authorize the JSON API.
 
 mod accounts;
 mod audit;
@@ -160,7 +161,8 @@ fn error_page(layout: Layout, status: StatusCode, message: &str) -> Response {
 }
 
 /// Truncates `rows` to one page. Returns the page's last row if rows were cut off, and `None` if this is
-/// the last page. The caller must therefore fetch more than [`PAGE_ROWS`] rows, if that many exist.
+/// the last page. A further page is detected only by the rows that are cut off, so the caller must fetch
+/// more than [`PAGE_ROWS`] rows, if that many exist.
 fn paginate<T>(rows: &mut Vec<T>) -> Option<&T> {
     let has_more = rows.len() > PAGE_ROWS;
     rows.truncate(PAGE_ROWS);

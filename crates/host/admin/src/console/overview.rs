@@ -21,7 +21,7 @@ const TOTALS_TTL_SECONDS: u64 = 60;
 /// How long a request waits for new totals before it shows the previous ones.
 const TOTALS_WAIT: Duration = Duration::from_millis(100);
 
-/// The overview page stops counting the files that the bucket lacks at this number.
+/// The overview page shows how many files are not yet in the bucket. It stops counting at this number.
 const MAX_FILES: u64 = 1_000;
 
 #[derive(Template)]

@@ -1,8 +1,8 @@
 //! Login, the session cookie and CSRF protection.
 //!
-//! A cookie is `<operator>.<256 random bits>`. The database stores each session under one hash, computed
-//! from the cookie and the hash of the operator's token. A session therefore works on every process, and
-//! ends when that token expires or is revoked.
+//! A cookie is `<operator>.<256 random bits>`. Sessions are stored in the database, so they work on every
+//! process. A session's id is a hash of the cookie and of the operator's token hash. Each request computes
+//! that id from the operator's current token, so the session ends when the token expires or is revoked.
 
 use std::sync::Arc;
 
@@ -68,8 +68,8 @@ pub(super) async fn show_login(State(authenticator): State<Authenticator>) -> Re
     authenticator.login_page(StatusCode::OK, None)
 }
 
-/// Checks the operator's token and starts a session. The login form needs no CSRF token, because
-/// another site cannot know the operator's token.
+/// Checks the operator's token and starts a session. The login form needs no CSRF token: to forge the form,
+/// another site would have to include the operator's token, which that site cannot know.
 pub(super) async fn log_in(
     State(authenticator): State<Authenticator>,
     Query(query): Query<LoginQuery>,

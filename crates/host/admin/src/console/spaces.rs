@@ -16,8 +16,8 @@ use crate::spaces::parse_space;
 use crate::suspensions::{self, ListSuspensionsQuery};
 use crate::{SpaceView, StalledView, SuspendedKind, SuspendedView, TakedownRequest, space_state};
 
-/// The size of the largest access history that the console replays to explain a space. The limit keeps the
-/// space's page fast.
+/// The size, in bytes, of the largest access history that the console replays to explain a space. Longer
+/// histories take longer to replay, so the limit keeps the space's page fast.
 const MAX_EXPLAINED_BYTES: u64 = 256 << 10;
 
 #[derive(Template)]

@@ -120,8 +120,8 @@ pub(super) async fn submit(
 }
 
 /// Returns what the suspend and resume buttons act on: the subscription `id` itself or, if it is a space's
-/// own subscription, the space. They never act on the account, because other people's subscriptions may
-/// name the same account.
+/// own subscription, the space. The buttons never act on the subscription's account. Other people's
+/// subscriptions may name the same account, and suspending the account would suspend those too.
 fn suspension_target(id: SubscriptionId) -> SuspensionTarget {
     match id {
         SubscriptionId::Account(key) => SuspensionTarget::Subscription(key),

@@ -28,7 +28,7 @@ pub(super) const TAR_BLOCK_BYTES: u64 = 512;
 pub struct FileExportStats {
     /// Files exported with every chunk intact.
     pub files: u64,
-    /// Total size of the intact files.
+    /// Total size of the intact files, in bytes.
     pub bytes: u64,
     /// Files that are corrupt or partly missing in the bucket. The archive may contain their damaged
     /// content, which an import skips.
@@ -56,8 +56,8 @@ impl<W: Write> ArchiveWriter<W> {
         writer: WriterId,
     ) -> Result<FileExportStats, ArchiveError> {
         let referenced = std::mem::take(&mut self.referenced_files);
-        // Track files by id alone. Several versions may reference one file id with different sizes, of
-        // which only one is correct.
+        // Track missing files by id, without their sizes. Several versions may reference one file id with
+        // different sizes, of which only one is correct. The wrong sizes must not count as missing files.
         let mut missing: BTreeSet<FileId> = referenced.iter().map(|file| file.id).collect();
         let mut corrupt = BTreeSet::new();
         let mut entries = 0;
@@ -106,9 +106,9 @@ impl<W: Write> ArchiveWriter<W> {
         Ok(stats)
     }
 
-    /// Copies a file from the bucket to the archive, and returns whether it matches its chunk list. A
-    /// corrupt file is copied too, because its tar header is already written by the time the damage is
-    /// found.
+    /// Copies a file from the bucket to the archive, and returns whether the file matches its chunk list. A
+    /// corrupt file is copied too. Its tar header, which states its size, is already written when the
+    /// damage is found, so omitting the content would make the archive invalid.
     async fn copy_file(
         &mut self,
         bucket: &HostBucket,

@@ -84,7 +84,7 @@ pub struct AccountScanner<W> {
     out: W,
     /// The part of the next entry's header that has arrived.
     header: Vec<u8>,
-    /// The bytes of the current entry that have yet to arrive, including its padding.
+    /// How many bytes of the current tar entry have yet to arrive, including its padding.
     remaining: u64,
     is_in_account: bool,
     account: Vec<u8>,
