@@ -2,8 +2,9 @@
 //! (08 §16).
 //!
 //! Only objects of the host's own store writers are deleted. A purge marker stays in the bucket until the
-//! deletion is complete. `Store::begin_deleting` checks the lease, so it is called again before each delete
-//! request. A process that was frozen and lost its lease thus cannot damage a space that is hosted again.
+//! deletion is complete. A process can be frozen and lose its lease, and the space can be hosted again in
+//! the meantime. To keep such a process from deleting the new data, the deletion repeats
+//! `Store::begin_deleting` before each delete request. That call fails if the lease is lost.
 
 use minca_record::content_id::ContentId;
 use store::{Lease, PendingDeletion, SegmentKey, Store, StoreError};
@@ -67,8 +68,9 @@ pub async fn delete_space(
     store.begin_deleting(lease, space).await?;
     bucket.delete_metadata(space).await?;
     bucket.delete_quarantined_metadata(space).await?;
-    // Start with the segments that the database records, which need no listing. After a restore, these
-    // can include segments of store writers that are not the host's own.
+    // Start with the segments that the database records, which need no listing. After a restore, the
+    // database can also record segments of store writers that are not the host's own. Those segments must
+    // not be deleted, so filter them out.
     let mut to_delete = store.replaced_segments(space).await?;
     to_delete.extend(store.segments(space).await?.iter().map(SegmentKey::from));
     to_delete.retain(|segment| own.contains(&segment.writer));

@@ -68,8 +68,8 @@ where
             let last = page
                 .last()
                 .and_then(|last| requested.iter().position(|id| *id == last.id));
-            // An empty page means that the space was deleted, because access changes are never deleted
-            // individually.
+            // An empty page means that none of the requested access changes exists any more. Access changes
+            // are only deleted together with their space, so the space must have been deleted.
             remaining = &remaining[last.ok_or(StoreError::NotHosted)? + 1..];
         }
         let page = std::mem::take(&mut page);

@@ -67,9 +67,10 @@ impl HostBucket {
         let Err(error) = completed.await else {
             return Ok(());
         };
-        // An earlier attempt may have completed the upload, which providers report in different ways. So
-        // check the object itself, including its content, because an old object may have the same key.
-        // This reads the whole file, but is rare.
+        // The request may have failed only because an earlier attempt already completed the upload.
+        // Providers report that case in different ways, so check whether the file's object exists. Verify
+        // the object's content too, because an older, damaged object may have the same key. The
+        // verification reads the whole file, but is rarely needed.
         match self.is_file_intact(location).await {
             Ok(true) => Ok(()),
             Ok(false) => Err(BucketError::from_upload(error, &path)),

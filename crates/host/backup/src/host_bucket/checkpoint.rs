@@ -86,9 +86,10 @@ impl Checkpointer {
     }
 
     async fn write(&self, bucket: &HostBucket) -> Result<(), BackupError> {
-        // Check whether the bucket's checkpoint is ahead of the database's. That is the only way to detect
-        // a rollback that lost only another process's commits. Check before incrementing the database's
-        // counter, because otherwise failed attempts would let a rolled-back counter catch up.
+        // If a rollback lost only another process's commits, this process can detect it only by finding
+        // that the bucket's checkpoint is ahead of the database's. Compare the two before incrementing the
+        // database's counter. Otherwise every failed attempt would increment the rolled-back counter, until
+        // it caught up with the bucket's and hid the rollback.
         let mut compared = None;
         if self.sharing == DatabaseSharing::Shared {
             let next = self.store.watermark().await?.checkpoint + 1;
@@ -164,9 +165,9 @@ impl CheckpointStatus {
         self.slots.iter().flatten().copied().max().unwrap_or(0)
     }
 
-    /// Whether the bucket object (slot) that will receive the database's next checkpoint is damaged. If the
-    /// database was rolled back, that slot held the first checkpoint that the database lost. It may have
-    /// been the only evidence of the rollback.
+    /// Whether a damaged checkpoint object (slot) in the bucket could hide a rollback. That is the case if
+    /// the damaged slot is the one for the database's next checkpoint. If a rollback lost exactly one
+    /// checkpoint, that slot held the lost checkpoint, and no other slot is ahead of the database.
     pub(crate) fn may_hide_rollback(&self) -> bool {
         let next = (self.watermark.checkpoint + 1) % SLOTS;
         (0..)
@@ -216,8 +217,9 @@ impl HostBucket {
     /// Reads the checkpoints of the bucket and the database for comparison. Takes several seconds if one of
     /// the bucket's checkpoint objects is damaged, because that read is retried.
     pub async fn checkpoint_status(&self, store: &Store) -> Result<CheckpointStatus, BackupError> {
-        // Read the bucket before the database. A checkpoint is written in the opposite order, so a
-        // concurrent write cannot make the database appear to be behind.
+        // Read the bucket before the database. A new checkpoint is written to the database first and to the
+        // bucket second, so every checkpoint that the first read sees is in the database by the second
+        // read. A concurrent write thus cannot make the database appear to be behind.
         let slots = try_join_all((0..SLOTS).map(|slot| self.read_slot(slot))).await?;
         let watermark = store.watermark().await?;
         Ok(CheckpointStatus { watermark, slots })
@@ -253,9 +255,10 @@ impl HostBucket {
         Ok(status)
     }
 
-    /// Creates the checkpoint objects (slots) that were never written, so that every later copy of the
-    /// bucket has all slots. If an operator restores such a copy over the bucket, every slot then goes back
-    /// to an old value, and the host detects that. Call this only while no host is running.
+    /// Writes checkpoint 0 to each checkpoint object (slot) that was never written, so that every later
+    /// copy of the bucket contains all slots. The host detects that an old copy was restored over the
+    /// bucket by finding an old value in every slot. A copy that lacked a slot would leave that slot's
+    /// newer value in place, and would go undetected. Call this only while no host is running.
     pub async fn create_checkpoint_slots(&self) -> Result<(), BucketError> {
         let create = async |slot| match self.read_slot(slot).await? {
             Some(0) => self.write_slot(slot, 0).await,

@@ -25,8 +25,9 @@ const OWNER_PROPERTY: &str = "bucket-owner";
 /// for the 5 s that it takes to confirm that an object is damaged.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// How often a process that writes nothing to the bucket still checks that its installation owns the
-/// bucket. The unit is the guard's `period`, the time for which one check is valid.
+/// The longest interval between two checks that this installation owns the bucket, in a process that writes
+/// nothing to the bucket. The interval is a multiple of `BucketGuard::period`, which is the time for which
+/// one successful check permits writes.
 const IDLE_CHECK_PERIODS: u32 = 60;
 
 /// Identifies the run of the database server (from one start to the next stop) during which this process
@@ -259,9 +260,9 @@ impl BucketGuard {
         Ok(matches!(found, ReadOutcome::Valid(record) if record.installation.revision >= revision))
     }
 
-    /// Whether the ownership checks have found for longer than the guard's `period` that another
-    /// installation owns the bucket. A shorter time is ignored, because this process may not have
-    /// reconnected yet after a database failover.
+    /// Whether another installation has taken the bucket. Returns true once this process's ownership checks
+    /// have been refused for longer than the guard's `period`. A shorter refusal is ignored, because it can
+    /// also occur after a database failover, until this process reconnects to the new database server.
     pub fn is_lost(&self) -> bool {
         let refused_since = self.status.lock().refused_since;
         refused_since.is_some_and(|since| since.elapsed() > self.period)
@@ -411,9 +412,10 @@ impl BucketGuard {
             return Ok(());
         };
         let last_run = self.last_run.0.lock().clone();
-        // Two Postgres standbys of one primary can be promoted to the same timeline number. If the owner
-        // record already has this database's timeline number, use the timeline from this database's own
-        // copy of the record instead. This database's promotion then still counts as a failover.
+        // A database counts as a failover of the owner's if its Postgres timeline number is higher than the
+        // one in the owner record. But two standbys of one primary can be promoted to the same number, and
+        // the other standby may have written that number to the bucket's record first. So if the numbers
+        // are equal, compare with the earlier number in this database's own copy of the record.
         let mut installation = installation.clone();
         if let Some(saved) = &snapshot.in_database
             && snapshot.own.timeline == installation.timeline
@@ -473,8 +475,9 @@ impl BucketGuard {
             .await?)
     }
 
-    /// Reads both copies of the owner record. The bucket is read first because it is written last, so a
-    /// concurrent update cannot make the database appear to be behind.
+    /// Reads the bucket's copy of the owner record, and then the database's. An update writes the copies in
+    /// the opposite order, so a concurrent update cannot make the database's copy appear older than the
+    /// bucket's.
     async fn read(&self) -> Result<OwnerSnapshot, BackupError> {
         let in_bucket = self.bucket.get_owner().await?;
         let (own, in_database) = self.read_database().await?;

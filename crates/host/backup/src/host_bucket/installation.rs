@@ -126,11 +126,13 @@ impl Installation {
             // The owner record was copied from another bucket, so it says nothing about who owns this
             // one.
             || self.bucket != own.bucket
-            // The caller's database server was recorded as having restarted, but it is still running. So
-            // the server that appeared to be its restart was really a copy.
+            // The owner record says that the caller's database server has stopped and been restarted, but
+            // that server is still running. So the server that was taken for the restarted one is a copy,
+            // and the caller has the original database.
             || self.ended_runs.contains(&own.run)
             // The caller was already running as part of the owning installation, and now finds a different
-            // database server.
+            // database server. Accept that server if its database has the same origin (`lineage`) as the
+            // owner's, or has every change that the bucket has.
             || (last_run == Some(&self.run) && (has_lineage || !is_behind))
             // A process starts on one of the owner's machines, with the usual database address.
             || (last_run.is_none() && own.machines.iter().any(|machine| self.machines.contains(machine)))

@@ -10,9 +10,10 @@ use super::{HostBucket, ReadOutcome};
 use crate::error::{BackupError, BucketError};
 use crate::keys::OWNER_KEY;
 
-/// The number of checkpoints by which a database may be ahead of a bucket and still be taken for that
-/// bucket's database. Some difference is normal: the first checkpoint is never written to the bucket, and
-/// each failed or unfinished write adds one more.
+/// A database is taken to belong to a bucket only if the database's checkpoint counter is ahead of the
+/// bucket's by at most this number. A small lead is normal. The database's first checkpoint is never
+/// written to the bucket, and each failed or unfinished checkpoint write increments only the database's
+/// counter.
 const MAX_MISSING_CHECKPOINTS: u64 = 16;
 
 /// The contents of the owner record, the bucket object that says which host and database the bucket belongs

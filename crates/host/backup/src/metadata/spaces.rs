@@ -182,8 +182,9 @@ fn document_checksum(document: &Object) -> String {
 }
 
 impl HostBucket {
-    /// Writes a space's metadata backup if the space `is_referenced`, and otherwise deletes the backup. A
-    /// backup with a later revision is left alone, because the database may have been rolled back.
+    /// Writes a space's metadata backup if the space `is_referenced`, and otherwise deletes the backup.
+    /// Does nothing if the existing backup has a later revision than `metadata`. In that case the database
+    /// may have been rolled back, and the backup may be the only copy of the newer metadata.
     pub(crate) async fn write_metadata(
         &self,
         metadata: &SpaceMetadata,
@@ -232,7 +233,9 @@ impl HostBucket {
     async fn quarantine_metadata(&self, space: &ContentId) -> Result<(), BucketError> {
         let key = keys::space_metadata(space);
         let bytes = self.objects().get(&key, MAX_DOCUMENT_BYTES).await?;
-        // The hash serves only to give different copies different names, so a faulty read does no harm.
+        // Name the copy after the hash of the bytes that were read, so that different copies get different
+        // names. A faulty read affects only that name, because the bucket makes the copy from the stored
+        // object.
         let name = ContentId::of(&bytes.unwrap_or_default());
         let copy = format!("{}/{name}", keys::quarantined_metadata(space));
         self.checkpoint().await?;

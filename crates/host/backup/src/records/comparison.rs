@@ -49,9 +49,10 @@ impl<'a, K: Kind> Comparison<'a, K> {
         for _ in 0..MAX_ATTEMPTS {
             let snapshot = history.read().await?;
             let action = decide::<K>(records, &state, &snapshot).await?;
-            // Before acting, read the row again: a change that was committed and backed up between the
-            // two reads would look like a difference. Backing up a pending revision needs no second read,
-            // because that is safe even if the row has changed since.
+            // Before acting, read the row again. If a change was committed and backed up after the row was
+            // read but before the backup was read, the two would wrongly appear to differ. Skip the second
+            // read if the action only writes a revision that is waiting for its backup, because that write
+            // is safe even if the row has changed since.
             let needs_confirmation = match (&action, &state.pending) {
                 (Action::None, None) => false,
                 (Action::Write(row), Some(pending)) => !is_change_to::<K>(pending, row),
@@ -121,8 +122,9 @@ impl<'a, K: Kind> Comparison<'a, K> {
             Action::None => Outcome::Consistent,
             Action::Keep => Outcome::Damaged,
             Action::Write(_) if mode == RecordMode::Restore && is_unreadable => Outcome::Damaged,
-            // A restore does not change the bucket, and the backup job will write a pending change.
-            // Neither case counts as a difference.
+            // The backup is outdated, but that is not reported in two cases. A restore never changes the
+            // bucket, so it ignores outdated backups. And if the row's change is still queued for backup,
+            // the backup job will write it.
             Action::Write(_) | Action::Delete(_)
                 if mode == RecordMode::Restore || self.pending.is_some() =>
             {
@@ -240,8 +242,9 @@ struct RowState<V> {
     pending: Option<PendingBackup>,
 }
 
-/// Reads a record's row, and then its pending backup. With this order, a row that is returned without a
-/// pending backup is known to have been backed up.
+/// Reads a record's row, and then checks whether a change to the row is waiting for a backup. A change
+/// stays queued from its commit until its backup is written. So if the second read finds nothing queued,
+/// the row from the first read has been backed up.
 async fn read_row<K: Kind>(
     records: &Records<'_>,
     key: &RecordKey,

@@ -66,7 +66,8 @@ impl Kind for Decisions {
         revision: u64,
     ) -> Result<(), StoreError> {
         if let Some(space) = row.content.suspended_space() {
-            // The space's references may have ended during the suspension.
+            // Withdrawing the decision ends the space's suspension. The space may have lost its last
+            // reference while it was suspended, so retain it first to keep it from being deleted at once.
             let until = records.policy.deletion_date(records.now);
             records.store.retain_space(&space, until).await?;
         }

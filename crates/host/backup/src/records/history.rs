@@ -1,9 +1,10 @@
 //! Reads and writes the bucket objects that back up one host record. The layout tolerates delayed writes
 //! without needing conditional requests.
 //!
-//! Each revision has its own key, a deletion is a tombstone, and readers take the highest revision. A
-//! delayed request can therefore only add or remove a superseded object. A revision's encryption also
-//! authenticates its key, so any damage or forgery is detected.
+//! Each revision has its own object key, a deletion is stored as a tombstone, and readers take the highest
+//! revision. A request that arrives late can therefore only add or remove an object that a higher revision
+//! has superseded. Each revision is stored with authenticated encryption that also covers its object key,
+//! so any damage or forgery is detected.
 //!
 //! A subscription also has a *head*: a copy of its latest revision at the key that the protocol
 //! specifies. The head is only partly authenticated.
@@ -363,9 +364,11 @@ pub(super) fn list<K: Kind>(bucket: &HostBucket) -> IdStream {
     }
     let mut seen = HashSet::new();
     let is_new = move |id: &String| {
-        // Remove duplicate ids. A record's objects are listed consecutively, so remembering the last id is
-        // usually enough. For subscriptions, all ids must be remembered. Their copies at the protocol's
-        // keys are listed separately, and an id can be escaped in two ways, which gives two folders.
+        // Remove duplicate ids. For most kinds, a record's objects are listed consecutively, so it is
+        // enough to remember the last id. For subscriptions, all ids must be remembered, because an id can
+        // recur later in the stream. One reason is that each subscription also has a copy in a second
+        // folder, which is listed afterwards. The other is that an id can be escaped in two ways, which
+        // gives it two folders.
         if K::HEAD_PREFIX.is_none() && !seen.contains(id) {
             seen.clear();
         }

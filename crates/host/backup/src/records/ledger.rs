@@ -18,8 +18,9 @@ use crate::error::{BackupError, BucketError};
 use crate::host_bucket::HostBucket;
 use crate::keys::LEDGER;
 
-/// The maximum number of a ledger's entries that are sorted so that their pending backups are written in
-/// ledger order. More entries than this wait for a backup only after a long outage of the bucket.
+/// The maximum number of entries of one ledger that are read from the backup queue and sorted, so that
+/// their backups are written in ledger order. Any further queued entries may be backed up out of order. A
+/// ledger has that many queued entries only after a long outage of the bucket.
 const MAX_ORDERED_ENTRIES: usize = 100;
 
 pub(super) struct LedgerEntries;

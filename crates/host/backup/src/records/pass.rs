@@ -209,8 +209,9 @@ impl RecordPass {
         }
         for outcome in run_all(repairs).await {
             match outcome {
-                // Fail the restore on any database error, because the host must not serve without a
-                // record whose backup is intact.
+                // Some records are missing from the database, and this error may have kept one of them from
+                // being inserted. Record the error as a failure of the restore, because the host must not
+                // serve without a record whose backup is intact.
                 Err(error @ BackupError::Store(_))
                     if mode == RecordMode::Restore && !lost.is_empty() =>
                 {

@@ -20,7 +20,8 @@ use crate::error::{BackupError, BucketError};
 use crate::host_bucket::{HostBucket, ReadOutcome};
 use crate::keys::{DOCUMENT_SUFFIX, RECIPIENTS, REFERENCE_REMINDERS};
 
-/// The length of the token after which the protocol's reference implementation names a reminder request.
+/// The protocol's reference implementation stores each request for reminders in an object that is named
+/// after a token. This is the token's length in characters.
 const REFERENCE_TOKEN_CHARACTERS: usize = 32;
 
 const MAX_REFERENCE_BYTES: u64 = 64 << 10;

@@ -144,8 +144,9 @@ impl Kind for Subscriptions {
         Ok(Some(document::merge(row, backup, is_linear)).filter(|merged| merged != row))
     }
 
-    /// Keeps the row, and raises its revision above the tombstone's. The subscription may have been paid
-    /// for since the deletion, so the next sweep decides again whether to delete it.
+    /// Handles a subscription that has a row although the bucket has a tombstone for it. Keeps the row,
+    /// because the subscription may have been paid for since the deletion, and raises the row's revision
+    /// above the tombstone's. The next sweep decides again whether to delete the subscription.
     async fn merge_tombstone(
         records: &Records<'_>,
         id: &SubscriptionId,

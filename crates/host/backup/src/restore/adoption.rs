@@ -18,8 +18,8 @@ const PAGE_SIZE: usize = 1_000;
 
 const CONCURRENT_LIST_READS: usize = 8;
 
-/// Marks a space's pending files as stored if the bucket already has them. Returns the number of files
-/// adopted in this way. Lists the bucket once.
+/// Finds the files of a space that the database records as yet to be fetched but that the bucket already
+/// has, and marks them as stored. Returns the number of files adopted in this way. Lists the bucket once.
 ///
 /// A file is adopted if it is under one of the host's own store writers and has a matching chunk
 /// list. Its content is left for the next scrub to verify.
@@ -72,7 +72,8 @@ async fn reset_stale_files(
     loop {
         let page = store.stored_files(space, after, PAGE_SIZE).await?;
         for file in &page {
-            // A listing can lag, so confirm with a direct request.
+            // A listing can omit a recently written object. So if the file was not listed, confirm with a
+            // direct request that it is missing.
             let location = FileLocation::from_stored(space, file);
             if !stale.remove(file) && bucket.file_size(&location).await?.is_none() {
                 store
@@ -87,7 +88,9 @@ async fn reset_stale_files(
     }
     let stale: Vec<FileRef> = stale.into_iter().map(|file| file.file_ref).collect();
     for page in stale.chunks(PAGE_SIZE) {
-        // This call ignores the files whose rows are not marked as being deleted.
+        // `stale` now has the files that are in the bucket but not recorded as stored. If the row of such a
+        // file says that it is being deleted, end that deletion, so that the file can be adopted or fetched
+        // again. The call ignores all other files.
         store.finish_deleting_files(lease, space, page).await?;
     }
     Ok(())

@@ -161,7 +161,8 @@ impl<'a> Merge<'a> {
             restored.released = self.release_removed_spaces(listed).await?;
         }
         restored.deleting = self.resume_deletions().await?;
-        // Merge subscriptions after spaces, so that a subscription does not create an empty space.
+        // Merge subscriptions after spaces. If a restored subscription references a space that has no row
+        // yet, the row is created from the subscription instead of from the space's metadata backup.
         let merged = restore_records(self.store, self.bucket, &secret, policy, now).await?;
         restored.subscriptions = merged.listed;
         restored.restored_subscriptions = merged.restored;
@@ -200,8 +201,9 @@ impl<'a> Merge<'a> {
         let page = &page[..];
         let deleting = store.update_stale_spaces(lease, page);
         for space in deleting.await? {
-            // The space was hosted again after its deletion began, so the deletion must affect only
-            // the old rows.
+            // The database says that the space is being deleted, but the bucket shows that it was hosted
+            // again afterwards. Quarantine the old rows, so that the deletion removes only those and the
+            // space can be restored.
             store.quarantine(lease, &space).await?;
         }
         let selection = if scope == MergeScope::Differing {

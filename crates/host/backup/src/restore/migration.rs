@@ -94,9 +94,11 @@ impl HostBucket {
             Err(BucketError::NotFound) => {}
             marker => return marker.map(|_| true),
         }
-        // Look for the reference implementation's data before Holdfast's. Holdfast also writes
-        // subscriptions to the reference implementation's keys, but only after it has written its own
-        // revision objects. With this order, a running Holdfast's bucket never appears to need conversion.
+        // Look for the reference implementation's data first, and for Holdfast's second. A running Holdfast
+        // also writes subscriptions to the reference implementation's keys, but only after it has written
+        // its own revision objects. So if the first check finds a subscription that Holdfast wrote, the
+        // second check finds Holdfast's objects, and the bucket is not mistaken for one that needs
+        // conversion.
         Ok(self.has_reference_data().await? && !self.has_own_data().await?)
     }
 

@@ -154,8 +154,9 @@ impl Restore<'_> {
             loop {
                 let status = bucket.checkpoint_status(store).await?;
                 let watermark = status.watermark();
-                // Also recover if a damaged checkpoint object could hide a rollback. A running host would
-                // have noticed a rollback, but a starting host has only the checkpoints as evidence.
+                // Skip the recovery only if there is no sign of a rollback, and no damaged checkpoint
+                // object could hide one. A starting host must assume the worst of such an object, because
+                // the checkpoints are its only evidence of a rollback that happened while it was stopped.
                 if !status.needs_recovery() && !status.may_hide_rollback() {
                     status.repair_slots(bucket).await?;
                     store.detector().arm(watermark);

@@ -9,9 +9,10 @@ use store::{Lease, SegmentKey, SegmentReplacement, Store};
 use crate::error::{BackupError, BucketError};
 use crate::host_bucket::HostBucket;
 
-/// `unlisted` has the segments that the database records but that a listing of the bucket did not show.
-/// Deletes the row of each one that a direct request confirms to be missing. Its versions are queued for
-/// another flush, unless a remaining segment contains them.
+/// Deletes the database rows of segments that are missing from the bucket. `unlisted` has the recorded
+/// segments that a listing of the bucket did not show, and a direct request confirms that each is missing.
+/// The versions of a missing segment are queued for another flush, unless a remaining segment contains
+/// them.
 pub async fn forget_missing_segments(
     store: &Store,
     bucket: &HostBucket,
@@ -24,7 +25,8 @@ pub async fn forget_missing_segments(
         let Some(name) = SegmentName::parse(&key.name) else {
             continue;
         };
-        // A listing can lag, so confirm with a direct request.
+        // A listing can omit a recently written object, so confirm with a direct request that the segment
+        // is missing.
         match bucket.get_segment(space, &key.writer, &name).await {
             Err(BucketError::NotFound) => {
                 missing.insert(key);

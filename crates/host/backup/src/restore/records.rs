@@ -24,8 +24,9 @@ pub struct RestoredRecords {
 /// Restores and applies the operators' decisions. Call this before merging the spaces, so that no
 /// suspended space is served and no erased space is restored.
 pub(super) async fn restore_decisions(records: &Records<'_>) -> Result<(), BackupError> {
-    // Resetting the reviews also records in the database that a restore is running. While a restore is
-    // running, restoring a suspension does not pause the carry space of the suspended account.
+    // Resetting the reviews also records in the database that a restore is running. That must happen before
+    // the decisions are restored. Otherwise, restoring an account's suspension would pause the account's
+    // carry space.
     records.store.reset_reviews().await?;
     // End all operator sessions, because a rollback revives the sessions that had been ended.
     records.store.end_sessions(None).await?;

@@ -60,8 +60,9 @@ pub async fn resolve_unknown_space(
         if !writers.is_hosted_again && !writers.undecided.is_empty() {
             return Ok(UnknownSpaceOutcome::Unreadable);
         }
-        // Without a metadata backup, delete only if every store writer is older than the tombstone. A
-        // marker that has no revision may belong to an import in progress.
+        // If the space has no metadata backup, delete it only if the marker of every store writer is older
+        // than the tombstone. A marker without a revision does not count as older, and so prevents the
+        // deletion, because it may belong to an archive import that is in progress.
         let is_deleted =
             document.is_some() || (!writers.deleted.is_empty() && writers.own.is_empty());
         if !writers.is_hosted_again && is_deleted {

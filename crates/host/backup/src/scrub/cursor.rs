@@ -11,9 +11,9 @@ use super::repair::RepairOutcome;
 use super::report::{InconsistencyKind, ScrubReport};
 use super::{CompletedChecks, ScrubPosition};
 
-/// The maximum number of passes over a space in one scrub. That is enough for one pass each to trigger a
-/// rebuild, a restore and a repair of the bucket, and for a final check. Any remaining damage is left to
-/// the next scrub.
+/// The maximum number of passes over a space in one scrub. A damaged space can need four: one that triggers
+/// a rebuild, one that triggers a restore, one that repairs the bucket, and one that confirms the repairs.
+/// Damage that remains after the last pass is left to the next scrub.
 const MAX_PASSES: u32 = 5;
 
 /// The state of an unfinished scrub. The default is the start of the first pass.

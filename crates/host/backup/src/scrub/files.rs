@@ -104,7 +104,8 @@ impl Scrubber<'_> {
         if row.file_refs > MAX_LISTED_FILES {
             return Ok(());
         }
-        // List first, so that files stored meanwhile are not reported as unrecorded.
+        // List the bucket before reading the database's file rows. In the opposite order, a file that was
+        // stored between the two reads would be reported as unrecorded.
         let mut listed = bucket.list_files(space).await?;
         self.pace(64 * listed.len() as u64).await;
         listed.retain(|file| file.size > 0 && only.is_none_or(|id| id == file.location.file));
@@ -115,8 +116,9 @@ impl Scrubber<'_> {
         let stored = self.stored_locations().await?;
         for file in &listed {
             let writer = file.location.writer;
-            // A writer with a stored file is the host's own, even if it has neither a marker nor a row: a
-            // restore adopts files without recording their store writers.
+            // If the database records a file as stored under a store writer, that writer is the host's own.
+            // This holds even if the writer has neither a marker nor a database row, because a restore
+            // adopts files without recording their store writers.
             if stored.contains(&file.location) && writers.own.insert(writer) {
                 writers.unmarked.insert(writer);
             }
@@ -131,8 +133,10 @@ impl Scrubber<'_> {
             !stored.contains(&file.location) && writers.own.contains(&file.location.writer)
         });
         for file in pending_copies(store, space, &listed).await? {
-            // Skip a copy at the file's recorded location. Either the file is lost and `check_file` has
-            // verified that copy, or the upload is still in progress.
+            // These files are in the bucket, although the database records them as yet to be fetched. Skip
+            // a copy that is at the location that the database records for the file. In that case, either
+            // the file is marked as lost and `check_file` has already verified the copy, or the upload is
+            // still in progress.
             let recorded = store.file_upload(space, &file.file_ref).await?;
             if recorded.is_none_or(|upload| upload.writer != file.writer)
                 && matches!(

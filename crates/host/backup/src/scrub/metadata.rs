@@ -19,8 +19,9 @@ impl Scrubber<'_> {
         let store = self.store;
         let bucket = self.bucket;
         let space = self.space;
-        // `row` must be read before the backup. A backup is written before the row records it, so in this
-        // order a concurrent backup cannot appear to be outdated.
+        // The caller must have read `row` before the metadata backup is read here. A new backup is written
+        // to the bucket first, and its revision is recorded in the row afterwards. With this read order, a
+        // concurrent backup thus cannot make the bucket's copy appear older than the revision in `row`.
         let backup = read_backup(bucket, space).await?;
         if is_row_damaged(space, row, backup.as_ref()) {
             let source = match intact_metadata(store, space, row, backup.as_ref()).await? {
@@ -58,8 +59,9 @@ impl Scrubber<'_> {
         if self.checked.markers && store.tombstones(&[*space]).await?.is_empty() {
             return Ok(());
         }
-        // Read the segments before the markers. A marker is written before its segments, so a concurrent
-        // flush cannot make the marker appear to be missing.
+        // Read the segment rows before listing the writer markers. A store writer's marker is written
+        // before its first segment, so the listing then has the marker for every segment that was read. In
+        // the opposite order, a concurrent flush could make a marker appear to be missing.
         let segments = store.segment_keys(space).await?;
         let mut used: BTreeSet<_> = segments.iter().map(|segment| segment.writer).collect();
         let writers = Writers::read(store, self.bucket, space).await?;

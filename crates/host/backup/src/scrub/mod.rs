@@ -219,7 +219,8 @@ impl<'a> Scrubber<'a> {
     ) -> Result<ScrubReport, BackupError> {
         let mut report = self.step(position, row).await?;
         if !report.inconsistencies.is_empty() || !report.orphaned_files.is_empty() {
-            // The access history may have grown since it was loaded.
+            // Discard the version checker, so that the second attempt reloads the access history. A finding
+            // may be due to an access change that was committed after the history was loaded.
             self.checker = None;
             let again = match self.store.kept_space(self.space).await? {
                 Some(now) if now.needs_restore == row.needs_restore => {

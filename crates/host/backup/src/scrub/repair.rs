@@ -98,8 +98,9 @@ impl Repair<'_> {
     }
 
     /// Queues `files`, which no version references, for deletion after the same delay as any other
-    /// unreferenced file. Call this only after a scrub pass that found no inconsistency. If the database
-    /// had lost a version, that version might reference one of the files.
+    /// unreferenced file. Call this only after a scrub pass that found no inconsistency. Otherwise the
+    /// database may have lost a version that references one of the files, and that file would be deleted
+    /// wrongly.
     ///
     /// # Errors
     /// The store failed, or the lease has expired.
@@ -274,8 +275,9 @@ impl Repair<'_> {
             old: replaceable.into_iter().map(|(key, _)| key).collect(),
             ..SegmentReplacement::default()
         };
-        // Delete the objects before their rows. If a corrupt object outlived its row, nothing would tell
-        // which versions it had held.
+        // Delete the faulty segments from the bucket before deleting their database rows. Only the row
+        // tells which versions a corrupt segment held. If a crash left such a segment without its row, a
+        // later scrub could not tell that the segment is safe to delete.
         let own = Writers::read(store, bucket, space).await?.own;
         let mut objects = replacement.old.clone();
         objects.retain(|segment| own.contains(&segment.writer));

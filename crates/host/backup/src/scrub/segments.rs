@@ -148,8 +148,9 @@ impl Scrubber<'_> {
             unrecorded_segments(store, self.bucket, space).await?
         };
         self.report.redundant_segments = unrecorded.redundant;
-        // If the last restore could not ingest a segment, another restore would fail too. Only a device
-        // can supply what is missing.
+        // A restore normally recovers the versions of an unrecorded segment from the bucket. But if the
+        // last restore could not ingest the segment, another restore would fail too, so only a device can
+        // supply those versions.
         let unrestorable = row.unrestorable_segments.as_ref();
         for segment in unrecorded.newer {
             let source = match unrestorable {

@@ -28,8 +28,9 @@ const MERGE_THRESHOLD: usize = 8;
 /// always rewrites at least one segment, however large.
 const SEGMENTS_PER_STEP: u64 = 32;
 
-/// The minimum age of a writer marker before it may be deleted. Until then, a process that was frozen could
-/// resume and write another segment as that store writer.
+/// The minimum age of a writer marker, in seconds, before the marker may be deleted. The delay allows for a
+/// frozen process that resumes and writes another segment as that store writer. Without the marker, the
+/// host would not recognize that segment as its own.
 const MARKER_RETENTION_SECS: u64 = 86_400;
 
 /// The result of one compaction step.

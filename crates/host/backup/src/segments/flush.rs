@@ -109,9 +109,10 @@ impl PendingSegment {
 
 /// Uploads a segment and returns the row that the caller must record.
 ///
-/// Before the upload, the segment is queued for deletion in the database. Recording the row removes it from
-/// that queue. This covers an upload that takes effect but reports a failure: a lagging listing could miss
-/// its object, which would then never be deleted.
+/// Before the upload, the segment is queued for deletion in the database, and recording the row later
+/// removes it from that queue. The reason is that an upload can create the object and still report a
+/// failure, in which case no row is recorded. The queue entry ensures that such an object is deleted, even
+/// if a stale listing of the bucket does not show it.
 pub(super) async fn upload_segment(
     store: &Store,
     bucket: &HostBucket,
