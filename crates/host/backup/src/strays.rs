@@ -1,8 +1,8 @@
 //! Finds the objects whose names are not part of the bucket's layout (08 §14.1).
 //!
-//! When the host lists the bucket, it skips objects with such names. That is right for another program's
-//! file. However, a copy of the bucket may have renamed one of the host's own objects, and a restore would
-//! then silently miss that object.
+//! When the host lists the bucket, it skips objects with such names. Skipping is correct if the object
+//! belongs to another program. However, a tool that copied the bucket may have renamed one of the host's
+//! own objects, and a restore would then silently miss that object.
 
 use bucket::possible_keys;
 use futures::TryStreamExt;
@@ -161,8 +161,8 @@ enum Class {
 }
 
 fn classify(name: &str, size: u64) -> Class {
-    // A folder that serves as a bucket stages its writes in `.tmp` directories (05 §14.3). Copying the
-    // folder copies those directories too, so their contents are not strays.
+    // A folder that serves as a bucket stages its writes in `.tmp` directories (05 §14.3). A copy of that
+    // folder may include those directories. Their contents are unfinished writes, so do not report them.
     let is_temporary = name.split('/').any(|part| part.ends_with(".tmp"));
     // Some storages and tools represent a directory by an empty object.
     let is_directory = size == 0 && !file_name(name).contains('.');

@@ -8,7 +8,7 @@ use minca_record::json::{self, Value};
 use rows::{RowQuery, StoredVersion, WaitingRow};
 use store::{Store, StoreError, limits_report, remaining_quota};
 
-/// The maximum number of pending files in an overview.
+/// The maximum number of files that a space's overview lists among those that the host has yet to fetch.
 const MAX_LISTED_FILES: usize = 100;
 
 /// For how many seconds after a payer reached a limit the explanation of its space still mentions that
@@ -93,8 +93,9 @@ impl StoredSpace<'_> {
     }
 
     /// Returns a message for the operator if a limit slowed or refused any payer of the space in the last
-    /// day, and `None` otherwise. The message points to `holdfast admin limited`. The result comes from
-    /// what the workers recorded, so it does not depend on this process's settings.
+    /// day, and `None` otherwise. The message points to `holdfast admin limited`. This method reads the
+    /// times at which workers recorded that a limit was reached. It does not evaluate the limits itself, so
+    /// the limits configured in this process do not affect the result.
     pub async fn recent_limit(&self, now: u64) -> Result<Option<String>, ExplainError> {
         for payer in self.store.payers(&self.space).await? {
             let hits = self.store.recent_usage(&payer.subscription.id).await?.hits;
@@ -119,7 +120,8 @@ impl StoredSpace<'_> {
         Ok((constitution, parse_versions(&opened.access)?))
     }
 
-    /// Adds the waiting versions and the pending files to the overview from an [`Explainer`].
+    /// Completes an `overview` that an [`Explainer`] produced. Adds the space's waiting versions, and the
+    /// files that the host has yet to fetch.
     pub async fn complete(&self, overview: &mut Overview, now: u64) -> Result<(), ExplainError> {
         let space = &self.space;
         let store = self.store;
@@ -144,8 +146,8 @@ impl StoredSpace<'_> {
         Ok(())
     }
 
-    /// Replays the access history on a blocking thread, and returns its overview with the waiting
-    /// versions and the pending files.
+    /// Replays the access history on a blocking thread, and returns an overview of the space. The overview
+    /// includes the waiting versions and the files that the host has yet to fetch.
     pub async fn overview(&self, now: u64) -> Result<Overview, ExplainError> {
         let (constitution, access) = self.access_versions().await?;
         let replay = move || Explainer::new(constitution, access).overview();

@@ -254,7 +254,8 @@ fn is_unknown_mailbox(code: u16, text: &str) -> bool {
         && !prose.contains("sender")
         && match enhanced_code(text) {
             Some("5.1.1" | "5.1.2" | "5.1.3" | "5.1.6" | "5.1.10" | "5.2.1") => true,
-            // Postfix also uses this code to reject a sender, so the text must mention the recipient.
+            // Postfix uses the code 5.1.0 to reject senders as well as recipients. Treat it as an unknown
+            // mailbox only if the reply's text mentions a mailbox or a recipient.
             Some("5.1.0") => prose.contains("mailbox") || prose.contains("recipient"),
             Some(_) => false,
             None => PHRASES.iter().any(|phrase| prose.contains(phrase)),

@@ -75,7 +75,7 @@ impl Control {
         }
     }
 
-    /// Sets how long to wait for a change to a space.
+    /// Sets how long this handle waits for a worker to apply a control change to a space.
     pub fn with_timeout(self, apply_timeout: Duration) -> Control {
         Control {
             apply_timeout,

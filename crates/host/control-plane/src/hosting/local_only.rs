@@ -46,8 +46,8 @@ async fn reject_remote(State(warning): State<Arc<Once>>, request: Request, next:
          `hosting.free = false`"
     );
     warning.call_once(|| tracing::warn!("rejected a hosting request (logged once): {message}"));
-    // Respond with an error, and never with a signed status. A client stops using a host whose status says
-    // that the client has no subscription (06 §4).
+    // Reject the request with an HTTP error, and not with a signed status that reports no subscription.
+    // Such a status would make the client stop using this host (06 §4).
     let error = ApiError::new(StatusCode::FORBIDDEN, message);
     with_route(error.into_response(), "host")
 }
@@ -59,8 +59,8 @@ fn detect_remote_request(request: &Request) -> Option<&'static str> {
     if headers.keys().any(is_proxy_header) {
         Some("has a header added by a proxy, such as Forwarded, X-Forwarded-For or Via")
     } else if request.version() < Version::HTTP_11 {
-        // A minimal nginx `proxy_pass` rewrites Host and adds no header, so only its HTTP version
-        // reveals it.
+        // With a minimal `proxy_pass` configuration, nginx rewrites `Host` and adds no header. The only
+        // sign of the proxy is then that it forwards requests with HTTP/1.0.
         Some("uses HTTP/1.0, as reverse proxies do")
     } else if headers.get(CONNECTION).is_some_and(is_upgrade) {
         // The usual nginx configuration for WebSockets sets `Connection: upgrade` on every request that it

@@ -25,8 +25,9 @@ pub struct ClockState {
 
 impl ClockState {
     /// The probation period for a forward jump of the system clock, in seconds. The host must run for this
-    /// long after the jump before the retention clock follows it. So if a slow system clock is corrected,
-    /// the deadlines that were computed from it do not all pass at once.
+    /// long after the jump before the retention clock follows it. This protects data when a system clock
+    /// that was far behind is corrected. The deletion deadlines that were computed from the wrong time
+    /// would otherwise all pass at once.
     pub(crate) const PERIOD: i64 = 7 * 86_400;
 
     /// The retention clock immediately follows a jump of the system clock of up to this many seconds. This
@@ -57,7 +58,8 @@ impl ClockState {
     /// `uptime` is the host's total running time in seconds at that moment, as that process has counted
     /// it.
     pub(crate) fn advance(mut self, now: i64, uptime: i64) -> ClockState {
-        // Time that another process has counted is not counted again.
+        // `self.uptime` is shared by all processes, and another process may already have advanced it. Add
+        // only the amount by which this process's `uptime` is ahead, so that no second is counted twice.
         let elapsed = (uptime - self.uptime).max(0);
         self.uptime += elapsed;
         if now < self.trusted - Self::TOLERANCE {

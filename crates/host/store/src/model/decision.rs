@@ -180,7 +180,8 @@ impl DecisionKey {
         Self::new(Self::SIGN_UP_CAP, "")
     }
 
-    /// The id of the host record. It is a hash, so that the bucket's keys name no account.
+    /// Returns the id of the decision's host record. The id appears in object names in the bucket, so it is
+    /// a hash, which does not reveal the account, space or address that the decision concerns.
     pub fn id(&self) -> ContentId {
         ContentId::of(format!("decision {} {}", self.kind, self.name).as_bytes())
     }

@@ -12,8 +12,8 @@ const ROW_OVERHEAD: usize = 512;
 /// mailbox.
 const SOURCES_PER_MAILBOX: usize = 64;
 
-/// The most blobs that one sending network may store in one topic. It takes eight networks to fill a
-/// topic.
+/// The most blobs that one sending network may store in one topic. This is an eighth of a topic's capacity,
+/// so that one network cannot fill a topic alone.
 const MAX_BLOBS_PER_SOURCE_AND_TOPIC: usize = MAX_BLOBS_PER_TOPIC / 8;
 
 /// A blob to store.

@@ -47,7 +47,9 @@ impl RateLimit {
         ]
     }
 
-    /// The time until the next request is allowed, if the key is throttled.
+    /// Returns the time until a key's next request is allowed, or `None` if the key is not throttled.
+    /// `refilled_at` is when the key will have regained all of its requests, in microseconds since 1970.
+    /// `now` is in seconds since 1970.
     pub(crate) fn wait(self, refilled_at: Option<i64>, now: u64) -> Option<Duration> {
         let [_, _, low, high] = self.parameters(now);
         let refilled_at = refilled_at.filter(|at| low < *at && *at <= high)?;

@@ -22,9 +22,9 @@ pub enum RecordKind {
 }
 
 impl RecordKind {
-    /// All kinds, in the order in which a restore reads them. Decisions come first, because an erasure
-    /// excludes records of other kinds. Ledger entries come before subscriptions, which need their
-    /// balances.
+    /// All kinds, in the order in which a restore reads them. Decisions come first, because they include
+    /// the erasures, which list records that must not be restored. Ledger entries come before
+    /// subscriptions, because a subscription's balance is computed from those entries.
     pub const ALL: [RecordKind; 5] = [
         Self::Decision,
         Self::LedgerEntry,

@@ -262,8 +262,9 @@ impl Handler {
     /// On a host with a free tier, fails if `space` is already hosted as an ordinary space. Carry spaces
     /// are exempt from the shared-space limit, so attaching an ordinary space would evade that limit.
     ///
-    /// A space that is already attached as a carry space always passes this check. Otherwise a stranger
-    /// could lock its account out by writing a pass for that space.
+    /// A space that is already attached as a carry space always passes this check. Without that exception,
+    /// a stranger could write a pass for someone else's carry space. That space would then count as
+    /// ordinary, and its owner could not attach it again.
     async fn check_not_ordinary(&self, space: &ContentId) -> Result<(), ApiError> {
         if self.service.policy().free_tier.is_none() {
             return Ok(());

@@ -1,8 +1,9 @@
 //! Rate limits of the hosting API (08 §17.2).
 //!
 //! Per-minute limits protect one process, which keeps them in its memory. Hourly and daily limits are
-//! shared by all processes through the database. Anyone can generate any number of subscription keys, so a
-//! request counts against a shared limit only if its subscription exists or is about to be created.
+//! shared by all processes through the database. Each key that a shared limit counts needs a database row,
+//! and anyone can generate any number of subscription keys. To bound those rows, a request counts against a
+//! shared limit only if its subscription exists or is about to be created.
 
 use std::hash::Hash;
 use std::sync::Arc;
@@ -28,13 +29,13 @@ const MAX_KEYS: usize = 100_000;
 /// Each such request writes a database row that protects against its replay.
 const UNKNOWN_DETACHES_PER_MINUTE: u32 = 120;
 
-/// The limits on checkout pages per address, and over all addresses. They keep the host within the
-/// payment provider's own rate limit.
+/// The limits on checkout pages per address, and over all addresses. Creating a page calls the payment
+/// provider, so these limits keep the host within the provider's own rate limit.
 const CHECKOUTS_PER_MINUTE: u32 = 60;
 const TOTAL_CHECKOUTS_PER_MINUTE: u32 = 600;
 
-/// The limit per address on checkout pages for subscriptions that do not exist yet. Each such page
-/// creates a row and a backup.
+/// The limit per address on checkout pages for subscriptions that do not exist yet. A request for such a
+/// page creates the subscription, which costs a database row and a backup.
 const FIRST_CHECKOUTS_PER_DAY: u32 = 500;
 
 const BACKUP_READS_PER_HOUR: u32 = 120;

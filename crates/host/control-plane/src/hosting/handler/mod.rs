@@ -91,7 +91,8 @@ impl Handler {
     }
 
     /// Fails with 503 while the process is unverified, which means that its database may be older than the
-    /// bucket. In that state, the only safe response is a status that reports a running service.
+    /// bucket. An old database may lack a subscription or a payment, so the process must neither change a
+    /// subscription nor report that its service has ended.
     pub(super) fn ensure_verified(&self) -> Result<(), ApiError> {
         if self.service.store.detector().is_unverified() {
             return Err(ApiError::unavailable());
@@ -137,8 +138,8 @@ impl Handler {
         } else {
             self.handle_account(client, request).await
         };
-        // A 401 does not count against the limit on failed requests, because bad signatures have their own
-        // limit.
+        // HTTP 401 means that the request's signature was not accepted. It does not count against the limit
+        // on failed requests, because bad signatures have their own limit.
         let is_failure = |error: &ApiError| {
             error.status.is_client_error() && error.status != StatusCode::UNAUTHORIZED
         };
@@ -182,8 +183,8 @@ impl Handler {
             Call::Remind => return self.remind(id, client, &body).await,
             Call::Status => return self.status(id).await,
         }
-        // Review the subscription before building its status, so that this response already states the
-        // deletion date that later statuses will state.
+        // Review the subscription before building its status. The review sets the deletion dates that
+        // result from this request, so the response states the same dates as later statuses.
         self.service.review_now(&id).await?;
         self.propagate(&id).await?;
         self.status(id).await
@@ -201,8 +202,8 @@ impl Handler {
 
     async fn back_up(&self, id: &SubscriptionId) -> Result<(), ApiError> {
         self.service.back_up(id).await.map_err(|error| {
-            // Log the failure here, because the leader's jobs would not notice if only this process
-            // cannot reach the bucket.
+            // Log the failure here. The leader retries the backup and logs its own failures, but its retry
+            // succeeds silently if this process is the only one that cannot reach the bucket.
             tracing::warn!(%error, "could not back up a subscription; check the bucket");
             ApiError::unavailable()
         })
@@ -219,8 +220,8 @@ impl Handler {
         backed_up?;
         applied?;
         if let Some(carry) = &subscription.carry {
-            // If this carry space was attached before, the host may already store passes in it that it has
-            // acknowledged. Wait until those passes are applied too.
+            // If this carry space was attached before, the host may already have stored and acknowledged
+            // passes in that space. Wait until those passes are applied too.
             self.service.wait_for_passes(&carry.space).await?;
         }
         Ok(())

@@ -129,8 +129,8 @@ impl Handler {
             success_url: format!("{}/host/paid", settings.url),
             cancel_url: format!("{}/host/paid?cancelled=1", settings.url),
         };
-        // Create the checkout page and back up the subscription concurrently, because the sum of the two
-        // timeouts exceeds the client's timeout.
+        // Create the checkout page and back up the subscription concurrently. Each operation has its own
+        // timeout, and in sequence they could take longer than the client waits for a response.
         let (created, backed_up) =
             tokio::join!(provider.create_checkout(&checkout), self.back_up(&id));
         if let Some(metrics) = &self.service.metrics {
@@ -262,7 +262,8 @@ fn second_renewal_note(
     }))
 }
 
-/// Logs the cause, which is meant for the operator, and returns the response for the client.
+/// Logs the payment provider's `error` for the operator, and returns an error response for the client that
+/// omits the details.
 fn provider_failure(error: ProviderError) -> ApiError {
     tracing::warn!(%error, "a call to the payment provider failed");
     match error {

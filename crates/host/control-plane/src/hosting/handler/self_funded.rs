@@ -84,8 +84,8 @@ impl Handler {
                 return Err(self.payment_required(&payer, None, now).await);
             }
             let Some(AcceptedPass { subscription, pass }) = validated? else {
-                // The pass changes nothing. Back up the subscription anyway, because this request may be
-                // the retry of one whose backup timed out.
+                // The submitted pass does not change the subscription. Back up the subscription anyway,
+                // because this request may be the retry of one whose backup timed out.
                 return self.back_up(&id).await;
             };
             if store.is_suspended(&SuspensionTarget::Space(space)).await? {

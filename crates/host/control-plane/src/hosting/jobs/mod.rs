@@ -1,9 +1,9 @@
 //! The host-wide jobs, which run only in the process that holds the leader lease. The exception is the
 //! queue of subscription reviews, which all workers process.
 //!
-//! Each new leader runs every job immediately, so frequent changes of leader cannot postpone a job. A
-//! former leader that has not yet noticed its replacement cannot write to the database, because the fence
-//! rejects its writes.
+//! Each new leader runs every job immediately instead of first waiting for the job's interval. Frequent
+//! changes of leader therefore cannot postpone a job. A former leader that has not yet noticed its
+//! replacement cannot write to the database, because the fence rejects its writes.
 
 mod backup;
 mod outage;
@@ -31,8 +31,8 @@ pub use sweep::SweepReport;
 const SWEEP_INTERVAL: Duration = Duration::from_secs(60 * 60);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(5 * 60);
 
-/// The number of billing rounds between two reviews of the shared-space limit. That review is less
-/// frequent, because it scans all recent writers.
+/// The number of billing rounds between two reviews of the shared-space limit. The limit is not reviewed in
+/// every round, because its review scans the recent writers of all spaces.
 const ROUNDS_PER_SHARED_SPACE_REVIEW: u32 = 5;
 
 /// How long to wait before retrying a sweep that was skipped as unsafe, for example during a restore or

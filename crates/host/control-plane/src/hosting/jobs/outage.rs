@@ -1,9 +1,10 @@
 //! Detects outages of the host, so that subscribers are not charged for that time (08 §18).
 //!
-//! The leader periodically records the current time as a heartbeat, and a long gap between heartbeats is
-//! an outage. The heartbeat is written to the database, and less often to the bucket. The copy in the
-//! bucket reveals the gap even if the database was lost and restored. As a side effect, a long
-//! unavailability of the bucket counts as an outage too.
+//! The leader periodically records the current time as a heartbeat, and a long gap between heartbeats is an
+//! outage. The heartbeat is written to the database, and less often to the bucket. The copy in the bucket
+//! reveals the gap even if the database was lost and restored. If the write to the bucket fails, the
+//! heartbeat is not recorded in the database either, so a long unavailability of the bucket counts as an
+//! outage too.
 
 use std::time::Duration;
 
@@ -15,8 +16,9 @@ use crate::hosting::service::{MAX_HEARTBEAT_GAP_SECONDS, PAGE_SIZE, Subscription
 
 pub(super) const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5 * 60);
 
-/// The first heartbeat in each period of this length is also written to the bucket. The period plus
-/// [`HEARTBEAT_INTERVAL`] must be shorter than the gap that counts as an outage.
+/// The first billing heartbeat in each period of this many seconds is also written to the bucket. Two
+/// heartbeats in the bucket can thus be this period plus [`HEARTBEAT_INTERVAL`] apart. That sum must be
+/// shorter than the gap that counts as an outage, or normal operation would look like an outage.
 const BUCKET_PERIOD_SECONDS: u64 = 45 * 60;
 
 impl SubscriptionService {
@@ -55,8 +57,9 @@ impl SubscriptionService {
     /// Records an outage from `from` to `until`, in seconds since 1970, in every ledger that was being
     /// charged at `from`.
     ///
-    /// Equal times mean that the clock has stepped back. The entry is then added to the ledgers that are
-    /// still paused at that time, and makes them resume charging.
+    /// If `from` equals `until`, the system clock has stepped back to that time. An outage that was
+    /// recorded earlier may then end in the future, and keep a ledger paused. This method adds an outage of
+    /// zero length to each such ledger, which makes the ledger resume charging.
     async fn record_outage(&self, from: u64, until: u64) -> Result<(), Error> {
         let outage = [Entry {
             at: from,

@@ -15,8 +15,9 @@ use crate::payments::PaymentAttempts;
 
 pub(super) const RECONCILE_INTERVAL: Duration = Duration::from_secs(60 * 60);
 
-/// How far before the previous reconciliation the comparison starts. The provider lists objects by
-/// their creation time, and an invoice may be paid two months after its creation.
+/// How many seconds before the previous reconciliation the listing of the payment provider's records
+/// starts. The provider lists objects by their creation time, and an invoice may be paid two months after
+/// its creation. A newly paid invoice may therefore be much older than the previous reconciliation.
 const LOOK_BACK_SECONDS: u64 = 90 * 24 * 60 * 60;
 
 /// Which of the provider's records are compared.

@@ -52,8 +52,9 @@ struct Attempts {
 }
 
 impl SubscriptionService {
-    /// Runs one sweep. An operator's sweep may overlap with the leader's, because each write checks
-    /// the revision it replaces.
+    /// Runs one sweep. An operator's sweep may safely overlap with the leader's. A sweep changes a
+    /// subscription only if its revision is still the one that the sweep read, so the two cannot overwrite
+    /// each other's changes.
     ///
     /// # Errors
     /// If the database or the payment provider fails. Completed deletions are not rolled back.
@@ -78,9 +79,9 @@ impl SubscriptionService {
         }
         let mut has_unclaimed = store.has_unclaimed_spaces().await?;
         let scope = if has_unclaimed {
-            // Some restored spaces have no reference yet, and this sweep would orphan them. Search the
-            // whole bucket for misnamed objects first, because a misnamed segment may hold the passes for
-            // those spaces.
+            // Some restored spaces have no reference yet, and this sweep would schedule their deletion.
+            // Search the whole bucket for misnamed objects first, because a misnamed segment may hold the
+            // passes for those spaces.
             Some(StrayScope::Bucket)
         } else {
             let due = store
@@ -145,8 +146,8 @@ impl SubscriptionService {
     }
 
     /// Whether every subscription that is backed up in the bucket is readable there and also exists in the
-    /// database. If not, no unreferenced restored space may be deleted, because the missing subscription
-    /// might reference it.
+    /// database. If the result is `false`, the sweep must keep the restored spaces that have no reference
+    /// in the database, because the missing subscription might reference them.
     async fn has_all_subscriptions(&self) -> Result<bool, StoreError> {
         let mut documents = self.bucket.list_subscriptions(&self.secret);
         while let Some(document) = documents.next().await {
@@ -201,8 +202,9 @@ impl SubscriptionService {
     async fn find_attempts(&self, now: u64) -> Result<Attempts, Error> {
         let by_subscription = self.reconcile(Period::Recent).await?.1;
         let mut by_space = BTreeMap::new();
-        // Skip disputes. A payment under way also delays the deletion of spaces that other subscriptions
-        // retain. A dispute must not, because the wait for a dispute has no time limit.
+        // Record each payment under way for the offline spaces that it would bring online. This delays
+        // their deletion even if another subscription retains them. Skip disputes: the wait for a dispute
+        // has no time limit, so it could delay the deletion of another subscription's data indefinitely.
         for (id, attempt) in by_subscription
             .iter()
             .filter(|(_, attempt)| **attempt != PaymentAttempt::Dispute)
@@ -284,7 +286,8 @@ impl SubscriptionService {
             let replaces = Some(subscription.revision);
             if let Some(carry) = &subscription.carry {
                 // Remember which spaces the account hosted. Other members may keep some of these spaces on
-                // the host, and they must not count as new to the account if it returns.
+                // the host. If the account returns, those spaces must not be treated as spaces that it has
+                // never hosted.
                 let lifecycle = &mut subscription.lifecycle;
                 lifecycle.remember_spaces(&carry.account, usage, clocks.now);
             }

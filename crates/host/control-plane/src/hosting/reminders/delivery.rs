@@ -33,8 +33,8 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(60);
 const CLAIM_DURATION: Duration = Duration::from_secs(5 * 60);
 const RECORD_RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// The number of billing rounds between two scans for due reminders. Scans are less frequent, because
-/// each reads all recipients.
+/// The number of billing rounds between two scans for due reminders. A scan does not run in every round,
+/// because it reads all reminder addresses.
 const ROUNDS_PER_SCAN: u32 = 5;
 
 const MAX_BACKOFF: Duration = Duration::from_secs(30 * 60);
@@ -103,7 +103,8 @@ impl SubscriptionService {
             let page = self.store.recipients(last.as_ref(), PAGE_SIZE).await?;
             for ListedRecipient { row, subscription } in &page {
                 let hits = limited.get(&row.subscription).copied().unwrap_or_default();
-                // An unreadable recipient is listed too, so that its error is reported.
+                // Also list a recipient whose row cannot be decrypted. `remind` then fails for that
+                // recipient, which reports the damage to the operator.
                 let is_due =
                     Recipient::open(&row.id, &row.sealed, &self.secret).is_none_or(|opened| {
                         opened
@@ -202,8 +203,8 @@ impl SubscriptionService {
                     .await?;
             }
             (Step::Send(reminder, progress), subscription) => {
-                // A recipient's last mail may report that its subscription was deleted. Use an empty
-                // subscription to write that mail.
+                // A recipient's last mail may report that its subscription was deleted. The database then
+                // has no subscription, so compose the mail from an empty placeholder.
                 let subscription =
                     subscription.unwrap_or_else(|| Subscription::new(recipient.subscription, now));
                 self.commit_to_dates(&subscription).await?;

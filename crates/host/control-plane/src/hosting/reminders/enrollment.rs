@@ -37,8 +37,9 @@ const MAILS_PER_CLIENT: u32 = 20;
 const MAILS_PER_MAILBOX_AND_CLIENT: u32 = 5;
 const MAILS_PER_MAILBOX: u32 = 15;
 const MAILS_FOR_KNOWN_SUBSCRIPTIONS: u32 = 2_000;
-/// The daily limit on confirmation mails for subscriptions that do not exist. It is separate from the
-/// limit for existing subscriptions, because anyone can make up a subscription id.
+/// The daily limit on confirmation mails for subscriptions that do not exist. Anyone can make up a
+/// subscription id. With a single limit, such requests could use up the mails that existing subscriptions
+/// need.
 const MAILS_FOR_UNKNOWN_SUBSCRIPTIONS: u32 = 100;
 
 /// The limits on a subscription's reminder addresses. Anyone can add an address to a self-funded space's
@@ -49,7 +50,8 @@ const RECIPIENT_LIMITS: RecipientLimits = RecipientLimits {
     per_source: 5,
 };
 
-/// How long a request waits for the SMTP server or the bucket. Clients give up after 15 s.
+/// How long a request waits for the SMTP server or the bucket. It is shorter than the 15 s after which
+/// clients abandon a request, so that they still receive the response.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 const TOKEN_LABEL: &str = "reminder confirmation";

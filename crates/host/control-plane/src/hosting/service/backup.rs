@@ -54,7 +54,8 @@ impl SubscriptionService {
             let results = join_all(backups).await;
             let has_any_succeeded = results.iter().any(Result::is_ok);
             outcome = outcome.and(results.into_iter().collect());
-            // If the whole bucket is down, do not wait for each batch to fail in turn.
+            // Stop after the last batch. Also stop if every backup in this batch failed and a probe of the
+            // bucket fails too, because the remaining batches would then only time out one after another.
             if batch.len() < FLUSH_BATCH_SIZE
                 || !(has_any_succeeded || self.is_bucket_working().await)
             {
@@ -140,7 +141,7 @@ impl SubscriptionService {
     async fn announce_merge(&self) {
         tracing::info!("merged a record's backup into the database");
         self.control.notify().await;
-        // The merged row may need a new backup.
+        // The merged host record may differ from its backup, so wake the leader's backup job.
         self.control.publish(Topic::Subscriptions).await;
     }
 }

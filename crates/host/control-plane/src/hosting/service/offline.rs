@@ -183,7 +183,8 @@ impl SubscriptionService {
         let policy = self.policy();
         let tariff = OfflineTariff::new(subscription, &policy, usage, limits);
         let postings = tariff.postings(spaces);
-        // After a rollback, the restored ledger may have the charge already.
+        // After a rollback, the ledger that was restored from the bucket may already contain this charge.
+        // The balance then need not cover the charge a second time.
         let is_posted = !postings.is_empty() && self.store.has_postings(id, &postings).await?;
         if !is_posted && !tariff.is_covered(spaces, Money::ZERO) {
             return Ok(Settlement::InsufficientBalance);

@@ -26,7 +26,8 @@ pub(in crate::hosting) struct ReviewOutcome {
 }
 
 impl SubscriptionService {
-    /// Reviews a subscription in this process, so that a change takes effect before it is reported.
+    /// Reviews a subscription immediately in this process, without waiting for a billing round. Call this
+    /// after changing the subscription, so that the change takes effect before a response reports it.
     pub async fn review_now(&self, id: &SubscriptionId) -> Result<(), StoreError> {
         self.review(id, self.read_clocks().await?).await?;
         self.control.notify().await;
@@ -166,8 +167,9 @@ impl SubscriptionService {
             .record_usage(&id, bytes, idle_at, sweep_at, clocks.now)
             .await?;
         if let SubscriptionId::Space(space) = &id {
-            // Review the members' accounts too, because a space counts toward their usage unless it
-            // pays for itself.
+            // Also request reviews of the accounts that host this self-funded space. The space counts
+            // toward their usage only while its own subscription does not pay for it, so their usage may
+            // have changed.
             store.request_reviews_for_space(space).await?;
         }
         Ok(Some(ReviewOutcome {
@@ -194,8 +196,9 @@ impl SubscriptionService {
             return Ok(None);
         };
         let review = QuotaReview::decide(&measured.usage, &measured.limits, tier, clocks);
-        // Anyone with an invite can attach a carry space in an account's name. Give the account a
-        // notice only if a pass shows that the account uses this carry space.
+        // Anyone with an invite to a space can attach that space as a carry space in its founder's name. To
+        // keep a stranger from causing a quota notice for the founder's account in this way, give the
+        // notice only if the carry space contains a pass, which shows that the account really uses it.
         if let (Some((notice, clears_at)), Some(carry)) = (review.notice, &subscription.carry)
             && !measured.usage.passed.is_empty()
         {

@@ -184,8 +184,9 @@ pub(super) fn renewal_id(object: &Value, host: Did) -> Result<Option<String>, We
     payee(metadata, host)?.map(|_| valid_id(id)).transpose()
 }
 
-/// Returns the subscription that an unpaid Checkout session is for. A session for a monthly payment has
-/// no metadata, so its `client_reference_id` is used.
+/// Returns the subscription that an unpaid Checkout session is for. The subscription's id comes from the
+/// session's metadata. A session for a monthly payment has no metadata, so the id then comes from the
+/// session's `client_reference_id`.
 pub(super) fn unpaid_payee(session: &Value) -> Option<SubscriptionId> {
     let id = (session["metadata"][FUND_KEY].as_str()).or(session["client_reference_id"].as_str());
     SubscriptionId::parse(id.filter(|_| session["payment_status"] == "unpaid")?).ok()

@@ -38,7 +38,8 @@ const HOST_KEY: &str = "minca_host";
 /// spaces that the subscription did not host before.
 const OFFER_KEY: &str = "minca_offer";
 
-/// The timeout of a request to Stripe. Clients abandon a `pay` request after 15 s.
+/// The timeout of a request to Stripe. It must be well below 15 s, because a client's `pay` request waits
+/// for Stripe, and clients abandon that request after 15 s.
 const TIMEOUT: Duration = Duration::from_secs(8);
 
 /// The limit on the size of a response. A page of 100 invoices fits.
@@ -212,7 +213,8 @@ impl PaymentProvider for Stripe {
             ("client_reference_id", &id),
             ("success_url", &checkout.success_url),
             ("cancel_url", &checkout.cancel_url),
-            // Some new accounts default to Managed Payments, which refuses a product without a tax code.
+            // Turn off Stripe's Managed Payments feature, which some new Stripe accounts enable by default.
+            // That feature refuses a product without a tax code, and this request sets none.
             ("managed_payments[enabled]", "false"),
             ("line_items[0][quantity]", "1"),
             ("line_items[0][price_data][currency]", "usd"),
@@ -297,7 +299,8 @@ impl PaymentProvider for Stripe {
         let Err(error) = self.send(self.client.delete(&url)).await else {
             return Ok(());
         };
-        // Stripe refuses to cancel a subscription twice, so check whether an earlier call cancelled it.
+        // The cancellation failed. Stripe also returns an error for a monthly payment that is already
+        // cancelled, so fetch the payment's status and treat that case as a success.
         match self.send(self.client.get(&url)).await {
             Ok(current) if current["status"] == "canceled" => Ok(()),
             _ => Err(error),
