@@ -1,9 +1,10 @@
 //! The compact form in which envelopes, notes, bodies and record keys are stored.
 //!
-//! Packing works on bytes and parses no JSON, so it loses nothing for any input. It replaces three things
-//! with opcodes: common JSON fragments, strings that other columns of the row store, and runs of base32 or
-//! base64url characters. The opcodes are bytes that canonical JSON never contains, such as control
-//! characters. Canonical JSON is therefore also a valid packed form of itself.
+//! Packing is lossless for any input, including invalid JSON, because it works on bytes and parses nothing.
+//! It replaces three things with opcodes: common JSON fragments, strings that other columns of the row
+//! store, and runs of base32 or base64url characters. The opcodes are bytes that canonical JSON never
+//! contains, such as control characters, and unpacking copies every other byte unchanged. Unpacking
+//! canonical JSON that was never packed therefore returns that same JSON.
 //!
 //! **This is a storage format.** The constant tables in this module must not change, and new opcodes need a
 //! migration.
@@ -75,8 +76,8 @@ const MIN_RUN: usize = 10;
 /// The most character sequences per text that the [`REPEAT`] opcode can refer back to. The limit bounds the
 /// search for an earlier, equal sequence.
 const MAX_REPEATABLE: usize = 16;
-/// The length of the longest character sequence that the `REPEAT` opcode can refer back to. The limit keeps
-/// corrupt input from expanding without bound.
+/// The length of the longest character sequence that the `REPEAT` opcode can refer back to. Without the
+/// limit, each two-byte `REPEAT` in corrupt input could unpack to an arbitrarily long sequence.
 const MAX_REPEATED_LENGTH: usize = 64;
 
 /// The alphabets whose characters are packed into 4, 5 or 6 bits each, in the order of their opcodes in
@@ -95,8 +96,8 @@ const BASE64: usize = 2;
 const GENERATED_KEY: u8 = 0xff;
 const KEY_HALF: usize = 26;
 
-/// Strings that a version's row stores elsewhere, so that the packed text can refer to each with one
-/// byte. Packing and unpacking need the same context.
+/// Strings that a version's row stores elsewhere, so that the packed text can refer to each with one byte.
+/// A text must be unpacked with the same strings that it was packed with.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Context<'a>([&'a [u8]; 5]);
 
@@ -117,9 +118,9 @@ impl<'a> Context<'a> {
     }
 }
 
-/// Packs `text`, in time proportional to its length. In two cases the text is not compressed, and only has
-/// its opcode bytes escaped: if it is long and not ciphertext, and if [`unpack`] would not reproduce it
-/// from the compressed form.
+/// Packs `text`, in time proportional to its length. Compression is skipped if the text is long and not
+/// ciphertext, or if [`unpack`] would not reproduce the text from its compressed form. The result is then
+/// the original text, with an escape before each byte that has the value of an opcode.
 pub(crate) fn pack(text: &[u8], context: Context<'_>) -> Vec<u8> {
     let mut punctuation = text
         .iter()
@@ -174,8 +175,8 @@ pub(crate) fn pack_unchecked(text: &[u8], context: Context<'_>) -> Vec<u8> {
     packed
 }
 
-/// The inverse of [`pack`]. Malformed input is returned as it is. Detecting damage is the task of
-/// the checksums in `version_codec`.
+/// The inverse of [`pack`]. Malformed input is returned unchanged and causes no error, because the
+/// checksums in `version_codec` are responsible for detecting damage.
 pub(crate) fn unpack(packed: &[u8], context: Context<'_>) -> Vec<u8> {
     try_unpack(packed, context).unwrap_or_else(|| packed.to_vec())
 }
@@ -238,8 +239,8 @@ pub(crate) fn unpack_key(packed: &[u8]) -> String {
 
 /// The first fragment with which `text` starts, and its opcode.
 fn fragment_at_start(text: &[u8]) -> Option<(u8, &'static [u8])> {
-    // Every entry of `FRAGMENTS` starts with one of these two-byte prefixes, so most positions in a text
-    // need no search.
+    // Every entry of `FRAGMENTS` starts with one of these two-byte prefixes, so a text that starts
+    // differently cannot match and needs no search.
     let ([b'{' | b',', b'"', ..] | [b'"', b',' | b'}' | b']', ..] | [b'd', b'i', ..]) = text else {
         return None;
     };

@@ -72,9 +72,10 @@ pub async fn limits_report(
         let mut report = store
             .storage_report(subscription, ceiling, ended_at)
             .await?;
-        // Estimate how many more bytes of files fit. Without a file quota, leave out half of the ceiling:
-        // shared spaces may use only a part of the ceiling, so their files may have to wait before the
-        // whole ceiling is used.
+        // Estimate how many more bytes of files fit. If there is no file quota, the estimate is the storage
+        // limit minus the used bytes and minus half of the ceiling. That margin is needed because shared
+        // spaces may use only a part of the ceiling, so their files may have to wait before the whole
+        // ceiling is used.
         let room = match Limits::new(std::slice::from_ref(subscription), policy, now).file_quota() {
             Some(quota) => quota.saturating_sub(bytes),
             None => (report.limit - ceiling / 2).saturating_sub(report.used),

@@ -72,8 +72,9 @@ impl RollbackDetector {
         self.is_unverified.store(true, Ordering::Relaxed);
     }
 
-    /// Whether the database may be older than the bucket without the process knowing. The process may
-    /// then sync records, but must do nothing that is irreversible.
+    /// Whether the database may be older than the bucket without the process knowing. While this is true,
+    /// the process may sync records, but must do nothing irreversible, because it might be acting on
+    /// outdated rows.
     pub fn is_unverified(&self) -> bool {
         self.is_unverified.load(Ordering::Relaxed)
     }

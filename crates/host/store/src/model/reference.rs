@@ -25,9 +25,9 @@ pub struct PassTarget {
     /// The space, with its constitution's read key.
     pub space: NewSpace,
     /// Whether the pass must wait for free quota before it hosts the space. The flag is ignored if the pass
-    /// is already active or withheld. It is also ignored if the space was restored and no subscription has
-    /// referenced it since. A new pass for a space that the shared-space limit has stopped waits regardless
-    /// of the flag.
+    /// is already active or withheld. The flag is also ignored if the space was restored and no
+    /// subscription has referenced the space since. A new pass for a space that the shared-space limit has
+    /// stopped waits regardless of the flag.
     pub is_waiting: bool,
     /// Whether the space exceeds the payer's ceiling. A pass for a space that is stored but not served
     /// normally does not wait for quota. If this flag is set, such a pass must wait too.
@@ -47,8 +47,8 @@ pub struct SpaceReferences {
     pub is_hosted: bool,
     /// Whether the operator references the space.
     pub by_operator: bool,
-    /// The references by subscriptions. Each flag is true if the reference does not host the space, because
-    /// the reference waits for quota or is withheld.
+    /// The subscriptions' references to the space, each paired with a flag. The flag is true if the
+    /// reference waits for quota or is withheld, and so does not host the space. Otherwise it is false.
     pub by_subscriptions: Vec<(Reference, bool)>,
     /// Whether the operator suspended the space.
     pub is_suspended: bool,

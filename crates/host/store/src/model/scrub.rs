@@ -32,8 +32,9 @@ pub struct KeptSpace {
     pub bytes: u64,
     /// The number of references from the space's versions to files.
     pub file_refs: u64,
-    /// The names of the segments whose versions the last restore could not all store. `None` if the space's
-    /// number of versions has changed since that restore, because another restore may then store more.
+    /// The names of the segments that contain a version which the last restore could not store. `None` if
+    /// the space's number of versions has changed since that restore. The list is then out of date, because
+    /// another restore may be able to store more of those versions.
     pub unrestorable_segments: Option<Vec<String>>,
     /// The state of the space's scrubs.
     pub schedule: ScrubSchedule,
@@ -47,7 +48,8 @@ pub struct ScrubSchedule {
     /// When the scrub in progress began. If a scrub was requested and has not begun, the earliest time at
     /// which it may begin. `None` if no scrub is in progress or requested.
     pub started_at: Option<u64>,
-    /// Where the unfinished scrub resumes.
+    /// The saved position from which the space's unfinished scrub resumes, or `None` if no position is
+    /// saved.
     pub cursor: Option<String>,
 }
 

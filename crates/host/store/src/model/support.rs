@@ -66,8 +66,8 @@ pub struct PlannedSpace {
     pub space: ContentId,
     /// The size of the space's versions and files, in bytes.
     pub bytes: u64,
-    /// The end of the retention period that the space's former references have left, in seconds since 1970.
-    /// 0 if no reference to the space has ended.
+    /// The time until which the host retains the space on behalf of references that have ended, in seconds
+    /// since 1970. 0 if no reference to the space has ended.
     pub retain_until: u64,
     /// Why the erasure keeps the space. `None` if it deletes the space.
     pub kept_because: Option<KeepReason>,

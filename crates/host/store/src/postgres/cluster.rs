@@ -20,9 +20,9 @@ use crate::sql::dialect::Sql;
 use crate::sql::param::Params;
 use crate::sql::row;
 
-/// An SQL expression for the milliseconds until a lease or a worker's heartbeat expires. If the row was
-/// renewed more than a minute in the future, the clock must have been set back, and the row counts as
-/// expired.
+/// An SQL expression for the milliseconds until a lease or a worker's heartbeat expires. If the row's
+/// `renewed_at` is more than a minute in the future, the database's clock must have been set back since the
+/// renewal. The expression is then 0, so the row counts as expired.
 const REMAINING_TTL: &str = "CASE WHEN renewed_at > clock_timestamp() + interval '1 minute' THEN 0
     ELSE (extract(epoch FROM expires_at - clock_timestamp()) * 1000)::bigint END";
 
@@ -62,8 +62,9 @@ fn heartbeat_sql() -> String {
 
 /// Returns the statement that acquires or renews the leases of the shards `$2` for the holder `$1`, for
 /// `$3` milliseconds. Starting a new term needs the shard's exclusive advisory lock. If another transaction
-/// holds that lock, the statement revokes the old lease but does not acquire the shard. No further
-/// transaction of the old term then passes the fence.
+/// holds that lock, the statement does not acquire the shard, but still revokes the old lease by clearing
+/// its holder. New transactions of the old term then fail the fence, so they cannot keep blocking the next
+/// attempt.
 fn acquire_sql() -> String {
     let notify = notify_sql(Topic::Cluster);
     let try_lock = format!("pg_try_advisory_xact_lock({SHARD_LOCKS}, shard)");
@@ -104,9 +105,9 @@ fn acquire_sql() -> String {
 
 /// Returns the statement that terminates the Postgres sessions that block the takeover of the unowned
 /// shards in `$1`. A session blocks a takeover if it holds the shard's advisory lock or has locked the
-/// lease's row. The statement is needed because no server timeout ends a client that froze during a COPY or
-/// while sending a statement. Transactions younger than a second are spared, because after a planned
-/// handover they end by themselves.
+/// lease's row. Postgres's timeouts do not end the session of a client that froze during a COPY or while
+/// sending a statement, so without this statement such a session would keep its locks. Transactions younger
+/// than a second are spared, because after a planned handover they end by themselves.
 fn terminate_blockers_sql() -> String {
     format!(
         "WITH unowned AS MATERIALIZED (
@@ -177,7 +178,7 @@ impl Coordinator for PostgresBackend {
             current.retain(|lease| renewed.contains(&(lease.shard, lease.term)));
             if current.len() < leases.len() {
                 // A lease was not renewed. Either another worker took it over, or the database was rolled
-                // back. Check the counters, so that a rollback is reported as an error.
+                // back. Check the rollback detector's counters, so that a rollback is reported as an error.
                 check_counters(connection, self.pool.detector()).await?;
             }
             Ok(current)

@@ -13,9 +13,10 @@ use tokio::time::Instant;
 
 use crate::error::{StoreError, StoreResult};
 
-/// The barrier: a write that waits until the synchronous standby has all earlier WAL. It writes nothing
-/// if the server has no such standby. The write locks a row, so that if the standby is lost, other
-/// sessions time out on that lock instead of all waiting for the standby.
+/// The barrier: a write that waits until the synchronous standby has all earlier WAL. The statement writes
+/// nothing if the server has no such standby. Every barrier locks the same row. If the standby is lost,
+/// only one barrier therefore waits for the standby, and the barriers of other sessions time out on the row
+/// lock.
 pub(super) const BARRIER: &str = "INSERT INTO host_properties (name, value)
     SELECT 'barrier', '' WHERE current_setting('synchronous_standby_names') <> ''
     ON CONFLICT (name) DO UPDATE SET value = '' RETURNING true";
@@ -57,7 +58,8 @@ impl Durability {
         *until = (*until).max(Some(Instant::now()));
     }
 
-    /// Whether a read may have seen a write that is not durable.
+    /// Whether this process has sent a write that may be visible on the primary without having reached the
+    /// synchronous standby. If so, a read may have returned data that a failover would lose.
     pub(super) fn is_in_doubt(&self) -> bool {
         self.in_doubt_until.lock().is_some()
     }

@@ -60,7 +60,8 @@ pub(super) async fn begin<'a>(
     let rows = rows.split_off(lock_count.min(rows.len()));
     if rows.is_empty() {
         // The lease check failed, either because of a takeover or because the database was rolled back.
-        // Check the counters first, so that a rollback is not reported as a lost lease.
+        // Check the rollback detector's counters first, so that a database rollback is not reported as a
+        // lost lease.
         transaction
             .run(async move |connection| check_counters(connection, pool.detector()).await)
             .await?;

@@ -15,8 +15,8 @@ use crate::sql::row::Row;
 /// round trips, and each round trip costs about as much as inserting this many rows.
 const MIN_COPY_ROWS: usize = 100;
 /// An insert uses `COPY` if its byte strings total at least this many bytes. Without `COPY` the rows are
-/// sent as array parameters, which Postgres spills to disk once they exceed `work_mem`. The default
-/// `work_mem` is four times this size.
+/// sent as array parameters, which Postgres spills to disk once they exceed `work_mem`. This threshold is a
+/// quarter of the default `work_mem`, so that arrays below the threshold stay in memory.
 const MIN_COPY_BYTES: usize = 1 << 20;
 
 pub(super) async fn fetch(

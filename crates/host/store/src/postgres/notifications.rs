@@ -1,8 +1,8 @@
 //! Receives notifications with LISTEN, on one connection per store. The same connection periodically
 //! checks the pool's [sessions](super::sessions).
 //!
-//! Postgres serializes the commits of all transactions that send a notification, so ordinary commits must
-//! not send one.
+//! Postgres commits the transactions that send a notification one at a time. Ordinary commits must not send
+//! one, because they would then all wait for each other.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -88,9 +88,9 @@ fn unchecked_session(options: &PostgresOptions) -> Session {
     }
 }
 
-/// Opens a new connection once per lease period, to find out whether it reaches a different server than
-/// the existing connections. After a failover, the former primary may keep answering existing connections
-/// as if nothing had happened.
+/// Opens a new connection once per lease period, to find out whether it reaches a different server than the
+/// existing connections. The existing connections cannot reveal a failover by themselves, because the
+/// former primary may keep answering them as if nothing had happened.
 async fn follow_primary(options: PostgresOptions, pool: Arc<Pool>) {
     let keepalive = keepalive(&options);
     loop {
@@ -163,8 +163,9 @@ async fn forward(
     notifier: &Notifier,
     keepalive: Duration,
 ) -> StoreResult<Infallible> {
-    // Check the sessions this often, so that a request that gets no answer is abandoned within one lease
-    // period. That holds even if the listening connection gets no answer either and must reconnect.
+    // Check the pool's sessions twice per keepalive period, so that a request that gets no answer is
+    // abandoned within one lease period. The checks run on the listening connection, and the interval
+    // leaves enough time to replace that connection if it has stopped answering too.
     let interval = keepalive / 2;
     loop {
         let check_at = Instant::now() + interval;

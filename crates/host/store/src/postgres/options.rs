@@ -14,8 +14,9 @@ pub const RESERVED_CONNECTIONS: u32 = 3;
 
 /// The server's time limit for one statement. A statement that takes this long is assumed to be stuck.
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(30);
-/// The longest time limit for one operation. An operation has only a few statements, so exceeding this
-/// limit means that the server is unreachable.
+/// The longest time limit for one operation. An operation has only a few statements, and a running server
+/// cancels a slow statement well before this limit. An operation that exceeds the limit therefore indicates
+/// that the server is unreachable.
 const MAX_OPERATION_TIMEOUT: Duration = Duration::from_secs(60);
 /// The operation timeout as a multiple of the lease duration, up to [`MAX_OPERATION_TIMEOUT`].
 const LEASES_PER_OPERATION: u32 = 4;

@@ -73,8 +73,9 @@ pub(super) struct Pool {
     /// The connection that is reserved for the worker registry, cluster snapshots, and acquiring and
     /// releasing leases.
     coordination: Partition,
-    /// The connection that is reserved for heartbeats. It is separate from `coordination`, because clients
-    /// can keep the `coordination` connection busy by causing reads of the cluster's state.
+    /// The connection that is reserved for heartbeats. Heartbeats do not share the `coordination`
+    /// connection, because clients can keep that connection busy by causing reads of the cluster's state.
+    /// Heartbeats would then be late, and leases could expire.
     heartbeat: Partition,
     sessions: Sessions,
     durability: Durability,
@@ -87,8 +88,8 @@ pub(super) struct Pool {
 }
 
 /// The connections for one class of traffic. Each partition keeps its own connections open. Reserving only
-/// a semaphore permit would not be enough, because the server may refuse the new connection that the permit
-/// allows.
+/// the right to open a connection would not be enough, because a server at its connection limit would
+/// refuse the new connection.
 struct Partition {
     /// The `pool` label in metrics.
     name: &'static str,
@@ -178,8 +179,8 @@ impl Pool {
         Pool {
             connector: options.connector.clone(),
             session: options.session(),
-            // Retry for less time than a lease renewal may take, so that a failed renewal reports the
-            // cause instead of a timeout.
+            // Stop retrying a failed connection before a lease renewal would time out. A renewal that
+            // cannot connect then reports the connection error instead of a timeout.
             retry_for: (options.lease / 5).clamp(PING_TIMEOUT, CHECKOUT_TIMEOUT),
             last_failure: Mutex::default(),
             general: partition("general", options.connections - RESERVED_CONNECTIONS),
@@ -314,7 +315,8 @@ impl Pool {
         let open = match self.take_idle(partition).await {
             Some(idle) => idle,
             None => {
-                // A new connection may reach a different server, so check that no commits were lost.
+                // After a failover, a new connection may reach a different server, which may lack recent
+                // commits. Check the rollback detector's counters before using the connection.
                 let mut new = self.connect().await?;
                 let check = check_counters(&mut new.connection, &self.detector);
                 new.session.run(check).await?;
@@ -461,8 +463,8 @@ impl PoolConnection<'_> {
         let now = Instant::now();
         let mut idle = self.partition.idle.lock();
         idle.retain(|entry| now - entry.idle_since < MAX_IDLE);
-        // A reserved connection has no maximum lifetime: if it were closed, a server at its connection
-        // limit could give the slot to another client.
+        // A reserved connection has no maximum lifetime. If it were closed, a server at its connection
+        // limit could give the freed slot to another client, and the pool could not reopen the connection.
         if self.is_reserved || now - self.open.created_at < MAX_LIFETIME {
             idle.push(IdleConnection {
                 open: self.open,
@@ -488,9 +490,9 @@ impl PooledTransaction<'_> {
         self.commit_after("").await.map(drop)
     }
 
-    /// Runs the SQL statement `last`, commits, and returns the statement's rows. Both steps take one round
-    /// trip together, so a stalled client cannot keep the rows that `last` updates locked. `last` is sent
-    /// as it is, so it must contain no untrusted input.
+    /// Runs the SQL statement `last`, commits, and returns the statement's rows. The statement and the
+    /// COMMIT are sent in one message. This process therefore cannot stall between them while it holds the
+    /// row locks that `last` takes. `last` is sent as it is, so it must contain no untrusted input.
     pub(super) async fn commit_after(mut self, last: &str) -> StoreResult<Vec<Row>> {
         let write = self.pool.durability.begin_write();
         let sql = format!("{last}; COMMIT");
@@ -528,8 +530,8 @@ pub(super) async fn check_counters(
     detector: &RollbackDetector,
 ) -> StoreResult<()> {
     let query = async {
-        // The query is not prepared, because a new connection runs it outside a transaction, where a
-        // pooler may switch sessions.
+        // The query is not prepared, because a new connection runs it outside a transaction. A pooler may
+        // then switch to another Postgres session, which would not have the prepared statement.
         let rows = sqlx::raw_sql(COUNTERS).fetch_all(connection).await?;
         rows.iter().map(FromRow::from_row).collect::<Result<_, _>>()
     };
@@ -545,7 +547,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn metrics_show_an_exhausted_pool() {
         let metrics = PoolMetrics::register(&instrumentation::Registry::new()).unwrap();
-        // The socket does not exist, so checkouts keep their slots while they retry.
+        // The socket does not exist, so a checkout keeps retrying to connect, and occupies a slot of the
+        // pool in the meantime.
         let options = PostgresOptions::new("host=/nonexistent user=a", 4, Duration::from_secs(60));
         let pool = Pool::new(&options.unwrap().with_metrics(Some(metrics.clone())));
         let size = pool.general.size;

@@ -8,7 +8,8 @@ use crate::error::StoreResult;
 
 /// Every identity column, as a pair of table and column. The indexed columns come last. Only indexed
 /// columns are cheap to check, so `advance` checks just those to decide whether any sequence is behind.
-/// They must be advanced last, so that an interrupted run is detected and repeated.
+/// Their sequences must be advanced last: if `advance` is interrupted, one of them is then still behind, so
+/// the next call notices and repeats the work.
 const COLUMNS: [(&str, &str); 4] = [
     ("passes", "pass"),
     ("changed_passes", "change"),

@@ -21,9 +21,9 @@ const ABANDONED: &str = "a connection to Postgres went silent, or its server is 
     primary; if this persists, check the network and any proxy";
 
 /// Selects the server's start time, the session's process id, and whether the connection goes through a
-/// pooler. sqlx sends `TimeZone` and `DateStyle` as startup parameters, but a pooler logs in to Postgres by
-/// itself. The query therefore detects a pooler if either setting did not come from the client's startup
-/// parameters.
+/// pooler. sqlx sends `TimeZone` and `DateStyle` as startup parameters. A pooler logs in to Postgres by
+/// itself, so those parameters do not reach Postgres as startup parameters. The query therefore detects a
+/// pooler if either setting did not come from the client's startup parameters.
 const DESCRIBE: &str = "SELECT (extract(epoch FROM pg_postmaster_start_time()) * 1e6)::bigint,
     pg_backend_pid(),
     EXISTS (SELECT FROM pg_settings WHERE name IN ('TimeZone', 'DateStyle') AND source <> 'client')";
@@ -117,8 +117,9 @@ impl Sessions {
 
     /// Looks for stuck requests. Uses `connection` to ask `server` about each request that has been in
     /// flight for at least `silence`. Abandons the request's session if the server no longer has that
-    /// session, or if the server has itself been waiting for the client for `silence`. For a statement that
-    /// is still transferring data, the server may wait twice as long.
+    /// session. Also abandons the session if the server has been waiting for this process for `silence`,
+    /// because each side is then waiting for the other. For a statement that is still transferring data,
+    /// that limit is twice `silence`.
     ///
     /// # Errors
     /// Fails if the server has become read-only. All sessions on that server are then abandoned.
@@ -138,7 +139,8 @@ impl Sessions {
             .into_iter()
             .filter(|session| is_waiting(session));
         let pids: Vec<_> = waiting.map(|session| session.pid.to_string()).collect();
-        // Not prepared, because a pooler may have moved this connection to another session.
+        // The query is not prepared, because a pooler may have moved this connection to another Postgres
+        // session, which would not have the prepared statement.
         let sql = format!(
             "SELECT current_setting('transaction_read_only')::bool, ARRAY(
                 SELECT waiting FROM unnest('{{{}}}'::int[]) AS waiting WHERE NOT EXISTS (

@@ -265,7 +265,8 @@ pub(crate) trait BackendTransaction: Send {
     async fn fenced_spaces(&mut self, spaces: &[ContentId]) -> StoreResult<LockedSpaces>;
     /// Locks the rows of spaces in id order, and returns those that were locked. SQLite locks none.
     async fn lock_spaces(&mut self, spaces: &[ContentId]) -> StoreResult<HashSet<ContentId>>;
-    /// Locks carry spaces, whether or not they are attached.
+    /// Locks `carry_spaces` until the transaction ends. A carry space is locked even if no account has
+    /// attached it.
     async fn lock_carry_spaces(&mut self, carry_spaces: &[ContentId]) -> StoreResult<()>;
 
     /// Commits the transaction. After an error, the transaction may still have been committed.

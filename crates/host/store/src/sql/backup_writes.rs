@@ -1,5 +1,5 @@
-//! The statements of a [backup batch](super::backup_batch). A batch needs the same number of statements
-//! for any number of spaces.
+//! The statements of a [backup batch](super::backup_batch). Each statement applies to a list of spaces, so
+//! the number of statements does not grow with the size of the batch.
 
 use std::collections::BTreeMap;
 
@@ -311,8 +311,9 @@ impl<'a> Writes<'a> {
                 return Err(corrupt("the space has no such store writer"));
             }
             BackupChange::Flushed(segment) => match found.get::<Option<&str>>(6)? {
-                // The segment is already recorded, so this request is a retry. The versions may have
-                // changed since, so they must not be dequeued again.
+                // The segment is already recorded, so this request is a retry. Do not remove the segment's
+                // versions from the flush queue again: one of them may have gained a body since the first
+                // request, and been queued for another flush.
                 Some(name) if name == segment.name => {}
                 Some(_) => {
                     return Err(corrupt(

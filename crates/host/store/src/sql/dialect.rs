@@ -63,10 +63,10 @@ static SQLITE_TEXTS: RwLock<BTreeMap<(usize, usize), &str>> = RwLock::new(BTreeM
 /// range scans: one for the span's first second, one for the seconds in between, and one for its last
 /// second.
 ///
-/// A single comparison of `(timestamp, id)` would be simpler, but Postgres would then scan to the end of a
-/// second, which can contain thousands of imported versions. The subquery must not sort, or Postgres scans
-/// the whole space for each span. The scans stay index-only unless the statement uses `is_shallow`, which
-/// needs the table's rows.
+/// A single comparison of `(timestamp, id)` would be simpler, but Postgres would then scan all items that
+/// have the span's last timestamp, even those beyond the span. After an import, thousands of versions can
+/// share one timestamp. The subquery must not sort, or Postgres scans the whole space for each span. The
+/// scans stay index-only unless the statement uses `is_shallow`, which needs the table's rows.
 macro_rules! postgres_span_items {
     () => {
 "CROSS JOIN LATERAL (
@@ -90,7 +90,8 @@ macro_rules! postgres_span_items {
 }
 pub(crate) use postgres_span_items;
 
-/// A statement. It never contains input, which is always bound as parameters.
+/// The text of an SQL statement. The text never contains input values, because those are always bound as
+/// parameters.
 #[derive(Clone, Debug)]
 pub(crate) enum Sql {
     /// Postgres syntax that [`SQLITE_REWRITES`] can translate.

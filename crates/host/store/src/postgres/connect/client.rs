@@ -38,8 +38,8 @@ impl Client for PgListener {
             .after_release(|_, _| Box::pin(async { Ok(false) }))
             .connect_lazy_with(options.clone());
         let mut listener = PgListener::connect_with(&pool).await?;
-        // Keep sqlx from reconnecting, because `options` are valid for only one login. `Connector` opens
-        // each new connection.
+        // Keep sqlx from reconnecting by itself, because it would reuse `options`, which are valid for only
+        // one login. Instead, `Connector` opens each new connection with fresh options.
         listener.eager_reconnect(false);
         Ok(listener)
     }

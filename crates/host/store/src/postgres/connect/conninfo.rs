@@ -1,7 +1,7 @@
 //! libpq's connection strings (URLs and `keyword=value` pairs) and its `PG*` variables.
 //!
-//! A libpq URL is not a WHATWG URL: it can list several hosts, and `+` and `#` are literal.
-//! Errors name a parameter and never quote a value.
+//! A libpq URL is not a WHATWG URL: it can list several hosts, and `+` and `#` are literal. An error names
+//! the parameter at fault, but never quotes its value, which may be a secret.
 
 use std::collections::BTreeMap;
 
@@ -94,7 +94,8 @@ impl ConnInfo {
                 return Err(invalid(name, problem));
             }
         }
-        // libpq would ignore PGOPTIONS when `options` is set, but sqlx always sends the variable's value.
+        // Refuse the combination of `options` and PGOPTIONS, because libpq's behavior cannot be reproduced:
+        // libpq would ignore PGOPTIONS, but sqlx always sends that variable's value.
         if values.contains_key("options") && variable("PGOPTIONS")?.is_some() {
             return Err(invalid("options", "conflicts with PGOPTIONS; set only one"));
         }

@@ -16,8 +16,9 @@ use super::{combine, relay, tls};
 use crate::postgres::OpenError;
 use crate::postgres::error::connect_failed;
 
-/// The number of statements that each connection keeps prepared. The store has about 150 statements, plus
-/// the combinations of writes in recent commits.
+/// The number of statements that each connection keeps prepared. The cache must hold the store's roughly
+/// 150 fixed statements. It also needs room for the statements that recent commits have built by combining
+/// several writes into one.
 const PREPARED_STATEMENTS: usize = 256;
 const NO_TLS: &str =
     "`sslmode` requires TLS, but the server does not offer it; enable `ssl` on the server";

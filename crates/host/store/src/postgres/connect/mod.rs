@@ -60,8 +60,8 @@ impl Source {
 /// Requirements for a new connection.
 #[derive(Clone)]
 pub(super) struct Session {
-    /// The session's settings. They are applied after the login, because poolers reject or drop startup
-    /// parameters.
+    /// The session's settings. They are applied with `SET` after the login. They are not sent as startup
+    /// parameters, because connection poolers reject or drop those.
     pub(super) settings: Vec<(&'static str, String)>,
     /// Whether to skip standbys and read-only servers.
     pub(super) writable: bool,
@@ -107,9 +107,10 @@ impl Connector {
         self.connect_with(&self.plan(session).await?).await
     }
 
-    /// Like [`Connector::connect`], but tries all hosts, because a former primary may still accept writes
-    /// after a failover. This connection and later ones go to the host with the highest Postgres timeline,
-    /// which is the most recently promoted one.
+    /// Like [`Connector::connect`], but tries all hosts instead of stopping at the first writable one. That
+    /// host could be a former primary, which may still accept writes after a failover. This connection and
+    /// later ones go to the host with the highest Postgres timeline, which is the most recently promoted
+    /// one.
     pub(super) async fn connect_to_latest(
         &self,
         session: Session,

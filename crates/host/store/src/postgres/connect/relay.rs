@@ -49,8 +49,8 @@ pub(super) async fn connect<C: Client>(
     }
 }
 
-/// Accepts one connection from this process. Other processes are rejected, because they could use
-/// the authenticated TLS session.
+/// Accepts one connection from this process. Connections from other processes are rejected, because the
+/// accepted connection is forwarded to Postgres over a TLS session that this process has authenticated.
 async fn accept(listener: UnixListener) -> io::Result<UnixStream> {
     loop {
         let (stream, _) = listener.accept().await?;

@@ -202,8 +202,9 @@ impl ServerCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        // Without trusted roots, the server's certificate is not verified, so its signature proves nothing.
-        // Skip the signature check, which would reject an X.509 v1 certificate.
+        // Without trusted roots, the server's certificate is not verified, so a handshake signature by that
+        // certificate's key proves nothing. Skip the signature check, because it would needlessly reject a
+        // server that has an X.509 v1 certificate.
         if self.trusted.is_none() {
             return Ok(HandshakeSignatureValid::assertion());
         }

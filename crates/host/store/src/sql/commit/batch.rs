@@ -37,8 +37,8 @@ pub(super) fn conflict(reason: &str) -> BatchError {
     BatchError::Conflict(reason.to_owned())
 }
 
-/// Whether a batch has data that did not come from the bucket: a new version, or a body for a stub. Such a
-/// batch needs a flush even while its space is being restored.
+/// Whether a batch has data that did not come from the bucket: a new version, or a body for a stub. The
+/// bucket lacks that data, so the batch needs a flush even while its space is being restored.
 pub(super) fn needs_flush(batch: &Batch) -> bool {
     batch.inserts.len() > batch.in_bucket.len() || !batch.add_bodies.is_empty()
 }

@@ -40,8 +40,8 @@ const AFFECTED_FILES: &str = "WITH touched AS MATERIALIZED (
 
 impl FileLookup {
     /// Adds the file references that a batch creates. Also adds the versions whose bodies the batch drops,
-    /// because they lose their file references. Those versions are skipped if the space has no file
-    /// references.
+    /// because they lose their file references. If the space has no file references, those versions have
+    /// none to lose and are skipped.
     pub(super) fn add(&mut self, locked: &LockedSpace, batch: &Batch, stored: &StoredState) {
         let space = locked.space;
         let added = stored.new_file_references(space, batch);

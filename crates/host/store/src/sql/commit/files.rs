@@ -93,7 +93,8 @@ pub(crate) struct TouchedFile {
 pub(crate) struct ChangedFiles {
     /// Rows to write, with their new reference counts and stages.
     pub(crate) written: Vec<(FileRef, i64, Stage)>,
-    /// Rows to delete: unreferenced files without objects in the bucket.
+    /// The files whose rows are deleted, because no version references them and the bucket has none of
+    /// their objects.
     pub(crate) deleted: Vec<FileRef>,
     /// The change in the space's number of file references.
     pub(crate) refs: i64,
@@ -139,8 +140,9 @@ impl TouchedFile {
             Stage::Deleting => Some(Stage::Deleting),
             _ if ref_count == 0 => row.is_upload_started.then_some(Stage::Dropped),
             // A dropped file is referenced again. Its deletion has not started, so a complete file is still
-            // intact in the bucket. The exception is a complete file that also has uploaded parts: it was
-            // lost and was being replaced, so it must be fetched again.
+            // intact in the bucket. The exception is a file that is marked complete but also has parts of
+            // an unfinished upload. Those parts show that the file was lost and was being replaced, so it
+            // must be fetched again.
             Stage::Dropped if row.is_complete && row.part_bytes == 0 => Some(Stage::Stored),
             Stage::Dropped => Some(Stage::ToFetch),
             stage => Some(stage),

@@ -61,8 +61,9 @@ pub(super) struct VersionState {
     pub(super) deleted: bool,
     /// The length of the body, if there is one.
     pub(super) body: Option<u64>,
-    /// The version's collection and item. `None` if the version is always in the shallow set, so that a
-    /// change of its body affects no sum.
+    /// The version's collection and item, which identify the sums to update when the version gains or loses
+    /// its body. `None` if the version is in the shallow set with or without its body, because no sum then
+    /// needs an update.
     pub(super) location: Option<(String, Item)>,
     pub(super) is_withheld: bool,
 }

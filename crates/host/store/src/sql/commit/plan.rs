@@ -53,7 +53,8 @@ pub(super) struct Writes<'a> {
     /// The records of carry spaces that may be changed passes, by space number and record key. A record is
     /// listed if the batch sets its current version or adds a body to one of its versions.
     pub(super) changed_passes: Vec<(i64, &'a str)>,
-    /// Carry spaces with an access change, which can validate or invalidate any pass.
+    /// The carry spaces whose batch has an access change. All of their passes must be processed again,
+    /// because an access change can make any pass valid or invalid.
     pub(super) changed_carry_spaces: Vec<ContentId>,
     pub(super) spaces: Vec<SpaceWrite>,
 }
@@ -92,8 +93,9 @@ pub(super) struct SpaceWrite {
     pub(super) space: LockedSpace,
     pub(super) changes: CounterChanges,
     pub(super) needs_flush: bool,
-    /// Whether the batch inserts versions that a restore read from the bucket. Such versions need a flush
-    /// only if the restore is no longer in progress.
+    /// Whether the batch inserts versions that a restore read from the bucket. These versions are not
+    /// flushed while the restore is in progress. If the restore has ended, they make the space due for a
+    /// flush.
     pub(super) in_bucket: bool,
     /// Whether the batch drops a body.
     pub(super) drops: bool,
@@ -205,8 +207,8 @@ fn bodies_to_drop(
 }
 
 /// Returns the rows to write to `records`, which point to each record's current and first version. Fails
-/// unless those versions belong to the record, and are either stored or in this batch. If the batch lists a
-/// record twice, the later entry wins.
+/// unless each of those versions has its record's key, and is either stored or in this batch. If the batch
+/// lists a record twice, the later entry wins.
 fn new_heads<'a>(
     space: i64,
     batch: &'a Batch,

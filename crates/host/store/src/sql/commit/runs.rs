@@ -100,8 +100,9 @@ pub(super) struct RunWrites {
 struct PendingCollection {
     items: ItemSums,
     /// The runs that contain the changed items, keyed by each run's first item. Each value has the run's
-    /// sums and its span, the range of items that the run covers. The span is needed only to split the run,
-    /// so it may be `None` for a run that cannot exceed [`MAX_RUN_ITEMS`].
+    /// sums and its span, the range of items that the run covers. The span is needed only to split a run
+    /// that has grown beyond [`MAX_RUN_ITEMS`], so it may be `None` for a run that cannot grow that long in
+    /// this commit.
     runs: BTreeMap<Item, (Sums, Option<Span>)>,
 }
 

@@ -41,9 +41,9 @@ const REPLACED_SEGMENTS: &str = "SELECT g.writer, g.counter, g.name
     WHERE s.id = $1 ORDER BY g.writer, g.counter, g.name";
 
 /// Selects whether compaction must list the segments of the space `$1` in the bucket. `$2` is the current
-/// lease's term. The result is true if `needs_listing` is set. After a takeover, that column is set only
-/// once the new term creates its store writer. The result is therefore also true until the term has, or may
-/// inherit, a store writer whose writer marker is in the bucket.
+/// lease's term. The result is true if `needs_listing` is set. A takeover also makes a listing necessary,
+/// but that column is not set until the new term creates its store writer. To cover this gap, the result is
+/// also true until the term has, or may inherit, a store writer whose writer marker is in the bucket.
 const NEEDS_LISTING: &str = concat!(
     "SELECT needs_listing OR NOT coalesce(CASE WHEN w.term = requested.term THEN w.announced ELSE ",
     may_inherit_writer!(),

@@ -48,7 +48,8 @@ const PENDING_METADATA_OF_SPACE: &str =
 /// Marks the metadata backup of the space `$1` as out of date, if the space's revision is above `$2`. A
 /// worker runs this statement when it has written the backup at revision `$2` and then finds its lease
 /// lost. That write may have overwritten a newer backup, so the shard's current owner must write the backup
-/// again. SQLite has only one worker, so its statement is empty.
+/// again. With SQLite there is only one worker, so no other worker can have written a newer backup, and the
+/// statement is empty.
 const INVALIDATE_METADATA: Sql = Sql::PerDatabase {
     postgres: "WITH outdated AS (
             UPDATE spaces SET revision = revision + 1 WHERE id = $1 AND revision > $2
@@ -58,8 +59,8 @@ const INVALIDATE_METADATA: Sql = Sql::PerDatabase {
     sqlite: "",
 };
 
-/// Selects the spaces of the shard `$1` that have unflushed versions. Retained spaces are included,
-/// because their data must survive a restore too.
+/// Selects the spaces of the shard `$1` that have unflushed versions. Retained spaces are included, because
+/// a restore can recover their versions only if those were flushed to the bucket.
 pub(crate) const TO_FLUSH: &str = "SELECT id FROM spaces
     WHERE shard = $1 AND deleting_since IS NULL AND unflushed_since IS NOT NULL
     ORDER BY unflushed_since, space LIMIT $2";

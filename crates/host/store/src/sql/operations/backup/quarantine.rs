@@ -85,8 +85,8 @@ const CLEAR_REFERENCES: &str = "UPDATE spaces
         last_payer = NULL
     WHERE space = $1";
 
-/// Moves the store writers from the quarantined copy `$1` to the new space `$2`. The store writers
-/// identify the host's own objects in the bucket, even if the writer markers are lost.
+/// Moves the store writers from the quarantined copy `$1` to the new space `$2`. The new space needs these
+/// rows to recognize the host's own objects in the bucket if the writer markers are lost.
 const KEEP_WRITERS: &str =
     "UPDATE store_writers SET space = (SELECT space FROM spaces WHERE id = $2)
     WHERE space = $1";
@@ -185,9 +185,10 @@ impl Store {
     }
 
     /// Replaces the rows of a space that was erased and then hosted again, if the database still has the
-    /// rows from before the erasure. Such rows have a lower revision than the space's tombstone. They are
-    /// quarantined, so that deleting them later deletes nothing in the bucket, and the space is scheduled
-    /// for restore. Returns true if the rows were from before the erasure, and false if nothing changed.
+    /// rows from before the erasure. Such rows have a lower revision than the space's tombstone. This
+    /// method quarantines those rows and schedules the space for restore. Deleting a quarantined copy
+    /// deletes nothing in the bucket, so the space's newer objects there are safe. Returns true if the rows
+    /// were from before the erasure, and false if nothing changed.
     pub fn restore_after_erasure<'a>(
         &'a self,
         lease: &'a Lease,
@@ -232,8 +233,8 @@ impl Store {
     }
 
     /// Returns the next versions, in commit order, that a quarantined copy has and the rebuilt space lacks,
-    /// and advances `cursor`. Damaged versions are left out, so the list may be empty before the end.
-    /// Returns `None` once all quarantined copies have been read.
+    /// and advances `cursor`. Damaged versions are left out, so an empty list does not mean that all
+    /// versions have been read. Returns `None` once all quarantined copies have been read.
     pub fn next_quarantined<'a>(
         &'a self,
         space: &'a ContentId,
