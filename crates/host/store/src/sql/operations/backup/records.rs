@@ -15,9 +15,10 @@ use crate::sql::transaction::Transaction;
 
 const SCRUB_PROPERTY: &str = "record_scrub";
 
-/// Queues the backup of a host record. `backup_revision` is the revision that the bucket has. If a backup
-/// is already pending, its `backup_revision` is kept, because the bucket still has that revision. A NULL in
-/// `$3` clears the column instead.
+/// Queues the backup of the revision `$2` of the host record `$1`, or the deletion of its backup if `$4` is
+/// true. The column `backup_revision` is the revision that the bucket has, and a new row takes it from
+/// `$3`. An existing row keeps its `backup_revision`, because its backup is still pending and so the bucket
+/// has not changed. If `$3` is NULL, the column is cleared in either case.
 const QUEUE: &str = "INSERT INTO pending_backups (key, revision, backup_revision, is_deletion)
     VALUES ($1, $2, $3, $4)
     ON CONFLICT (key) DO UPDATE SET revision = excluded.revision, is_deletion = excluded.is_deletion,

@@ -22,16 +22,17 @@ const ADVANCE: &str =
 
 /// Starts a rollback recovery: increments the epoch (the count of recoveries) if it is still `$1`, and
 /// raises the checkpoint to at least `$2`. The statement is an upsert so that it fails without the primary
-/// key, which `pg_restore` creates only after loading the data. A recovery therefore cannot begin on a
-/// half-loaded dump.
+/// key, which `pg_restore` creates only after loading the data. While a dump is only half loaded, the key
+/// is missing, so the statement fails and no recovery begins.
 const BEGIN_RECOVERY: &str = "INSERT INTO watermark AS w (one, checkpoint, epoch, recovering)
     VALUES (true, $2, $1 + 1, true)
     ON CONFLICT (one) DO UPDATE SET epoch = excluded.epoch, recovering = true,
         checkpoint = CASE WHEN w.checkpoint > $2 THEN w.checkpoint ELSE $2 END
     WHERE w.epoch = $1";
 
-/// Revokes all leases. The next holder gets a new term, and with it new store writers whose counters were
-/// never used. The condition `shard >= 0` makes Postgres lock the rows in shard order, as heartbeats do.
+/// Revokes all leases. Each shard's next owner gets a new term, and with it new store writers, so it cannot
+/// reuse the name of a segment that was written before the rollback. The condition `shard >= 0` makes
+/// Postgres lock the rows in shard order, as heartbeats do.
 const REVOKE_LEASES: &str =
     "UPDATE leases SET holder = NULL, writer_term = term + 1 WHERE shard >= 0";
 

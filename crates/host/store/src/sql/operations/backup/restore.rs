@@ -64,8 +64,8 @@ pub(crate) const RECORD_DROPPED_BODIES: &str = "WITH selected AS MATERIALIZED (
     ON CONFLICT (space, version) DO NOTHING";
 
 /// Marks a space as restored, and queues a compaction to clean up the segments of earlier lease terms. If
-/// the space has files, the time of its last scrub is also set to at least a week ago. That makes a scrub
-/// due, which is needed because the restore did not verify the files' contents.
+/// the space has files, the time of its last scrub is also set to at least a week ago. A last scrub that
+/// old makes the next one due. The scrub is needed because the restore did not verify the files' contents.
 const MARK_RESTORED: &str = "UPDATE spaces SET restore_priority = NULL, needs_listing = true,
         skipped_scrubs = NULL, needs_compaction_since = clock_timestamp(),
         restored_at = extract(epoch FROM now())::bigint, restored_versions = versions,
@@ -170,9 +170,9 @@ impl Store {
         })
     }
 
-    /// Records that a restore is complete. Restored versions that are in no recorded segment now
-    /// need a flush. `unrestorable` has the names of the segments that were read, but whose versions
-    /// could not all be stored.
+    /// Records that a space's restore is complete. Flushing then resumes for the restored versions that are
+    /// in none of the segments that the database has recorded. `unrestorable` has the names of the segments
+    /// that were read, but whose versions could not all be stored.
     pub fn mark_restored<'a>(
         &'a self,
         lease: &'a Lease,

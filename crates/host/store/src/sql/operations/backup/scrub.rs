@@ -299,7 +299,8 @@ impl Store {
     }
 
     /// Replaces a space's damaged constitution with the one in `space`, which the caller must have verified
-    /// against the space id. Also replaces the read key, if the space's row is still at `revision`.
+    /// against the space id. Also replaces the stored read key with the one in `space`, but only if the
+    /// space's row is still at `revision`.
     pub fn restore_metadata<'a>(
         &'a self,
         lease: &'a Lease,
@@ -340,8 +341,8 @@ impl Store {
 impl FromRow for KeptSpace {
     fn from_row(row: Row) -> StoreResult<KeptSpace> {
         let split = |names: &str| names.split_whitespace().map(str::to_owned).collect();
-        // A negative counter is damage. Decode it anyway, so that the scrub gets far enough to find the
-        // damage.
+        // A negative counter means that the row is damaged. Decode its absolute value instead of failing,
+        // because a failure here would stop the scrub before it could find the damage.
         let counter = |index| row.get::<i64>(index).map(i64::unsigned_abs);
         Ok(KeptSpace {
             constitution: row.get::<Option<_>>(0)?.unwrap_or_default(),

@@ -77,8 +77,8 @@ const RESULTS: &str = select_requested!(
 
 /// The schedule of scrubs. Times are in seconds since 1970, by the database's clock.
 impl Store {
-    /// Returns at most `limit` kept spaces with the start of their last scrub, oldest first. A new space
-    /// counts as scrubbed when it was added.
+    /// Returns at most `limit` kept spaces of a shard, each with the time at which its last scrub began
+    /// (seconds since 1970), oldest first. A new space counts as scrubbed when it was added.
     pub fn spaces_to_scrub(
         &self,
         shard: Shard,
@@ -146,7 +146,8 @@ impl Store {
         })
     }
 
-    /// Records where the scrub that began at `started_at` resumes.
+    /// Stores `cursor`, the position from which a space's scrub resumes. `started_at` (seconds since 1970)
+    /// identifies the scrub. Does nothing if that scrub has finished or was replaced.
     pub fn save_scrub_cursor<'a>(
         &'a self,
         lease: &'a Lease,
@@ -262,7 +263,8 @@ impl Store {
     }
 }
 
-/// Returns a 32-bit hash. A sum of many such hashes neither overflows nor loses precision in JSON.
+/// Hashes `value` to 32 bits. The hash is that short so that the caller can add up many hashes without
+/// overflowing a `u64` or losing precision in a JSON number.
 fn hash(value: impl Hash) -> u64 {
     let mut hasher = DefaultHasher::new();
     value.hash(&mut hasher);

@@ -94,9 +94,9 @@ impl Store {
         })
     }
 
-    /// Lowers to `now` (seconds since 1970) the stored times of past events that lie in the future. Such
-    /// times were written while the system clock was ahead. Deletion dates are not changed, because
-    /// subscribers may already have been told those dates.
+    /// Corrects the stored times of past events, such as a space's last scrub, that were written while the
+    /// system clock was ahead. Each such time that is later than `now` (seconds since 1970) is set to
+    /// `now`. Deletion dates are not changed, because subscribers may already have been told those dates.
     pub fn clamp_timestamps(&self, now: i64) -> StoreFuture<'_, ()> {
         let op = Operation::new("clamp_timestamps", "maintenance");
         self.run(op, async move {

@@ -165,9 +165,10 @@ impl Store {
         })
     }
 
-    /// Deletes the outbox rows `ids` after the caller has applied them. The deletion needs no fence. The
-    /// caller owned the shard when it read the rows, so any later owner opens the spaces with the changes
-    /// already in place.
+    /// Deletes the outbox rows `ids` after the caller has applied them. The deletion needs no fence,
+    /// because it is harmless even if the caller has lost the shard. The caller owned the shard when it
+    /// read the rows, so their changes were committed before any takeover. A later owner reads those
+    /// changes from the database when it opens the spaces, and does not need the rows.
     pub fn complete_changes<'a>(&'a self, ids: &'a [i64]) -> StoreFuture<'a, ()> {
         let op = Operation::new("complete_changes", "control");
         self.run(op, async move {
@@ -177,7 +178,7 @@ impl Store {
     }
 
     /// Whether any space in `scope` has outbox rows that are yet to be applied. Shards without an owner are
-    /// ignored, because no peer is connected to their spaces.
+    /// ignored: none of their spaces is open, so no peer can be served under the old state.
     pub fn has_pending(&self, scope: Scope) -> StoreFuture<'_, bool> {
         let op = Operation::new("has_pending", "control");
         self.run(op, async move {
@@ -284,7 +285,8 @@ impl FromRow for SpaceChange {
         let kind = match row.get::<i64>(6)? {
             0 => ChangeKind::Hosting,
             1 => ChangeKind::ReadKey,
-            // A reset is also the safe response to an unknown kind, which a newer release may have added.
+            // This arm covers the number for `Reset`, and any unknown number that a newer release may have
+            // written. Resetting the space is safe whatever the change was.
             _ => ChangeKind::Reset,
         };
         Ok(SpaceChange {

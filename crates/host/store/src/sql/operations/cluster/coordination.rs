@@ -268,8 +268,8 @@ impl Store {
         self.run(op, self.backend.notify(topic))
     }
 
-    /// Subscribes to `topic`. Call this method before reading the state to watch, so that no change is
-    /// missed. Needs a Tokio runtime.
+    /// Subscribes to the notifications of `topic`. Subscribe first and read the watched state afterwards,
+    /// so that a change between the two steps is not missed. Needs a Tokio runtime.
     pub fn listen(&self, topic: Topic, poll_interval: Duration) -> Listener {
         self.backend.listen(topic, poll_interval)
     }
@@ -303,7 +303,8 @@ fn decode_snapshot(shards: u32, rows: &[Row]) -> StoreResult<ClusterSnapshot> {
             continue;
         }
         if row.get::<i64>(3)? < 0 {
-            // A report that cannot be read must not stop routing and balancing.
+            // Replace an unreadable health report with the default. An error would fail the whole read of
+            // the cluster's state, which routing and shard balancing depend on.
             let report = serde_json::from_str(row.get(4)?).unwrap_or_default();
             snapshot.processes.push((holder, report));
             continue;

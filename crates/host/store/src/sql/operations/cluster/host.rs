@@ -28,8 +28,8 @@ const INIT_PROPERTY: &str = "INSERT INTO host_properties (name, value) VALUES ($
     RETURNING value";
 
 /// Records that changed passes are waiting to be processed at the time `$1`, and returns when that backlog
-/// began. The stored start becomes the earlier of its old value and `$1`. This also corrects a start that
-/// was recorded while the clock was ahead.
+/// began. The stored start becomes the earlier of its old value and `$1`. So if the old value lies in the
+/// future, because the clock was ahead when it was stored, `$1` replaces it.
 const RECORD_BACKLOG: &str = "INSERT INTO host_properties (name, value)
     VALUES ('pass_backlog_since', CAST($1 AS text))
     ON CONFLICT (name) DO UPDATE SET value = CASE
@@ -43,8 +43,8 @@ const CLEAR_BACKLOG: &str = "DELETE FROM host_properties WHERE name = 'pass_back
 /// statement timeout.
 const TOTALS_PAGE: usize = 100_000;
 
-/// A space counts as stalled once a version has waited this long for a dependency. A shorter wait is
-/// normal during an upload.
+/// A space counts as stalled once one of its versions has waited this many seconds for a dependency. A
+/// shorter wait is normal during an upload.
 const STALL_SECONDS: u64 = 60;
 
 /// Sums up one page of spaces: the first `$2` whose row numbers are above `$1`. Selects the page's last row
@@ -100,7 +100,7 @@ const SERVER_IDENTITY: Sql = Sql::PerDatabase {
 /// Tables of a space's contents are not listed, because they are rebuilt from the bucket.
 const DEPENDENT_ROWS: [(&str, &str, &str); 7] = [
     ("spaces", "spaces", "collections"),
-    // SQLite has no such table: it keeps the constitution in `spaces`.
+    // SQLite has no table `constitutions`: it keeps the constitution in `spaces`.
     (
         "constitutions",
         "spaces /*postgres*/ JOIN constitutions USING (space) /*end*/",
@@ -240,8 +240,9 @@ impl Store {
     }
 
     /// Waits until all rows that were read so far are as durable as the database is configured to make
-    /// them. Call this method before acknowledging data that another process may have written: an
-    /// interrupted commit is visible before it has reached the synchronous standby.
+    /// them. Call this method before acknowledging data that another process may have written. If that
+    /// process was interrupted during its commit, the data can be visible before it has reached the
+    /// synchronous standby, and a failover could still lose it.
     pub fn confirm_durable(&self) -> StoreFuture<'_, ()> {
         let op = Operation::new("confirm_durable", "probe");
         self.run(op, self.backend.confirm_durable())
@@ -321,7 +322,8 @@ impl Store {
                 totals.file_bytes += row.get::<u64>(3)?;
             }
             let active_from = if policy.is_free { 0 } else { now };
-            // A subscription that was never paid has no grace period.
+            // A subscription that was never paid has a `paid_until` of 0, and gets no grace period.
+            // `max(1)` keeps that 0 below the earliest `paid_until` that is still in grace.
             let grace_from = now.saturating_sub(policy.grace_seconds).max(1);
             let mut next = Some(String::new());
             while let Some(after) = next {

@@ -21,12 +21,14 @@ use crate::sql::param::Params;
 use crate::sql::row::Row;
 use crate::sql::transaction::Transaction;
 
-/// The key of a self-funded space's row in `passes`. No pass record has this key.
+/// The key of the row in `passes` through which a self-funded space's own subscription hosts the space. No
+/// real pass has this record key, so the two cannot be confused.
 const SELF_FUNDED_PASS: &str = "own";
 
 /// Inserts a carry space unless it is already attached. If its account is suspended, the carry space starts
-/// paused, so that it hosts nothing. The exception is during a restore, which can read passes only from
-/// hosted carry spaces (see [`PauseChange::prepare`]).
+/// paused, so that it hosts nothing. During a restore, however, the carry space starts unpaused, because
+/// the restore must read its passes and can read them only from a hosted carry space (see
+/// [`PauseChange::prepare`]).
 const INSERT_CARRY_SPACE: &str = "INSERT INTO carry_spaces
         (carry_space, account, is_paused, read_key, constitution)
     VALUES ($1, $2, EXISTS (SELECT 1 FROM decisions WHERE kind = 0 AND name = $2)
@@ -90,8 +92,8 @@ pub(crate) const PAUSE_INPUTS: &str = "SELECT c.is_paused,
 /// [`InitialContents::FromBucket`], a space that has no row yet is scheduled for restore.
 ///
 /// # Errors
-/// [`StoreError::NotHosted`] if `space` is missing or wrong and the carry space is not attached
-/// yet.
+/// [`StoreError::NotHosted`] if the carry space is not attached yet, and `space` is `None` or is not the
+/// subscription's carry space.
 pub(super) async fn attach(
     tx: &mut Transaction<'_>,
     subscription: &Subscription,

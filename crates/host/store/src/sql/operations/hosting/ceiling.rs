@@ -19,8 +19,9 @@ use crate::sql::backend::TransactionKind;
 use crate::sql::param::Params;
 use crate::sql::row::{FromRow, Row};
 
-/// How long a reservation of storage under a payer's ceiling lasts. Reservations are never released
-/// explicitly. They just expire, so this time is longer than the commit or upload that needs one.
+/// How long a reservation of storage under a payer's ceiling lasts. A reservation is never released
+/// explicitly, and only expires. It must not expire while it is still needed, so this time is longer than
+/// the commit or upload for which the storage is reserved.
 const RESERVATION_SECONDS: u64 = 120;
 
 /// How long a referenced file counts toward its payer's ceiling while no device has uploaded it.
@@ -128,8 +129,8 @@ impl Store {
             } = request;
             let now = self.now().await?;
             // If a paid plan has ended, the size that the payer stored at that time is added to the limit.
-            // The query itself reads that size, so the full limit is not known yet, and the query runs
-            // without one.
+            // That size is a result of the query below, so the full limit is not known yet. In that case,
+            // pass the query an unlimited value.
             let limit = paid_plan_ended_at.map_or(request.limit, |_| u64::MAX);
             let referrer = payer.referrer_id();
             let wanted_after = now.saturating_sub(PENDING_SECONDS);
@@ -268,9 +269,10 @@ struct PayerStorage {
 }
 
 impl PayerStorage {
-    /// Returns the payer's stored size when its paid plan ended, or 0 if no paid plan has ended. If that
-    /// size is not recorded yet, it equals the present total, because nothing grows under a ceiling
-    /// without a reservation.
+    /// Returns the payer's stored size when its paid plan ended, or 0 if no paid plan has ended. The first
+    /// reservation of storage after the plan's end records that size, and the payer's data cannot grow
+    /// without a reservation. So if no size is recorded yet, the data has not grown, and the present total
+    /// is used.
     fn paid_bytes(&self, paid_plan_ended_at: Option<u64>) -> u64 {
         paid_plan_ended_at.map_or(0, |_| self.paid.unwrap_or(self.total))
     }

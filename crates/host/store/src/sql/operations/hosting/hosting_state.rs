@@ -183,8 +183,8 @@ impl References {
             as_carry_space
         };
         let is_hosted = ingest_mode.is_some() && !self.is_suspended && !self.is_being_deleted;
-        // A subscription's references retain the space even while its carry space is paused and hosts
-        // nothing. They last until the sweep ends them.
+        // A subscription's references retain the space even while the subscription's carry space is paused
+        // and hosts nothing. Those references last until the sweep ends them.
         let is_retained = by_subscription || is_unclaimed || self.by_operator || self.is_suspended;
         let may_delete = !is_retained && !self.is_being_deleted;
         let may_prune = is_hosted && ingest_mode == Some(SYSTEM_ONLY) && !self.has_pass;

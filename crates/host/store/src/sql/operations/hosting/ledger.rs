@@ -44,8 +44,9 @@ impl Store {
     /// the subscription is charged, and an entry for each of `postings` whose key the ledger lacks. Returns
     /// the new entries. `now` is in seconds since 1970.
     ///
-    /// A new posting also creates the subscription or raises its revision, so that a concurrent
-    /// sweep cannot delete it.
+    /// A new posting also creates the subscription or raises its revision. The sweep deletes a subscription
+    /// only at the revision that it has read, so a concurrent sweep cannot delete a subscription that has
+    /// just received a posting.
     pub fn append_to_ledger<'a>(
         &'a self,
         id: &'a SubscriptionId,

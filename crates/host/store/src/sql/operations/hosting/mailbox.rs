@@ -21,8 +21,9 @@ const EXPIRY_BATCH: usize = 256;
 const USAGE: &str = "SELECT bytes, last_seq FROM mailbox WHERE id = 1";
 const LOCK: &str = "SELECT bytes FROM mailbox WHERE id = 1 FOR UPDATE";
 
-/// Allocates a blob's sequence number, and adds its size `$1` to the mailbox's size. The number is at
-/// least 1,000 times the current time `$2`, so that numbers still increase after a database is restored.
+/// Allocates a blob's sequence number, and adds its size `$1` to the mailbox's size. The number is at least
+/// 1,000 times the current time `$2`, in seconds since 1970. A restore can set the stored counter back, but
+/// not the time, so new numbers still exceed those given out before the restore.
 const ALLOCATE: &str = "UPDATE mailbox
     SET last_seq = greatest(last_seq + 1, $2 * 1000), bytes = bytes + $1
     WHERE id = 1 RETURNING last_seq";

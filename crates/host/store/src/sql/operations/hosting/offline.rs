@@ -16,8 +16,8 @@ use crate::sql::row::Row;
 /// online again.
 const PREPAID_SECONDS: u64 = 5 * 60;
 
-/// The most outages of the host that are recorded. An outage lasts over an hour and a space is retained
-/// for about a month, so this number covers a whole retention period.
+/// The most outages of the host that are recorded. Only outages of over an hour are recorded, so this many
+/// of them span more than 41 days. That covers the month or so for which an offline space is retained.
 const MAX_OUTAGES: usize = 1_000;
 
 /// Selects the spaces that went offline at or before the time `$2`, among the space `$1` and the spaces of
@@ -26,8 +26,9 @@ const MAX_OUTAGES: usize = 1_000;
 ///
 /// The last column says whether the space is new to the account. A space is new if no pass of the account
 /// has hosted it, and no subscription of this carry space was its last payer. A pass counts as having
-/// hosted its space if it hosts or retains the space now, or if a limit withheld it. Passes are the
-/// evidence because only the account can write one, whereas any subscription can name the account.
+/// hosted its space if it hosts or retains the space now, or if a limit withheld it. The check trusts
+/// passes because only the account itself can write one. It does not trust a subscription that merely names
+/// the account, because anyone can create such a subscription.
 pub(crate) const OFFLINE: &str = "SELECT s.id, s.bytes + s.file_bytes - s.outsider_bytes,
         s.offline_since, coalesce(s.retain_until, 0),
         coalesce((SELECT max(u.excused_until) FROM subscriptions u WHERE u.carry_space IN (

@@ -69,8 +69,9 @@ const HAS_UNRECORDED: &str = "SELECT EXISTS (
             AND p.key = /*postgres*/ encode(v.key, 'escape') /*sqlite CAST(v.key AS TEXT)*/) IS NULL
 )";
 
-/// Selects the first `$2` queued passes of the shard `$1`. Skips carry spaces that are not hosted,
-/// because they cannot be opened.
+/// Selects the first `$2` queued passes of the shard `$1`. Skips the passes of carry spaces that are not
+/// hosted, because processing a pass requires opening its carry space, and only a hosted space can be
+/// opened.
 pub(crate) const CHANGED_IN_SHARD: Sql = Sql::PerDatabase {
     postgres: "SELECT queued.carry_space, queued.key, queued.version
         FROM changed_passes queued JOIN spaces s ON s.id = queued.carry_space
@@ -126,8 +127,9 @@ pub(crate) const SHARED_SPACE: &str = "SELECT space FROM passes
             WHERE other.space = passes.space AND other.is_waiting = false AND other.carry_space <> $1
         )";
 
-/// Marks a deleted pass as written again, if its space has been offline since the time `$3` or longer.
-/// The pass keeps its notice.
+/// Clears the deleted flag of the pass `$2` in the carry space `$1`, after the account has written that
+/// pass again. Applies only if the pass's space went offline at or before the time `$3`. The pass stays
+/// withheld, and keeps its notice.
 const UNDO_WITHDRAWAL: &str = "UPDATE passes SET is_withdrawn = false
     WHERE carry_space = $1 AND key = $2
         AND (SELECT offline_since <= $3 FROM spaces WHERE id = passes.space)";
@@ -212,8 +214,8 @@ const UPSERT_PASS: &str = "INSERT INTO passes AS p
     SET is_waiting = p.is_waiting AND (excluded.is_waiting OR p.withheld_bytes IS NOT NULL)";
 
 /// Deletes the hosted link with the record key `$2` in the carry space `$1`, if its time of writing differs
-/// from `$3` or its expiry differs from `$4`. The link's topic and blob need no comparison, because the
-/// record key determines them.
+/// from `$3` or its expiry differs from `$4`. The link's topic and blob need no comparison: the record key
+/// determines them, so they cannot have changed.
 const DELETE_CHANGED_LINK: &str = "DELETE FROM hosted_links WHERE carry_space = $1 AND key = $2
     AND (written_at IS DISTINCT FROM $3 OR until IS DISTINCT FROM $4)";
 
@@ -333,7 +335,9 @@ impl Store {
             let mut affected: Vec<ContentId> = old_space.into_iter().chain(new_space).collect();
             affected.extend(restored.iter().map(|(space, _)| space.space));
             affected.dedup();
-            // Lock the carry space's row too, so that no commit queues a change concurrently.
+            // Besides the affected spaces, lock the carry space's own row in `spaces`. A commit to the
+            // carry space needs that lock, so it cannot queue a newer version of the pass during this
+            // transaction.
             let locked = tx
                 .lock_spaces(&[&[*carry_space], &affected[..]].concat())
                 .await?;

@@ -15,8 +15,9 @@ use crate::sql::param::Params;
 use crate::sql::row::Row;
 
 /// Selects up to 16 subscriptions in service that host the space `$1`. The subscription with the oldest
-/// pass for the space comes first, so that later passes of other accounts cannot push the space's owner out
-/// of the result. The others are ordered by how far ahead they are paid, furthest first.
+/// pass for the space comes first, because it most likely belongs to the space's owner, and later passes of
+/// other accounts must not push the owner out of the result. The others are ordered by how far ahead they
+/// are paid, furthest first.
 const PAYERS: &str = select_subscriptions!(where
     "NOT is_ended AND carry_space IN (
         SELECT p.carry_space FROM spaces s INNER JOIN passes p ON p.space = s.id
@@ -97,8 +98,9 @@ macro_rules! top_current {
 }
 
 /// Selects the `$1` payers with the most storage. A payer has two recorded sizes: the one that it is billed
-/// for, and the one that was last checked against its ceiling. Its storage is the greater of the two, so
-/// the query needs only the top `$1` payers by each size.
+/// for, and the one that was last checked against its ceiling. Its storage is the greater of the two. A
+/// payer in the top `$1` by storage must also be in the top `$1` by one of the two sizes, so the query
+/// reads only those two lists.
 const TOP_STORAGE: &str = "SELECT id, max(bytes) AS amount FROM (
         SELECT * FROM (SELECT id, bytes FROM subscriptions WHERE bytes > 0 ORDER BY bytes DESC LIMIT $1) billed
         UNION ALL

@@ -54,9 +54,9 @@ const UPSERT: &str = "INSERT INTO recipients
         address_key = $7
     WHERE recipients.revision <= $5";
 
-/// The revision in the tombstone of every removed recipient. It exceeds all other revisions, so that not
-/// even a database rollback can revive an unsubscribed address. That blocks no later recipient, because a
-/// recipient's id is never reused.
+/// The revision in the tombstone of every removed recipient. A backup is restored only if its revision
+/// exceeds the tombstone's, and no revision exceeds this one. So not even a database rollback can revive an
+/// unsubscribed address. The address can still be added again, because it then gets a new recipient id.
 const FINAL_REVISION: u64 = i64::MAX.unsigned_abs();
 
 /// Reserves the right to mail the recipient `$1` for `$3` seconds, if the recipient is still at the
@@ -166,8 +166,8 @@ impl Store {
         })
     }
 
-    /// Reserves the right to mail a recipient for `seconds`, by the database's clock. Returns false
-    /// if it is no longer at `revision`, or another claim has not expired.
+    /// Reserves the right to mail a recipient for `seconds`, by the database's clock. Returns false if the
+    /// recipient is no longer at `revision`, or if an earlier reservation has not expired.
     pub fn claim_recipient<'a>(
         &'a self,
         id: &'a ContentId,
@@ -246,8 +246,8 @@ async fn upsert_and_commit(
 ) -> StoreResult<bool> {
     let key = RecordKey::recipient(&row.id);
     let is_written = tx.execute(UPSERT, &columns(row)).await? > 0;
-    // Check for a tombstone only after the write, because the write waits for a concurrent removal to
-    // commit.
+    // Check for a tombstone after the write, not before. If another transaction is removing this recipient,
+    // the write waits for that transaction to commit, so the check then sees its tombstone.
     if records::deleted_revision(&mut tx, &key).await?.is_some() {
         tx.roll_back().await?;
         return Ok(false);

@@ -50,8 +50,9 @@ pub(crate) const REFERENCES: &str = "SELECT CAST(NULL AS text), false, false,
 pub(crate) const ORPHANED: &str = "SELECT id FROM spaces
     WHERE shard = $1 AND delete_at <= $2 AND NOT is_hosted ORDER BY delete_at, space LIMIT $3";
 
-/// Marks an orphaned space for deletion if its retention has ended at the time `$2`. Both `delete_at` and
-/// `retain_until` must have passed, so that damage to one of the two deletes nothing.
+/// Marks an orphaned space for deletion if its retention has ended at the time `$2`. The columns
+/// `delete_at` and `retain_until` both hold the end of the retention. Both must have passed, so that damage
+/// to one column cannot delete the space early.
 const BEGIN_DELETING_ORPHAN: &str = "UPDATE spaces
     SET delete_at = NULL, deleting_since = coalesce(deleting_since, clock_timestamp()),
         is_deletion_confirmed = true
@@ -148,8 +149,8 @@ impl Store {
     /// that are not hosted at present.
     ///
     /// The spaces are retained until `delete_at` (seconds since 1970), or until the latest deletion date
-    /// that any subscription was given, if that is later. Every subscription counts, because the spaces'
-    /// former subscribers are unknown.
+    /// that any subscription was given, if that is later. The dates of all subscriptions are considered,
+    /// because the host does not know which subscriptions used to host these spaces.
     pub fn orphan_unclaimed_spaces(&self, delete_at: u64, limit: usize) -> StoreFuture<'_, u64> {
         let op = Operation::new("orphan_unclaimed_spaces", "subscriptions");
         self.run(op, async move {
@@ -193,7 +194,8 @@ impl Store {
             let is_marked = tx.execute(BEGIN_DELETING_ORPHAN, &[&number, &now]).await? == 1;
             if !is_marked {
                 // The space was listed as due for deletion but is not, so its `delete_at` may be damaged.
-                // Recompute it, or the space would stay at the head of the queue of orphaned spaces.
+                // Recompute `delete_at`, because otherwise the space would stay at the head of the queue of
+                // orphaned spaces.
                 hosting_state::recompute_locked(&mut tx, &[*space]).await?;
             }
             tx.commit().await?;

@@ -23,8 +23,8 @@ const DAY: u64 = 86_400;
 const HISTORY_SECONDS: u64 = 400 * DAY;
 const HISTORY_ROWS_PER_PRUNE: usize = 5_000;
 
-/// The most resized spaces that one transaction marks as reviewed. The number is small because commits to
-/// those spaces wait for the transaction.
+/// The most resized spaces that one transaction marks as reviewed. The number is small because the
+/// transaction locks those spaces, and commits to them must wait until it ends.
 const RESIZED_PER_WRITE: usize = 100;
 
 /// The value of `reviews.due_at` for a review that is requested because something has changed: the current
@@ -257,8 +257,8 @@ impl Store {
 
     /// Makes the reviews start over after a restore or rollback. Deletes all quota notices and the state of
     /// all spaces over the shared-space limit, and clears `reviewed_policy` so that every subscription is
-    /// reviewed again. The reason is that a rollback can bring back deadlines that are earlier than the
-    /// ones that users were given.
+    /// reviewed again. The notices and states are deleted because a rollback can bring back old ones, whose
+    /// deadlines are earlier than those that users were last given. The new reviews set new deadlines.
     ///
     /// Afterwards, [`Self::is_restoring`] returns true until [`Self::finish_restoring`] is called.
     pub fn reset_reviews(&self) -> StoreFuture<'_, ()> {
@@ -391,8 +391,8 @@ impl Store {
         })
     }
 
-    /// Returns the start of each UTC day on which a subscription's size changed, with its last size that
-    /// day in bytes. Oldest first, for the last 400 days.
+    /// Returns one entry for each of the last 400 UTC days on which a subscription's size changed, oldest
+    /// first. An entry has the start of the day in seconds since 1970, and the day's last size in bytes.
     pub fn usage_history<'a>(&'a self, id: &'a SubscriptionId) -> StoreFuture<'a, Vec<(u64, u64)>> {
         let op = Operation::new("usage_history", "subscriptions");
         self.run(op, async move { self.read_all(HISTORY, &[id]).await })

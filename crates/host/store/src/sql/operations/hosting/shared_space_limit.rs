@@ -39,8 +39,9 @@ pub(crate) const RECORD_USER: &str = "INSERT INTO space_users (is_writer, space,
 pub(crate) const REMOVE_WRITER: &str =
     "DELETE FROM space_users WHERE is_writer = true AND space = $1 AND hash = $2";
 
-/// Deletes up to `$3` users whose last activity is outside the days `$1` to `$2`. The outer `WHERE`
-/// repeats the condition, to spare a row that was refreshed concurrently.
+/// Deletes up to `$3` recorded writers and readers of spaces whose last activity is outside the days `$1`
+/// to `$2`. A concurrent transaction may record new activity in a row after the subquery has selected it.
+/// The outer `WHERE` repeats the condition, so that such a row is not deleted.
 const EXPIRE_USERS: &str = "DELETE FROM space_users
     WHERE day NOT BETWEEN $1 AND $2 AND (is_writer, space, hash) IN (
         SELECT is_writer, space, hash FROM space_users WHERE day < $1

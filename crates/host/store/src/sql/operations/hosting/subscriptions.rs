@@ -439,8 +439,9 @@ async fn write_change(
 
     let key = RecordKey::subscription(&subscription.id);
     let mut row = Cow::Borrowed(subscription);
-    // If a subscription with this id was deleted before, start above its revision, because its backup may
-    // still be in the bucket.
+    // If a subscription with this id was deleted before, give the new subscription a higher revision than
+    // the deleted one had. The deleted one's backup may still be in the bucket, and must not look newer
+    // than the new subscription.
     if change.replaces.is_none()
         && let Some(deleted) = records::deleted_revision(tx, &key).await?
     {
@@ -475,14 +476,15 @@ async fn write_change(
                 .fetch_all(erasure::HELD_SPACES, &[&old, &subscription.id])
                 .await?;
         }
-        // Keep only the spaces that are being detached, because the transaction has not locked the others.
+        // The spaces in `held` are updated below. Remove those that are not being detached, because the
+        // transaction has not locked them.
         held.retain(|space| detachment.spaces.contains(space));
         detachment.apply(tx, delete_at, &locked).await?;
         if !held.is_empty() {
             // The subscription is switching to another carry space. Make it the last payer of the spaces
-            // that the old carry space hosted or retained, so that the new carry space's passes count as
-            // returning to those spaces. A space whose pass never hosted it is left out, because it may
-            // belong to a stranger.
+            // that the old carry space hosted or retained, so that those spaces do not count as new to the
+            // account when the new carry space's passes name them. A space whose pass never hosted it is
+            // left out, because it may belong to a stranger.
             let sql = "UPDATE spaces SET last_payer = $2
                 WHERE id = ANY ($1) AND NOT is_hosted";
             tx.execute(sql, &[&held, &subscription.id]).await?;
@@ -492,7 +494,8 @@ async fn write_change(
     Ok(WriteOutcome::Written)
 }
 
-/// Raises a subscription's revision, or creates it at `now`.
+/// Increments a subscription's revision and queues its backup. If the subscription does not exist, creates
+/// it with the creation time `now`, in seconds since 1970.
 pub(super) async fn create_or_revise(
     tx: &mut Transaction<'_>,
     id: &SubscriptionId,
@@ -502,7 +505,8 @@ pub(super) async fn create_or_revise(
         "UPDATE subscriptions SET revision = revision + 1 WHERE id = $1 RETURNING revision";
     let key = RecordKey::subscription(id);
     let new = Subscription::new(*id, now);
-    // Repeats only if another transaction inserts the row between the two statements.
+    // The loop repeats only if another transaction inserts the subscription after the update has found no
+    // row, and before `write_change` inserts one.
     loop {
         if let Some(revision) = tx.fetch_optional::<u64>(revise, &[id]).await? {
             return records::queue_backup(tx, &key, revision, revision.checked_sub(1)).await;
@@ -513,7 +517,8 @@ pub(super) async fn create_or_revise(
     }
 }
 
-/// Records a request. Returns false if it is a replay.
+/// Records a signed request for replay protection, and deletes a few expired ones. Returns false if the
+/// same request is already recorded and has not expired.
 async fn record_request(tx: &mut Transaction<'_>, request: &AcceptedRequest) -> StoreResult<bool> {
     tx.execute(
         DELETE_EXPIRED_REQUESTS,

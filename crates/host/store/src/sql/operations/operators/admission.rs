@@ -22,7 +22,8 @@ const UPSERT: &str =
 /// Trims the list of requests for an operator's approval, but never deletes the new request of the account
 /// `$1`. The first statement keeps only the `$4` newest requests from the client network `$2`. The second
 /// deletes expired requests, and keeps at most `$5` in total. It deletes first from the networks that have
-/// the most requests, so that a flood displaces its own requests.
+/// the most requests, so that a network that floods the list loses its own requests before other networks
+/// lose theirs.
 const TRIM: [&str; 2] = [
     "DELETE FROM pending_accounts WHERE source = $2 AND account NOT IN (
         SELECT account FROM pending_accounts WHERE source = $2

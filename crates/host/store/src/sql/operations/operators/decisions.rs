@@ -239,7 +239,9 @@ impl Store {
         })
     }
 
-    /// Keeps a space until at least `until` (seconds since 1970) if nothing references it.
+    /// Extends a space's retention period to `until` (seconds since 1970), so that the space is not deleted
+    /// earlier even if nothing references it. Does not extend a period that ends later, and sets none if
+    /// the space has none.
     pub fn retain_space<'a>(&'a self, space: &'a ContentId, until: u64) -> StoreFuture<'a, ()> {
         self.run(operation("retain_space"), async move {
             let mut tx = self.begin_hosting().await?;
@@ -265,8 +267,9 @@ pub(super) async fn make(
     let replaces: Option<u64> = tx.fetch_optional(REVISION, &[&key.id()]).await?;
     let previous = replaces.max(records::deleted_revision(tx, &record).await?);
     let decision = Decision {
-        // The revision is at least the current time, so it exceeds the revision of any backup that a lost
-        // database wrote.
+        // Use at least the current time as the revision. A database that was since lost may have backed up
+        // a decision with this key, at a revision that this database does not know. That revision was based
+        // on an earlier time, so the new one exceeds it.
         revision: at.max(previous.map_or(0, |previous| previous.saturating_add(1))),
         by: by.to_owned(),
         at,

@@ -26,9 +26,9 @@ use crate::sql::param::{Params, column};
 use crate::sql::row::{FromRow, Row};
 use crate::sql::transaction::Transaction;
 
-/// An erasure deletes a subscription or space up to this many revisions beyond its current one. The margin
-/// is for a database rollback, which brings the erased rows back. Their revisions may then rise a few times
-/// before the erasure is applied again.
+/// An erasure records a revision limit for each subscription and space: its current revision plus this
+/// margin. Rows above the limit are not erased. The margin is needed because a database rollback brings the
+/// erased rows back, and their revisions may rise a few times before the erasure is applied again.
 const REVISION_MARGIN: u64 = 1_000;
 
 /// Selects the carry space `$1`, the spaces that its passes host or retain, and the retained spaces whose
@@ -133,8 +133,9 @@ impl Store {
                 recipients: column(&plan.recipients, |id| ErasedRecipient(*id)),
                 spaces: describe_spaces(&mut tx, &spaces).await?,
             };
-            // A subscription can name any account, but only the account can write a pass. Erasing a
-            // subscription may therefore end the account's admission only if its carry space has a pass.
+            // Erasing an account's last subscription also ends the account's admission. But a stranger's
+            // subscription can name any account, and erasing that one must not end the admission. Only the
+            // account can write a pass, so consider only the carry spaces that have one.
             let mut proven = Vec::new();
             for carry in plan.subscriptions.iter().flat_map(|erased| &erased.carry) {
                 let sql = "SELECT EXISTS (SELECT 1 FROM passes WHERE carry_space = $1)";
@@ -246,8 +247,8 @@ pub(super) async fn apply(
         spaces.extend(rows.into_iter().filter(is_erased).map(|(space, _)| space));
         tombstones::raise(tx, &erased.digest, erased.revision).await?;
     }
-    // Collect all affected spaces first and lock them in one call. That takes the locks in the same order
-    // as commits do, which avoids deadlocks.
+    // Collect all affected spaces first and lock them in one call. A single call takes the row locks in the
+    // same order as commits do, so this transaction cannot deadlock with a commit.
     let mut affected = spaces.clone();
     let mut rows = Vec::new();
     for erased in &erasure.subscriptions {

@@ -16,8 +16,9 @@ use crate::sql::operations::hosting::subscription_row::select_subscriptions;
 use crate::sql::operations::hosting::subscriptions::BY_ID;
 use crate::sql::param::Params;
 
-/// Selects a page of all subscriptions if `$7` is true, and otherwise of the active ones. Most
-/// subscriptions are active, because the sweep deletes lapsed ones, so the scan fills a page quickly.
+/// Selects a page of all subscriptions if `$7` is true, and otherwise of the active ones. The statement
+/// scans the subscriptions in id order and skips the inactive ones. It skips few, because the sweep deletes
+/// lapsed subscriptions, so it fills a page quickly.
 pub(crate) const ALL_OR_ACTIVE: &str = select_subscriptions!(where
     "id > $1 AND id < $2 AND ($7 OR ($6 AND id < 'space:') OR depleted_at > $4
         OR greatest(paid_until, CASE WHEN id < 'space:' AND created_at < $8 THEN $8
@@ -65,7 +66,8 @@ impl Store {
         let op = Operation::new("search_subscriptions", "subscriptions");
         self.run(op, async move {
             let is_unpaid = search.state.is_some_and(|state| state != State::Active);
-            // Postgres rejects text with a NUL.
+            // Two searches can match nothing: one for text with a NUL, which Postgres would reject with an
+            // error, and one for unpaid subscriptions on a host that charges nobody.
             if search.text.contains('\0') || (is_unpaid && policy.is_free) {
                 return Ok(Vec::new());
             }
@@ -77,7 +79,8 @@ impl Store {
                 None | Some(State::Grace) => true,
                 Some(_) => policy.is_free,
             };
-            // A subscription that was never paid has no grace period.
+            // A subscription that was never paid has a `paid_until` of 0, and gets no grace period.
+            // `max(1)` keeps that 0 below the earliest `paid_until` that is still in grace.
             let grace_from = now.saturating_sub(policy.grace_seconds).max(1);
             let params: Params = &[
                 &start,
@@ -133,7 +136,8 @@ impl Store {
 }
 
 /// Turns a search text into the prefix of a subscription id, by adding `did:key:` or `space:` if the text
-/// has neither. The key in a DID starts with `z`, and no space id does.
+/// has neither. The first letter decides which is added: the key in a DID starts with `z`, and no space id
+/// does.
 fn id_prefix(text: &str) -> String {
     match text.chars().next() {
         None | Some('d' | 's') => text.to_owned(),

@@ -21,8 +21,8 @@ const FACTS: &str =
     FROM spaces s WHERE s.id = $1";
 
 /// The `FROM` and `WHERE` clauses for the stalled spaces whose oldest waiting version arrived by the time
-/// `$1`. `waiting_bytes` counts only the versions of members, so non-members cannot make a space look
-/// stalled.
+/// `$1`. A space must also have `waiting_bytes` above 0. That column counts only the waiting versions of
+/// members, so non-members cannot make a space look stalled.
 macro_rules! from_stalled {
     () => {
         "FROM (

@@ -164,7 +164,8 @@ pub(crate) const STORED_FILES: Sql = Sql::PerDatabase {
         WHERE s.id = $1 AND s.is_kept ORDER BY f.id LIMIT $3",
 };
 
-/// The first stored or lost file whose id is at least `$2`.
+/// Selects the first stored or lost file of the space `$1` whose id is at least `$2` and is not `$3`. The
+/// last column is true if the file is lost.
 pub(crate) const NEXT_KEPT_FILE: &str = "SELECT id, size, writer, stage = 0 FROM files
     WHERE space = (SELECT space FROM spaces WHERE id = $1) AND id >= $2 AND id <> $3
         AND stage < 2 AND is_complete
@@ -282,7 +283,9 @@ impl Store {
                     file.file_ref.id.as_bytes(),
                     file.file_ref.size,
                 ),
-                // This id is longer than any real id, so the cursor sorts after every file.
+                // The first page needs a cursor that sorts after every file, because the files are listed
+                // in descending order. An id of 33 `0xff` bytes sorts after every real id, which has 32
+                // bytes.
                 None => (u64::MAX, &[0xff; 33], u64::MAX),
             };
             let rows: Vec<Row> = self
@@ -598,8 +601,9 @@ impl Store {
         })
     }
 
-    /// Records that files were deleted from the bucket. A file that was referenced again in the
-    /// meantime is fetched again; one that was uploaded again is deleted again.
+    /// Records that files were deleted from the bucket. A file that a version has referenced during the
+    /// deletion is fetched again. A file whose upload finished during the deletion stays queued for
+    /// deletion, so that the uploaded objects are removed too.
     pub fn finish_deleting_files<'a>(
         &'a self,
         lease: &'a Lease,
@@ -615,8 +619,9 @@ impl Store {
                 &column(files, |file| file.size),
             ];
             tx.execute_batch(FINISH_DELETING, columns).await?;
-            // A DELETE request from the shard's previous owner may still reach the bucket. Stop using that
-            // owner's store writers, so that a new upload of the same file gets another object key.
+            // A delayed DELETE request from the shard's previous owner may still reach the bucket, and
+            // would remove a new upload of the same file at the same object key. Object keys contain the
+            // store writer, so stop using that owner's store writers. A new upload then gets another key.
             tx.fetch_rows(&close_writers(&[(number, lease.term)]))
                 .await?;
             add_file_bytes(&mut tx, number, 0).await?;

@@ -23,8 +23,8 @@ use crate::sql::param::id_cursor;
 use crate::sql::row::{FromRow, Row, impl_from_row};
 use crate::sql::transaction::Transaction;
 
-/// A DID that `read_policy` parses when a space is unknown or has no read key. Parsing a DID in every case
-/// keeps the response time from revealing whether the space exists.
+/// A DID that `read_policy` parses when a space is unknown or has no read key. Parsing takes time, so
+/// skipping it for an unknown space would let the response time reveal whether the space exists.
 const PLACEHOLDER_DID: &str = "did:key:zDnaed8DYZ8Hx21hjLc7fE9TXMkDUV65S3ys8HtLrnPC1piwd";
 
 /// The approximate number of rows that one call of `delete_rows` deletes.
@@ -116,8 +116,9 @@ const READ_POLICY: Sql = Sql::PerDatabase {
         ) FROM spaces s WHERE s.id = $1 AND s.is_hosted",
 };
 
-/// Removes the operator's reference to the space `$1`. Also clears the end of the retention period, so
-/// the data stays until another reference ends and sets a new one.
+/// Removes the operator's reference to the space `$1`. Also clears `retain_until`, the end of the space's
+/// retention period. A space without that date is never deleted automatically, so the data stays until
+/// another reference ends and sets a new date.
 const REMOVE_OPERATOR_REFERENCE: &str = "UPDATE spaces
     SET is_hosted = false, by_operator = false, revision = revision + 1, retain_until = NULL
     WHERE id = $1 AND by_operator";
@@ -253,8 +254,8 @@ impl Store {
         })
     }
 
-    /// Marks a space for deletion. It cannot be hosted again until the deletion has finished. Returns
-    /// false if it is still hosted.
+    /// Marks a space for deletion. The space cannot be hosted again until the deletion has finished.
+    /// Returns false if the space is still hosted, or the operator still references it.
     pub fn begin_deleting<'a>(
         &'a self,
         lease: &'a Lease,
@@ -347,7 +348,8 @@ impl Store {
             tx.execute(sql, &[space]).await?;
             let sql = "DELETE FROM hosted_links WHERE carry_space = $1";
             tx.execute(sql, &[space]).await?;
-            // If the space was referenced during the deletion, it is now hosted again, empty.
+            // The space may have gained a reference while it was being deleted. In that case, `recompute`
+            // creates a new row and hosts the space again, without any data.
             hosting_state::recompute(&mut tx, &[*space], &HashSet::new()).await?;
             tx.commit().await
         })
