@@ -130,8 +130,8 @@ pub(crate) fn decode_note(column: &[u8]) -> Vec<u8> {
     unpack(column, Context::default())
 }
 
-/// Computes the value of `versions.checksum`. The checksum omits `whole`, which changes when the body is
-/// added or dropped.
+/// Computes the value of `versions.checksum`. The checksum omits `meta.whole`, so that it stays valid when
+/// the version's body is added or dropped.
 pub(crate) fn meta_checksum(meta: &VersionMeta) -> i32 {
     let genesis = meta.genesis.as_ref().map(|id| &id.digest()[..]);
     i32::from_le_bytes(checksum([

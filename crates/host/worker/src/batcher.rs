@@ -38,8 +38,9 @@ const QUEUE_CAPACITY: usize = 1_024;
 /// that is more.
 const MAX_GROUP_WEIGHT: usize = 2_048;
 /// The highest weight, in rows or the equivalent in bytes, of a read or commit that may use the express
-/// lane. A heavier commit goes to a bulk lane. A heavier read goes directly to the store, so that a bulk
-/// upload can be judged while its previous commit is in flight.
+/// lane, the task that groups small commands. A heavier commit goes to one of the tasks for bulk commits. A
+/// heavier read goes directly to the store instead, so that it does not queue behind a bulk commit. The
+/// next versions of a bulk upload can then be judged while the previous ones are being committed.
 const MAX_EXPRESS_WEIGHT: usize = 32;
 const BYTES_PER_WEIGHT: u64 = 4 << 10;
 /// The most times that a failing group of reads or commits is halved to find the spaces with corrupt data.
@@ -227,8 +228,9 @@ impl Batcher {
         query: RowQuery,
         cost: Cost,
     ) -> Result<RowSet, StoreFailure> {
-        // A query that asks for records is for ingesting versions. Any other query serves a peer, and goes
-        // directly to the store so that it never waits behind a commit.
+        // Only the ingestion of versions asks for records, and only those queries may use the express lane.
+        // A query without records answers a peer's request. It goes directly to the store, so that the peer
+        // does not wait for a commit in the lane.
         let is_express = cost == Cost::Bounded
             && !query.records.is_empty()
             && query.bodies.is_empty()
@@ -451,8 +453,8 @@ impl Lane {
                 let count = batch.batch.inserts.len() as u64;
                 self.versions_committed.fetch_add(count, Ordering::Relaxed);
             }
-            // A commit that failed as unavailable may still have been applied, and an unnecessary
-            // flush is cheap.
+            // Also schedule a flush after `Unavailable`, because the database may have applied the commit
+            // despite that error. If the database did not, the unnecessary flush costs little.
             if matches!(
                 outcome,
                 Ok(CommitOutcome::Committed) | Err(StoreFailure::Unavailable)

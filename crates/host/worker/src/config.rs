@@ -35,9 +35,9 @@ pub struct WorkerConfig {
     /// The number of concurrent group commits, at least 2. One is for small batches, and the others
     /// are for large batches. Each uses one store connection.
     pub max_concurrent_commits: usize,
-    /// The most store connections that peers' downloads may occupy, at least 1. Handshake lookups and
-    /// the loading of spaces each have a separate limit of the same size, so that a mass reconnect
-    /// cannot delay commits.
+    /// The most store connections that peers' downloads may occupy, at least 1. Handshake lookups and the
+    /// loading of spaces each have a separate limit of the same size. These limits leave connections free
+    /// for commits, even when many peers reconnect at once.
     pub max_concurrent_bulk_reads: usize,
     /// Memory budget, in bytes, for messages that expand greatly when parsed, such as long arrays
     /// of numbers.
@@ -53,8 +53,9 @@ pub struct WorkerConfig {
     pub scrub_interval: Duration,
     /// The most bytes per second that scrubs read.
     pub scrub_rate: u64,
-    /// How often to poll for other writers' segments of open spaces, and for their copies of pending
-    /// files; `None` if the host is the bucket's only writer.
+    /// How often to poll the bucket for the segments that other writers have added to open spaces, and for
+    /// their copies of the files that the host has yet to fetch. `None` if the host is the bucket's only
+    /// writer.
     pub pull_interval: Option<Duration>,
     /// Maximum concurrent peers in one space (04 §7.2).
     pub peers_per_space: usize,

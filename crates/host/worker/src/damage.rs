@@ -32,8 +32,8 @@ pub(crate) struct RepairHandle {
     pub(crate) lookups: FileLookups,
 }
 
-/// How many unsuccessful searches for a lost file each space may cause per minute. A search counts
-/// once more for every [`LOOKUP_BYTES`] that it read.
+/// How many unsuccessful searches of the bucket for a lost file each space may cause per minute. A search
+/// counts as one, plus one for every [`LOOKUP_BYTES`] that it read.
 const LOOKUPS_PER_MINUTE: u64 = 30;
 const LOOKUP_BYTES: u64 = 8 << 20;
 const MAX_TRACKED_SPACES: usize = 4_096;

@@ -26,7 +26,8 @@ impl Row {
     }
 
     /// Decodes a value of `collections.name`. Invalid UTF-8 is not an error here, and yields a wrong name.
-    /// The damage is detected later, because the checksum of each version covers its collection's name.
+    /// The checksum of each version covers its collection's name, so the damage is detected when a version
+    /// of that collection is read.
     pub(crate) fn collection_name(&self, index: usize) -> StoreResult<String> {
         let bytes = match self {
             Row::Postgres(row) => row.try_get_unchecked(index),

@@ -51,8 +51,9 @@ impl DiskState {
         }
     }
 
-    /// Records that a transaction may delete something. Call this method while holding the writer
-    /// connection. Otherwise a concurrent vacuum could clear the record before the transaction has run.
+    /// Sets the flag that makes a vacuum due, because a transaction may delete something. Call this method
+    /// while holding the writer connection, which the vacuum needs too. Otherwise a concurrent vacuum could
+    /// clear the flag before the transaction has deleted anything.
     pub(super) fn record_change(&self) {
         self.has_changes.store(true, Ordering::Relaxed);
     }
@@ -98,7 +99,8 @@ impl SqliteBackend {
         Ok(())
     }
 
-    /// Frees some pages and empties the WAL. Returns whether another step can free more.
+    /// Returns some of the database file's free pages to the file system, and tries to empty the WAL.
+    /// Returns true if the WAL is now empty and free pages remain, so that another call can return more.
     async fn reclaim_step(&self) -> StoreResult<bool> {
         let mut writer = self.writer.acquire().await.map_err(store_error)?;
         let [wait, usual_wait] = [CHECKPOINT_WAIT, BUSY_TIMEOUT].map(|wait| wait.as_millis());
@@ -125,7 +127,8 @@ impl SqliteBackend {
             .fetch_optional(&mut *writer)
             .await
             .map_err(store_error)?;
-        // The WAL may not be empty, because a reader of an older database snapshot prevents the checkpoint.
+        // Check that the WAL is now empty. A WAL checkpoint cannot empty it while a reader still uses an
+        // older database snapshot.
         let is_checkpointed = !self.disk.wal.metadata().is_ok_and(|wal| wal.len() > 0);
         let has_more = free_pages.is_some_and(|pages| pages > 0);
         if is_checkpointed && !has_more {

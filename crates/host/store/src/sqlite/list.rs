@@ -102,7 +102,9 @@ fn build(statements: &[&ListStatement<'_>]) -> SqliteQuery {
 }
 
 fn bind_arrays(query: SqliteQuery, statement: &ListStatement<'_>) -> SqliteQuery {
-    // `substr` of an empty blob is NULL, so `strings` starts with padding.
+    // The statement extracts each text or byte value from `strings` with `substr`, which returns NULL if
+    // the whole blob is empty. `strings` starts with a padding byte, so that empty values do not become
+    // NULL.
     let mut json = String::from("[");
     let mut strings = vec![0];
     for row in 0..statement.len {

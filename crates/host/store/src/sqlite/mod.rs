@@ -195,7 +195,8 @@ impl Backend for SqliteBackend {
     async fn close(&self) {
         // Ignore a failure or a timeout: the next process finishes reclaiming the disk.
         let _ = tokio::time::timeout(RECLAIM_TIMEOUT_AT_CLOSE, self.reclaim_if_due()).await;
-        // Close the readers first, because the last connection to close checkpoints the WAL.
+        // Close the readers first, so that the writer is the last connection to close. SQLite checkpoints
+        // the WAL on the last connection, and a checkpoint has to write.
         self.readers.close().await;
         self.unchecked_writer.close().await;
         self.writer.close().await;

@@ -42,9 +42,9 @@ pub(super) const ROWS_READ_AHEAD: usize = 16;
 const WRITER_ROWS_READ_AHEAD: usize = 2 * MAX_RUN_ITEMS;
 /// The size of the writer connection's page cache: 16 MiB. SQLite reads a negative value as KiB.
 const WRITER_CACHE: &str = "-16384";
-/// The WAL size that triggers a checkpoint, in pages (32 MiB). The size is large because inserts of ids
-/// touch pages all over the index. With fewer checkpoints, more writes to the same page are merged into
-/// one.
+/// The WAL size that triggers a WAL checkpoint, in pages (32 MiB). Version ids are hashes, so inserts
+/// change pages all over the id index. A WAL checkpoint copies each changed page once, however often it
+/// changed, so a large WAL saves writes to the database file.
 const WAL_CHECKPOINT_PAGES: &str = "8192";
 /// The size to which the WAL is truncated after a checkpoint: 64 MiB.
 const WAL_SIZE_LIMIT: &str = "67108864";

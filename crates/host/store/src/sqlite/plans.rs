@@ -219,8 +219,8 @@ async fn statements_read_only_the_requested_rows() {
         lists.extend(crate::sql::backup_writes::map_statements(text));
         lists.push(text(&versions::read_statement(&[])));
     }
-    // A plain insert reads nothing. Its plan lists a search for the table's children, which runs
-    // only while a foreign key is violated.
+    // Skip the plain inserts, which read no rows. Their plans do list a search of the tables that refer to
+    // the inserted row, but SQLite runs that search only while a foreign key is violated.
     lists.retain(|sql| !(sql.starts_with("INSERT") && sql.ends_with("AS requested")));
     for sql in single_text
         .map(Sql::from)

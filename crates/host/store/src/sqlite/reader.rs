@@ -25,8 +25,9 @@ use crate::sql::operations::spaces::lifecycle;
 use crate::sql::row::{FromRow, Row};
 use crate::version_codec::decode_version;
 
-/// Selects all versions of a space in commit order. Sorts only the version numbers, which come from an
-/// index, then looks up each version. SQLite would drop an inner `ORDER BY` that has no limit.
+/// Selects all versions of the space `?1` in commit order. A subquery sorts only the version numbers, which
+/// come from an index, and the outer query then looks up each version. The subquery has `LIMIT -1` (no
+/// limit), because SQLite would drop its `ORDER BY` if it had no `LIMIT` clause.
 const ALL_VERSIONS: &str = "SELECT v.id, c.name, v.key, v.envelope, n.bytes, v.body, v.body_bytes
     FROM (
         SELECT no FROM versions INDEXED BY versions_by_item WHERE space = ?1

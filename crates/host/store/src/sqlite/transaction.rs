@@ -1,4 +1,5 @@
-//! Transactions and the lease fence. There is a single writer, so no other locks are needed.
+//! Write transactions on SQLite, and the fence that checks their leases. SQLite runs one write transaction
+//! at a time, so a transaction need not lock individual spaces.
 
 use std::collections::HashSet;
 
@@ -110,8 +111,8 @@ impl<'a> SqliteTransaction<'a> {
         let mut fenced_spaces = None;
         let mut writes = None;
         let mut leases = fence.map_or(&[][..], |fence| fence.leases);
-        // Check the lease, read the spaces and increment the write count in one call, because each call
-        // wakes the connection's thread.
+        // Check the lease, read the spaces and increment the shard's write count in one call to SQLite. The
+        // connection runs on its own thread, and each separate call would cost a wakeup of that thread.
         if let (TransactionKind::Commit, Some(fence), [lease]) = (kind, fence, leases) {
             let params: Params = &[&fence.spaces, &lease.shard, &lease.holder, &lease.term];
             let mut rows = query::fetch(&mut *inner, BEGIN_COMMIT.into(), params).await?;

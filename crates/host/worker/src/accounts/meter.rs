@@ -9,16 +9,17 @@ use tokio::time::{Duration, timeout};
 
 use super::{Membership, SpaceAccount, Urgency};
 
-/// Each request for a file is charged as this many bytes of egress, which cost about as much as the
-/// request's reads from the bucket.
+/// Each request for a file is charged as this many bytes of egress. The request causes reads from the
+/// bucket, and those reads cost the host about as much money as this much egress.
 const FILE_REQUEST_BYTES: u64 = 10_000;
 
 /// How long a file request that exceeds the payer's allowance waits for the minimum rate to admit the first
 /// part. The timeout must be below the 20 s after which the engine ends a reply.
 const FIRST_PART_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// How long file data waits for the minimum rate when it is not allowed to queue for long. The timeout is
-/// not zero, because the data may be queued briefly behind other work that the rate admits at once.
+/// How long a file part waits for the minimum rate when the download should end instead of waiting in a
+/// queue. The timeout is not zero, because even a part that the rate can admit now may be queued briefly
+/// behind other work.
 const SHORT_WAIT_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// Whether a metered peer is still connected, and whether it is a member of the space.

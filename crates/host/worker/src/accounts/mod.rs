@@ -101,8 +101,9 @@ impl Payer {
         })
     }
 
-    /// Charges `bytes` to the payer's minimum rate. Later traffic of the payer that exceeds its allowances
-    /// waits longer as a result.
+    /// Adds the time that `bytes` would take at the payer's minimum rate to the payer's backlog. The
+    /// payer's later traffic beyond its allowances waits while that backlog is too long. Does nothing if
+    /// the payer has no limits.
     fn charge_rate(&self, bytes: u64) {
         if let Some((_, allowances)) = &self.plan {
             let rate = allowances.minimum_rate(&self.usage.current());
@@ -204,7 +205,8 @@ impl Accounts {
             !is_unused || pending.is_some()
         });
         due.sort_unstable_by_key(|(usage, _)| usage.id());
-        // Keep each transaction short, because storage reservations lock the same rows.
+        // Write the usage of at most 100 payers per transaction. A storage reservation locks its payer's
+        // usage row too, and so would have to wait for a long transaction.
         for page in due.chunks(100) {
             let added: Vec<_> = page
                 .iter()

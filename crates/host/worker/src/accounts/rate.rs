@@ -13,14 +13,16 @@ use tokio::sync::{MutexGuard, OwnedMutexGuard};
 use tokio::time::{Duration, Instant};
 
 /// The most bytes that the minimum rate admits in one turn at the head of a queue. This is enough for an
-/// encoded file chunk. One turn adds far less to the backlog than the difference between the backlog limits
-/// of two priorities. A turn therefore cannot delay work of a higher priority.
+/// encoded file chunk. Each turn lengthens the payer's backlog, and work may start only while the backlog
+/// is below the limit for its priority. One turn adds far less than the gap between two of those limits, so
+/// it cannot push the backlog over the limit of a higher priority.
 pub(super) const MAX_TURN_BYTES: u64 = 512 << 10;
 
 /// A write or a message of up to this many bytes is urgent.
 const MAX_SMALL_BYTES: u64 = 32 << 10;
 
-/// For each [`Priority`], the longest backlog at which its work may still start, in minutes.
+/// For each [`Priority`], the longest backlog at which its work may still start, in minutes. The backlog is
+/// the time that the minimum rate needs to catch up with the traffic that it has admitted.
 const BURST_MINUTES: [u64; 5] = [10, 20, 120, 130, 140];
 
 /// The urgency of traffic that waits for the minimum rate. Urgent traffic is admitted before bulk
@@ -49,9 +51,9 @@ pub(super) struct Priority(usize);
 
 impl Priority {
     /// Returns the priority for traffic of this scope and urgency. Traffic of non-members in public spaces
-    /// comes last. Within that traffic, and within the rest, urgent work comes before bulk work. All
-    /// non-public bulk work shares one priority. If some of that work could start at a longer backlog, the
-    /// rest would stall until the extra backlog had cleared.
+    /// comes last. Within that traffic, and within the rest, urgent work comes before bulk work. Bulk work
+    /// has the same priority in all non-public scopes, because a steady bulk transfer with a higher
+    /// priority would keep the payer's backlog too long for the other bulk work to start.
     pub(super) fn new(scope: Scope, urgency: Urgency) -> Priority {
         Priority(match (scope, urgency) {
             (Scope::Public, Urgency::Bulk) => 0,

@@ -18,7 +18,8 @@ const MIN_RECORDED_TRAFFIC: [u64; 2] = [256 << 10, 16];
 const MIN_RECORDED_MICROS: u64 = 100_000;
 const MIN_RECORDED_BACKLOG_MS: u64 = 5_000;
 
-/// While a payer keeps hitting a limit, the hit is written to the database once in this many seconds.
+/// The database stores when a payer's traffic was last slowed and when its write was last refused. While
+/// such events keep occurring, they cause one database write in this many seconds.
 const HIT_INTERVAL_SECONDS: u64 = 60;
 
 /// How much usage a payer must have accumulated in memory before the usage is written to the database.
@@ -26,7 +27,8 @@ const HIT_INTERVAL_SECONDS: u64 = 60;
 pub(crate) enum UsageThreshold {
     /// Only an amount that is worth a database write.
     Significant,
-    /// Any amount, because there may be no later write.
+    /// Any amount, however small. This threshold is for the last chance to write a payer's usage, such as
+    /// when the payer has no open space left.
     Any,
 }
 
@@ -125,8 +127,8 @@ impl PayerUsage {
         self.usage.lock().pending.hits.refused_at = clock::unix_seconds();
     }
 
-    /// Records the size on which the allowances of the payer's paid plan are based, if `basis` is the
-    /// largest so far.
+    /// Records `basis`, the size in bytes to which the allowances of the payer's paid plan are scaled.
+    /// Does nothing unless `basis` is larger than the value that is already recorded.
     pub(super) fn record_paid_basis(&self, basis: u64) {
         if basis > self.current().paid_basis {
             self.usage.lock().pending.paid_basis = basis;

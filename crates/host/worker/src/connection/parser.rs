@@ -38,7 +38,7 @@ const BYTES_PER_VALUE: usize = 8;
 /// peer.
 pub(crate) const UNRESERVED_BYTES: usize = 128 << 10;
 /// The minimum time between warnings about an unknown sync protocol version. Any peer can cause the
-/// warning.
+/// warning, and without this limit could flood the log.
 const VERSION_WARNING_INTERVAL: Duration = Duration::from_secs(600);
 
 pub(crate) struct Parser {
@@ -93,8 +93,9 @@ impl Parser {
     }
 
     /// Parses one message, which may first have to wait for memory or a thread. The wait ends with an error
-    /// once `disconnected` is cancelled, because the front-end's memory budget no longer covers the message
-    /// of a disconnected peer.
+    /// once `disconnected` is cancelled. The front-end stops counting a peer's messages in its memory
+    /// budget when the peer disconnects, so a message that kept waiting would hold memory that no budget
+    /// limits.
     pub(crate) async fn parse(
         &self,
         from: Submitter,
@@ -189,8 +190,8 @@ impl Parser {
 
 fn excess_memory(text: &[u8]) -> usize {
     let extra_values = count_values(text).saturating_sub(text.len() / BYTES_PER_VALUE);
-    // The factor is two because each value exists twice while its array is moved off the parser's
-    // stack.
+    // Count each JSON value twice. The parser collects an array's elements on a stack and then copies them
+    // into the finished array, so two copies exist for a moment.
     extra_values * 2 * size_of::<Value>()
 }
 

@@ -270,14 +270,15 @@ impl Router {
     /// connection can still send to it.
     fn reap(&mut self, ended: Result<EndedTask, tokio::task::JoinError>) {
         let Ok((space, inputs)) = ended else {
-            // Connections close when they find the task's channel closed. The next peer reopens the
-            // space.
+            // Forget the failed task. Its connections need no cleanup here: each one closes itself when it
+            // finds the task's channel closed. The next peer that joins reopens the space.
             tracing::error!("a space's task failed; its peers will reconnect");
             self.spaces.retain(|_, task| !task.is_closed());
             return;
         };
-        // The router itself holds one sender, so any further sender belongs to a connection or a
-        // command.
+        // Restart the task if an input is waiting or may still arrive. The router itself holds one sender
+        // of the input channel, so a count above one means that a connection or a job's command can still
+        // send.
         if inputs.sender_strong_count() > 1 || !inputs.is_empty() {
             self.start(space, inputs);
         } else {

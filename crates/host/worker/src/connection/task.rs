@@ -178,7 +178,8 @@ impl Task {
             };
             let length = bytes.len();
             let span = span!(None, "receive", bytes = length);
-            // Boxed to keep idle connections small.
+            // Box the parser's future. Otherwise its state would be part of every connection's task, and
+            // would take memory even while the connection is idle.
             let parsing = Box::pin(self.parser.parse(self.from, bytes, &self.disconnected));
             let parsed = match parsing.instrument(span!(&span, "parse")).await {
                 Ok(parsed) => parsed,

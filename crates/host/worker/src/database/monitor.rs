@@ -11,11 +11,11 @@ use parking_lot::Mutex;
 use store::{OperationKind, Store, StoreError};
 use tokio::time::{Duration, Instant, timeout};
 
-/// An outage counts as over after this long without a failure. One success is not enough, because the
-/// pool discovers its dead connections one at a time.
+/// A database outage counts as over after this long without a failure. One success is not enough: the
+/// connection pool discovers its dead connections one at a time, so more failures can follow a success.
 const RECOVERY_PERIOD: Duration = Duration::from_secs(1);
-/// Failures further apart than this do not count as consecutive. The engine retries a failed commit
-/// at least every 5 s.
+/// Failures further apart than this do not count as consecutive. The engine retries a failed commit at
+/// least every 5 s, so the retries of a commit that keeps failing always count as consecutive.
 const MAX_FAILURE_GAP: Duration = Duration::from_secs(15);
 /// If a kind of operation has not failed again within this time, its last failure no longer prevents an
 /// outage from counting as over.
@@ -55,8 +55,8 @@ impl StoreMonitor {
         StoreMonitor {
             outage: Mutex::new(None),
             probe_due: AtomicBool::new(false),
-            // Use two thirds, to match the fraction of its duration after which an unrenewed lease is
-            // paused.
+            // A lease that is not renewed is paused after two thirds of its duration. Use the same fraction
+            // for the time after which failures make the host unready.
             grace: lease.min(MAX_FAILURE_GAP) * 2 / 3,
         }
     }
@@ -164,8 +164,9 @@ impl StoreMonitor {
     fn record_success(&self, operation: Operation) {
         let mut guard = self.outage.lock();
         let Some(outage) = &mut *guard else { return };
-        // If no probe has failed during this outage, a successful probe does not show that the outage
-        // has ended.
+        // Ignore a successful probe (a test write) unless probes have been failing too. Otherwise the fault
+        // is one that the probe does not detect, so the probe's success does not show that the outage has
+        // ended.
         if operation == Operation::Probe && !outage.streaks.contains_key(&operation) {
             return;
         }

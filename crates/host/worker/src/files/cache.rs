@@ -65,7 +65,8 @@ pub(super) async fn read_cached(
     let Some(mut stream) = bucket.read_file(&location, 0..file.file_ref.size).await? else {
         return Ok(None);
     };
-    // The cache counts an entry's length, so the buffer must have no spare capacity.
+    // Allocate exactly the file's size. The cache measures an entry by its length, so spare capacity in the
+    // buffer would be memory that the cache does not count.
     let mut buffer = BytesMut::with_capacity(file.file_ref.size.min(MAX_FILE_BYTES) as usize);
     while let Some(bytes) = stream.try_next().await? {
         buffer.extend_from_slice(&bytes);

@@ -125,7 +125,8 @@ enum State {
 impl Download {
     /// Returns the next frames of the reply. The last result also lists the parts that were not sent. If
     /// the payer's allowance is used up and the next chunk would have to wait, the reply ends before that
-    /// chunk. The protocol's reference client gives up on a reply that arrives too slowly.
+    /// chunk. Waiting would not help, because the protocol's reference client gives up on a reply that
+    /// arrives too slowly.
     pub(crate) async fn next(&mut self) -> FileRead {
         let mut reader = match std::mem::replace(&mut self.state, State::Done) {
             State::New => {

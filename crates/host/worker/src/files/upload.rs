@@ -123,8 +123,9 @@ impl Multiparts {
     /// Returns the shared slot for a file's multipart upload. The first part that locks the slot
     /// starts the upload.
     fn slot(&mut self, file: FileRef) -> Arc<Mutex<Option<Multipart>>> {
-        // Evict the unused entries of other files, which can be reloaded from the store. Keep this
-        // file's entry: reloading it for each part would read the rows of all its parts.
+        // Evict the entries of other files that no part is using, because they can be reloaded from the
+        // store. Keep this file's entry even if it is unused. Otherwise each part of the file could cause a
+        // reload, and each reload reads the rows of all the parts uploaded so far.
         self.0
             .retain(|other, slot| *other == file || Arc::strong_count(slot) > 1);
         Arc::clone(self.0.entry(file).or_default())
@@ -359,8 +360,9 @@ impl Upload {
             return Ok(Some(recorded));
         }
         let writer = self.writer().await?;
-        // Flush the version that references the file now. Otherwise a database rollback could lose that
-        // version, and the file would look unused.
+        // Have the version that references the file flushed to the bucket without the usual delay. If the
+        // version were only in the database, a database rollback could lose it, and the uploaded file would
+        // then look unused.
         self.uploader.flush_queue.expedite(self.space);
         let recorded = store.begin_file_upload(&self.lease, &self.space, &self.file, writer, None);
         Ok(recorded.await?.then(|| FileUpload {

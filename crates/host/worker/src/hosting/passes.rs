@@ -62,8 +62,8 @@ pub(crate) fn may_change_passes(batch: &Batch) -> bool {
             || row.key.starts_with(LINK_KEY_PREFIX)
             || is_access_collection(&row.collection.as_str().into())
     };
-    // Assume that any body added to a stub belongs to a pass, because the batch does not give its
-    // collection.
+    // When a batch adds a body to a stored stub, it does not say which collection the stub is in. Assume
+    // that every such body may belong to a pass.
     !batch.add_bodies.is_empty() || batch.inserts.iter().any(is_relevant)
 }
 
@@ -167,11 +167,11 @@ impl PassApplier {
         carry_space: ContentId,
     ) -> Result<(), StoreError> {
         let applier = Arc::clone(self);
-        // Run in a separate task, so that no lock or transaction stays open while the caller is not
-        // being polled.
+        // Run in a separate task, which continues even if the caller stops polling this future. Otherwise
+        // the work could be suspended while it holds the carry space's lock or an open transaction.
         let task = tokio::spawn(async move {
-            // Queue a retry in the background too, because the caller may be dropped before it
-            // retries.
+            // After an error, queue the carry space for the background job. The caller may retry too, but
+            // its future can be dropped before it does.
             let retry = |_: &StoreError| applier.retries.trigger(carry_space);
             while applier
                 .apply_page(&lease, carry_space)

@@ -39,7 +39,8 @@ impl QuotaTracker {
 
     /// Returns whether a new pass would take a free account over its ceiling. `bytes` is the size that the
     /// pass's space already has on this host. If the space fits, `bytes` is added to the account's usage.
-    /// Without this check, new free accounts could take turns at hosting a space of any size.
+    /// Without this check, a space of any size could stay hosted for free, because one new free account
+    /// after another could add a pass for it.
     pub(super) fn exceeds_ceiling(&mut self, bytes: u64) -> bool {
         let hosted = self
             .usage
@@ -83,8 +84,9 @@ impl QuotaTracker {
         Some(!is_hosted)
     }
 
-    /// Whether the pass at `key` is already recorded as hosted or as waiting for quota. A waiting
-    /// pass needs no further action here, because a billing review admits it.
+    /// Whether the pass at `key` is already recorded as hosted or as waiting for quota. A waiting pass
+    /// counts because applying it again is unnecessary: a billing review starts hosting its space once the
+    /// quota allows.
     pub(super) fn is_in_effect(&self, key: &str) -> bool {
         let space = self.by_key.get(key);
         let mut passed = self

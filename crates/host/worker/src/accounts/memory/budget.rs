@@ -199,8 +199,9 @@ impl<K: Copy + Eq + Hash + Ord> Budget<K> {
                 self.reclaim(&space, |usage| usage.bytes);
                 return Some(Action::Close(space));
             }
-            // Count at most `INITIAL_BYTES` of the waiting request, so that a large request does not
-            // keep emptying every space's caches.
+            // When deciding whether an active space must drop its caches, count at most `INITIAL_BYTES` of
+            // the memory that the next waiting space needs. Otherwise one large waiting space would keep
+            // emptying the caches of every open space.
             if remaining + needed.min(INITIAL_BYTES) > self.limit
                 && let Some((_, space)) = self.shrinkable.pop_first()
             {

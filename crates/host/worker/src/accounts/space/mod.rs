@@ -30,8 +30,8 @@ const PAYERS_TTL: Duration = Duration::from_secs(60);
 /// How often a space that has reached a limit checks whether the limit still applies.
 const POLL_INTERVAL: Duration = Duration::from_secs(3);
 
-/// A space refreshes its payers in the background only after it has sent this many bytes since it
-/// last read them.
+/// The bytes that a space must have sent since it last read its list of payers, before the list's age alone
+/// causes a background refresh. A space that sends little therefore causes no periodic database reads.
 const MIN_EGRESS: u64 = 64 << 10;
 
 /// Counts one space's use of resources.
@@ -67,8 +67,8 @@ struct State {
     /// `refused_request`.
     refused_account: Option<Did>,
     /// The payer at whose minimum rate the space's writes must wait, or `None` if they need not wait.
-    /// Writes wait if the last storage reservation fitted under the payer's ceiling only because the
-    /// payer's retained data was not counted.
+    /// Writes wait if the last storage reservation fitted under the payer's ceiling only when the payer's
+    /// retained data (stored, but no longer served) was left out of the total.
     slowed_by_storage: Option<PayerId>,
     /// Whether some traffic found every payer's allowance used up since `poll_for_storage` last started a
     /// poll.

@@ -26,11 +26,12 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 const PAYERS_TTL_BEFORE_REFUSAL: Duration = Duration::from_secs(1);
 
 /// The longest that a non-member's versions wait for the minimum rate before they are refused. The wait is
-/// limited because it also delays the versions of members.
+/// limited because members' versions for the same space can be queued behind the waiting versions.
 const NON_MEMBER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// When versions are stored at the minimum rate, each of their bytes counts as this many bytes of egress.
-/// That much egress costs as much as storing one byte for two months. A byte of a file counts as one byte.
+/// The weight reflects the host's costs: sending that many bytes costs as much as storing one byte of a
+/// version for two months. Files are not weighted.
 const RECORD_BYTE_WEIGHT: u64 = 4;
 
 /// A fraction of a payer's storage ceiling.
@@ -87,15 +88,17 @@ enum ReservationPurpose {
 pub(super) struct ReservationRequest {
     purpose: ReservationPurpose,
     bytes: u64,
-    /// Whether the data comes from a member. Non-members may reserve only half of the available
-    /// storage, because what they send may never be stored.
+    /// Whether the data comes from a member. A non-member may reserve only half of the available storage. A
+    /// non-member's versions may be refused later, and until then their reservation must leave room for the
+    /// members.
     membership: Membership,
 }
 
 /// The storage that one space has reserved.
 #[derive(Default)]
 pub(super) struct Reservations {
-    /// The bytes that may be added without another reservation.
+    /// The bytes of versions and files that the space may still add before it must make another storage
+    /// reservation in the database.
     slack: u64,
     /// The bytes of the versions for which storage was reserved, and which possibly are not committed yet.
     granted: u64,
@@ -389,8 +392,9 @@ impl SpaceAccount {
         if files.is_empty() {
             return Ok(files);
         }
-        // Read the payers afresh. A file is fetched only after its version is acknowledged, so the
-        // version must not be admitted under an outdated plan.
+        // Read the payers from the database instead of the cache. With a payer's outdated plan, the host
+        // could acknowledge a version whose files do not fit. The host fetches files only after that
+        // acknowledgement, when it is too late to refuse the version.
         let payers = self.current_payers(Duration::ZERO).await?;
         if payers.iter().any(|payer| payer.ceiling().is_none()) {
             return Ok(BTreeSet::new());
@@ -566,8 +570,9 @@ impl SpaceAccount {
         };
         let (headroom, ignores_pending_files_below) = match purpose {
             ReservationPurpose::Changes => (CHANGE_HEADROOM.of(ceiling), u64::MAX),
-            // Ignore files that are still to be fetched until the stored data is well over the quota, so
-            // that an account within its quota can always write records.
+            // Files that are still to be fetched count against a write of records only once the stored data
+            // is well over the quota. Otherwise such files could stop an account that is within its quota
+            // from writing records.
             ReservationPurpose::Records => (0, ceiling / CEILING_FACTOR * 5 / 4),
             ReservationPurpose::Files => (0, 0),
             ReservationPurpose::Parts => (0, u64::MAX),

@@ -13,8 +13,8 @@ use crate::accounts::rate::{MAX_TURN_BYTES, Priority, Urgency};
 /// accompanying writes of the checkpoint and the metadata backup.
 const WRITES_PER_OBJECT: u64 = 3;
 
-/// At the minimum rate, one bucket write counts as this many bytes of egress, which cost about the
-/// same.
+/// At the minimum rate, one write to the bucket counts as this many bytes of egress. The write costs the
+/// host about as much money as sending that many bytes.
 const BYTES_PER_WRITE: u64 = 56_000;
 
 /// Why work must wait for the minimum rate, and whether the work is for a member.
@@ -52,9 +52,9 @@ impl SpaceAccount {
     }
 
     /// Tries to take the slot that lets a file request stay open while it waits for the minimum rate.
-    /// Returns `None` if the slot is taken or the request need not wait. A payer has only two slots, one
-    /// for public traffic and one for all other traffic, because the keepalives of many waiting requests
-    /// would use up the payer's minimum rate.
+    /// Returns `None` if the slot is taken or the request need not wait. A payer has only two slots: one
+    /// for public traffic and one for all other traffic. The slots are few because the host sends keepalive
+    /// messages for each waiting request, and many such messages would use up the payer's minimum rate.
     pub(crate) fn try_file_slot(&self, membership: Membership) -> Option<OwnedMutexGuard<()>> {
         let cause = SlowdownCause::Allowance(Traffic::Egress, membership);
         let (payer, scope) = self.slowing_payer(cause)?;

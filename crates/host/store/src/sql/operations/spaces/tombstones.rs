@@ -35,9 +35,10 @@ const DELETED_AT: &str = "SELECT CASE WHEN EXISTS (SELECT 1 FROM spaces WHERE id
     THEN (SELECT delete_at FROM spaces WHERE id = $1 AND NOT is_hosted AND delete_at <= $3)
     ELSE (SELECT deleted_at FROM tombstones WHERE digest = $2) END";
 
-/// Inserts a row for the space `$1`, with the row already marked for deletion. The row's revision is the
-/// current time `$3`. A space's revisions start at its creation time, so `$3` exceeds the revisions of the
-/// space's objects in the bucket.
+/// Inserts a row for the space `$1` in the shard `$2`, already marked for deletion. The row's revision must
+/// exceed the revisions of the space's objects in the bucket, so that those objects count as deleted data.
+/// The statement uses the current time `$3` as the revision: a space's revision starts at its creation
+/// time, and is assumed to grow more slowly than the clock.
 const INSERT_DELETED: &str = "INSERT INTO spaces
         (id, shard, is_hosted, by_operator, revision, backup_revision, deleting_since,
         is_deletion_confirmed /*sqlite , constitution*/)

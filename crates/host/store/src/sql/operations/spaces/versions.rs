@@ -31,8 +31,9 @@ use crate::version_codec::{decode_body, decode_meta, decode_version, id_of_damag
 const SPACE: i64 = 0;
 const COLLECTION: i64 = 1;
 const ACCESS_VERSION: i64 = 2;
-/// This row kind says that the space has a file to fetch, or a withheld version whose files may be needed
-/// once the version is judged again.
+/// The kind of a result row of `OPEN` that carries no data. Such a row shows that the space may have files
+/// to fetch: either a file is not stored yet, or the host has put off fetching the files of a version that
+/// does not stand.
 const PENDING_FILE: i64 = 3;
 const WAITING_VERSION: i64 = 4;
 const OUTSIDER_BYTES: i64 = 5;
@@ -179,9 +180,9 @@ pub(crate) const BYTES_USED: &str = "SELECT CASE WHEN s.ingest_mode = 1 AND EXIS
     ) ELSE s.bytes END + s.waiting_bytes
     FROM spaces s WHERE s.id = $1 AND s.is_hosted";
 
-// The statements below materialize the requested keys together with their space, so that Postgres
-// looks up whole keys. In a plan made for empty tables, it would otherwise scan any index that
-// contains the id.
+// The statements below materialize the requested keys together with their space, so that Postgres looks up
+// each row by its whole key. Without that, a query plan that Postgres made while the tables were empty
+// could scan any index that contains the id column.
 
 /// Selects each requested version, and the current version of each requested record. The last three columns
 /// describe the requested record: whether the selected version is its current version, whether the selected
@@ -339,8 +340,8 @@ impl Store {
             let (mut tx, number) = self.begin_for_space(lease, space).await?;
             let sql = "DELETE FROM waiting WHERE space = $1 AND since < $2";
             if tx.execute(sql, &[&number, &before]).await? > 0 {
-                // Set `waiting_bytes` to an estimate for now. The space's next commit records the exact
-                // size.
+                // Lower `waiting_bytes` to an estimate of the size of the remaining waiting versions. The
+                // space's next commit records the exact size.
                 let sql = "UPDATE spaces SET waiting_bytes = least(waiting_bytes, (
                         SELECT coalesce(sum(octet_length(version)), 0) FROM waiting WHERE space = $1
                     )) WHERE space = $1";
