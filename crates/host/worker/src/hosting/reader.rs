@@ -61,8 +61,9 @@ impl OpenedCarrySpace {
         let Some((current, stands)) = self.judge.judge_stored(current) else {
             return PassRecord::Unreadable;
         };
-        // Anyone with a view-only invite can attach a shared space in its founder's name. Another
-        // member's record must not count as the founder's pass, not even as an unreadable one.
+        // Anyone with a view-only invite to a shared space can attach that space as its founder's carry
+        // space. The space's other members could then write records that look like the founder's passes. A
+        // record by another account must therefore not count as a pass, not even as an unreadable one.
         let is_by_other = |reader: &CarrySpaceReader| reader.account() != current.root;
         if self.readers.first().is_some_and(is_by_other)
             && !current.version.key().starts_with(LINK_KEY_PREFIX)

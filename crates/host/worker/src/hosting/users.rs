@@ -2,9 +2,10 @@
 //! host with a free tier, it also includes whether the space syncs, and its writers and readers
 //! (08 §17).
 //!
-//! Open spaces queue their events in memory, and a job writes them in batches, so commits never wait.
-//! The writes are neither fenced nor durable. A lost write undercounts, and a lost removal is
-//! repeated when the space next opens.
+//! Open spaces queue their events in memory, and a job writes them in batches, so commits never wait. These
+//! database writes are neither fenced nor durable, because losing one does little harm. If the event for a
+//! reader or writer is lost, the space's users are undercounted. If the event for a member's removal is
+//! lost, it is queued again when the space next opens.
 
 use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
 use std::sync::Arc;
@@ -48,7 +49,8 @@ pub(crate) struct UserRecorder {
     policy: SharedPolicy,
     events: Mutex<Events>,
     job: Queue<()>,
-    /// For each space that is queued in `removals`, the readers to write to the store.
+    /// For each space that is queued in `removals`, the DIDs to write to the store: its members, its
+    /// removed accounts and its replaced read keys.
     removed: Mutex<HashMap<ContentId, Arc<Readers>>>,
     removals: Queue<ContentId>,
     /// For each space, the last day on which a write to record its activity was queued in `syncs`.
@@ -196,7 +198,7 @@ pub(crate) struct UserTracker {
     has_access_changes: bool,
     /// Whether the space's access history names more than one account.
     is_shared: bool,
-    /// The last day on which a peer was connected.
+    /// The last day on which a peer was connected to the space, as the day number that `day_of` returns.
     synced_on: u64,
 }
 
@@ -232,7 +234,8 @@ impl UserTracker {
     }
 
     /// Records that a peer is connected today, which counts as activity of the accounts that host the
-    /// space. Call this after each engine event, so that a socket that stays open counts every day.
+    /// space. Call this after each engine event while a peer is connected, and not only when a peer joins.
+    /// A socket that stays open for several days then counts as activity on each of them.
     pub(crate) fn on_connected(&mut self) {
         if self.recorder.policy.get().idle_seconds().is_none() {
             return;
@@ -289,8 +292,9 @@ impl UserTracker {
                 if let Ok(did) = Did::parse(&account)
                     && (*is_member || judge.is_former_member(&did))
                 {
-                    // A key change can name any DID as the replaced key, even a member's. The
-                    // account's own entry takes precedence.
+                    // A key change can name any DID as the replaced read key, even a member's DID, and
+                    // `readers` would then list that member as removed. Replace any such entry with one
+                    // that shows whether the account is really a member.
                     readers.remove(&(did, true));
                     readers.insert((did, !is_member));
                 }

@@ -8,9 +8,10 @@ use tokio::time::{Duration, Instant, timeout};
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Stops bucket writes during an outage. The breaker opens when a write fails and a probe of the
-/// bucket fails too, so one space's failure does not open it. After each cooldown, a probe must
-/// succeed before writes resume.
+/// Stops bucket writes during an outage. When a write fails, the breaker sends the bucket a test request (a
+/// probe), and opens only if the probe fails too. A failure that affects only one space therefore does not
+/// open it. An open breaker rejects writes for the duration of `cooldown`, and after that until a probe
+/// succeeds.
 pub(super) struct CircuitBreaker {
     bucket: HostBucket,
     cooldown: Duration,

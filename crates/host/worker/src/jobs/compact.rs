@@ -24,12 +24,14 @@ use crate::scheduling::SpaceLocks;
 /// database transactions and checkpoints, which makes each one cheaper.
 const CONCURRENCY: usize = 100;
 
-/// The memory budget of all compactions together, as a multiple of the size of a full segment. A
-/// compaction proceeds in steps, and the budget fits two steps of the largest size.
+/// The memory budget of all compactions together, as a multiple of the size of a full segment. A compaction
+/// proceeds in steps, and each step reserves memory from this budget. The budget is large enough for two of
+/// the largest steps to run at once.
 pub(super) const MEMORY_SEGMENTS: u32 = 64;
 
 /// The memory that planning a compaction reserves, as a multiple of the size of a full segment. Planning
-/// reads all of a space's segment rows, so it reserves as much as the largest single rewrite of segments.
+/// loads the database rows of all of a space's segments, which can take much memory. It therefore reserves
+/// as much as the largest step of a compaction does.
 const PLAN_SEGMENTS: u64 = 32;
 
 /// The compaction job.

@@ -28,8 +28,9 @@ const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// matters only if that command was interrupted.
 const MAINTENANCE_POLL_INTERVAL: Duration = Duration::from_secs(30);
 
-/// The number of outbox rows that are read at a time. The query's limit is raised further to allow for
-/// the rows of spaces that are already queued for a disconnect.
+/// The number of outbox rows that are read at a time. The rows of a space that is queued for a disconnect
+/// stay in the outbox until the disconnect is done. `Outbox::read` adds room for such rows to this number,
+/// so that they do not crowd out new rows.
 const PAGE_SIZE: usize = 512;
 
 /// Returns the settings of the job `name`, which applies control changes. A failed attempt is retried
@@ -82,8 +83,9 @@ impl Outbox {
         runner.spawn(control_job("outbox"), queue, outbox, read);
     }
 
-    /// Reads a page of the outbox. Changes that affect no open space are completed in one batch. For
-    /// each other change, the space is queued for a disconnect.
+    /// Reads a page of changes from the outbox. If a change affects an open space, that space is queued for
+    /// the job that disconnects its peers. For all other changes, this method triggers the background jobs
+    /// that they need and deletes them from the outbox.
     pub(super) async fn read(&self) -> Result<Next, StoreError> {
         let limit = PAGE_SIZE + self.disconnects.scan_limit();
         let changes = self.store.pending_changes(self.worker, None, limit);

@@ -30,7 +30,8 @@ use crate::files::Uploader;
 const PAGE_SIZE: usize = 1_000;
 
 /// The longest wait between two listings of a space's files in the bucket, as a multiple of the interval
-/// between pulls. The wait doubles up to this value, so the value is a power of two.
+/// between pulls. While a space's pending files stay unchanged, the wait starts at one interval and doubles
+/// after each listing. This limit must be a power of two, so that the doubling reaches it exactly.
 const MAX_BACKOFF_INTERVALS: u64 = 32;
 
 /// The most spaces for which the job remembers how many times it has found nothing to copy. If a space's
@@ -58,7 +59,9 @@ impl ScanCursors {
     }
 }
 
-/// A summary of a space's files that changes when a file becomes pending or a part is stored.
+/// A summary of a space's files, which the copy job compares between its executions. The summary changes
+/// when the space references a new file that the host has yet to store, or when the host stores a part of a
+/// file.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Progress {
     newest_pending: FileRef,
@@ -66,8 +69,8 @@ struct Progress {
     stored_bytes: u64,
 }
 
-/// Counts, for each space, how many times in a row the copy job has found the space's pending files
-/// unchanged.
+/// Counts, for each space, how many times in a row the copy job has found no change in the files that the
+/// host has yet to store. The job lists the bucket less often as this count grows.
 pub(super) struct IdleRuns(Mutex<Cache<ContentId, (Progress, u64)>>);
 
 impl Default for IdleRuns {
@@ -88,7 +91,8 @@ impl IdleRuns {
     }
 }
 
-/// The job that copies pending files from other store writers' objects in the bucket.
+/// The job that looks in other store writers' objects in the bucket for files that a space references but
+/// the host has not stored yet, and copies those files.
 pub(super) struct FileCopier {
     pub(super) store: Arc<Store>,
     pub(super) bucket: HostBucket,
@@ -136,8 +140,9 @@ impl SpaceJob for FileCopier {
         Ok(page.into_iter().map(|found| found.space).collect())
     }
 
-    /// Always true, because `run` checks for pending files itself. The default implementation would
-    /// call `find`, which advances the scan.
+    /// Always returns true, because `run` itself checks whether the space has files to copy. The default
+    /// implementation must not be used: it calls `find`, which moves the shard's scan cursor forward, so
+    /// the scan would skip a page of spaces.
     async fn is_needed(&self, _: &Lease, _: ContentId, _: usize) -> Result<bool, StoreError> {
         Ok(true)
     }
@@ -152,8 +157,9 @@ impl SpaceJob for FileCopier {
             pending_files: pending.files.len(),
             stored_bytes: pending.stored_bytes,
         };
-        // A version may name a file that does not exist anywhere. While the pending files stay unchanged,
-        // list the bucket at exponentially growing intervals.
+        // A version may name a file that does not exist anywhere, and listing the bucket for it on every
+        // run would be wasteful. While the set of files to fetch stays unchanged, list the bucket at
+        // exponentially growing intervals.
         let runs = self.idle_runs.get(&space, progress) + 1;
         if runs.is_power_of_two() || runs.is_multiple_of(MAX_BACKOFF_INTERVALS) {
             self.copy_all(lease, space, pending.files).await?;
@@ -166,8 +172,8 @@ impl SpaceJob for FileCopier {
 }
 
 impl FileCopier {
-    /// Lists the space's files in the bucket, and copies those that are pending. `page` is the first
-    /// page of pending files.
+    /// Lists the space's files in the bucket, and copies those that the space references but the host has
+    /// not stored yet. `page` is the first page of the database's list of such files.
     async fn copy_all(
         &self,
         lease: &Lease,
@@ -175,12 +181,13 @@ impl FileCopier {
         mut page: Vec<PendingFile>,
     ) -> Result<(), Error> {
         let mut listed = self.bucket.list_files(&space).await?;
-        // Skip the host's own objects. If such an object belongs to a pending file, it is damaged or
-        // part of an upload that will be resumed.
+        // Do not copy from the host's own objects. If the host has an object for a file that it still needs
+        // to fetch, that object is either damaged or part of an unfinished upload.
         let own = self.store.store_writers(&space).await?;
         listed.retain(|file| !own.contains(&file.location.writer));
         let mut copies: HashMap<FileRef, Vec<FileLocation>> = HashMap::new();
-        // The map's key includes the file's size, so a truncated copy matches no pending file.
+        // The key of `copies` includes the object's size as well as the file's id. A truncated object has
+        // the wrong size, so the lookup for the complete file does not find it.
         for ListedFile { location, size, .. } in listed {
             let id = location.file;
             copies
@@ -237,9 +244,9 @@ impl FileCopier {
         Ok(stored.saturating_add(bytes) <= quota)
     }
 
-    /// Uploads the missing parts of a file, reading each part from the first of `copies` that has it
-    /// intact. If no copy has a part intact, the file stays pending and keeps the parts uploaded so
-    /// far.
+    /// Uploads the parts of a file that the host has not stored yet. Each part is read from the first of
+    /// `copies` in which it is intact. If some part is intact in none of them, the upload stops. The host
+    /// keeps the parts uploaded so far, and the file remains on the list of files to fetch.
     async fn copy(
         &self,
         lease: &Lease,
@@ -277,8 +284,8 @@ impl FileCopier {
             }
         }
         if parts == 1 || is_stored(upload.complete().await)? {
-            // If the space is open, make it stop fetching the file from peers and read its usage
-            // again.
+            // The file is now stored. If the space is open, make its task stop fetching the file from peers
+            // and reload how much storage the space uses.
             self.router.rescan_files(space).await;
         }
         Ok(())

@@ -28,13 +28,14 @@ use crate::scheduling::SpaceLocks;
 use crate::shards::LeaseWatch;
 
 /// The most spaces that are flushed at once. The limit is high because concurrent flushes share database
-/// transactions and checkpoints. It also exceeds the number of per-space locks that compaction and
-/// deletion can hold at once, so the flushes that wait for those locks cannot block all other flushes.
+/// transactions and checkpoints, which makes each flush cheaper. The limit also exceeds the number of
+/// spaces that compaction and deletion can lock at once. Even if a flush is waiting for each of those
+/// locks, there is therefore room to flush other spaces.
 const CONCURRENCY: usize = 128;
 
-/// The memory budget of all flushes together, as a multiple of the size of a full segment. A flush
-/// reserves the size of a full segment while it reads from the database, so this is also the most flushes
-/// that read at once.
+/// The memory budget of all flushes together, as a multiple of the size of a full segment. A flush reserves
+/// the size of a full segment while it reads from the database, so this number also limits how many flushes
+/// read at once.
 const MEMORY_SEGMENTS: u32 = 8;
 
 /// The most concurrent flushes of a version that is larger than a segment. Such a version (up to 15
@@ -50,7 +51,8 @@ pub(super) fn backup_job(name: &'static str, flush_after: Duration) -> Job {
     Job::new(name)
         .concurrency(MEMORY_SEGMENTS as usize)
         .backoff(Duration::from_secs(5), max_backoff)
-        // Longer than the bucket client's own timeouts, which give more specific errors.
+        // This timeout is longer than the bucket client's own timeouts, so that those expire first and
+        // report a more specific error.
         .timeout(Duration::from_secs(300))
 }
 
@@ -154,7 +156,8 @@ impl Flusher {
         let mut reserved = resources.budget.reserve(self.policy.max_bytes).await?;
         let mut reading = resources.read_barrier.begin();
         let backlog = self.store.flush_backlog(&space).await?;
-        // A commit may have changed the read key, which makes the metadata backup outdated.
+        // A commit may have changed the space's read key. The metadata backup contains that key, so trigger
+        // the job that rewrites the backup if it may be outdated.
         if backlog.is_none_or(|backlog| backlog.is_metadata_pending) {
             self.metadata_backups.trigger(space);
         }
@@ -164,8 +167,9 @@ impl Flusher {
         let is_oversized =
             backlog.is_some_and(|backlog| backlog.first_bytes > self.policy.max_bytes);
         let _permit = if is_oversized {
-            // Leave the read barrier and release the memory while waiting for a permit, so that
-            // ordinary flushes are not held up.
+            // Waiting for a permit to flush an oversized version may take long. Meanwhile, release the
+            // reserved memory, which other flushes need. Also leave the read barrier, because other flushes
+            // wait there until this one has finished reading.
             drop(reading);
             resources.budget.shrink(&mut reserved, 0);
             let permit = resources.oversized.acquire().await?;

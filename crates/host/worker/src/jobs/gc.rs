@@ -82,8 +82,10 @@ impl GarbageCollector {
         Ok(now.saturating_sub(self.compact_after.as_secs()))
     }
 
-    /// Returns whether deletions in the shard must wait for a restore (08 §15), and if so schedules
-    /// another scan. A restored version may reference a file that looks unreferenced now.
+    /// Returns whether deletions in the shard must wait because one of its spaces needs a restore (08 §15).
+    /// They must wait because a version that is not yet restored may reference a file that looks
+    /// unreferenced now. If the result is true, this method has also scheduled later scans for spaces and
+    /// files to delete.
     async fn defer_for_restore(&self, shard: Shard) -> Result<bool, StoreError> {
         let is_restoring = !self.store.spaces_to_restore(shard, 1).await?.is_empty();
         if is_restoring {
@@ -189,8 +191,8 @@ impl SpaceJob for FileDeletion {
         }
         let cutoff = gc.file_cutoff().await?;
         let has_more = delete_dropped_files(&gc.store, &gc.bucket, lease, &space, cutoff).await;
-        // If a deleted file has been referenced again, it is now pending, and the open space must
-        // fetch it.
+        // A new version may have referenced one of the files while it was being deleted. The host must then
+        // fetch that file again, so make the open space reload its list of files to fetch.
         gc.router.rescan_files(space).await;
         Ok(if has_more? {
             Next::Continue

@@ -22,8 +22,8 @@ const MAX_INTERVAL: Duration = Duration::from_secs(15);
 const MAX_FILES: usize = 10_000;
 
 /// Returns the highest flush lag and compaction lag that are considered healthy. The bound on the
-/// compaction lag is twice `compact_after`. With the default settings that is one day, the time within
-/// which a dropped version body must be gone from the bucket (08 §14.4).
+/// compaction lag is twice `compact_after`, which is one day with the default settings. That matches the
+/// requirement that a dropped version body be gone from the bucket within one day (08 §14.4).
 fn bounds(config: &WorkerConfig) -> BackupLag {
     BackupLag {
         flush: config.max_flush_lag(),

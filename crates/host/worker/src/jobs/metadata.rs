@@ -1,7 +1,7 @@
 //! Keeps each space's metadata backup in the bucket consistent with its database row (08 §14.1).
 //!
-//! A change to the row triggers the job. The periodic scan also finds changes that were committed
-//! although their write reported an error.
+//! A change to the row normally triggers the job. However, a database write can commit and still report an
+//! error, in which case nothing may trigger the job. A periodic scan finds such changes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -115,7 +115,8 @@ impl MetadataRepair {
 
     /// Makes the current owner rewrite the space's metadata backup.
     async fn repair(self: Arc<Self>, (space, lease, _): RepairKey) -> Result<Next, Error> {
-        // Recording revision 0 marks the backup as outdated. The store records it even if another worker
+        // Record revision 0 as the backed-up revision of the space's metadata. That marks the backup as
+        // outdated, so the shard's owner rewrites it. The store accepts this write even if another worker
         // has taken over the lease.
         match self.store.mark_metadata_backed_up(&lease, &space, 0).await {
             Ok(()) => self.backups.trigger(space),

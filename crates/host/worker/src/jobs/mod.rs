@@ -1,8 +1,9 @@
 //! The worker's background jobs, for the shards it owns.
 //!
 //! The database records all pending work. Periodic scans of the database, and this worker's own commits,
-//! put that work into in-memory queues that are keyed by space. A slow or failing space therefore
-//! occupies only one of a job's concurrent executions, and does not hold up other spaces.
+//! put that work into in-memory queues that are keyed by space. A job runs for several spaces concurrently,
+//! but at most once at a time for each key. A slow or failing space therefore occupies only one of the
+//! job's concurrent executions, and leaves the rest to other spaces.
 //!
 //! Each job is a struct of the handles it uses. To add a job that runs per space, implement
 //! `scan::SpaceJob`, add its queue to [`Queues`] and to `Queues::scan`, and start it in [`Jobs::start`].
@@ -66,7 +67,8 @@ const SHUTDOWN_GRACE: Duration = Duration::from_secs(2);
 /// How often disk space is reclaimed, which bounds how long deleted contents stay in SQLite's files.
 const RECLAIM_INTERVAL: Duration = Duration::from_secs(15);
 
-/// The longest time for which backups are skipped after the bucket was found to be down.
+/// The upper limit on the circuit breaker's cooldown. After the bucket is found to be down, backups fail at
+/// once during the cooldown, and then the bucket is tested again.
 const MAX_BREAKER_COOLDOWN: Duration = Duration::from_secs(10);
 
 /// The arguments of [`Jobs::start`], which distributes them among the jobs.

@@ -1,8 +1,8 @@
 //! This worker's view of an operator's `bucket pause`, which suspends compaction, deletion and scrubbing.
 //!
-//! The worker caches whether maintenance is paused, and uses the cached value to make jobs wait and to
-//! cancel them. The cached value never suffices to start a maintenance step: the database is checked
-//! before each one.
+//! The worker caches whether maintenance is paused. While the cached value says that it is, jobs wait or
+//! are cancelled. The cached value may be outdated, so a job also checks the database before it starts each
+//! maintenance step.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -95,7 +95,8 @@ impl Pause {
     }
 
     /// Like [`Pause::try_permit`], but if maintenance is paused, waits until it resumes. The caller must
-    /// not hold a space's lock during this call.
+    /// not hold a space's lock during this call, because that would block the space's flushes for as long
+    /// as maintenance is paused.
     pub(super) async fn permit(&self) -> Result<RwLockReadGuard<'_, ()>, StoreError> {
         loop {
             self.resumed().await;

@@ -79,7 +79,8 @@ impl Queues {
         self.scrub.spaces()
     }
 
-    /// Returns the queue of spaces whose pending files must be looked for in the bucket.
+    /// Returns the queue of the job that searches the bucket for files that a space references but the host
+    /// has not stored yet.
     pub(crate) fn file_copies(&self) -> Queue<ContentId> {
         self.copy_files.spaces()
     }

@@ -36,8 +36,9 @@ impl ReadBarrier {
 }
 
 impl ReadGuard<'_> {
-    /// Ends the calling task's read, and waits until no task is reading. The wait is bounded: no new read
-    /// can begin once the waiting tasks have used up the job's concurrency limit or memory budget.
+    /// Ends the calling task's read, and waits until no task is reading. New reads cannot prolong the wait
+    /// forever. Each waiting task keeps its share of the job's concurrency limit and memory budget, and no
+    /// new read can begin once either is used up.
     pub(super) async fn finish_and_wait(self) {
         let mut readers = self.0.0.subscribe();
         let generation = readers.borrow().generation;

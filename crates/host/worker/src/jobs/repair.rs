@@ -161,9 +161,9 @@ impl Repairer {
                 .damage
                 .schedule((space, Damage::LostFile(id)), LOST_FILE_DELAY);
         } else if report.inconsistencies.is_empty() {
-            // Run the job that copies other writers' files. An intact copy may exist under one of the
-            // host's own store writers whose writer marker is lost, because such a writer looks like
-            // another client's.
+            // An intact copy of the file may exist under one of the host's own store writers whose writer
+            // marker is lost. Without its marker, that store writer looks like another client's. So run the
+            // job that copies files from other clients' store writers, which can find such a copy.
             self.queues.copy_files.spaces().run_now(space).await;
         }
         Ok(())
@@ -251,8 +251,8 @@ impl Repairer {
             let _lock = self.locks.lock(space).await;
             let settled = self.batcher.settle_space(lease.shard, space).await;
             settled.map_err(|_| "the commits of a damaged space did not finish")?;
-            // Check again: another job may have rebuilt the space meanwhile, or its deletion may have
-            // begun.
+            // Check again that the space is still kept and marked as damaged. While this task waited,
+            // another job may have rebuilt the space or begun to delete it.
             if store
                 .kept_space(&space)
                 .await?

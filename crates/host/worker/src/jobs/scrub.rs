@@ -33,8 +33,8 @@ const MAX_SLICE_BYTES: u64 = 256 << 20;
 
 /// The most consecutive scrubs that are skipped for a space that appears unchanged. Damage that changes a
 /// count, a size or an object's entity tag makes the space appear changed, so skipping does not delay its
-/// discovery. Other damage is found later, but it loses data only if it hits both the database and the
-/// bucket.
+/// discovery. Other damage is found only by the next full scrub. That delay is acceptable, because the
+/// database and the bucket each hold a copy, and data is lost only if both copies are damaged.
 const MAX_SKIPPED_SCRUBS: i32 = 7;
 
 /// If a space references no files, the bucket is searched for leftover files of that space only once in
@@ -46,9 +46,9 @@ const ORPHAN_SEARCH_INTERVALS: u64 = 8;
 /// than the request.
 const CLOCK_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// The longest time from the worker's start until it first lists the bucket's spaces. It is much
-/// shorter than the default scrub interval, so that a worker that restarts weekly still makes a
-/// listing.
+/// The longest time from the worker's start until it first lists the bucket to find spaces that the
+/// database lacks. Later listings are one scrub interval apart. If the first listing also waited that long,
+/// a worker that restarts more often than once per interval would never make one.
 const FIRST_LISTING_DELAY: Duration = Duration::from_secs(3_600);
 const LISTING_PAGE_SIZE: usize = 1_000;
 
@@ -145,8 +145,9 @@ impl Scrubber {
         let store = &self.repairer.store;
         let requested_at = store.milestone(Milestone::ScrubRequest).await?;
         let now = store.database_clock().await?;
-        // Ignore a request that lies in the future because the clock was set back. No scrub could
-        // satisfy it.
+        // Ignore a request to scrub all spaces if its time lies in the future, which happens when the clock
+        // is set back. A scrub satisfies a request only if it starts after the request's time, so every
+        // space would be scrubbed repeatedly until then.
         let requested_at = requested_at.filter(|at| *at <= now).unwrap_or(0);
         Ok(ScrubTimes { now, requested_at })
     }
@@ -156,8 +157,9 @@ impl Scrubber {
             || Duration::from_secs(times.now.saturating_sub(scrubbed_at)) >= self.interval
     }
 
-    /// Queues the spaces whose scrub was requested or is unfinished. After a request to scrub
-    /// everything, also triggers the shard scans and the listing of the bucket.
+    /// Queues this worker's spaces whose scrub was requested or is unfinished. If an operator has asked to
+    /// scrub all spaces, also triggers two more jobs. One scans this worker's shards for spaces that are
+    /// due, and the other lists the bucket to find spaces that the database lacks.
     async fn read_requests(self: Arc<Self>, (): ()) -> Result<Next, Error> {
         let Repairer {
             store,
@@ -374,8 +376,9 @@ impl Scrubber {
         if cursor.position() == ScrubPosition::Metadata
             && store.pending_metadata_backup(&space).await?.is_some()
         {
-            // Write the pending metadata backup first, so that it is not mistaken for damage. If the
-            // write fails, the scrub reports the outdated backup.
+            // The space's metadata backup is waiting to be rewritten. Rewrite it now, so that the scrub
+            // does not mistake the outdated backup for damage. If the write fails, the scrub reports the
+            // outdated backup.
             queues.metadata.spaces().run_now(space).await;
         }
         let throttle = ScrubThrottle {

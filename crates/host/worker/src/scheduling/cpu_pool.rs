@@ -1,7 +1,7 @@
 //! The thread pool for CPU-bound work, scheduled by a [`FairQueue`].
 //!
-//! Tasks are not preempted, so callers keep them short. Callers also bound the queue: each peer
-//! has only a few messages in flight.
+//! Tasks are not preempted, so callers must keep them short. The pool does not limit the length of its
+//! queue. The queue stays bounded because callers allow each peer only a few messages in flight.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;

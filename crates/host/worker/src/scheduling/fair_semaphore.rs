@@ -44,7 +44,8 @@ impl FairSemaphore {
             }
             state.waiters.push(from, sender, cost as u64);
         }
-        // Receiving cannot fail, because a queued sender is only ever removed to send it a permit.
+        // Receiving fails only if the sender is dropped unused. That cannot happen, because a sender leaves
+        // the queue only when a permit is sent through it.
         permit.await.unwrap_or(Permit(None))
     }
 }

@@ -40,9 +40,9 @@ const FAST_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// needed because the database rounds the lease's remaining time.
 const EXPIRY_MARGIN: Duration = Duration::from_millis(10);
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
-/// How long a stopping worker tries to hand over its shards. It is longer than the default lease
-/// duration. If the worker that should take the shards has crashed, its registration therefore expires
-/// before this timeout.
+/// How long a stopping worker tries to hand over its shards. The worker that should take the shards may
+/// have crashed, and the shards are then reassigned only when its registration expires, after one lease
+/// duration. This timeout is longer than the default lease duration, to leave time for that.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(20);
 /// A stopping worker gives up after failing to reach the database for this long.
 const LEAVE_RETRY_PERIOD: Duration = Duration::from_secs(2);
@@ -54,10 +54,10 @@ pub(super) struct Balancer {
     heartbeat: Arc<Heartbeat>,
     id: Holder,
     listener: Listener,
-    /// The workers to which shards were assigned in the last balancing round. After a suspected database
-    /// outage, workers whose registration has expired stay in the list for a short time. They come first,
-    /// and the first worker in the list is the one to acquire a free leader lease, so that lease is
-    /// reserved for them.
+    /// The workers to which shards were assigned in the last balancing round. The first worker in the list
+    /// acquires the leader lease if that lease is free. After a suspected database outage, workers whose
+    /// registration has expired stay at the front of the list for a short time. Their shards and the leader
+    /// lease are thus reserved for them while they reconnect.
     members: Vec<Holder>,
     health: Health,
     handovers: FuturesUnordered<BoxFuture<'static, ()>>,
@@ -229,7 +229,8 @@ impl Balancer {
         Ok(Round {
             is_settled: true,
             // Run about three balancing rounds per lease duration, or more. Each round also checks this
-            // worker for faults, and deciding its rank requires frequent checks.
+            // worker for faults. The worker's rank depends on how long a fault has lasted, and measuring
+            // that requires frequent checks.
             next_in: expiries.fold(self.table.ttl() / 3, Duration::min) + EXPIRY_MARGIN,
         })
     }
@@ -253,8 +254,9 @@ impl Balancer {
         let previous = self.members.clone();
         self.members
             .retain(|id| keeps_expired && snapshot.worker(*id).is_none());
-        // While the list still contains workers whose registration has expired, add a new worker only if
-        // it is healthy. A worker with a fault might have a worse rank than the expired workers.
+        // While the list still contains workers whose registration has expired, add a new worker only if it
+        // is healthy. The expired workers may be about to reconnect, and a worker with a fault must not
+        // take shards that they could serve better.
         let is_complete = self.members.is_empty();
         let active = snapshot.workers.iter().filter(|worker| {
             let was_member = previous.contains(&worker.info.id);

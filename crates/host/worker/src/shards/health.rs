@@ -81,8 +81,9 @@ impl Health {
             } else {
                 Fault::Local
             });
-            // If every other worker has a fault too, the bucket is probably down, and a new worker
-            // without the bucket is no worse than they are.
+            // A worker that has just started without the bucket normally leaves service at once. Make an
+            // exception if every other worker has a fault too. The bucket is then probably down for all of
+            // them, so the new worker serves no worse than they do.
             let is_outage =
                 *rank == Rank::NoBucket && faults.iter().all(|(_, fault)| fault.is_some());
             if has_fault && self.is_new && !is_outage {

@@ -11,8 +11,8 @@ use tokio::time::{Duration, Instant, sleep_until};
 use super::table::LeaseTable;
 use crate::database::StoreMonitor;
 
-/// How soon a failed heartbeat is retried. It is short, because spaces with a paused lease wait for
-/// the renewal.
+/// How soon a failed heartbeat is retried. The delay is short, because failed heartbeats pause the worker's
+/// leases, and its spaces then cannot read or write until a heartbeat renews those leases.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) struct Heartbeat {
@@ -93,8 +93,8 @@ impl Heartbeat {
         let mut state = self.state.lock();
         if lost > 0 {
             state.has_lost_leases = true;
-            // Do not treat the lost leases as a database outage. The workers that took them over could
-            // reach the database.
+            // Do not suspect a database outage here. Other workers took over the lost leases, which they
+            // could do only while the database was reachable.
             tracing::warn!(
                 leases = lost,
                 "leases expired and were taken over by another process"

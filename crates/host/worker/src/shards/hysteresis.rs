@@ -7,8 +7,9 @@ use tokio::time::{Duration, Instant};
 /// more than a fifth of the time.
 const DECAY_DIVISOR: u32 = 4;
 
-/// A process that has returned to service and soon leaves it again has a relapse, which doubles its wait
-/// before the next return. "Soon" means within this many times the current wait.
+/// A relapse occurs when a process leaves service again soon after returning to it. Each relapse doubles
+/// how long the process must be free of the fault before it returns (its wait). A departure counts as a
+/// relapse if the time since the return is less than the current wait multiplied by this number.
 const RELAPSE_WAITS: u32 = 4;
 
 /// Whether a process has a fault, and whether the other processes have it too.

@@ -66,8 +66,9 @@ impl<S: ShutdownSteps> LeaseManager<S> {
             id,
             metrics,
         );
-        // Clear the draining flag. A worker that restarts within one process reuses its id, and its
-        // previous run may have failed to deregister.
+        // Clear this worker's draining flag in the database. A worker that restarts within one process
+        // reuses its id. If its previous run failed to deregister, the old registration is still marked as
+        // draining, and the worker would be assigned no shards.
         store.set_draining(id, false).await?;
         heartbeat.send().await?;
         if let Err(error) = balancer.round().await {

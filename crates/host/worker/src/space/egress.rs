@@ -1,8 +1,9 @@
 //! Charges a space's outgoing messages to its payers. Once the payers' allowance is used up, each
 //! connection's messages are held, in order, until the minimum rate allows them to be sent.
 //!
-//! Only small messages have to wait here, because versions and files are charged earlier, when they are
-//! read. The queues stay short, because the engine stops answering a peer whose held messages pile up.
+//! Only small messages have to wait here. Messages with versions or file data have already waited for the
+//! minimum rate when that data was read. Each connection's queue stays short, because the engine stops
+//! answering a peer whose held messages pile up.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;

@@ -348,9 +348,10 @@ impl Executor {
         None
     }
 
-    /// Like [`Executor::start`], but holds back the result of `read` while the lease is not valid.
-    /// Another worker may have taken over the shard, so the result could contain that worker's commits.
-    /// This engine might then send them to members whose removal it has not seen.
+    /// Like [`Executor::start`], but holds back the result of `read` while the lease is not valid. Another
+    /// worker may have taken over the shard, so the result could contain versions that the other worker
+    /// committed. That worker may also have committed a member's removal. This engine would not know of the
+    /// removal, and could send the new versions to the removed member.
     fn start_fenced(
         &mut self,
         read: impl Future<Output = Event> + Send + 'static,

@@ -66,8 +66,9 @@ impl FileEffects {
                     .files_to_fetch(&space, after.as_ref(), max)
                     .await;
                 let quota = match &files {
-                    // Skip reading the quota only if the first page of pending files is empty. If a later
-                    // page is empty, the engine still needs the quota for the files from earlier pages.
+                    // Read the remaining storage quota unless the space has no files to fetch at all, which
+                    // is the case if the first page of such files is empty. If a later page is empty, the
+                    // engine still needs the quota for the files from earlier pages.
                     Ok(page) if after.is_some() || !page.files.is_empty() => {
                         let sizes: Vec<_> =
                             page.files.iter().map(|file| file.file_ref.size).collect();

@@ -32,8 +32,9 @@ use crate::hosting::UserTracker;
 use crate::metrics::WorkerMetrics;
 use crate::shards::{LeaseWatch, ShardGuard};
 
-/// Once loading a space has taken this long, a change to the space's row restarts the load. A
-/// suspension therefore need not wait for a long load to finish.
+/// Once loading a space has taken this long, a change to the space's database row, such as a suspension,
+/// aborts the load and starts it again. Without this limit, the change could not be applied until the load
+/// had finished.
 const LONG_LOAD_THRESHOLD: Duration = Duration::from_secs(1);
 
 /// Opens and runs the spaces of a worker.
@@ -288,7 +289,7 @@ impl Waiters {
             Input::Disconnect { done, .. } => {
                 let _ = done.send(());
             }
-            // Ignore the request, because the space reads its pending files anyway when it opens.
+            // Ignore the request, because the space reads its list of files to fetch anyway when it opens.
             Input::RescanFiles => {}
             Input::Leave { connection } => self.joining.retain(
                 |input| !matches!(input, Input::Join(authenticated) if authenticated.connection == connection),
@@ -339,8 +340,8 @@ impl Waiters {
                     let _ = done.send(());
                     return OpenError::Interrupted;
                 }
-                // Keep the request for the space's task, because the load may already have read the
-                // pending files.
+                // Keep the request for the space's task. The load may already have read the list of files
+                // to fetch, before the change that this request reports.
                 Input::RescanFiles => self.joining.push_back(input),
                 input => self.handle(input),
             }

@@ -10,8 +10,8 @@ use tokio::time::{Duration, Instant};
 const MINUTE: Duration = Duration::from_secs(60);
 
 /// The number of extra sockets, above `max_peers`, for peers on probation. Such a peer has proved only an
-/// outdated read key, and may be a member that missed a key change. The extra sockets keep anonymous
-/// readers from locking that member out.
+/// outdated read key, and may be a member that missed a key change. It has the lowest priority, so without
+/// the extra sockets, anonymous readers could fill the space and lock that member out.
 const PROBATION_SLOTS: usize = 8;
 
 /// The sockets of one space.

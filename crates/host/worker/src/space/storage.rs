@@ -124,8 +124,9 @@ impl SpaceStorage {
         &self.store
     }
 
-    /// Reads a space's payers and the amount of data to load. The caller must have obtained `lease`
-    /// before this call, so that whatever is read stays current for as long as the lease lasts.
+    /// Reads a space's payers and the amount of data to load. The caller must have obtained `lease` before
+    /// this call. No other worker can write to the space while the lease lasts, so no other worker's commit
+    /// can make the result outdated.
     pub(super) async fn measure(
         &self,
         space: ContentId,
@@ -237,9 +238,9 @@ impl SpaceStorage {
         };
         let outcome = self.batcher.commit(lease, batch, cost, span).await;
         if outcome == Err(StoreFailure::Conflict) {
-            // A conflict may mean that the counter that numbers the space's version rows is damaged.
-            // Every new row would then get a number that is already in use, so have the repair job check
-            // the space.
+            // A conflict may mean that the counter that numbers the space's version rows is damaged. Every
+            // new row would then get a number that is already in use, and every commit would fail with a
+            // conflict. Have the repair job check the space.
             self.report(space, Damage::MissingRows);
         }
         // Apply the passes even after an error, because a commit that reported failure may have

@@ -37,9 +37,10 @@ const FINISH_TIMEOUT: Duration = Duration::from_secs(5);
 /// redial (08 §15).
 const ADMISSION_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How often the task of a space that is being restored checks for shutdown. It is also how long joining
-/// peers wait for the whole restore, even if the access history is ready sooner. Most restores finish in
-/// this time, which saves the peers from resending versions that the bucket has.
+/// How often the task of a space that is being restored checks for shutdown. This duration has a second
+/// use: even if the access history is restored sooner, joining peers wait up to this long for the whole
+/// restore to finish. Most restores finish in that time, which saves the peers from resending versions that
+/// the bucket has.
 const RESTORE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long the loop sleeps when no timer is set.
@@ -92,7 +93,8 @@ impl SpaceTask {
         })
     }
 
-    /// Counts the space's writers and readers with `users`.
+    /// Stores `users`, the tracker to which the task reports the space's writers and readers. `None` means
+    /// that they are not tracked.
     pub(super) fn with_users(mut self: Box<Self>, users: Option<UserTracker>) -> Box<SpaceTask> {
         self.users = users;
         self
@@ -284,8 +286,9 @@ impl SpaceTask {
                 }
                 Some(Action::ReadKeyChanged(read_key)) => self.peers.set_read_key(read_key),
                 Some(Action::Count(metric)) => self.metrics.count(metric),
-                // The store can report a lost lease or an unhosted space before this worker
-                // notices. Peers redial, and either reach the new owner or are refused.
+                // The engine abandons the space when the store reports that the lease is lost or that the
+                // space is no longer hosted, which can happen before this worker notices. Disconnect the
+                // peers. They redial, and either reach the shard's new owner or are refused.
                 Some(Action::Abandon) => {
                     self.peers.disconnect_all(Close::TryAgainLater).await;
                     return Flow::End;
@@ -342,7 +345,8 @@ impl SpaceTask {
                 self.engine.fetch_pending_files();
                 Some(Event::Tick)
             }
-            // The callers handle this input, because it can end the task.
+            // A `Disconnect` can end the space's task, which this method cannot do. The callers therefore
+            // handle that input themselves.
             Input::Disconnect { .. } => None,
         }
     }

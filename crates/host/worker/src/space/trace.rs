@@ -7,8 +7,8 @@ use engine::{Event, JobId};
 use instrumentation::span;
 use tracing::Span;
 
-/// The most spans of verified messages that are kept until the next commit. Some messages, such as
-/// duplicates, never lead to a commit.
+/// The most tracing spans of verified messages that are kept until the next commit. A limit is needed
+/// because some messages, such as duplicates, never lead to a commit, so their spans could pile up.
 const MAX_VERIFIED: usize = 32;
 
 /// The `receive` tracing spans of the messages whose versions are being verified or committed. Empty

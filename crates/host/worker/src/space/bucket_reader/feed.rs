@@ -80,8 +80,9 @@ pub(super) struct SegmentFeed {
 /// ingested.
 #[derive(Debug, Default)]
 pub(super) struct IngestOutcome {
-    /// The versions that are in the store and that the segment backs up. A version is excluded if the
-    /// segment has only its stub while the store has its body, unless the version is a deletion.
+    /// The versions that are in the store and that the segment backs up. If the store has a version's body
+    /// but the segment has only its stub, the segment is not a full backup of that version, so the version
+    /// is left out. A version that deletes a record is included even in that case.
     pub(super) stored: Vec<ContentId>,
     /// The versions that have a body in the segment, but are stored as stubs.
     pub(super) dropped: Vec<ContentId>,
@@ -142,7 +143,8 @@ impl SegmentFeed {
     }
 
     pub(super) async fn report_access_restored(&self) {
-        // Ignore a failure: if the space's task has ended, sending the next batch fails too.
+        // Sending fails only if the space's task has ended. Ignore that here, because the restore gets the
+        // same failure when it sends its next batch, and stops then.
         let _ = self.to_space.send(TaskMessage::AccessRestored).await;
     }
 

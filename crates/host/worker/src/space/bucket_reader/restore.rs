@@ -97,8 +97,9 @@ async fn try_restore(feed: &SegmentFeed, restore_scope: RestoreScope) -> Result<
     let mut segments = Segments::list(feed).await?;
     if restore_scope == RestoreScope::Access {
         let UnreadableSegments { missing, damaged } = segments.read(RestoreScope::Access).await?;
-        // Admit peers early only if every segment was read. An unreadable segment may contain a
-        // member's removal, and a later attempt may be able to read it.
+        // Admit peers before the restore ends only if every segment was read. An unreadable segment may
+        // contain a member's removal, and without that removal the host could admit the removed member. The
+        // next phase of the restore tries to read the segment again.
         if missing + damaged == 0 {
             feed.report_access_restored().await;
         }
@@ -127,8 +128,9 @@ async fn try_restore(feed: &SegmentFeed, restore_scope: RestoreScope) -> Result<
         let started_at = store.database_clock().await? + 1;
         store.begin_scrub(space, started_at, None, u64::MAX).await?;
     }
-    // Marking the space as restored must be the last write. If the task is cancelled after it, the
-    // restore does not run again.
+    // Marking the space as restored must be the restore's last database write. Once the space is marked,
+    // the restore never runs again, so a later write would be lost for good if this task were cancelled
+    // before making it.
     store
         .mark_restored(&feed.lease, space, &segments.unrestorable)
         .await?;
@@ -163,8 +165,8 @@ struct Segments<'a> {
     /// The segments that the database records but the bucket does not list, for example because they
     /// were compacted after the database was backed up.
     unlisted: HashSet<SegmentKey>,
-    /// The ids of versions that were pruned and must not be restored. Segments contain them until
-    /// they are compacted.
+    /// The ids of the versions that were pruned from the space. The restore must skip these versions, which
+    /// stay in the bucket's segments until compaction rewrites those segments.
     removed: HashSet<ContentId>,
     /// The names of the segments that were read, but whose versions could not all be stored.
     unrestorable: Vec<String>,
@@ -261,8 +263,9 @@ impl<'a> Segments<'a> {
                 let skipped = self.take_removed(&mut versions);
                 let ingested = feed.ingest(versions).await?;
                 let mut ingested = ingested.ok_or(RestoreError::Cancelled)?;
-                // Record the pruned versions as part of the segment, so that compaction rewrites the
-                // segment without them.
+                // Record in the database that the segment contains the pruned versions, although they were
+                // not stored. Compaction then knows that the segment has data to drop, and rewrites it
+                // without them.
                 ingested.stored.extend(skipped);
                 made_progress |= ingested.stored.len() > before;
                 if ingested.stored.len() < count {
