@@ -25,7 +25,6 @@ use tokio_util::task::TaskTracker;
 use super::service::{POLL_INTERVAL, SubscriptionService};
 
 pub use reconcile::{Period, ReconcileReport};
-pub(super) use scrub::ScrubState;
 pub use sweep::SweepReport;
 
 const SWEEP_INTERVAL: Duration = Duration::from_secs(60 * 60);

@@ -5,10 +5,9 @@ use std::time::Duration;
 
 use backup::{RecordMode, RecordPass, StrayScope};
 use jobs::{Error, Job, Next, Queue, Runner};
-use serde::{Deserialize, Serialize};
 use store::{Milestone, RecordScrub, StoreError, Topic};
 
-use crate::hosting::service::SubscriptionService;
+use crate::hosting::service::{ScrubState, SubscriptionService};
 
 /// The host property that holds the [`ScrubState`] of the scrub in progress, as JSON.
 const STATE_PROPERTY: &str = store::RECORD_SCRUB_PROGRESS;
@@ -18,14 +17,6 @@ const POLL_INTERVAL: Duration = Duration::from_secs(15);
 
 /// How often the job checks whether an operator has requested a scrub.
 const REQUEST_POLL_INTERVAL: Duration = Duration::from_secs(1);
-
-/// The progress of an unfinished scrub of the host records.
-#[derive(Serialize, Deserialize)]
-pub(in crate::hosting) struct ScrubState {
-    /// When the scrub started, in seconds since 1970 by the database's clock.
-    started_at: u64,
-    pass: RecordPass,
-}
 
 pub(super) fn spawn(runner: &Runner, service: &Arc<SubscriptionService>) {
     let scrubs = Queue::default();

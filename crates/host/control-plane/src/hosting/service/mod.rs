@@ -14,13 +14,14 @@ mod support;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ::backup::{Backup, HostBucket};
+use ::backup::{Backup, HostBucket, RecordPass};
 use minca_hosting::document::BucketSecret;
 use minca_hosting::policy::{Policy, SharedPolicy};
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use prometheus::IntCounterVec;
+use serde::{Deserialize, Serialize};
 use store::{
     Control, ControlError, Lease, RecordKey, RetentionClock, Scope, Store, StoreError, Topic,
     check_clock,
@@ -28,7 +29,6 @@ use store::{
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
 
-use super::jobs::ScrubState;
 use super::{BillingMetrics, Mailer};
 use crate::payments::PaymentProvider;
 
@@ -51,6 +51,14 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long the result of comparing the database with the bucket is reused.
 const COMPARISON_TTL: Duration = Duration::from_secs(60);
+
+/// The progress of an unfinished scrub of the host records.
+#[derive(Serialize, Deserialize)]
+pub(super) struct ScrubState {
+    /// When the scrub started, in seconds since 1970 by the database's clock.
+    pub(super) started_at: u64,
+    pub(super) pass: RecordPass,
+}
 
 /// The operations on the host's subscriptions, which request handlers and jobs share. The service needs
 /// no local worker and runs no tasks.
