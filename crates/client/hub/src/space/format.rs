@@ -181,9 +181,11 @@ pub(super) enum Label {
 }
 
 impl Label {
-    /// Returns the folder version that the label names, which is empty for the deletion of a ref. The
-    /// label's batch must depend on this version, so that the version stays in the history even if its
-    /// changes are withdrawn.
+    /// Returns the ids of the last operations in the folder state that this label names. The list is empty
+    /// if the label deletes a name.
+    ///
+    /// The batch that stores the label must depend on these operations. The named state then stays in the
+    /// history even if the operations are withdrawn later.
     pub(super) fn target(&self) -> &[OpId] {
         match self {
             Label::Checkpoint(checkpoint) => &checkpoint.frontier,

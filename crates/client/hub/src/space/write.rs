@@ -79,7 +79,8 @@ pub struct SealedBatch {
 }
 
 impl SealedBatch {
-    /// Returns the replica id that replaces the provisional one in all op and node ids.
+    /// Returns the id that identifies this batch within the ids of its operations and of the files that they
+    /// create. Until the batch was sealed, those ids contained a placeholder instead.
     pub fn replica_id(&self) -> ReplicaId {
         self.replica
     }

@@ -473,10 +473,11 @@ impl Planner<'_> {
         }
     }
 
-    /// Plans to rename the file at `path`, which has unrecorded changes, out of the checkout's way, and
-    /// returns `true`. Returns `false`, and plans nothing, unless the checkout is forced or resumed. A
-    /// resumed checkout cannot leave the file in place, because it does not know whether the user's edit is
-    /// based on the old or the new content.
+    /// Decides whether to rename the file at `path`, which has unrecorded changes, out of the checkout's
+    /// way. If so, adds that step to the plan and returns `true`.
+    ///
+    /// The file is renamed if the checkout is forced, or continues one that was interrupted. After an
+    /// interruption, hub cannot know whether the user edited the old or the new content.
     fn set_aside(&mut self, path: &str) -> bool {
         let is_allowed = self.local_changes == LocalChanges::Discard || self.plan.resumed;
         self.plan

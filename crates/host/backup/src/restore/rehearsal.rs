@@ -26,7 +26,7 @@ const MAX_LISTINGS: usize = 5;
 pub struct RehearsalReport {
     /// Spaces with a readable metadata backup.
     pub spaces: u64,
-    /// The distinct versions of all spaces, in segments that match their hashes.
+    /// The number of distinct versions in all spaces. Versions in a corrupt segment are not counted.
     pub versions: u64,
     /// The files of all spaces that have a matching chunk list. The files' contents are not read.
     pub files: u64,

@@ -32,7 +32,7 @@ pub enum OpenError {
     Parameter {
         /// The parameter or environment variable.
         name: String,
-        /// The cause and the remedy, without the value.
+        /// The cause and the remedy. It omits the parameter's value, which may be secret.
         problem: String,
     },
     /// The server is unreachable, is starting, is out of connections or other resources, or is read-only.

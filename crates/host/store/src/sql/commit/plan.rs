@@ -300,8 +300,8 @@ fn add_file_changes(
     space.file_refs += changed.refs;
 }
 
-/// Adds the changes to the waiting versions. If the batch both stores and deletes a waiting version, the
-/// deletion wins.
+/// Appends to `writes` the waiting versions that `batch` stores or deletes. If the batch both stores and
+/// deletes a waiting version, the deletion wins.
 fn add_waiting_changes<'a>(writes: &mut Writes<'a>, space: i64, batch: &'a Batch) {
     let deleted: HashSet<_> = batch.waiting.delete.iter().collect();
     let put = batch.waiting.put.iter();

@@ -97,7 +97,8 @@ impl Store {
         })
     }
 
-    /// [`Store::unhost_space`](crate::Store::unhost_space) without a lease.
+    /// Removes the operator's reference to a space, and returns whether it had one. Unlike
+    /// [`Store::unhost_space`](crate::Store::unhost_space), this needs no lease.
     pub fn remove_space<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, bool> {
         let op = Operation::new("remove_space", "control");
         self.run(op, async move {
