@@ -546,6 +546,7 @@ async fn an_export_follows_the_access_history_and_not_the_pass() {
     let ann = host.subscriber("ann").await;
     let bob = host.subscriber("bob").await;
     let invite = member(&ann.folder, &["invite", "open", "editor"]).await;
+    member(&ann.folder, &["sync"]).await;
     member(&bob.folder, &["join", invite.lines().last().unwrap()]).await;
     member(&bob.folder, &["sync"]).await;
     let is_exported = async |id: &str| {

@@ -61,7 +61,11 @@ fn serve_prints_the_url_to_enter_in_the_app() {
         .spawn()
         .unwrap();
     let lines = BufReader::new(child.stdout.take().unwrap()).lines();
-    let lines: Vec<String> = lines.take(6).map(Result::unwrap).collect();
+    let lines: Vec<String> = lines
+        .map(Result::unwrap)
+        .skip_while(|line| line.contains("development build"))
+        .take(6)
+        .collect();
     child.kill().unwrap();
     child.wait().unwrap();
     let address = lines[2].split('/').nth(2).unwrap();
