@@ -325,7 +325,7 @@ impl<S: ObjectStore + MultipartStore + ?Sized> FlakyBucket<S> {
         self.state().hang_after = Some((requests, takes_effect));
     }
 
-    /// Waits until a request hangs.
+    /// Waits until a request hangs, or until [`FlakyBucket::block_reads`] blocks a read.
     pub async fn until_hung(&self) {
         self.hung.notified().await;
     }
@@ -386,6 +386,7 @@ impl<S: ObjectStore + MultipartStore + ?Sized> FlakyBucket<S> {
             }
             _ => return,
         }
+        self.hung.notify_one();
         released.await;
     }
 

@@ -106,7 +106,7 @@ async fn run(seed: u64) {
     provider.disable_faults();
     restore(&folder, &kept, &deleted, SpacesToRestore::UnknownAndKept).await;
     let mut host = start(folder, "new").await;
-    host.front.join(1, kept.id(), key(1).did()).await;
+    host.front.join_with_redial(kept.id(), key(1).did()).await;
     eventually_eq!(
         stored(&host, &kept, &versions).await.versions,
         before.versions

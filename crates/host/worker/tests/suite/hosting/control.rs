@@ -43,7 +43,7 @@ impl Cluster {
         migrate(&options, Some(SHARDS)).await.unwrap();
         let store = Arc::new(Store::open_postgres(&options).await.unwrap());
         Cluster {
-            control: Control::new(store.clone()),
+            control: Control::new(store.clone()).with_timeout(testkit::poll::TIMEOUT),
             store,
             bucket: FlakyBucket::without_faults(objects(&folder).await),
             options,

@@ -20,6 +20,7 @@ use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::files::{ChunkList, FileRef};
 use minca_record::json::Object;
+use minca_sync::close::Close;
 use minca_sync::envelope::{Envelope, write_sync};
 use minca_sync::frame::Frame;
 use minca_sync::message::{Hello, Message, write_push_update, write_versions};
@@ -27,9 +28,9 @@ use tokio::time::timeout;
 use worker::{Stores, Worker, WorkerConfig, WorkerMetrics};
 
 use store::{Faults, FaultyStore};
-use testkit::eventually_eq;
 use testkit::poll::TIMEOUT;
 use testkit::signer::key;
+use testkit::{eventually, eventually_eq};
 
 /// A running worker and its dependencies.
 pub struct TestWorker {
@@ -116,7 +117,7 @@ impl TestWorker {
         .unwrap();
         TestWorker {
             worker,
-            control: ::store::Control::new(store.handle.clone()),
+            control: ::store::Control::new(store.handle.clone()).with_timeout(TIMEOUT),
             front: Front::new(front),
             store,
             folder,
@@ -217,6 +218,9 @@ pub struct Front {
     end: FrontEnd,
     /// Messages received while waiting on a different connection.
     buffered: BTreeMap<ConnectionId, Vec<ToFront>>,
+    /// The last connection id that [`Front::join_with_redial`] used. These ids start above those that
+    /// tests choose.
+    last_dialed: u64,
 }
 
 impl Front {
@@ -224,6 +228,7 @@ impl Front {
         Front {
             end,
             buffered: BTreeMap::new(),
+            last_dialed: 1 << 48,
         }
     }
 
@@ -279,6 +284,27 @@ impl Front {
         let reply = self.next(connection).await;
         let connection = ConnectionId(connection);
         assert_eq!(reply, ToFront::Admitted { connection });
+    }
+
+    /// Like [`Front::join`], but retries on a new connection whenever the worker asks for that. A worker
+    /// does so if it takes long to restore the space's access history.
+    pub async fn join_with_redial(&mut self, space: ContentId, peer: Did) {
+        eventually!(self.dial(space, peer).await);
+    }
+
+    /// Requests admission on a new connection. Returns false if the peer must try again.
+    async fn dial(&mut self, space: ContentId, peer: Did) -> bool {
+        self.last_dialed += 1;
+        let connection = self.last_dialed;
+        self.admit(connection, space, peer).await;
+        match self.next(connection).await {
+            ToFront::Admitted { .. } => return true,
+            ToFront::NotOwner { .. } => {}
+            ToFront::Refused { code, .. } if code == Close::TryAgainLater.code() => {}
+            other => panic!("expected an admission or a request to retry, got {other:?}"),
+        }
+        self.disconnect(connection).await;
+        false
     }
 
     pub async fn disconnect(&mut self, connection: u64) {
