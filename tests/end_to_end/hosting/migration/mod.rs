@@ -47,6 +47,8 @@ async fn assert_balances(host: &ReferenceHost) {
 }
 
 async fn assert_records(host: &ReferenceHost) {
+    // The host admits devices before a restore has ended. The sweep runs only after all restores.
+    assert!(sweep(&host.kit).await.ran);
     for name in ["free", "club"] {
         assert!(
             member(&host.join(name).await, &["list"])
@@ -60,8 +62,6 @@ async fn assert_records(host: &ReferenceHost) {
         listed.contains("first") && listed.contains("second"),
         "{listed}"
     );
-    // The sweep waits for the whole restore, which includes the files.
-    assert!(sweep(&host.kit).await.ran);
     let out = device.with_file_name("out");
     member(&device, &["file", "get", &host.file, out.to_str().unwrap()]).await;
     assert_eq!(std::fs::read(out).unwrap(), content(FILE_BYTES));

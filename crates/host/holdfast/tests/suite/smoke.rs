@@ -5,7 +5,10 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
+use holdfast::admin_client::AdminClient;
+use hyper::Method;
 use serde_json::Value;
+use testkit::eventually_eq;
 use testkit::host_process::RunningHost;
 
 /// Runs a command that must succeed, with `home` as the user's home and current directory.
@@ -30,8 +33,8 @@ fn field(json: &str, name: &str) -> String {
     object[name].as_str().expect(json).to_owned()
 }
 
-#[test]
-fn records_and_a_file_survive_a_kill_and_the_loss_of_the_database() {
+#[tokio::test]
+async fn records_and_a_file_survive_a_kill_and_the_loss_of_the_database() {
     let root = tempfile::tempdir().unwrap();
     let [data, laptop, phone, tablet] =
         ["data", "laptop", "phone", "tablet"].map(|name| root.path().join(name));
@@ -72,5 +75,9 @@ fn records_and_a_file_survive_a_kill_and_the_loss_of_the_database() {
     let restored = holdfast(root.path(), "", &["restore", "--data", "data"]);
     assert!(restored.contains("1 restored"), "{restored}");
     let _host = RunningHost::start(&data, &[&listen]);
+    // The host admits devices before a restore has ended. The sweep runs only after all restores.
+    let admin = AdminClient::new(&data);
+    let sweep = || admin.call::<Value>(Method::POST, "/admin/sweep", Vec::new());
+    eventually_eq!(sweep().await.unwrap()["ran"], true);
     assert_recovered(&tablet);
 }
