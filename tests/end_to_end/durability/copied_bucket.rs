@@ -302,6 +302,24 @@ async fn a_misnamed_record_fails_the_commands_and_stops_the_sweep() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_linked_ledger_fails_the_commands() {
+    let storage = Storage::folder();
+    let host = Fixture::populate(&storage).await;
+    let elsewhere = tempfile::tempdir().unwrap();
+    let ledger = storage.root.join("host/ledger");
+    let moved = elsewhere.path().join("ledger");
+    std::fs::rename(&ledger, &moved).unwrap();
+    std::os::unix::fs::symlink(&moved, &ledger).unwrap();
+    for command in [&["restore", "--dry-run"][..], &["verify"]] {
+        let text = host.run(command).await.unwrap_err();
+        assert!(
+            text.contains("host/ledger (a symbolic link"),
+            "{command:?}: {text}"
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_newer_copy_inside_an_older_one_fails_the_restore() {
     let storage = Storage::folder();
     let mut host = Fixture::populate(&storage).await;

@@ -4,7 +4,7 @@
 //! belongs to another program. However, a tool that copied the bucket may have renamed one of the host's
 //! own objects, and a restore would then silently miss that object.
 
-use bucket::possible_keys;
+use bucket::{ListedName, Obstacle, possible_keys};
 use futures::TryStreamExt;
 use minca_hosting::document::SUBSCRIPTIONS_PREFIX;
 use minca_record::content_id::ContentId;
@@ -59,6 +59,9 @@ const OTHER_HOST_NAMES: [&str; 11] = [
 /// The extensions of the objects that a restore reads.
 const EXTENSIONS: [&str; 4] = ["json", "deleted", "seg", "list"];
 
+/// The suffix of temporary files and directories (05 §14.3).
+const TEMP_SUFFIX: &str = ".tmp";
+
 /// The part of the bucket to search.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StrayScope {
@@ -71,7 +74,8 @@ pub enum StrayScope {
 /// The objects in the bucket whose names do not follow the host's naming scheme.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Strays {
-    /// Objects that resemble the host's own. A restore would miss their contents.
+    /// Objects that resemble the host's own, and entries in the host's folders that cannot be read as
+    /// objects, such as symbolic links. A restore would miss their contents.
     pub misnamed: NameSample,
     /// Other programs' objects, which are harmless.
     pub unrelated: NameSample,
@@ -86,8 +90,8 @@ pub struct Strays {
 pub struct NameSample {
     /// The number of objects.
     pub count: u64,
-    /// The names of up to 20 of the objects, exactly as the storage backend lists them. The names may
-    /// identify tenants, so do not log them.
+    /// The names of up to 20 of the objects, as the storage backend lists them. If the problem is not the
+    /// name, the cause follows in parentheses. The names may identify tenants, so do not log them.
     pub names: Vec<String>,
 }
 
@@ -113,22 +117,28 @@ impl HostBucket {
             StrayScope::Bucket => "",
         });
         let mut strays = Strays::default();
-        while let Some((name, size)) = objects.try_next().await? {
+        while let Some(listed) = objects.try_next().await? {
+            let ListedName {
+                name,
+                size,
+                obstacle,
+            } = listed;
             let name = match scope {
                 StrayScope::Host => format!("{}/{name}", keys::HOST),
                 StrayScope::Bucket => name,
             };
-            match classify(&name, size) {
+            match classify(&name, size, obstacle) {
                 Class::Expected => {}
-                Class::Misnamed => strays.misnamed.add(name),
+                Class::Misnamed => strays.misnamed.add(with_cause(name, obstacle)),
                 Class::Unrelated => {
                     if let Some(prefix) = name.strip_suffix(keys::OWNER_KEY)
                         && prefix.ends_with('/')
+                        && obstacle.is_none()
                         && self.is_newer_copy(prefix).await?
                     {
                         strays.newer_copies.add(prefix.to_owned());
                     }
-                    strays.unrelated.add(name);
+                    strays.unrelated.add(with_cause(name, obstacle));
                 }
             }
         }
@@ -160,23 +170,56 @@ enum Class {
     Unrelated,
 }
 
-fn classify(name: &str, size: u64) -> Class {
-    // A folder that serves as a bucket stages its writes in `.tmp` directories (05 §14.3). A copy of that
-    // folder may include those directories. Their contents are unfinished writes, so do not report them.
-    let is_temporary = name.split('/').any(|part| part.ends_with(".tmp"));
+/// Appends the obstacle to a name, unless the name itself shows it.
+fn with_cause(name: String, obstacle: Option<Obstacle>) -> String {
+    match obstacle {
+        None | Some(Obstacle::InvalidName) => name,
+        Some(Obstacle::NotRegularFile) => format!("{name} (a symbolic link or special file)"),
+        Some(Obstacle::ClosedDirectory) => format!("{name} (a folder that cannot be opened)"),
+    }
+}
+
+fn classify(name: &str, size: u64, obstacle: Option<Obstacle>) -> Class {
+    let is_file = matches!(obstacle, None | Some(Obstacle::InvalidName));
     // Some storages and tools represent a directory by an empty object.
-    let is_directory = size == 0 && !file_name(name).contains('.');
-    if is_temporary || is_directory {
+    let is_directory = is_file && size == 0 && !file_name(name).contains('.');
+    // A folder cannot read names that end in `.tmp`. Apply the same rule to object storage, which may hold
+    // a copy of a folder.
+    let is_readable =
+        obstacle.is_none() && !name.split('/').any(|part| part.ends_with(TEMP_SUFFIX));
+    if is_staged_write(name) || is_directory {
         Class::Expected
     } else if is_left_by_system(name) {
         Class::Unrelated
-    } else if possible_keys(name).any(|key| is_in_layout(&key)) {
+    } else if is_readable && possible_keys(name).any(|key| is_in_layout(&key)) {
         Class::Expected
-    } else if resembles_layout(&name.to_ascii_lowercase()) || is_in_renamed_folder(name) {
+    } else if (!is_readable && is_in_own_folder(name))
+        || resembles_layout(&name.to_ascii_lowercase())
+        || is_in_renamed_folder(name)
+    {
         Class::Misnamed
     } else {
         Class::Unrelated
     }
+}
+
+/// Whether `name` is one of the host's own unfinished writes, possibly left by a crash. A folder bucket
+/// stages every write as `<writer>.tmp/<number>.tmp` or `_uploads.tmp/<hex id>.tmp`, and a copy of the
+/// folder may include these files.
+fn is_staged_write(name: &str) -> bool {
+    let Some((directory, file)) = name.split_once('/') else {
+        return false;
+    };
+    let is_number = |stem: &str| stem.bytes().all(|byte| byte.is_ascii_hexdigit());
+    directory.ends_with(TEMP_SUFFIX) && file.strip_suffix(TEMP_SUFFIX).is_some_and(is_number)
+}
+
+/// Whether `name` is, or is inside, one of the host's top-level folders: `host`, `files` or the folder of a
+/// space. The folder's name may have gained `.tmp` or an escaped character at its end.
+fn is_in_own_folder(name: &str) -> bool {
+    let folder = name.split(['/', '\\']).next().unwrap_or(name);
+    let folder = folder.strip_suffix(TEMP_SUFFIX).unwrap_or(folder);
+    matches!(folder, keys::HOST | keys::FILES) || ContentId::parse(folder).is_ok()
 }
 
 /// Whether a file manager or a file system created the object `name`, such as `.DS_Store` or a thumbnail
@@ -184,7 +227,9 @@ fn classify(name: &str, size: u64) -> Class {
 /// be mistaken for a renamed object.
 pub(crate) fn is_left_by_system(name: &str) -> bool {
     name.split('/').any(|part| {
-        part.starts_with(['.', '@']) || matches!(part, "lost+found" | "Thumbs.db" | "desktop.ini")
+        // A listing escapes the carriage return in the name of macOS's icon file.
+        part.starts_with(['.', '@'])
+            || matches!(part, "lost+found" | "Thumbs.db" | "desktop.ini" | r"Icon\r")
     })
 }
 
@@ -318,6 +363,7 @@ mod tests {
             "host/owner.json".to_owned(),
             "host/wallet/spent/card:cs_A1".to_owned(),
             "writer.tmp/3.tmp".to_owned(),
+            format!("_uploads.tmp/{writer}.tmp"),
         ];
         let misnamed = [
             format!("host/revisions/space:{id}/5.json"),
@@ -334,6 +380,10 @@ mod tests {
             format!("files/{id}/{writer}/{}", file.to_uppercase()),
             "host/subscriptions/did%3Akey%3Az.json".to_owned(),
             format!("host/ledger (1)/space%3A{id}/{id}"),
+            format!("host/ledger/space%3A{id}/{id}.tmp"),
+            format!("{id}.tmp/{writer}/{segment}"),
+            "host/audit.tmp/7/1.json".to_owned(),
+            "host/wallet/spent/card:cs_A1.tmp".to_owned(),
             "host/audit/seven/1.json".to_owned(),
             "host/host/audit/7/1.json".to_owned(),
             format!("host (1)/revisions/space%253%41{id}/5.json"),
@@ -354,6 +404,7 @@ mod tests {
             "host/.DS_Store".to_owned(),
             "host/notes.txt".to_owned(),
             "README".to_owned(),
+            "notes.tmp".to_owned(),
         ];
         for (names, class) in [
             (&expected[..], Class::Expected),
@@ -361,10 +412,24 @@ mod tests {
             (&unrelated[..], Class::Unrelated),
         ] {
             for name in names {
-                assert_eq!(classify(name, 1), class, "{name}");
+                assert_eq!(classify(name, 1, None), class, "{name}");
             }
         }
         let directory = format!("host/ledger/space%3A{id}_$folder$");
-        assert_eq!(classify(&directory, 0), Class::Expected);
+        assert_eq!(classify(&directory, 0, None), Class::Expected);
+    }
+
+    #[test]
+    fn a_closed_directory_is_misnamed_only_in_the_folders_of_the_host() {
+        for (name, class) in [
+            ("files", Class::Misnamed),
+            ("host/audit/7", Class::Misnamed),
+            ("host/.snapshot", Class::Unrelated),
+            ("lost+found", Class::Unrelated),
+            ("backup", Class::Unrelated),
+        ] {
+            let obstacle = Some(Obstacle::ClosedDirectory);
+            assert_eq!(classify(name, 0, obstacle), class, "{name}");
+        }
     }
 }

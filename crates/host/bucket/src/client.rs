@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures::future::ready;
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};
 use object_store::path::{Path, PathPart};
@@ -11,6 +12,7 @@ use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt, PutPayload};
 use crate::backend::remote::{OpenError, RemoteBucket};
 use crate::backend::{BucketMetrics, FolderStore, InstrumentedBackend, ObjectBackend};
 use crate::error::BucketError;
+use crate::placeholder::{self, Obstacle, is_placeholder};
 use crate::spelling::{Spelling, possible_keys};
 
 /// The size of every part of a multipart upload except the last, in bytes.
@@ -46,6 +48,18 @@ impl<T> ReadOutcome<T> {
             self
         }
     }
+}
+
+/// An entry of [`Bucket::list_names`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ListedName {
+    /// The name as the storage has it, relative to the listed folder. See [`possible_keys`]. A part that a
+    /// path cannot represent is escaped with backslashes.
+    pub name: String,
+    /// The size in bytes.
+    pub size: u64,
+    /// Why the entry cannot be read as an object. `None` for an object.
+    pub obstacle: Option<Obstacle>,
 }
 
 /// A blob store as specified in 05 §16, under an optional key prefix.
@@ -279,6 +293,7 @@ impl Bucket {
         parse: fn(&str, &ObjectMeta) -> Option<T>,
     ) -> BoxStream<'static, Result<T, BucketError>> {
         let listed = self.list_below(self.verbatim_path(folder, spelling));
+        let listed = listed.try_filter(|(_, object)| ready(!is_placeholder(&object.location)));
         let bucket = self.clone();
         let folder = folder.to_owned();
         // Returns the parsed value and, for a foreign object, the path of the native one.
@@ -310,17 +325,23 @@ impl Bucket {
         values.try_filter_map(futures::future::ok).boxed()
     }
 
-    /// Lists the objects below `folder`, or all objects if it is empty. Yields each one's name as the
-    /// storage has it, relative to `folder`, and its size in bytes. See [`possible_keys`].
-    pub fn list_names(
-        &self,
-        folder: &str,
-    ) -> BoxStream<'static, Result<(String, u64), BucketError>> {
+    /// Lists everything below `folder`, or the whole bucket if `folder` is empty. Unlike the other
+    /// listings, this one includes the entries that cannot be read as objects, such as symbolic links.
+    pub fn list_names(&self, folder: &str) -> BoxStream<'static, Result<ListedName, BucketError>> {
         let listed = self.list_below(self.verbatim_path(folder, self.native));
-        listed.map_ok(|(name, object)| (name, object.size)).boxed()
+        let names = listed.map_ok(|(name, object)| {
+            let (name, obstacle) = placeholder::split(&name);
+            ListedName {
+                name: name.to_owned(),
+                size: object.size,
+                obstacle,
+            }
+        });
+        names.boxed()
     }
 
-    /// Lists the objects below a path of `self.verbatim`, with their names relative to that path.
+    /// Lists the objects and placeholders below a path of `self.verbatim`, with their names relative to
+    /// that path.
     fn list_below(
         &self,
         path: Path,
@@ -345,19 +366,22 @@ impl Bucket {
 
     /// Lists the keys of all objects, without regard to foreign spellings.
     pub fn list_keys(&self) -> BoxStream<'_, Result<String, BucketError>> {
-        let keys = self.store.list(Some(&self.prefix)).map_ok(|object| {
+        let keys = self.list_objects(self.prefix.clone()).map_ok(|object| {
             let parts = object.location.parts().skip(self.prefix.parts_count());
             parts.collect::<Path>().to_string()
         });
-        keys.map_err(|error| BucketError::from_request(error, &self.prefix))
-            .boxed()
+        keys.boxed()
     }
 
     /// Lists the objects below `key`, without regard to foreign spellings.
     pub fn list(&self, key: &str) -> BoxStream<'static, Result<ObjectMeta, BucketError>> {
-        let path = self.path(key);
+        self.list_objects(self.path(key))
+    }
+
+    fn list_objects(&self, path: Path) -> BoxStream<'static, Result<ObjectMeta, BucketError>> {
         let listed = self.store.list(Some(&path));
         listed
+            .try_filter(|object| ready(!is_placeholder(&object.location)))
             .map_err(move |error| BucketError::from_request(error, &path))
             .boxed()
     }

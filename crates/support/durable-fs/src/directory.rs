@@ -33,6 +33,17 @@ pub struct Entry {
     pub is_directory: bool,
 }
 
+/// The type of an entry in a directory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum EntryKind {
+    /// A regular file.
+    File,
+    /// A subdirectory.
+    Directory,
+    /// A symbolic link or a special file, such as a FIFO.
+    Other,
+}
+
 impl Directory {
     /// Opens the root, creating it and its parents if necessary. The operator chose this path, so
     /// it may contain symbolic links.
@@ -131,6 +142,17 @@ impl Directory {
 
     /// Lists regular files and subdirectories in no order. Skips links and special files.
     pub fn entries(&self) -> io::Result<Vec<Entry>> {
+        let entries = self.all_entries()?.into_iter();
+        let entries = entries.filter(|(_, kind)| *kind != EntryKind::Other);
+        let entries = entries.map(|(name, kind)| Entry {
+            name,
+            is_directory: kind == EntryKind::Directory,
+        });
+        Ok(entries.collect())
+    }
+
+    /// Lists the name and type of every entry, in no order. A name is not necessarily UTF-8.
+    pub fn all_entries(&self) -> io::Result<Vec<(Vec<u8>, EntryKind)>> {
         let mut entries = Vec::new();
         for found in Dir::read_from(&self.0)? {
             let found = found?;
@@ -142,15 +164,14 @@ impl Directory {
                 FileType::Unknown => self.file_type(name)?,
                 kind => kind,
             };
-            let is_directory = match kind {
-                FileType::Directory => true,
-                FileType::RegularFile => false,
-                _ => continue,
+            let kind = match kind {
+                FileType::Directory => EntryKind::Directory,
+                FileType::RegularFile => EntryKind::File,
+                // The entry has been removed since the directory was read.
+                FileType::Unknown => continue,
+                _ => EntryKind::Other,
             };
-            entries.push(Entry {
-                name: name.to_vec(),
-                is_directory,
-            });
+            entries.push((name.to_vec(), kind));
         }
         Ok(entries)
     }

@@ -8,7 +8,7 @@ mod file;
 mod folder;
 mod room;
 
-pub use directory::{Directory, Entry};
+pub use directory::{Directory, Entry, EntryKind};
 pub use file::{ignore_not_found, rename_durably, write_atomic, write_private};
 pub use folder::{create_folder, create_folder_if_missing, sync_parent};
 pub use room::{room_for_backups, room_for_data};

@@ -1,11 +1,19 @@
-//! Objects that other programs leave in a bucket are ignored by every listing.
+//! Objects that other programs leave in a bucket are ignored by every listing. Entries that may hide the
+//! host's own data are reported as misnamed.
 
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::symlink;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::SystemTime;
 
-use backup::HostBucket;
+use backup::{FileLocation, HostBucket, StrayScope, Strays};
+use bucket::FolderStore;
 use futures::StreamExt;
 use minca_hosting::document::BucketSecret;
 use minca_record::content_id::ContentId;
+use minca_record::files::FileId;
 use minca_record::hex;
 use minca_record::segment::SegmentName;
 use object_store::aws::{AwsAuthorizer, AwsCredential};
@@ -144,4 +152,91 @@ async fn foreign_files_in_a_folder_are_ignored_and_kept() {
     for key in keys {
         assert!(root.join(&key).exists(), "{key}");
     }
+}
+
+fn write_file(path: &Path) {
+    std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+    std::fs::write(path, "x").unwrap();
+}
+
+/// A bucket in `folder` with one ledger entry. Also returns the bucket's root and the entry's file name.
+async fn with_ledger_entry(folder: &Path) -> (HostBucket, PathBuf, String) {
+    let root = folder.join("bucket");
+    let objects = FolderStore::open(&root, "tests").await.unwrap();
+    let bucket = HostBucket::new(Arc::new(objects), "").unwrap();
+    let space = space();
+    let entry = format!("host/ledger/space%253%41{space}/{space}");
+    write_file(&root.join(&entry));
+    let strays = bucket.find_strays(StrayScope::Bucket).await.unwrap();
+    assert_eq!(strays, Strays::default());
+    (bucket, root, entry)
+}
+
+#[tokio::test]
+async fn a_link_in_place_of_any_folder_or_file_is_reported_and_not_followed() {
+    let folder = tempfile::tempdir().unwrap();
+    let (bucket, root, entry) = with_ledger_entry(folder.path()).await;
+    let outside = folder.path().join("outside");
+    for linked in Path::new(&entry).ancestors().take(4) {
+        let link = root.join(linked);
+        std::fs::rename(&link, &outside).unwrap();
+        symlink(&outside, &link).unwrap();
+
+        let strays = bucket.find_strays(StrayScope::Bucket).await.unwrap();
+        let expected = format!("{} (a symbolic link or special file)", linked.display());
+        assert_eq!(strays.misnamed.names, [expected]);
+        let listed = bucket.objects().list_parsed("host", |_, _| Some(()));
+        assert_eq!(listed.count().await, 0);
+
+        std::fs::remove_file(&link).unwrap();
+        std::fs::rename(&outside, &link).unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_folder_or_file_with_a_name_that_no_key_has_is_reported() {
+    let folder = tempfile::tempdir().unwrap();
+    let (bucket, root, entry) = with_ledger_entry(folder.path()).await;
+    let suffixes: [(&[u8], &str); 4] = [
+        (b".tmp", ".tmp"),
+        (b"\r", r"\r"),
+        (b"\xff", r"\xff"),
+        (b"\\", r"\"),
+    ];
+    for original in Path::new(&entry).ancestors().take(4) {
+        for (suffix, escaped) in suffixes {
+            let mut renamed = root.join(original).into_os_string();
+            renamed.push(OsStr::from_bytes(suffix));
+            std::fs::rename(root.join(original), &renamed).unwrap();
+
+            let strays = bucket.find_strays(StrayScope::Bucket).await.unwrap();
+            let (before, after) = entry.split_at(original.as_os_str().len());
+            assert_eq!(strays.misnamed.names, [format!("{before}{escaped}{after}")]);
+            let listed = bucket.objects().list_parsed("host", |_, _| Some(()));
+            assert_eq!(listed.count().await, 0);
+
+            std::fs::rename(&renamed, root.join(original)).unwrap();
+        }
+    }
+}
+
+#[tokio::test]
+async fn unfinished_writes_and_links_outside_the_layout_are_not_misnamed() {
+    let folder = tempfile::tempdir().unwrap();
+    let (bucket, root, entry) = with_ledger_entry(folder.path()).await;
+    let location = FileLocation {
+        space: space(),
+        writer: WRITER,
+        file: FileId::parse(&"cd".repeat(32)).unwrap(),
+    };
+    bucket.begin_upload(&location).await.unwrap();
+    write_file(&root.join("crashed.tmp/17.tmp"));
+    let strays = bucket.find_strays(StrayScope::Bucket).await.unwrap();
+    assert_eq!(strays, Strays::default());
+
+    symlink(folder.path(), root.join("latest")).unwrap();
+    write_file(&root.join(entry).with_file_name("Icon\r"));
+    let strays = bucket.find_strays(StrayScope::Bucket).await.unwrap();
+    assert_eq!(strays.misnamed.count, 0);
+    assert_eq!(strays.unrelated.count, 2);
 }

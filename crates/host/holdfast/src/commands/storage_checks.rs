@@ -54,8 +54,9 @@ pub(super) fn describe_strays(strays: &Strays) -> Vec<String> {
     if strays.misnamed.count > 0 {
         let objects = plural(strays.misnamed.count, "misnamed object");
         lines.push(format!(
-            "The bucket has {objects} that the host cannot read. Give each its original name, or \
-             move it out of the bucket:"
+            "The bucket has {objects} that the host cannot read. Give each its original name, \
+             replace a link with what it points to, and make a folder accessible. Move anything \
+             else out of the bucket:"
         ));
         lines.extend(list_names(&strays.misnamed));
     }

@@ -1,4 +1,7 @@
 //! Lists the objects in a folder in key order.
+//!
+//! A listing of keys ([`Naming::Encoded`]) skips the entries that no key can address. A listing of file
+//! names ([`Naming::Verbatim`]) skips nothing: it has a [placeholder](crate::placeholder) for each of them.
 
 use std::collections::VecDeque;
 use std::io;
@@ -9,7 +12,8 @@ use object_store::{ListResult, ObjectMeta};
 use super::names::{MAX_PARTS, Naming};
 use super::staging::Folder;
 use super::stat::object_meta;
-use durable_fs::Directory;
+use crate::placeholder::{Obstacle, escape_part};
+use durable_fs::{Directory, EntryKind};
 
 /// A paginated depth-first walk over the objects under a prefix.
 #[derive(Debug)]
@@ -25,12 +29,14 @@ struct Level {
     remaining: VecDeque<Child>,
 }
 
-/// A directory entry whose name decodes to a key part.
+/// A directory entry.
 #[derive(Debug)]
 struct Child {
     name: Vec<u8>,
     key: Path,
-    is_directory: bool,
+    kind: EntryKind,
+    /// Why no key can address the entry, if that is the case. `key` is then only the escaped name.
+    obstacle: Option<Obstacle>,
 }
 
 /// The length of a store writer's id in hex (05 §16.2).
@@ -41,7 +47,9 @@ impl Child {
     /// directories are named by long ids. If one of those is unreadable, the listing must fail, or
     /// its objects would appear lost.
     fn is_foreign(&self) -> bool {
-        self.name.starts_with(b".") || self.name.len() < SHORTEST_ID_LENGTH
+        self.obstacle.is_some()
+            || self.name.starts_with(b".")
+            || self.name.len() < SHORTEST_ID_LENGTH
     }
 }
 
@@ -53,7 +61,7 @@ impl Walk {
         naming: Naming,
     ) -> io::Result<Self> {
         let levels = match open(&folder.root, names)? {
-            Some(directory) => vec![Level::new(directory, prefix, naming)?],
+            Some(directory) => vec![Level::new(directory, prefix, None, naming)?],
             None => Vec::new(),
         };
         Ok(Self { levels, naming })
@@ -71,23 +79,40 @@ impl Walk {
                 continue;
             };
             // Entries deleted since the directory was read are skipped.
-            if child.is_directory {
-                if child.key.parts_count() >= MAX_PARTS {
-                    continue;
+            let obstacle = match child.kind {
+                EntryKind::File | EntryKind::Other => child.obstacle,
+                EntryKind::Directory if child.key.parts_count() >= MAX_PARTS => {
+                    Some(Obstacle::ClosedDirectory)
                 }
-                match level.directory.child(&child.name) {
+                EntryKind::Directory => match level.directory.child(&child.name) {
                     Ok(Some(directory)) => {
-                        self.levels
-                            .push(Level::new(directory, &child.key, self.naming)?)
+                        let below = Level::new(directory, &child.key, child.obstacle, self.naming)?;
+                        self.levels.push(below);
+                        continue;
                     }
-                    Ok(None) => {}
+                    Ok(None) => continue,
                     Err(error)
                         if error.kind() == io::ErrorKind::PermissionDenied
-                            && child.is_foreign() => {}
+                            && child.is_foreign() =>
+                    {
+                        Some(Obstacle::ClosedDirectory)
+                    }
                     Err(error) => return Err(error),
+                },
+            };
+            match (obstacle, self.naming) {
+                (None, _) => {
+                    if let Some(stat) = level.directory.file_stat(&child.name)? {
+                        page.push(object_meta(child.key, &stat));
+                    }
                 }
-            } else if let Some(stat) = level.directory.file_stat(&child.name)? {
-                page.push(object_meta(child.key, &stat));
+                (Some(obstacle), Naming::Verbatim) => {
+                    if let Some(stat) = level.directory.stat(&child.name)? {
+                        let placeholder = child_key(&child.key, obstacle.marker())?;
+                        page.push(object_meta(placeholder, &stat));
+                    }
+                }
+                (Some(_), Naming::Encoded) => {}
             }
         }
         Ok(page)
@@ -95,8 +120,14 @@ impl Walk {
 }
 
 impl Level {
-    fn new(directory: Directory, key: &Path, naming: Naming) -> io::Result<Self> {
-        let remaining = children(&directory, key, naming)?.into();
+    /// Reads a directory. `obstacle` is the directory's own, and applies to everything in it.
+    fn new(
+        directory: Directory,
+        key: &Path,
+        obstacle: Option<Obstacle>,
+        naming: Naming,
+    ) -> io::Result<Self> {
+        let remaining = children(&directory, key, obstacle, naming)?.into();
         Ok(Self {
             directory,
             remaining,
@@ -104,7 +135,7 @@ impl Level {
     }
 }
 
-/// Lists the objects and common prefixes directly under `prefix`.
+/// Lists the objects and common prefixes directly under `prefix`, without placeholders.
 pub(super) fn list_one_level(
     folder: &Folder,
     prefix: &Path,
@@ -114,8 +145,11 @@ pub(super) fn list_one_level(
     let mut objects = Vec::new();
     let mut common_prefixes = Vec::new();
     if let Some(directory) = open(&folder.root, names)? {
-        for child in children(&directory, prefix, naming)? {
-            if child.is_directory {
+        for child in children(&directory, prefix, None, naming)? {
+            if child.obstacle.is_some() {
+                continue;
+            }
+            if child.kind == EntryKind::Directory {
                 if contains_object(&directory, &child, naming)? {
                     common_prefixes.push(child.key);
                 }
@@ -138,7 +172,7 @@ fn contains_object(parent: &Directory, child: &Child, naming: Naming) -> io::Res
     let Some(directory) = parent.child(&child.name)? else {
         return Ok(false);
     };
-    let level = Level::new(directory, &child.key, naming)?;
+    let level = Level::new(directory, &child.key, None, naming)?;
     let mut walk = Walk {
         levels: vec![level],
         naming,
@@ -158,37 +192,44 @@ fn open(root: &Directory, names: &[String]) -> io::Result<Option<Directory>> {
 }
 
 /// A directory's children in key order. A subdirectory sorts as its key part followed by `/`.
-fn children(directory: &Directory, key: &Path, naming: Naming) -> io::Result<Vec<Child>> {
+fn children(
+    directory: &Directory,
+    key: &Path,
+    inherited: Option<Obstacle>,
+    naming: Naming,
+) -> io::Result<Vec<Child>> {
     let mut children: Vec<(Vec<u8>, Child)> = Vec::new();
-    for entry in directory.entries()? {
-        let Some(part) = naming.key_part(&entry.name) else {
-            continue;
+    for (name, kind) in directory.all_entries()? {
+        let part = naming
+            .key_part(&name)
+            .filter(|part| PathPart::parse(part).is_ok());
+        let obstacle = match (kind, &part) {
+            (EntryKind::Other, _) => Some(Obstacle::NotRegularFile),
+            (_, None) => Some(Obstacle::InvalidName),
+            (_, Some(_)) => inherited,
         };
-        let Some(key) = child_key(key, &part) else {
+        if obstacle.is_some() && naming == Naming::Encoded {
             continue;
+        }
+        let part = part.unwrap_or_else(|| escape_part(&name));
+        let child = Child {
+            name,
+            key: child_key(key, &part)?,
+            kind,
+            obstacle,
         };
         let mut sort_key = part.into_bytes();
-        if entry.is_directory {
+        if kind == EntryKind::Directory {
             sort_key.push(b'/');
         }
-        children.push((
-            sort_key,
-            Child {
-                name: entry.name,
-                key,
-                is_directory: entry.is_directory,
-            },
-        ));
+        children.push((sort_key, child));
     }
     children.sort_by(|(left, _), (right, _)| left.cmp(right));
     Ok(children.into_iter().map(|(_, child)| child).collect())
 }
 
-/// Appends `part` to `key`. Returns `None` if it is not a valid key part.
-fn child_key(key: &Path, part: &str) -> Option<Path> {
-    PathPart::parse(part).ok()?;
-    if key.is_root() {
-        return Path::parse(part).ok();
-    }
-    Path::parse(format!("{key}/{part}")).ok()
+/// Appends `part`, which must be a valid key part, to `key`.
+fn child_key(key: &Path, part: &str) -> io::Result<Path> {
+    let part = PathPart::parse(part).map_err(|_| io::Error::from(io::ErrorKind::InvalidData))?;
+    Ok(key.clone().join(part))
 }
