@@ -10,7 +10,9 @@ use object_store::path::{Path, PathPart};
 use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt, PutPayload};
 
 use crate::backend::remote::{OpenError, RemoteBucket};
-use crate::backend::{BucketMetrics, FolderStore, InstrumentedBackend, ObjectBackend};
+use crate::backend::{
+    BucketMetrics, FolderStore, GuardedBackend, InstrumentedBackend, ObjectBackend, WriteGuard,
+};
 use crate::error::BucketError;
 use crate::placeholder::{self, Obstacle, is_placeholder};
 use crate::spelling::{Spelling, possible_keys};
@@ -76,6 +78,8 @@ pub struct Bucket {
     verbatim: Arc<dyn ObjectBackend>,
     native: Spelling,
     folder: Option<FolderStore>,
+    /// Guards the changes through `folder`. `store` and `verbatim` consult the guard themselves.
+    guard: Option<Arc<dyn WriteGuard>>,
 }
 
 impl Bucket {
@@ -93,6 +97,7 @@ impl Bucket {
             verbatim,
             native,
             folder,
+            guard: None,
         })
     }
 
@@ -115,12 +120,27 @@ impl Bucket {
         }
     }
 
+    /// Makes every change through this handle, including those through [`Self::store`], depend on
+    /// `guard`. Call this after [`Self::with_metrics`], so that a refusal does not count as a request.
+    #[must_use]
+    pub fn with_guard(self, guard: Arc<dyn WriteGuard>) -> Self {
+        Self {
+            store: Arc::new(GuardedBackend::new(self.store, Arc::clone(&guard))),
+            verbatim: Arc::new(GuardedBackend::new(self.verbatim, Arc::clone(&guard))),
+            guard: Some(guard),
+            ..self
+        }
+    }
+
     /// Removes a folder bucket's uploads that have been idle for a week at `now` (Unix seconds).
     /// Returns their number. Cloud providers do this with a lifecycle rule.
     pub async fn expire_uploads(&self, now: u64) -> Result<usize, BucketError> {
         let Some(folder) = &self.folder else {
             return Ok(0);
         };
+        if let Some(guard) = &self.guard {
+            guard.permit_write().await?;
+        }
         let expired = folder.expire_uploads(now).await;
         expired.map_err(|error| BucketError::from_request(error, &self.prefix))
     }
@@ -254,6 +274,9 @@ impl Bucket {
         folder: &str,
     ) -> Result<(), BucketError> {
         let keys: Vec<String> = keys.collect();
+        if keys.is_empty() {
+            return Ok(());
+        }
         for key in &keys {
             self.delete_foreign(key).await?;
         }

@@ -15,7 +15,9 @@ mod placeholder;
 mod spelling;
 
 pub use backend::remote::{self, RemoteBucket};
-pub use backend::{BucketMetrics, FolderStore, KeyError, ObjectBackend, OpenFolderError};
+pub use backend::{
+    BucketMetrics, FolderStore, KeyError, ObjectBackend, OpenFolderError, WriteGuard,
+};
 pub use checks::{Check, CheckError, PROBE_PREFIX, ProbeError, ProbeStep};
 pub use client::{Bucket, ListedName, PART_BYTES, READ_ATTEMPTS, ReadOutcome};
 pub use error::BucketError;

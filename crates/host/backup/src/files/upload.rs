@@ -13,7 +13,6 @@ impl HostBucket {
     /// Starts a multipart upload. Returns its id, which any process can use to resume or abort it.
     /// The id is empty if the provider has no upload ids.
     pub async fn begin_upload(&self, location: &FileLocation) -> Result<String, BucketError> {
-        self.ensure_owner().await?;
         let path = self.objects().path(&keys::file(location));
         let result = self.objects().store().create_multipart(&path).await;
         result.map_err(|error| BucketError::from_request(error, &path))
@@ -56,7 +55,6 @@ impl HostBucket {
         upload_id: &str,
         parts: Vec<String>,
     ) -> Result<(), BucketError> {
-        self.ensure_owner().await?;
         let path = self.objects().path(&keys::file(location));
         let upload_id = upload_id.to_owned();
         let parts = parts.into_iter().map(|content_id| PartId { content_id });
@@ -84,7 +82,6 @@ impl HostBucket {
         location: &FileLocation,
         upload_id: &str,
     ) -> Result<(), BucketError> {
-        self.ensure_owner().await?;
         let path = self.objects().path(&keys::file(location));
         let result = self
             .objects()

@@ -8,6 +8,8 @@ use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use bucket::WriteGuard;
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use prometheus::IntCounter;
 use store::{Milestone, Store};
@@ -92,6 +94,12 @@ impl OwnerSnapshot {
 impl fmt::Debug for BucketGuard {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str("BucketGuard")
+    }
+}
+
+impl WriteGuard for BucketGuard {
+    fn permit_write(&self) -> BoxFuture<'_, Result<(), BucketError>> {
+        Box::pin(self.ensure())
     }
 }
 
@@ -327,7 +335,7 @@ impl BucketGuard {
     }
 
     /// Fails unless this installation is known to own the bucket, checking first if necessary.
-    pub(super) async fn ensure(&self) -> Result<(), BucketError> {
+    async fn ensure(&self) -> Result<(), BucketError> {
         let is_confirmed = || {
             let status = self.status.lock();
             let is_recent = |(at, _): &(Instant, _)| at.elapsed() < self.period;

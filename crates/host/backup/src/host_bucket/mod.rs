@@ -14,9 +14,8 @@ mod small_objects;
 
 use std::sync::Arc;
 
-use bucket::{BucketError, ObjectBackend};
+use bucket::{BucketError, ObjectBackend, WriteGuard};
 use bytes::Bytes;
-use futures::future::BoxFuture;
 use store::Store;
 
 use crate::keys::OWNER_KEY;
@@ -61,7 +60,7 @@ impl HostBucket {
     }
 
     /// Returns the underlying bucket client, for reads and probes. Writes and deletions through that
-    /// client skip the ownership check and the checkpoint.
+    /// client pass the ownership check, but write no checkpoint.
     pub fn objects(&self) -> &bucket::Bucket {
         &self.objects
     }
@@ -79,17 +78,9 @@ impl HostBucket {
     /// Makes every write and deletion fail while another installation owns the bucket.
     #[must_use]
     pub fn with_guard(mut self, guard: Arc<BucketGuard>) -> Self {
+        self.objects = self.objects.with_guard(Arc::<BucketGuard>::clone(&guard));
         self.guard = Some(guard);
         self
-    }
-
-    /// Fails if another installation owns the bucket. The future is boxed because it is recursive: the
-    /// guard writes the owner record through a `HostBucket` too.
-    pub(crate) fn ensure_owner(&self) -> BoxFuture<'_, Result<(), BucketError>> {
-        match &self.guard {
-            Some(guard) => Box::pin(guard.ensure()),
-            None => Box::pin(async { Ok(()) }),
-        }
     }
 
     /// Writes a checkpoint, if this handle has checkpoints enabled. Call it before changing the bucket, and
@@ -98,7 +89,11 @@ impl HostBucket {
     /// # Errors
     /// The store or the bucket failed, or the database was rolled back.
     pub async fn checkpoint(&self) -> Result<(), BucketError> {
-        self.ensure_owner().await?;
+        // Check ownership before the database's counter advances. Otherwise a refused copy of the database
+        // could catch up with the bucket's checkpoint, and would no longer appear outdated.
+        if let Some(guard) = &self.guard {
+            guard.permit_write().await?;
+        }
         match &self.checkpointer {
             Some(checkpointer) => Box::pin(checkpointer.advance(self)).await,
             None => Ok(()),
@@ -132,7 +127,6 @@ impl HostBucket {
     }
 
     pub(crate) async fn put(&self, key: &str, bytes: impl Into<Bytes>) -> Result<(), BucketError> {
-        self.ensure_owner().await?;
         self.objects.put(key, bytes).await
     }
 

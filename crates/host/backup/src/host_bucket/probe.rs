@@ -38,7 +38,6 @@ impl BucketProbe {
     /// # Errors
     /// A request failed, or this installation does not own the bucket.
     pub async fn run(&mut self) -> Result<(), BucketError> {
-        self.bucket.ensure_owner().await?;
         self.delete_leftovers().await?;
         // Each run has new keys, because a versioned bucket may limit the writes to one key.
         let nonce =

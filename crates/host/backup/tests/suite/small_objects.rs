@@ -1,16 +1,19 @@
 //! Damage to the checkpoints or the owner record, and faulty reads of them, start no
-//! host-wide action.
+//! host-wide action. Only the installation that the owner record names can change the bucket.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use backup::{
-    BucketGuard, DatabaseSharing, FolderIdentity, HostBucket, LastRun, OWNER_KEY, OwnerRecord,
-    Restore, StorageLocation,
+    BucketGuard, DatabaseSharing, FileLocation, FolderIdentity, HostBucket, LastRun, OWNER_KEY,
+    OwnerRecord, Restore, StorageLocation,
 };
 use bucket::{BucketError, ReadOutcome};
+use futures::TryStreamExt;
 use minca_hosting::document::BucketSecret;
 use minca_hosting::policy::Policy;
+use minca_record::content_id::ContentId;
+use minca_record::files::FileId;
 use object_store::memory::InMemory;
 use store::{Holder, Milestone, Store};
 use tempfile::TempDir;
@@ -81,6 +84,11 @@ impl Setup {
 
     /// The bucket behind a guard that checks before every change. `folder` identifies the database.
     fn guarded(&self, folder: &str) -> HostBucket {
+        self.guarded_with_period(folder, Duration::ZERO)
+    }
+
+    /// The bucket behind a guard whose check permits changes for `period`.
+    fn guarded_with_period(&self, folder: &str, period: Duration) -> HostBucket {
         let location = StorageLocation {
             folder: Some(FolderIdentity {
                 inode: folder.to_owned(),
@@ -90,7 +98,7 @@ impl Setup {
         };
         let bucket = self.bucket.clone();
         let store = Arc::clone(&self.store);
-        let guard = BucketGuard::new(bucket, store, location, LastRun::default(), Duration::ZERO);
+        let guard = BucketGuard::new(bucket, store, location, LastRun::default(), period);
         let bucket = self.bucket.clone().with_guard(Arc::new(guard));
         bucket.with_checkpoints(Arc::clone(&self.store), DatabaseSharing::Exclusive)
     }
@@ -244,4 +252,73 @@ async fn an_altered_owner_record_is_damaged_and_a_faulty_read_is_not() {
             .await
             .unwrap()
     );
+}
+
+fn file_location() -> FileLocation {
+    FileLocation {
+        space: ContentId::of(b"a space"),
+        writer: [1; 16],
+        file: FileId::parse(&"cd".repeat(32)).unwrap(),
+    }
+}
+
+/// Tries every kind of change through `bucket`, and returns the errors. Asserts that no object changes.
+async fn refused_changes(setup: &Setup, bucket: &HostBucket) -> Vec<BucketError> {
+    let location = file_location();
+    let upload = setup.bucket.begin_upload(&location).await.unwrap();
+    let list = || setup.bucket.objects().list("host").try_collect::<Vec<_>>();
+    let before = list().await.unwrap();
+    let objects = bucket.objects();
+    let mut results = Vec::new();
+    let put = bucket.put_file(&location, vec!["x".into()]);
+    results.push(put.await);
+    results.push(bucket.begin_upload(&location).await.map(drop));
+    let part = bucket.upload_part(&location, &upload, 0, vec!["x".into()]);
+    results.push(part.await.map(drop));
+    results.push(bucket.complete_upload(&location, &upload, Vec::new()).await);
+    results.push(bucket.abort_upload(&location, &upload).await);
+    results.push(objects.put("host/new", "x").await);
+    results.push(objects.copy(OWNER_KEY, "host/copy").await);
+    results.push(objects.delete(OWNER_KEY).await);
+    objects.probe().await.unwrap_err();
+
+    assert_eq!(list().await.unwrap(), before);
+    let files = setup.bucket.list_files(&location.space).await.unwrap();
+    assert!(files.is_empty());
+    results.into_iter().map(Result::unwrap_err).collect()
+}
+
+#[tokio::test]
+async fn another_installation_cannot_change_the_bucket_in_any_way() {
+    let setup = Setup::new(0).await;
+    setup.guarded("original").checkpoint().await.unwrap();
+    for error in refused_changes(&setup, &setup.guarded("copy")).await {
+        assert!(matches!(error, BucketError::OtherOwner(_)), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn an_unverified_host_reads_but_treats_changes_as_an_outage() {
+    let setup = Setup::new(0).await;
+    let bucket = setup.guarded("original");
+    bucket.checkpoint().await.unwrap();
+    setup.store.detector().set_unverified();
+    for error in refused_changes(&setup, &bucket).await {
+        assert!(matches!(error, BucketError::Unavailable(_)), "{error}");
+    }
+    let owner = bucket.get_owner().await.unwrap();
+    assert!(matches!(owner, ReadOutcome::Valid(_)));
+}
+
+#[tokio::test]
+async fn writes_within_one_period_share_an_ownership_check() {
+    let setup = Setup::new(0).await;
+    let bucket = setup.guarded_with_period("original", Duration::from_secs(3_600));
+    bucket.checkpoint().await.unwrap();
+    // Another check would notice that the record is missing, and write it again.
+    setup.bucket.objects().delete(OWNER_KEY).await.unwrap();
+    let location = file_location();
+    bucket.put_file(&location, vec!["x".into()]).await.unwrap();
+    let owner = bucket.get_owner().await.unwrap();
+    assert!(matches!(owner, ReadOutcome::Missing));
 }

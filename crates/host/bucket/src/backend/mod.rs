@@ -1,7 +1,8 @@
 //! The object stores behind a [`Bucket`](crate::Bucket): a local folder or a cloud provider,
-//! optionally wrapped in metrics.
+//! optionally wrapped in metrics and a write guard.
 
 mod folder;
+mod guarded;
 mod metrics;
 pub mod remote;
 
@@ -11,6 +12,8 @@ use object_store::ObjectStore;
 use object_store::multipart::MultipartStore;
 
 pub use folder::{FolderStore, KeyError, OpenFolderError};
+pub(crate) use guarded::GuardedBackend;
+pub use guarded::WriteGuard;
 pub use metrics::BucketMetrics;
 pub(crate) use metrics::InstrumentedBackend;
 

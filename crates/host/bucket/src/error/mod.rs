@@ -51,6 +51,12 @@ impl BucketError {
     /// Converts the error of a request for `key`.
     pub fn from_request(error: object_store::Error, key: &Path) -> Self {
         use object_store::Error;
+        // A write guard has refused the request.
+        if let Error::Generic { source, .. } = &error
+            && let Some(refusal) = source.downcast_ref::<BucketError>()
+        {
+            return refusal.clone();
+        }
         match error {
             Error::NotFound { .. } if !is_bucket_missing(&error) => Self::NotFound,
             Error::PermissionDenied { .. } | Error::Unauthenticated { .. } => {
