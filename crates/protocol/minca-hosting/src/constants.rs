@@ -33,6 +33,8 @@ pub const PASS_VERSIONS: [u64; 2] = [1, 2];
 /// Record key of the marker with which an account closes its carry space (08 §10.4).
 pub const CARRY_CLOSED: &str = "carry:closed";
 
+/// The prefix of a pass's record key.
+pub const PASS_KEY_PREFIX: &str = "pass:";
 /// The collection of short links that the host serves (06 §4.2).
 pub const LINKS: &str = "sys.link";
 /// The prefix of a short link's record key.

@@ -12,7 +12,7 @@ use minca_record::json::{Object, Value};
 use thiserror::Error;
 use zeroize::Zeroizing;
 
-use crate::constants::PASS_VERSIONS;
+use crate::constants::{PASS_KEY_PREFIX, PASS_VERSIONS};
 
 /// Maximum number of passes honored per carry space (08 §17.2).
 pub const MAX_PASSES: usize = 5_000;
@@ -98,7 +98,7 @@ impl fmt::Debug for Pass {
 
 /// The record key of the pass for a space.
 pub fn pass_key(space: &ContentId) -> String {
-    format!("pass:{}", hex40(&space.to_string()))
+    format!("{PASS_KEY_PREFIX}{}", hex40(&space.to_string()))
 }
 
 /// Builds the body of a pass, as a device does. `key` is the current key of a private space.

@@ -120,6 +120,7 @@ async fn statements_read_only_the_requested_rows() {
         offline::OFFLINE,
         passes::CHANGED_IN_CARRY_SPACE,
         passes::SPACE_BY_KEY,
+        passes::VERSIONS_BY_KEYS,
         prune::FIRST_RUN,
         prune::FIRST_VERSIONS,
         prune::TO_PRUNE,

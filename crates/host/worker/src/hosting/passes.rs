@@ -11,14 +11,14 @@
 //! Records of short links (06 §4.2) are marked as pending in the same way. Applying one copies the
 //! link to where the relay mailbox looks it up.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
 use backon::Retryable;
 use backup::HistoryError;
 use jobs::Queue;
 use limits::Cache;
-use minca_hosting::constants::{LINK_KEY_PREFIX, PASSES};
+use minca_hosting::constants::{LINK_KEY_PREFIX, PASS_KEY_PREFIX, PASSES};
 use minca_hosting::quota::Limits;
 use minca_hosting::subscription::{Carry, Subscription};
 use minca_record::content_id::ContentId;
@@ -33,7 +33,7 @@ use tokio::time::Duration;
 use super::context::HostingContext;
 use super::detach::detach_closed;
 use super::quota::QuotaTracker;
-use super::reader::{OpenedCarrySpace, PassRecord, Readers, build_readers};
+use super::reader::{OpenedCarrySpace, OwnVersions, PassRecord, Readers, build_readers};
 use crate::accounts::{Accounts, SpaceAccount};
 use crate::damage::{Damage, DamageQueue};
 use crate::history::HistoryLoader;
@@ -319,6 +319,12 @@ impl PassApplier {
             else {
                 return Ok(false);
             };
+            let keys = self.overwritten_keys(context, remaining, &records).await?;
+            // The future is large and rarely has work to do.
+            let read = Box::pin(self.read_own_versions(context, returned, &keys));
+            let Some((mut own, returned)) = read.await? else {
+                return Ok(false);
+            };
             opened = returned;
             let mut records = records.into_iter().peekable();
             let mut links = Vec::new();
@@ -333,6 +339,9 @@ impl PassApplier {
                         return Ok(true);
                     }
                     Some((_, PassRecord::Link(link))) => links.push((pass.clone(), link)),
+                    Some((_, PassRecord::Unauthorized)) => {
+                        self.apply_one(context, pass, own.take(&pass.key)).await?;
+                    }
                     Some((_, record)) => self.apply_one(context, pass, record).await?,
                     None => is_done = false,
                 }
@@ -348,6 +357,82 @@ impl PassApplier {
             }
         }
         Ok(is_done)
+    }
+
+    /// Returns the record keys of the `passes` that an unauthorized version may have overwritten. `records`
+    /// has the meaning of the passes' current versions. A key that identifies no known space is left out,
+    /// because the account's superseded version could not host anything.
+    async fn overwritten_keys(
+        &self,
+        context: &PageContext<'_>,
+        passes: &[ChangedPass],
+        records: &[(ContentId, PassRecord)],
+    ) -> Result<Vec<String>, StoreError> {
+        let mut unauthorized = HashSet::new();
+        for (version, record) in records {
+            if matches!(record, PassRecord::Unauthorized) {
+                unauthorized.insert(*version);
+            }
+        }
+        let mut keys = Vec::new();
+        for pass in passes {
+            if unauthorized.contains(&pass.version) && pass.key.starts_with(PASS_KEY_PREFIX) {
+                let store = self.hosting.store();
+                let space = store.space_by_pass_key(&context.carry_space, &pass.key);
+                if self.hosting.read(space).await?.is_some() {
+                    keys.push(pass.key.clone());
+                }
+            }
+        }
+        Ok(keys)
+    }
+
+    /// Finds the account's own latest version of each pass in `keys`, and hands `opened` back. Returns
+    /// `None` if a version is missing or damaged. The passes must then stay pending, because that version
+    /// may be the account's.
+    async fn read_own_versions(
+        &self,
+        context: &PageContext<'_>,
+        mut opened: OpenedCarrySpace,
+        keys: &[String],
+    ) -> Result<Option<(OwnVersions, OpenedCarrySpace)>, StoreError> {
+        let carry_space = context.carry_space;
+        let mut own = OwnVersions::default();
+        let mut after = None;
+        let mut has_more = !keys.is_empty();
+        while has_more {
+            let store = self.hosting.store();
+            let page = store.pass_versions(&carry_space, keys, after, PAGE_SIZE);
+            let page = self.hosting.read(page).await?;
+            if page.is_empty() {
+                break;
+            }
+            let ids: Vec<ContentId> = page.iter().map(|(_, id)| *id).collect();
+            let versions = self.store.versions(&carry_space, &ids, PAGE_BYTES).await?;
+            if versions.iter().any(StoredVersion::is_damaged) {
+                self.damage.trigger((carry_space, Damage::CorruptRows));
+                return Ok(None);
+            }
+            // The byte limit may have cut off the last versions. The next page then starts with them.
+            let found: Vec<ContentId> = versions.iter().map(|version| version.id).collect();
+            if found.is_empty() || !ids.starts_with(&found) {
+                return Ok(None);
+            }
+            after = page.get(found.len() - 1).copied();
+            has_more = found.len() < page.len() || page.len() == PAGE_SIZE;
+
+            let bytes = versions.iter().map(|version| version.stored_bytes()).sum();
+            let micros = versions.len() as u64 * PASS_MICROS + estimate_micros(bytes);
+            let decode = move || {
+                opened.read_own(&versions, &mut own);
+                (own, opened)
+            };
+            let Some(decoded) = self.histories.run(&context.account, micros, decode).await else {
+                return Ok(None);
+            };
+            (own, opened) = decoded;
+        }
+        Ok(Some((own, opened)))
     }
 
     async fn apply_one(
@@ -394,6 +479,7 @@ impl PassApplier {
             PassRecord::Closed(..)
             | PassRecord::Link(_)
             | PassRecord::Deleted(_)
+            | PassRecord::Unauthorized
             | PassRecord::Removed => ("removed", None),
         };
         let is_removed = space.is_none() && context.tracker.remove(&pass.key);

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
+use minca_hosting::constants::PASSES;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::hash::sha256;
@@ -329,7 +330,10 @@ fn add_changed_passes<'a>(
     let filled = batch.add_bodies.iter();
     let filled = filled.filter_map(|(id, _)| Some(&stored.versions.get(&(space.space, *id))?.key));
     let keys = batch.records.iter().map(|record| &record.key);
-    let keys: BTreeSet<_> = keys.chain(filled).collect();
+    // A version that is not current decides what a pass means if the account did not write the current one.
+    let passes = batch.inserts.iter().filter(|row| row.collection == PASSES);
+    let passes = passes.map(|row| &row.key);
+    let keys: BTreeSet<_> = keys.chain(filled).chain(passes).collect();
     writes
         .changed_passes
         .extend(keys.into_iter().map(|key| (space.space, key.as_str())));

@@ -94,6 +94,40 @@ pub(crate) async fn a_pass_is_queued_again_when_its_body_arrives(store: &Store) 
     assert_eq!(queued_passes(store, &lease).await, []);
 }
 
+pub(crate) async fn a_version_that_is_not_current_is_listed_and_queues_its_pass(store: &Store) {
+    let lease = attach_and_lease(store, 1, 2).await;
+    let carry_space = space(2);
+    let current = VersionRow {
+        seq: 1,
+        ..pass_version(7, 3)
+    };
+    let rows = vec![pass_version(8, 2), current];
+    commit(store, &lease, carry_space, insert_batch(rows)).await;
+    for changed in queued_passes(store, &lease).await {
+        apply_pass(store, &lease, &changed, None).await;
+    }
+    let superseded = Batch {
+        inserts: vec![VersionRow {
+            body: None,
+            ..pass_version(7, 1)
+        }],
+        ..Batch::default()
+    };
+    commit(store, &lease, carry_space, superseded).await;
+    let changed = changed_pass(2, 7, 3);
+    let keys = [changed.key.clone()];
+    assert_eq!(queued_passes(store, &lease).await, [changed]);
+
+    let mut after = None;
+    for row in [version(1), version(3)] {
+        let page = store.pass_versions(&carry_space, &keys, after, 1).await;
+        assert_eq!(page.unwrap(), [(row.timestamp, row.id)]);
+        after = Some((row.timestamp, row.id));
+    }
+    let page = store.pass_versions(&carry_space, &keys, after, 1).await;
+    assert!(page.unwrap().is_empty());
+}
+
 pub(crate) async fn passes_are_queued_again_when_access_changes(store: &Store) {
     let (carry_space, lease) = host_space(store, 2).await;
     // The queue is ordered by timestamp, not by insertion.

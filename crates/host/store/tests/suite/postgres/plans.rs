@@ -473,6 +473,9 @@ async fn exercise_hosting(store: &Store, from: u32, count: u32) {
                 .unwrap(),
             None
         );
+        let keys = std::slice::from_ref(&changed.key);
+        let versions = store.pass_versions(&carry_space, keys, None, 3).await;
+        assert_eq!(versions.unwrap().len(), 1);
         apply_pass(store, &lease, &changed, Some(target)).await;
         assert_eq!(store.changed_passes(lease.shard, 3).await.unwrap(), []);
         assert!(store.references(&space(number)).await.unwrap().is_some());

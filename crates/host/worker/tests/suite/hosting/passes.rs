@@ -257,6 +257,82 @@ async fn another_members_record_is_not_a_pass_of_the_account() {
     assert_eq!(fixture.passes_read("removed"), 2);
 }
 
+/// A pass for `space` that an app writes in the account's carry space, under a note for records only.
+/// `number` selects the app's key.
+fn pass_by_app(
+    number: u64,
+    account: &Account,
+    space: &Constitution,
+    prev: Option<&Object>,
+) -> Object {
+    let app = key(number);
+    let note = note(&account.key, &app.did(), "/record/write");
+    let mut signer = VersionSigner::new(app, &account.carry);
+    let draft = Draft {
+        collection: PASSES,
+        prev,
+        ..Draft::first("", "")
+    };
+    let record_key = pass_key(&space.id());
+    let location = (&account.space_key, account.carry.id(), &*record_key);
+    let body = pass_body(space, None);
+    seal(&mut signer, &draft, location, body, |version| {
+        version.insert("proof", note);
+    })
+}
+
+/// An account whose carry space is also hosted as an ordinary space, so that apps can write in it.
+async fn account_with_ordinary_carry_space(fixture: &Fixture) -> Account {
+    let account = Account::new(1);
+    let read_key = account.carry.read_key().copied();
+    let host = &fixture.host;
+    host.host_space_with_key(&account.carry, read_key).await;
+    account
+}
+
+#[tokio::test]
+async fn an_app_with_a_narrow_note_cannot_add_a_pass() {
+    let mut fixture = Fixture::start().await;
+    // The host finds a space by a pass's record key once the space has lost a pass.
+    let mut owner = Account::new(3);
+    let club = space(&[&key(3)], &[]);
+    let pass = fixture.host_space(&mut owner, &club).await;
+    let deletion = owner.signer.write(&Draft::after(&pass, None));
+    fixture.write(2, &owner, &deletion).await;
+
+    let account = account_with_ordinary_carry_space(&fixture).await;
+    fixture.attach(&account).await;
+    let forged = pass_by_app(5, &account, &club, None);
+    fixture.write(3, &account, &forged).await;
+    let usage = fixture.store.usage(&account.carry.id()).await.unwrap();
+    assert_eq!(usage.passed, []);
+    assert!(!fixture.is_hosted(&club).await);
+}
+
+#[tokio::test]
+async fn a_pass_that_an_app_overwrote_counts_until_the_account_deletes_it() {
+    let mut fixture = Fixture::start().await;
+    let mut account = account_with_ordinary_carry_space(&fixture).await;
+    let club = space(&[&key(1)], &[]);
+    let pass = fixture.host_space(&mut account, &club).await;
+    let first = pass_by_app(5, &account, &club, Some(&pass));
+    fixture.write(2, &account, &first).await;
+    assert!(fixture.is_hosted(&club).await);
+
+    // As after a restore, the pass has no row, and only the stored versions show that it existed.
+    fixture.subscribe(&account, None, u32::MAX.into()).await;
+    assert!(!fixture.is_hosted(&club).await);
+    fixture.attach(&account).await;
+    fixture.wait_until_hosted(&club, true).await;
+
+    let deletion = account.signer.write(&Draft::after(&first, None));
+    fixture.write(3, &account, &deletion).await;
+    assert!(!fixture.is_hosted(&club).await);
+    let revival = pass_by_app(6, &account, &club, Some(&deletion));
+    fixture.write(4, &account, &revival).await;
+    assert!(!fixture.is_hosted(&club).await);
+}
+
 #[tokio::test]
 async fn closing_a_carry_space_detaches_it_and_its_spaces() {
     let mut fixture = Fixture::start().await;

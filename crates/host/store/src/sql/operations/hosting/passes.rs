@@ -93,6 +93,18 @@ pub(crate) const SPACE_BY_KEY: &str =
     WHERE pass_key = $2 AND deleting_since IS NULL AND quarantine_of IS NULL
     LIMIT 1";
 
+/// Selects up to `$6` versions in the collection `$2` of the space `$1` that have one of the record keys
+/// `$3`, and that follow the timestamp `$4` and the id `$5`. No index has the record key, so a series of
+/// pages reads through the collection once.
+pub(crate) const VERSIONS_BY_KEYS: &str = "SELECT v.timestamp, v.id FROM versions v
+    WHERE v.space = (SELECT space FROM spaces WHERE id = $1)
+        AND v.collection = (
+            SELECT c.collection FROM spaces s
+            INNER JOIN collections c ON c.space = s.space AND c.name = $2 WHERE s.id = $1
+        )
+        AND (v.timestamp, v.id) > ($4, $5) AND v.key = ANY ($3)
+    ORDER BY v.timestamp, v.id LIMIT $6";
+
 pub(crate) const UNCLAIMED_BY_KEY: &str =
     "SELECT s.id, constitution FROM spaces s /*postgres*/ JOIN constitutions USING (space) /*end*/
     WHERE pass_key = $1 AND is_unclaimed AND deleting_since IS NULL AND quarantine_of IS NULL";
@@ -581,6 +593,27 @@ impl Store {
         let op = Operation::new("space_by_pass_key", "subscriptions");
         self.run(op, async move {
             self.read_optional(SPACE_BY_KEY, &[carry_space, &key]).await
+        })
+    }
+
+    /// Returns the timestamp (Unix seconds) and the id of each stored version of the passes with the record
+    /// keys `keys`, whether or not the version is current. Returns at most `limit` versions, in ascending
+    /// order, starting after the version `after`.
+    pub fn pass_versions<'a>(
+        &'a self,
+        carry_space: &'a ContentId,
+        keys: &'a [String],
+        after: Option<(u64, ContentId)>,
+        limit: usize,
+    ) -> StoreFuture<'a, Vec<(u64, ContentId)>> {
+        let op = Operation::new("pass_versions", "subscriptions");
+        self.run(op, async move {
+            let keys: Vec<&[u8]> = keys.iter().map(String::as_bytes).collect();
+            let after_time = after.map_or(0, |(timestamp, _)| timestamp);
+            // Every id sorts after the empty string.
+            let after_id = after.map_or(Vec::new(), |(_, id)| id.digest().to_vec());
+            let params: Params = &[carry_space, &PASSES, &keys, &after_time, &after_id, &limit];
+            self.read_all(VERSIONS_BY_KEYS, params).await
         })
     }
 }
