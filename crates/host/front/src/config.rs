@@ -118,7 +118,7 @@ pub struct Timeouts {
     pub send: Duration,
     /// Timeout for the peer's close frame.
     pub close: Duration,
-    /// Timeout for a graceful shutdown.
+    /// Timeout for a graceful shutdown, including a [drain](crate::FrontHandle::drain) before it.
     pub drain: Duration,
     /// The `Retry-After` of `503` and `429` responses.
     pub retry_after: Duration,

@@ -13,16 +13,17 @@ use crate::routing::Directory;
 use crate::shared::{Phase, Shared};
 use axum::Router;
 use axum::serve::Listener;
+use futures::future::join_all;
 use http::StatusCode;
 use limits::AddressKey;
 use std::collections::HashSet;
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 
 /// How long a full listener leaves a proxy's connections in the backlog before it rejects them.
@@ -37,6 +38,8 @@ pub struct FrontHandle {
     connections: TaskTracker,
     /// Listeners and background tasks. None of them exits unless it fails.
     tasks: Vec<AbortOnDropHandle<()>>,
+    /// When the remaining connections are aborted. Set when the drain or the shutdown begins.
+    stop_deadline: OnceLock<Instant>,
 }
 
 impl Front {
@@ -77,6 +80,7 @@ impl Front {
             shared,
             connections,
             tasks: tasks.into_iter().map(AbortOnDropHandle::new).collect(),
+            stop_deadline: OnceLock::new(),
         }
     }
 }
@@ -88,23 +92,48 @@ impl FrontHandle {
         self.shared.is_stopping.store(true, Relaxed);
     }
 
+    /// Begins the shutdown, and closes the sockets gradually (04 §7.4). Each socket is served until
+    /// its turn. `/health` and upgrades on new connections get `503`.
+    ///
+    /// The duration grows with the number of sockets, up to three quarters of
+    /// [`Timeouts::drain`](crate::Timeouts::drain). The last quarter lets the last sockets send their
+    /// queued output. Call [`Self::shutdown`] afterwards, or cancel the drain and call it earlier.
+    pub async fn drain(&self) {
+        self.begin_shutdown();
+        let period = self.shared.timeouts.drain * 3 / 4;
+        // Each registry uses the whole period, so mailbox sockets do not speed up the sync sockets.
+        let drains: Vec<_> = self
+            .shared
+            .registries()
+            .map(|sockets| sockets.close_admitted_gradually(period))
+            .collect();
+        join_all(drains).await;
+    }
+
     /// Shuts down gracefully (04 §7.4). `/health` and upgrades on new connections get `503`, and
-    /// sockets close with `1001` after their queued output.
+    /// all remaining sockets close at once with `1001`, after their queued output.
     ///
     /// Accepted handshakes have [`Timeouts::grace`](crate::Timeouts::grace) to finish. Connections
-    /// that remain after [`Timeouts::drain`](crate::Timeouts::drain) are aborted. Link sessions end
-    /// last.
+    /// that remain after [`Timeouts::drain`](crate::Timeouts::drain), which includes the time spent in
+    /// [`Self::drain`], are aborted. Link sessions end last.
     pub async fn shutdown(self) {
-        self.shared.enter(Phase::Draining);
+        let deadline = self.begin_shutdown();
         self.shared
             .registries()
             .for_each(|sockets| sockets.close_admitted());
         self.connections.close();
-        let drain = self.shared.timeouts.drain;
-        if timeout(drain, self.connections.wait()).await.is_err() {
+        if timeout_at(deadline, self.connections.wait()).await.is_err() {
             self.shared.enter(Phase::Stopped);
             self.connections.wait().await;
         }
+    }
+
+    /// Refuses new sockets from now on. Returns the deadline that the first call set.
+    fn begin_shutdown(&self) -> Instant {
+        self.shared.enter(Phase::Draining);
+        *self
+            .stop_deadline
+            .get_or_init(|| Instant::now() + self.shared.timeouts.drain)
     }
 
     /// Whether a listener or background task has died.
@@ -234,5 +263,48 @@ async fn serve<S>(
             Box::pin(mailbox::serve(upgrade, mailbox, shared)).await;
         }
         None => {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::routing::SingleWorker;
+    use minca_record::signing::SigningKey;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_drain_and_the_shutdown_after_it_share_the_drain_timeout() {
+        let mut config = FrontConfig::default();
+        config.timeouts.drain = Duration::from_secs(4);
+        let (link, _worker) = link::pair();
+        let handle = Front::start(
+            Vec::new(),
+            config,
+            HostIdentity::new(SigningKey::from_scalar(&[1; 32]).unwrap()),
+            Arc::new(SingleWorker::new(link)),
+            FrontMetrics::register(&instrumentation::Registry::new()).unwrap(),
+        );
+        let mut permits = Vec::new();
+        for host in 0..600_u32 {
+            let address = AddressKey::of(std::net::Ipv4Addr::from(0x0a00_0000 + host).into());
+            let permit = handle.shared.sockets.try_acquire(address, Instant::now());
+            let permit = permit.unwrap();
+            permit.inbox.open();
+            permits.push(permit);
+        }
+        // This connection ends only when it is aborted.
+        let shared = Arc::clone(&handle.shared);
+        handle
+            .connections
+            .spawn(async move { shared.reached(Phase::Stopped).await });
+
+        let started = Instant::now();
+        handle.drain().await;
+        assert_eq!(started.elapsed(), Duration::from_millis(2_900));
+        for permit in &permits {
+            assert!(permit.inbox.close_command().is_some());
+        }
+        handle.shutdown().await;
+        assert_eq!(started.elapsed(), Duration::from_secs(4));
     }
 }

@@ -2,6 +2,7 @@
 
 pub(crate) mod address;
 pub(crate) mod concurrency;
+mod drain;
 pub(crate) mod http;
 pub(crate) mod memory;
 pub(crate) mod rate;

@@ -6,6 +6,7 @@
 
 use crate::config::Limits;
 use crate::inbox::{CloseCommand, Inbox};
+use crate::limits::drain::close_in_batches;
 use crate::limits::memory::{MemoryBudget, MemoryShare};
 use crate::limits::rate::{Rate, Throttle};
 use crate::limits::suspended::SuspendedAddresses;
@@ -16,7 +17,8 @@ use link::ConnectionId;
 use minca_sync::close::Close;
 use parking_lot::Mutex;
 use std::collections::HashMap;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
@@ -209,6 +211,22 @@ impl SocketRegistry {
         self.close_matching(command, |_, inbox| inbox.is_open());
     }
 
+    /// Like [`Self::close_admitted`], but spreads the closes over at most `period`.
+    pub(crate) async fn close_admitted_gradually(&self, period: Duration) {
+        close_in_batches(self.admitted_inboxes(), period).await;
+    }
+
+    /// The order is random, so the sockets of one space or address are spread over a drain.
+    fn admitted_inboxes(&self) -> Vec<Weak<Inbox>> {
+        let inner = self.inner.lock();
+        inner
+            .connections
+            .values()
+            .filter(|(_, inbox)| inbox.is_open())
+            .map(|(_, inbox)| Arc::downgrade(inbox))
+            .collect()
+    }
+
     /// Closes the sockets of suspended addresses.
     pub(crate) fn close_suspended(&self) {
         let command = CloseCommand::Immediate(Close::TryAgainLater.code());
@@ -391,7 +409,6 @@ impl Drop for SocketPermit {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::time::Duration;
 
     fn address(last: u8) -> AddressKey {
         AddressKey::of([192, 0, 2, last].into())

@@ -1,6 +1,7 @@
 //! Shutdown (04 §7.4).
 
 use crate::support::*;
+use futures::FutureExt;
 use std::time::Duration;
 use testkit::eventually;
 use tokio::net::TcpStream;
@@ -46,6 +47,40 @@ async fn health_and_new_upgrades_get_503_during_shutdown() {
     let response = http_request(host.address, upgrade_request("/peer?space=x").as_bytes()).await;
     assert!(response.starts_with("HTTP/1.1 503 Node full"), "{response}");
     unresponsive.send(FIN | CLOSE, &close).await;
+    timeout(TIMEOUT, shutdown).await.unwrap().unwrap();
+}
+
+#[tokio::test]
+async fn a_drain_refuses_new_sockets_and_serves_the_others_until_their_turn() {
+    let mut host = Host::start(|config| config.timeouts.drain = 2 * TIMEOUT).await;
+    let mut sockets = Vec::new();
+    for session in 2..14 {
+        sockets.push(host.admitted(session).await);
+    }
+    // The first poll closes one batch of ten. The drain is then cancelled, as by a second signal.
+    assert_eq!(host.handle.drain().now_or_never(), None);
+    let response = http_request(host.address, upgrade_request("/peer?space=x").as_bytes()).await;
+    assert!(response.starts_with("HTTP/1.1 503 "), "{response}");
+
+    let mut waiting = Vec::new();
+    for (mut client, connection) in sockets {
+        host.worker.send(connection, "forwarded").await;
+        let (first_byte, payload) = client.read_frame().await.unwrap();
+        if first_byte == FIN | CLOSE {
+            assert_eq!(payload[..2], 1001_u16.to_be_bytes());
+            continue;
+        }
+        assert_eq!(payload, b"forwarded");
+        client.send(FIN | BINARY, b"written").await;
+        assert_eq!(host.worker.message().await, "written");
+        waiting.push(client);
+    }
+    assert_eq!(waiting.len(), 2);
+
+    let shutdown = tokio::spawn(host.handle.shutdown());
+    for mut client in waiting {
+        assert_eq!(client.closed().await, Some(1001));
+    }
     timeout(TIMEOUT, shutdown).await.unwrap().unwrap();
 }
 

@@ -94,6 +94,16 @@ async fn serve(args: &ServeArgs, mut loaded: LoadedConfig) -> Result<bool> {
         };
     }
     tracing::info!("stopping");
+    if host.fatal_error().is_none() {
+        // A second signal or a failure ends the drain, and `stop` closes the remaining sockets.
+        tokio::select! {
+            biased;
+            () = host.drain() => {}
+            _ = terminate.recv() => {}
+            _ = interrupt.recv() => {}
+            _ = host.failure(&loaded.config) => {}
+        }
+    }
     let has_failed = host.fatal_error().is_some();
     if !host.stop().await {
         tracing::error!(

@@ -107,6 +107,10 @@ impl FrontRole {
         self.front.announce_shutdown();
     }
 
+    pub(super) async fn drain(&self) {
+        self.front.drain().await;
+    }
+
     pub(super) async fn stop(self) {
         self.front.shutdown().await;
     }

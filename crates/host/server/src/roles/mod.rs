@@ -269,6 +269,20 @@ impl Host {
             .then_some("a listener, router, batcher or lease task died; see the preceding error")
     }
 
+    /// Fails readiness and closes a front-end's sockets gradually, before the process exits. Call
+    /// [`Host::stop`] afterwards, or cancel the drain and call it earlier.
+    ///
+    /// Does nothing in a process that has a worker. Such a process is usually the only server, so its
+    /// devices cannot reconnect until it has restarted.
+    pub async fn drain(&self) {
+        if let (Some(front), None) = (&self.front, &self.worker) {
+            tracing::info!("closing sockets gradually; a second signal closes the rest at once");
+            // The admin port stays open, because `fatal_error` would report its exit as a failure.
+            self.operator.set_unready("shutting down");
+            front.drain().await;
+        }
+    }
+
     /// Fails readiness, hands the shards over, then closes sockets and ports. Returns whether all
     /// committed data is in the bucket or was left to another worker.
     pub fn stop(mut self) -> BoxFuture<'static, bool> {
