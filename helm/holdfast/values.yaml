@@ -93,6 +93,10 @@ settings:
   mail:
     # Such as "Example Hosting <hosting@example.com>".
     from: null
+  limits:
+    # A stopping front-end closes its sockets gradually within this time. Workers ignore it.
+    # Each front-end adds this time and front.preStopSeconds to a rollout: see Helm's --timeout.
+    drain-timeout: 30s
   log:
     format: json
   # proxy:
@@ -129,8 +133,8 @@ front:
     limits: {memory: 512Mi}
   # Time for load balancers to stop sending new connections before SIGTERM.
   preStopSeconds: 10
-  # Covers preStopSeconds and closing the sockets.
-  terminationGracePeriodSeconds: 45
+  # A minimum. The chart always allows preStopSeconds + settings.limits.drain-timeout + 25 s.
+  terminationGracePeriodSeconds: null
   podDisruptionBudget:
     enabled: true
     maxUnavailable: 1

@@ -47,7 +47,6 @@ front:
   autoscaling: {enabled: true, minReplicas: 3, maxReplicas: 6}
   # A cloud load balancer needs longer to remove a target.
   preStopSeconds: 60
-  terminationGracePeriodSeconds: 90
   topologySpreadConstraints: &spread
     - {topologyKey: topology.kubernetes.io/zone, maxSkew: 1, whenUnsatisfiable: ScheduleAnyway}
     - {topologyKey: kubernetes.io/hostname, maxSkew: 1, whenUnsatisfiable: ScheduleAnyway}

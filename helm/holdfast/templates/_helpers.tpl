@@ -118,3 +118,13 @@ https://{{ .Values.httpRoute.host }}
 {{- end -}}
 {{- $total -}}
 {{- end }}
+
+{{/* The longest time, in seconds, from a front-end pod's deletion until its last socket has closed. */}}
+{{- define "holdfast.frontDrainSeconds" -}}
+{{- $settings := include "holdfast.flatten" (list .Values.settings .Values.front.settings) | fromYaml -}}
+{{- $timeout := get $settings "limits.drain-timeout" | default "10s" -}}{{/* the server's default */}}
+{{- /* Helm can parse a duration only by adding it to a date. */ -}}
+{{- $start := toDate "2006-01-02" "2000-01-01" -}}
+{{- $seconds := sub (dateModify $timeout $start | unixEpoch) (unixEpoch $start) -}}
+{{- add $seconds (.Values.front.preStopSeconds | default 0) -}}
+{{- end }}

@@ -93,7 +93,10 @@ spec:
         matchLabels: {{- toYaml $selector | nindent 10 }}
     {{- end }}
   {{- end }}
-  {{- if $isServer }}
+  {{- if eq $component "front" }}
+  {{- /* After the drain, the process still has to deregister and close its database connections. */}}
+  terminationGracePeriodSeconds: {{ max (add (include "holdfast.frontDrainSeconds" $root) 25) ($own.terminationGracePeriodSeconds | default 0) }}
+  {{- else if $isServer }}
   terminationGracePeriodSeconds: {{ $own.terminationGracePeriodSeconds }}
   {{- else }}
   restartPolicy: Never

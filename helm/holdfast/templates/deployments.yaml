@@ -2,6 +2,7 @@
 {{- range $role := list "front" "worker" }}
 {{- $own := get $.Values $role }}
 {{- $name := printf "%s-%s" (include "holdfast.fullname" $) $role }}
+{{- $pause := max 5 (ternary (include "holdfast.frontDrainSeconds" $) 0 (eq $role "front")) }}
 ---
 apiVersion: apps/v1
 kind: Deployment
@@ -11,10 +12,12 @@ spec:
   replicas: {{ $own.replicas }}
   {{- end }}
   # One extra pod at a time, which the connection budget allows for. The pause lets shards and
-  # devices settle, and keeps terminating front-ends from piling up.
+  # devices settle, and lets one front-end finish its drain before the next one begins.
   strategy:
     rollingUpdate: {maxSurge: 1, maxUnavailable: 0}
-  minReadySeconds: {{ max 5 ($own.preStopSeconds | default 0) }}
+  minReadySeconds: {{ $pause }}
+  # The pause counts against this deadline, so it is added to Kubernetes' default.
+  progressDeadlineSeconds: {{ add 600 $pause }}
   selector:
     matchLabels:
       {{- include "holdfast.selectorLabels" $ | nindent 6 }}

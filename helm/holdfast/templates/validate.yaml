@@ -67,8 +67,8 @@
 {{- if and .Values.maintenance.command (not .Values.maintenance.enabled) -}}
   {{- $errors = append $errors "maintenance.command needs maintenance.enabled, which stops the cluster" -}}
 {{- end -}}
-{{- if le (int .Values.front.terminationGracePeriodSeconds) (int .Values.front.preStopSeconds) -}}
-  {{- $errors = append $errors "front.terminationGracePeriodSeconds must exceed front.preStopSeconds, or sockets are not closed gracefully" -}}
+{{- if not (regexMatch "^([0-9]+[hms])*$" (get $frontSettings "limits.drain-timeout")) -}}
+  {{- $errors = append $errors "the chart cannot derive the grace period from settings.limits.drain-timeout: use the units h, m and s without spaces, such as 45s or 1m30s" -}}
 {{- end -}}
 {{- $connections := include "holdfast.connections" . | int -}}
 {{- if gt $connections (int .Values.postgres.maxConnections) -}}
