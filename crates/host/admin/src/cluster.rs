@@ -21,6 +21,8 @@ const UNKNOWN_WORKER: &str = "no live worker has this name, address or id prefix
 const AMBIGUOUS_WORKER: &str = "several workers match; use an id from `holdfast admin cluster`";
 const LAST_WORKER: &str = "no other worker could take over its shards; start one, or return a \
     drained one to service with `holdfast admin drain --undo`";
+const DRAIN_SUSPENDED: &str = "the worker has suspended its drain, because no other worker can \
+    serve; repair or start another worker, wait until the drain has resumed, and then undo it";
 
 /// The workers and the ownership of the shards.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
@@ -162,6 +164,13 @@ fn problems(snapshot: &ClusterSnapshot) -> (Vec<String>, Vec<String>) {
                 id.to_string()
             ));
         }
+        if !worker.is_draining && snapshot.is_drain_suspended(id) {
+            warnings.push(format!(
+                "Worker {:.8} ({name}) has suspended its drain, and takes shards until another \
+                 worker can serve them.",
+                id.to_string()
+            ));
+        }
     }
     let reachable = snapshot.reachable_workers();
     for (id, report) in snapshot
@@ -292,10 +301,15 @@ async fn set_draining(
     let view = WorkerView::new(&snapshot, worker);
     let mut others = snapshot.workers.iter().filter(|other| other.info.id != id);
     let is_last = others.all(|other| !other.is_active());
+    // A worker that has suspended its drain has already cleared its flag, so it would not notice an undo.
+    let is_suspended = !worker.is_draining && snapshot.is_drain_suspended(id);
     let event = AuditEvent::new(if draining { "drain" } else { "drain undo" });
     let update = admin.audited(event.target(id).detail(&view.name), async move {
         if draining && is_last {
             return Err(AdminError::new(StatusCode::CONFLICT, LAST_WORKER));
+        }
+        if !draining && is_suspended {
+            return Err(AdminError::new(StatusCode::CONFLICT, DRAIN_SUSPENDED));
         }
         if store.set_draining(id, draining).await? {
             Ok(())

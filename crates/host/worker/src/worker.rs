@@ -306,6 +306,12 @@ impl Worker {
         })
     }
 
+    /// Returns a receiver of whether the worker has suspended an operator's drain. The process must publish
+    /// the value as [`store::ProcessReport::is_drain_suspended`].
+    pub fn drain_suspension(&self) -> watch::Receiver<bool> {
+        self.manager.drain_suspension()
+    }
+
     /// Whether [`Worker::readiness`] passes.
     pub fn is_ready(&self) -> bool {
         self.readiness().is_ok()

@@ -58,6 +58,31 @@ async fn an_unreachable_worker_is_shown_and_gives_up_its_shards_until_it_is_reac
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_drained_worker_replaces_an_unreachable_one_and_then_resumes_its_drain() {
+    let (cluster, front, [drained, other]) = start().await;
+    let tenant = Tenant::add(cluster.command(front, "carry add").into_std());
+    let id = short_id(&cluster[drained]);
+    cluster.run(front, &format!("admin drain {id}")).await;
+    eventually_eq!(cluster[other].metric(OWNED).await, f64::from(SHARDS));
+
+    cluster[other].proxy(Route::Link).blackhole();
+    let status = async || cluster.run(front, "admin cluster").await;
+    eventually!(status().await.contains("has suspended its drain"));
+    eventually_eq!(cluster[drained].metric(OWNED).await, f64::from(SHARDS));
+    tenant.write(&cluster[front].url(), "served").await;
+    let undo = format!("admin drain --undo {id}");
+    let refused = cluster.command(front, &undo).output().await.unwrap();
+    let error = String::from_utf8_lossy(&refused.stderr);
+    assert!(error.contains("has suspended its drain"), "{refused:?}");
+
+    cluster[other].proxy(Route::Link).heal();
+    eventually_eq!(cluster[other].metric(OWNED).await, f64::from(SHARDS));
+    let status = status().await;
+    assert!(status.contains("drained"), "{status}");
+    assert!(!status.contains("suspended"), "{status}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_fault_that_all_workers_share_is_an_outage_and_moves_nothing() {
     let (cluster, front, workers) = start().await;
     let before = moves(&cluster, &workers).await;

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use store::BucketHealth;
+use tokio::sync::watch;
 
 /// What the roles contribute to the process's report. A change is published at once.
 #[derive(Clone, Default)]
@@ -14,4 +15,7 @@ pub(crate) struct Health {
     pub(crate) bucket: BucketHealth,
     /// Returns why the worker's database operations are failing.
     pub(crate) database_fault: Option<Arc<dyn Fn() -> Option<String> + Send + Sync>>,
+    /// See [`store::ProcessReport::is_drain_suspended`]. The value is read for each report. `None` if the
+    /// process has no worker.
+    pub(crate) drain_suspension: Option<watch::Receiver<bool>>,
 }

@@ -141,6 +141,9 @@ impl Reporter {
         let health = self.health.borrow_and_update().clone();
         let database_fault = health.database_fault.and_then(|fault| fault());
         let write_fault = self.write_fault().await;
+        let is_drain_suspended = health
+            .drain_suspension
+            .is_some_and(|is_suspended| *is_suspended.borrow());
         let report = ProcessReport {
             name: host_name(),
             links: health.links,
@@ -151,6 +154,7 @@ impl Reporter {
             differing_settings: self
                 .own
                 .differences(self.others.iter().map(|(settings, _)| settings)),
+            is_drain_suspended,
         };
         let store = &self.store;
         (store.report_process(self.id, &report, &self.own_text, self.ttl)).await?;

@@ -69,6 +69,7 @@ impl WorkerRole {
         let reported = Arc::downgrade(&worker);
         services.membership.health().send_modify(|health| {
             health.database_fault = Some(Arc::new(move || reported.upgrade()?.database_fault()));
+            health.drain_suspension = Some(worker.drain_suspension());
         });
         let totals = TotalsJob {
             store: Arc::clone(services.database.store()),

@@ -86,6 +86,9 @@ pub struct ProcessReport {
     /// The names of the settings that must be equal across the cluster, but for which another process has
     /// a different value than this process.
     pub differing_settings: BTreeSet<String>,
+    /// Whether an operator drained the process's worker, but the worker takes shards because the other
+    /// workers have a fault. The worker is not marked as draining meanwhile.
+    pub is_drain_suspended: bool,
 }
 
 /// The result of a process's latest test of the bucket.
@@ -184,6 +187,12 @@ impl ClusterSnapshot {
     pub fn report(&self, process: Holder) -> Option<&ProcessReport> {
         let found = self.processes.iter().find(|(id, _)| *id == process);
         found.map(|(_, report)| report)
+    }
+
+    /// Whether `worker` reports [a suspended drain](ProcessReport::is_drain_suspended).
+    pub fn is_drain_suspended(&self, worker: Holder) -> bool {
+        self.report(worker)
+            .is_some_and(|report| report.is_drain_suspended)
     }
 
     /// Returns the workers that every front-end is expected to reach. At least one front-end reaches all

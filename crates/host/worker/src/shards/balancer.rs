@@ -21,6 +21,7 @@ use tokio::sync::watch;
 use tokio::time::{Duration, Instant, sleep, timeout};
 
 use super::assignment::assign;
+use super::drain::DrainSuspension;
 use super::health::Health;
 use super::heartbeat::Heartbeat;
 use super::table::LeaseTable;
@@ -60,6 +61,7 @@ pub(super) struct Balancer {
     /// lease are thus reserved for them while they reconnect.
     members: Vec<Holder>,
     health: Health,
+    drain: DrainSuspension,
     handovers: FuturesUnordered<BoxFuture<'static, ()>>,
     is_leaving: bool,
     /// The number of shards that this worker owned, and whether it was the leader, when its
@@ -88,6 +90,7 @@ impl Balancer {
         Balancer {
             listener: store.listen(Topic::Cluster, POLL_INTERVAL),
             health: Health::new(table.ttl(), metrics.unhealthy.clone()),
+            drain: DrainSuspension::new(table.ttl()),
             store,
             monitor,
             table,
@@ -106,6 +109,11 @@ impl Balancer {
     /// healthy.
     pub(super) fn unhealthy_cause(&self) -> watch::Receiver<Option<String>> {
         self.health.cause()
+    }
+
+    /// Returns a receiver of whether this worker has suspended an operator's drain.
+    pub(super) fn is_drain_suspended(&self) -> watch::Receiver<bool> {
+        self.drain.subscribe()
     }
 
     /// Runs balancing rounds forever. Cancel-safe.
@@ -198,8 +206,9 @@ impl Balancer {
             // This worker's registration has expired. The next heartbeat registers it again.
             return Ok(unsettled);
         };
-        if self.is_leaving && !status.is_draining {
-            store.set_draining(self.id, true).await?;
+        let should_drain = self.is_leaving || self.drain.should_drain(&snapshot, status);
+        if should_drain != status.is_draining {
+            store.set_draining(self.id, should_drain).await?;
             return Ok(unsettled);
         }
         let plan = self.plan(&snapshot);

@@ -13,7 +13,7 @@ use super::hysteresis::{Fault, Hysteresis};
 
 /// A worker whose fault keeps recurring waits longer each time before it takes shards again. This is the
 /// longest such wait after the fault ends, as a multiple of the lease duration.
-const MAX_WAIT_PERIODS: u32 = 32;
+pub(super) const MAX_WAIT_PERIODS: u32 = 32;
 
 pub(super) struct Health {
     /// One entry for each kind of fault: the rank that the fault gives the worker, and the state that

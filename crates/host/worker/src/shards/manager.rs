@@ -41,6 +41,7 @@ pub(crate) struct LeaseManager<S> {
     heartbeat: Arc<Heartbeat>,
     table: Arc<LeaseTable>,
     unhealthy_cause: watch::Receiver<Option<String>>,
+    is_drain_suspended: watch::Receiver<bool>,
 }
 
 impl<S: ShutdownSteps> LeaseManager<S> {
@@ -81,6 +82,7 @@ impl<S: ShutdownSteps> LeaseManager<S> {
             heartbeat: heartbeat.clone(),
             table: table.clone(),
             unhealthy_cause: balancer.unhealthy_cause(),
+            is_drain_suspended: balancer.is_drain_suspended(),
         };
         tokio::spawn(async move {
             let serve = async {
@@ -126,6 +128,10 @@ impl<S: ShutdownSteps> LeaseManager<S> {
     /// Why the worker takes no shards, if it is unhealthy.
     pub(crate) fn unhealthy_cause(&self) -> Option<String> {
         self.unhealthy_cause.borrow().clone()
+    }
+
+    pub(crate) fn drain_suspension(&self) -> watch::Receiver<bool> {
+        self.is_drain_suspended.clone()
     }
 
     pub(crate) fn has_ended(&self) -> bool {

@@ -8,6 +8,7 @@
 
 mod assignment;
 mod balancer;
+mod drain;
 mod health;
 mod heartbeat;
 mod hysteresis;

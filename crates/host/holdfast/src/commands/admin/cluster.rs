@@ -33,7 +33,8 @@ pub(super) async fn drain(client: &AdminClient, path: &str) -> Result<WorkerView
         };
         ensure!(
             worker.draining,
-            "the drain was undone; see `holdfast admin audit`"
+            "the drain was undone, or is suspended because the other workers have a fault; see \
+             `holdfast admin audit` and `holdfast admin cluster`"
         );
         if worker.shards.is_empty() && cluster.leader.as_ref() != Some(&worker.id) {
             return Ok(worker.clone());
