@@ -4,14 +4,17 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
+use minca_client::client::{Connection, Options};
 use minca_hosting::constants::SPACES_PATH;
+use minca_record::constitution::Visibility;
 use minca_record::content_id::ContentId;
 use tempfile::TempDir;
 use testkit::s3_server::{BUCKET, OWNER, S3Server};
 use testkit::{eventually, eventually_eq};
 
 use crate::support::{
-    LOG, RunningHost, Tenant, expect_failure, expect_success, holdfast, http_get, responds_with,
+    LOG, RunningHost, Tenant, add_space, assert_not_a_reader, expect_failure, expect_success,
+    holdfast, http_get, new_account_with_space, new_device, responds_with, try_sync,
 };
 
 struct Deployment {
@@ -117,6 +120,10 @@ async fn a_stale_host_syncs_without_its_bucket_does_nothing_final_and_recovers_w
     copy(&database, &backup);
     let host = deployment.start();
     tenant.write(&host.url, "b").await;
+    let (account, newer_space) = new_account_with_space(Visibility::Private);
+    add_space(deployment.command("carry add"), &newer_space);
+    let mut device = new_device(&account, &newer_space);
+    eventually!(try_sync(&host.url, &mut device).await);
     assert!(host.stop());
     copy(&backup, &database);
 
@@ -124,6 +131,10 @@ async fn a_stale_host_syncs_without_its_bucket_does_nothing_final_and_recovers_w
     let host = deployment.start();
     tenant.write(&host.url, "c").await;
     assert_eq!(tenant.read(&host.url).await, "a,c");
+    // Only the bucket knows the newer space, so the host must not tell its member that it is no reader.
+    let opened = Connection::open(&host.url, &mut device, Options::default()).await;
+    let error = opened.err().unwrap().to_string();
+    assert!(error.contains("1013"), "{error}");
     assert!(responds_with(host.metrics_address, "/ready", 200, "").await);
     let unknown = format!("{SPACES_PATH}{}", ContentId::of(b"unknown"));
     assert_eq!(http_get(host.address, &unknown).await.status, 503);
@@ -140,6 +151,9 @@ async fn a_stale_host_syncs_without_its_bucket_does_nothing_final_and_recovers_w
     eventually!(log().contains("rollback detected"));
     eventually_eq!(tenant.read(&host.url).await, "a,b,c");
     assert_eq!(http_get(host.address, &unknown).await.status, 200);
+    eventually!(try_sync(&host.url, &mut device).await);
+    let (stranger, unhosted) = new_account_with_space(Visibility::Private);
+    assert_not_a_reader(&host.url, &mut new_device(&stranger, &unhosted)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

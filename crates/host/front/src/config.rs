@@ -43,6 +43,10 @@ pub struct FrontConfig {
     pub suspended: SuspendedAddresses,
     /// Omits `readKey` from the challenge (04 §5.3).
     pub hide_read_key: bool,
+    /// Whether the database may be older than the bucket, and so may lack a space, a read key or a member.
+    /// Every handshake that would be refused with `4003` then gets `1013`, and counts as the host's fault.
+    /// All such refusals change alike, so the code does not reveal whether a space exists (04 §5.3).
+    pub is_unverified: bool,
     /// Serves the relay mailbox at `/`.
     pub mailbox: Option<MailboxConfig>,
     /// Resource limits.

@@ -31,6 +31,8 @@ pub(crate) struct Shared {
     pub(crate) trusted_proxy: Option<TrustedProxy>,
     pub(crate) suspended: SuspendedAddresses,
     pub(crate) hide_read_key: bool,
+    /// See [`FrontConfig::is_unverified`].
+    pub(crate) is_unverified: bool,
     pub(crate) identity: HostIdentity,
     pub(crate) router: Arc<Router>,
     pub(crate) metrics: FrontMetrics,
@@ -65,6 +67,7 @@ impl Shared {
             trusted_proxy: config.trusted_proxy.clone(),
             suspended: config.suspended.clone(),
             hide_read_key: config.hide_read_key,
+            is_unverified: config.is_unverified,
             address_hasher: AddressHasher::new(&identity.signing_key),
             identity,
             router: Arc::new(Router::new(directory, metrics.clone())),

@@ -78,6 +78,12 @@ where
         }
         Err(end) => (classify(end), Err(end)),
     };
+    // A database that may be out of date cannot show that the device is at fault.
+    let (label, result) = if shared.is_unverified && label == HandshakeResult::UNAUTHORIZED {
+        (HandshakeResult::UNAVAILABLE, Err(refused(overloaded)))
+    } else {
+        (label, result)
+    };
     shared.metrics.record_handshake(label);
     record_result(&span, label.0, label.is_host_fault());
     result

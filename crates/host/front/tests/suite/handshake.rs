@@ -226,6 +226,36 @@ async fn an_unanswered_lookup_or_admission_closes_1013() {
 }
 
 #[tokio::test]
+async fn an_unverified_host_admits_readers_and_closes_1013_instead_of_4003() {
+    let configure = |config: &mut front::FrontConfig| config.is_unverified = true;
+    let host = Host::start(configure).await;
+    let mut reader = host.dial(&private_space().to_string()).await;
+    reader.log_in(&private_space(), 2, Some(&read_key())).await;
+
+    let other_key = key(77);
+    for space in [private_space(), unknown_space()] {
+        for proved_key in [None, Some(&other_key)] {
+            let mut client = host.dial(&space.to_string()).await;
+            client.send_hello(&space.to_string(), 3, proved_key).await;
+            assert_eq!(client.closed().await, Some(1013));
+        }
+    }
+    assert_eq!(host.handshakes("unavailable"), 4);
+
+    // The worker judges access from the same database.
+    let behavior = Behavior {
+        admit_reply: AdmitReply::Refuse(4003),
+        ..Behavior::default()
+    };
+    let host = Host::with(configure, behavior).await;
+    let space = public_space().to_string();
+    let mut client = host.dial(&space).await;
+    client.send_hello(&space, 2, None).await;
+    assert_eq!(client.closed().await, Some(1013));
+    assert_eq!(host.handshakes("unavailable"), 1);
+}
+
+#[tokio::test]
 async fn early_messages_are_relayed_in_order_after_the_welcome() {
     let mut host = Host::start(|_| {}).await;
     let mut client = host.dial(&public_space().to_string()).await;

@@ -35,6 +35,7 @@ impl Config {
             trusted_proxy: trusted_proxy(&self.proxy),
             suspended: SuspendedAddresses::default(),
             hide_read_key: !self.challenge_read_key,
+            is_unverified: false,
             mailbox: None,
             limits: limits(&self.limits),
             timeouts: timeouts(&self.limits, self.lease_ttl),
