@@ -5,6 +5,7 @@
 //! round. A handover closes a shard's spaces and removes its lease from the table. The following round
 //! releases the lease in the database.
 
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::Arc;
 
@@ -28,9 +29,10 @@ use super::table::LeaseTable;
 use crate::database::StoreMonitor;
 use crate::metrics::WorkerMetrics;
 
-/// The most shards that are handed over at once, which limits how many peers reconnect at the same
-/// time.
-const MAX_CONCURRENT_HANDOVERS: usize = 4;
+/// The most leases that may be waiting for one worker to acquire them before handovers to that worker
+/// pause. A crashed worker stays registered for up to a lease duration, and any shard that is handed to it
+/// has no owner for that time.
+const MAX_UNCLAIMED_LEASES: usize = 4;
 /// How long a handover waits for commits in flight.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often the cluster's state is polled, in case a notification is lost.
@@ -222,8 +224,7 @@ impl Balancer {
                 self.table.insert(lease, sent);
             }
         }
-        let slots = MAX_CONCURRENT_HANDOVERS.saturating_sub(self.handovers.len());
-        for lease in plan.hand_over.into_iter().take(slots) {
+        for lease in plan.hand_over {
             self.begin_handover(lease);
         }
         if unowned > 0 || plan.is_moving || !self.handovers.is_empty() {
@@ -287,12 +288,17 @@ impl Balancer {
             .chain(shards)
             .map(|(shard, target)| (shard, target.unwrap_or(self.id)))
             .collect();
-        // Hand no further shards to a worker that has not yet acquired the free shards assigned to
-        // it, because it may have crashed.
-        let free = targets
-            .iter()
-            .filter(|(shard, _)| holder_for(*shard).is_none());
-        let lagging: Vec<Holder> = free.map(|(_, target)| *target).collect();
+        // For each worker, count the leases assigned to it that are free or that this worker is giving up.
+        let mut unclaimed: BTreeMap<Holder, usize> = BTreeMap::new();
+        for (shard, target) in &targets {
+            let is_serving = self
+                .table
+                .get(*shard)
+                .is_some_and(|entry| !entry.is_draining());
+            if holder_for(*shard).is_none_or(|holder| holder == self.id && !is_serving) {
+                *unclaimed.entry(*target).or_default() += 1;
+            }
+        }
 
         let mut plan = Plan::default();
         for (shard, target) in targets {
@@ -303,7 +309,9 @@ impl Balancer {
             ) {
                 (Some(entry), _) if !is_wanted => {
                     plan.is_moving = true;
-                    if !entry.is_draining() && !lagging.contains(&target) {
+                    let count = unclaimed.entry(target).or_default();
+                    if !entry.is_draining() && *count < MAX_UNCLAIMED_LEASES {
+                        *count += 1;
                         plan.hand_over.push(entry.lease);
                     }
                 }

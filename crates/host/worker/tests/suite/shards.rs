@@ -114,6 +114,23 @@ impl Cluster {
         shards.iter().flatten().map(|status| status.lease).collect()
     }
 
+    /// Registers a healthy worker that never acquires a lease, like one that has just crashed.
+    async fn register_crashed(&self, number: u8) {
+        let worker = WorkerInfo {
+            id: id(number),
+            name: "crashed".to_owned(),
+            address: None,
+            version: "0".to_owned(),
+        };
+        let load = WorkerLoad::default();
+        self.store
+            .heartbeat(&worker, load, &[], HOUR)
+            .await
+            .unwrap();
+        let rank = store::Rank::Healthy;
+        self.store.set_rank(worker.id, rank).await.unwrap();
+    }
+
     async fn drain(&self, number: u8) {
         assert!(self.store.set_draining(id(number), true).await.unwrap());
     }
@@ -317,28 +334,28 @@ async fn a_stop_hands_over_although_a_commit_and_the_bucket_hang() {
 
 #[tokio::test]
 #[ignore = "needs Postgres"]
+async fn a_crashed_worker_that_is_still_registered_is_handed_only_four_leases() {
+    let cluster = Cluster::new(HOUR).await;
+    let host = cluster.start(1).await;
+    cluster.drain(1).await;
+    cluster.register_crashed(2).await;
+    // One of the four leases is the leader's.
+    eventually_eq!(host.metrics.unowned_shards.get(), 3);
+    tokio::time::sleep(QUIET).await;
+    assert_eq!(counts([&host]), [5]);
+
+    cluster.store.deregister(id(2)).await.unwrap();
+    eventually!(counts([&host]) == [8] && is_leader(&host));
+}
+
+#[tokio::test]
+#[ignore = "needs Postgres"]
 async fn shards_released_to_a_worker_that_stops_too_are_flushed() {
     let cluster = Cluster::new(HOUR).await;
     let mut host = cluster.start(1).await;
     let mut device = Device::join(&mut host, MOVING).await;
     device.write(&mut host).await;
-    let successor = WorkerInfo {
-        id: id(2),
-        name: "successor".to_owned(),
-        address: None,
-        version: "0".to_owned(),
-    };
-    let load = WorkerLoad::default();
-    cluster
-        .store
-        .heartbeat(&successor, load, &[], HOUR)
-        .await
-        .unwrap();
-    cluster
-        .store
-        .set_rank(id(2), store::Rank::Healthy)
-        .await
-        .unwrap();
+    cluster.register_crashed(2).await;
     eventually_eq!(host.metrics.unowned_shards.get(), 4);
     let stop_successor = async {
         eventually!(cluster.snapshot().await.workers[0].is_draining);
