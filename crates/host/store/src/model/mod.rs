@@ -42,7 +42,7 @@ pub use lease::{AcquireOutcome, Holder, LeaderLease, Lease, Shard};
 pub use mailbox::{MailboxUsage, NewMail};
 pub use minca_hosting::review::Usage;
 pub use notification::{Listener, Topic};
-pub use payer::{AvailableStorage, PayerLoad, Resource, StorageRequest};
+pub use payer::{AvailableStorage, PayerLoad, Resource, SpacePayer, StorageRequest};
 pub use rate_limit::RateLimit;
 pub use recipient::{Enrollment, ListedRecipient, RecipientLimits, RecipientRow};
 pub use record::{
@@ -59,8 +59,8 @@ pub use scrub::{
 pub use search::{SubscriptionMatch, SubscriptionSearch};
 pub use shared_space_limit::{SharedSpaceStatus, UserAction, UserEvent};
 pub use space::{
-    HostedSpace, NewSpace, PendingDeletion, ReadPolicy, SpaceBatch, SpaceCounters, SpaceStatus,
-    Totals,
+    Bounded, CarrySpaceState, HostedSpace, NewSpace, PendingDeletion, PolicyLookup, ReadPolicy,
+    SMALL_CONSTITUTION_BYTES, SpaceBatch, SpaceCounters, SpaceStatus, Totals,
 };
 pub use subscription::{AcceptedRequest, DueReview, Milestone, SubscriptionChange, WriteOutcome};
 pub use support::{ErasurePlan, KeepReason, PlannedSpace, SpaceFacts, StalledSpace};

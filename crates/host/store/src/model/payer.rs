@@ -1,7 +1,19 @@
 //! Types for reserving storage under a payer's ceiling, and for reporting the resources that payers use.
 
+use minca_hosting::allowances::RecentUsage;
 use minca_hosting::subscription::{Subscription, SubscriptionId};
 use minca_record::content_id::ContentId;
+
+use super::SubscriptionMatch;
+
+/// A subscription that hosts a space, with its usage.
+#[derive(Clone, Debug)]
+pub struct SpacePayer {
+    /// The subscription and its size.
+    pub found: SubscriptionMatch,
+    /// The result of [`Store::recent_usage`](crate::Store::recent_usage), or `None` if it was not read.
+    pub usage: Option<RecentUsage>,
+}
 
 /// A request to reserve storage for a space under a payer's ceiling.
 #[derive(Clone, Copy, Debug)]

@@ -53,6 +53,38 @@ pub struct HostedSpace {
     pub by_operator: bool,
 }
 
+/// The size of the largest constitution that
+/// [`Store::small_load_sizes`](crate::Store::small_load_sizes) accepts, in bytes.
+pub const SMALL_CONSTITUTION_BYTES: usize = 16 << 10;
+
+/// One space's result in a read of many spaces that limits the work for each space.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Bounded<T> {
+    /// The space is within the limits of the read.
+    Within(T),
+    /// The space exceeds a limit, and must be read on its own.
+    TooLarge,
+}
+
+/// The size and the pending work of a carry space.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CarrySpaceState {
+    /// The result of [`Store::bytes_used`](crate::Store::bytes_used), or `None` if that may be expensive
+    /// to compute and must be read on its own.
+    pub bytes_used: Option<u64>,
+    /// Whether the space has changed passes that are not applied yet.
+    pub has_changed_passes: bool,
+}
+
+/// A request for the read policy of a space.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PolicyLookup {
+    /// The space that the peer asks for.
+    pub space: ContentId,
+    /// The read keys that the peer claims to hold.
+    pub read_keys: Vec<Did>,
+}
+
 /// The information that a front-end needs to verify a reader's proof (04 §5.3, §6.3).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReadPolicy {

@@ -1,5 +1,7 @@
 //! Result rows of either database, and their conversion to Rust types.
 
+use std::collections::HashMap;
+
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
@@ -228,4 +230,21 @@ pub(crate) fn group_by_position<T, K: Ord>(
         found.sort_by_key(&key);
     }
     Ok(found)
+}
+
+/// Returns the entry of `found` for each of `spaces`, in order. A value is cloned only if its space is
+/// listed more than once.
+pub(crate) fn in_request_order<T: Clone>(
+    spaces: &[ContentId],
+    mut found: HashMap<ContentId, T>,
+) -> Vec<Option<T>> {
+    let last_positions: HashMap<&ContentId, usize> = spaces.iter().zip(0..).collect();
+    let take = |(position, space): (usize, &ContentId)| {
+        if last_positions.get(space) == Some(&position) {
+            found.remove(space)
+        } else {
+            found.get(space).cloned()
+        }
+    };
+    spaces.iter().enumerate().map(take).collect()
 }

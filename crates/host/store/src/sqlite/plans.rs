@@ -11,8 +11,8 @@ use crate::sql::operations::backup::{
     compaction, flush, quarantine, records, restore, scrub, scrub_schedule,
 };
 use crate::sql::operations::hosting::{
-    attachments, hosting_state, ledger, mailbox, offline, passes, quota, recipients, references,
-    reviews, shared_space_limit, subscriptions,
+    attachments, hosting_state, ledger, mailbox, offline, passes, payers, quota, recipients,
+    references, reviews, shared_space_limit, subscriptions,
 };
 use crate::sql::operations::operators::{audit, decisions, erasure, search};
 use crate::sql::operations::spaces::{files, lifecycle, prune, tombstones, versions};
@@ -187,6 +187,7 @@ async fn statements_read_only_the_requested_rows() {
         versions::ACCESS_IDS,
         versions::BODIES,
         versions::BYTES_USED,
+        versions::CARRY_SPACE_STATES,
         versions::WAITING_SINCE,
         versions::WAITING_VERSIONS,
     ];
@@ -219,6 +220,7 @@ async fn statements_read_only_the_requested_rows() {
         lists.extend(commit::map_statements(text));
         lists.extend(crate::sql::backup_writes::map_statements(text));
         lists.push(text(&versions::read_statement(&[])));
+        lists.push(text(&lifecycle::read_policies_statement(&[])));
     }
     // Skip the plain inserts, which read no rows. Their plans do list a search of the tables that refer to
     // the inserted row, but SQLite runs that search only while a foreign key is violated.
@@ -240,9 +242,16 @@ async fn statements_read_only_the_requested_rows() {
     let mut steps = unbounded_steps(&backend.writer, read::VERSIONS).await;
     steps.retain(|step| !step.starts_with("SCAN (subquery") && step != "SCAN measured");
     assert_eq!(steps, [""; 0]);
-    // The sort in `POSTPONE_BY_SPACE` is allowed, because it covers only the subscriptions that host one
-    // space. The statement sorts them to lock them in order.
+    // The sort in `POSTPONE_BY_SPACE` is allowed, because it covers only the subscriptions that host the
+    // requested spaces. The statement sorts them to lock them in order.
     let steps = unbounded_steps(&backend.writer, reviews::POSTPONE_BY_SPACE).await;
+    assert_eq!(steps, ["USE TEMP B-TREE FOR ORDER BY"]);
+    // `SMALL_PAYER_LISTS` sorts at most 16 subscriptions for each requested space.
+    let steps = unbounded_steps(&backend.writer, payers::SMALL_PAYER_LISTS).await;
+    assert_eq!(steps, ["USE TEMP B-TREE FOR ORDER BY"]);
+    // `SMALL_LOAD_SIZES` counts the rows of small spaces, so it may read all of a space's rows in a table.
+    let mut steps = unbounded_steps(&backend.writer, versions::SMALL_LOAD_SIZES).await;
+    steps.retain(|step| !step.ends_with("(space=?)"));
     assert_eq!(steps, ["USE TEMP B-TREE FOR ORDER BY"]);
     let steps = unbounded_steps(&backend.unchecked_writer, prune::REMOVE_VERSIONS).await;
     assert_eq!(steps, [""; 0]);

@@ -139,7 +139,7 @@ impl User {
             let idle_at = idle_deadline(period, host_time());
             world
                 .store()
-                .record_sync(&self.space, idle_at)
+                .record_syncs(&[self.space], idle_at)
                 .await
                 .unwrap();
         }

@@ -3,7 +3,7 @@
 use minca_record::content_id::ContentId;
 use minca_record::files::FileRef;
 use rows::{Batch, RecordRow, RowQuery, VersionRow};
-use store::{BatchError, SpaceBatch, Store};
+use store::{BatchError, PolicyLookup, SpaceBatch, Store};
 
 use super::files_model::{file, version_files, with_wrong_size};
 use super::model::{Model, commit, did, head, insert_batch, stored, stub, version};
@@ -402,15 +402,22 @@ pub(crate) async fn a_read_key_is_committed_with_its_batch(store: &Store) {
     assert_eq!(policy.read_key, Some(did(1)));
     let after = store.hosted_spaces(None, 10).await.unwrap();
     assert_eq!(after[0].revision, before[0].revision + 1);
-    for (space_id, keys, to_prove) in [
-        (space_id, &[did(8), first_key][..], Some(first_key)),
-        (space_id, &[first_key, did(1)], Some(did(1))),
-        (space_id, &[did(8)], Some(did(1))),
-        (space(2), &[first_key], None),
-    ] {
-        let policy = store.read_policy_for(&space_id, keys).await.unwrap();
-        assert_eq!(policy.and_then(|policy| policy.read_key), to_prove);
-    }
+    let cases = [
+        (space_id, vec![did(8), first_key], Some(first_key)),
+        (space_id, vec![first_key, did(1)], Some(did(1))),
+        (space_id, vec![did(8)], Some(did(1))),
+        (space(2), vec![first_key], None),
+        (space_id, Vec::new(), Some(did(1))),
+    ];
+    let lookups = cases
+        .clone()
+        .map(|(space, read_keys, _)| PolicyLookup { space, read_keys });
+    let policies = store.read_policies(&lookups).await.unwrap();
+    let read_keys: Vec<_> = policies
+        .into_iter()
+        .map(|policy| policy?.read_key)
+        .collect();
+    assert_eq!(read_keys, cases.map(|(_, _, to_prove)| to_prove));
     let opened = store.open_space(&space_id).await.unwrap().unwrap();
     assert_eq!(opened.read_key, Some(did(1)));
     // Writing the same key again does not raise the revision.

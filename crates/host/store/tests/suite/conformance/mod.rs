@@ -14,6 +14,7 @@ pub(crate) mod hosting_helpers;
 pub(crate) mod leases;
 pub(crate) mod ledger;
 pub(crate) mod ledger_listing;
+pub(crate) mod lists;
 pub(crate) mod mailbox;
 pub(crate) mod maintenance;
 pub(crate) mod metadata_backup;
@@ -89,6 +90,10 @@ macro_rules! conformance_tests {
             batches::a_read_key_is_committed_with_its_batch,
             reads::only_whole_versions_return_bodies,
             batches::a_shared_note_is_returned_with_each_version,
+            lists::a_list_of_spaces_opens_like_each_space_alone,
+            lists::a_large_space_is_not_measured_in_a_list,
+            lists::a_list_has_the_payers_and_usage_of_each_space,
+            lists::carry_space_states_report_sizes_and_changed_passes,
             reads::missing_data_reads_as_empty,
             reads::a_read_of_many_spaces_keeps_their_rows_apart,
             reads::reading_a_record_also_returns_its_current_version,

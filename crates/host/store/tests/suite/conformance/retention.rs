@@ -160,6 +160,11 @@ pub(crate) async fn removed_accounts_are_reported_and_forgotten_once_the_space_i
     add_pass(store, &lease, 1, &pass_target(7)).await;
     for accounts in [&removed, &BTreeSet::new(), &removed] {
         store.set_readers(&passed, accounts).await.unwrap();
+        let recorded = store
+            .recorded_readers(&[carry_space, passed])
+            .await
+            .unwrap();
+        assert_eq!(recorded, [BTreeSet::new(), accounts.clone()]);
         add_pass(store, &lease, 1, &pass_target(7)).await;
         store.prune_readers().await.unwrap();
         assert_eq!(is_removed().await, !accounts.is_empty());
@@ -187,9 +192,11 @@ pub(crate) async fn a_sync_postpones_the_idle_deadlines_of_the_accounts_that_hos
             .await
             .unwrap();
     }
-    for (synced, idle_at) in [(3, 9), (7, 8)] {
-        store.record_sync(&space(synced), idle_at).await.unwrap();
-    }
+    store.record_syncs(&[space(3)], 9).await.unwrap();
+    store
+        .record_syncs(&[space(99), space(7), space(3)], 8)
+        .await
+        .unwrap();
     for (number, idle_at) in [(1, 8), (2, 5), (3, 9)] {
         assert_eq!(
             store.idle_deadline(&id(number)).await.unwrap(),

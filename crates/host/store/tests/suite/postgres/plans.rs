@@ -18,7 +18,7 @@ use sqlx::Row;
 use store::postgres::{PostgresOptions, migrate};
 use store::{
     AUDIT_RETENTION_SECONDS, BackedUpSpace, BackupFilter, BackupKind, BackupState, Lease,
-    PassTarget, SegmentKey, SegmentReplacement, SegmentRow, SpacesToRestore, Store,
+    PassTarget, PolicyLookup, SegmentKey, SegmentReplacement, SegmentRow, SpacesToRestore, Store,
     SuspensionTarget, WriteOutcome,
 };
 
@@ -66,7 +66,14 @@ async fn exercise_spaces(store: &Store, space_id: ContentId, lease: &Lease, from
     store.host_space(lease, &new_space(1)).await.unwrap();
     store.hosted_spaces(Some(space_id), 10).await.unwrap();
     store.read_policy(&space_id).await.unwrap();
-    store.read_policy_for(&space_id, &[did(1)]).await.unwrap();
+    let listed = [space_id, space(1_000_000)];
+    let lookups = listed.map(|space| PolicyLookup {
+        space,
+        read_keys: vec![did(1)],
+    });
+    store.read_policies(&lookups).await.unwrap();
+    store.small_load_sizes(&listed).await.unwrap();
+    store.open_spaces(&listed).await.unwrap();
     store.open_space(&space_id).await.unwrap();
     store.read(&space_id, &wanted).await.unwrap();
     let at = |timestamp| Item {
@@ -425,7 +432,11 @@ async fn exercise_reviews(store: &Store, from: u32, passed: ContentId) {
     store.usage_history(&id).await.unwrap();
     store.idle_deadline(&id).await.unwrap();
     store.postpone_idle_deadline(&id, 2).await.unwrap();
-    store.record_sync(&passed, 3).await.unwrap();
+    store.record_syncs(&[passed, carry_space], 3).await.unwrap();
+    store
+        .recorded_readers(&[passed, carry_space])
+        .await
+        .unwrap();
     store.subscriptions_of(&account).await.unwrap();
     store.subscriptions_retaining(&passed, 3).await.unwrap();
     store.apply_pause(&carry_space).await.unwrap();
@@ -556,6 +567,14 @@ async fn exercise_payers(store: &Store, lease: &Lease, from: u32, passed: Conten
     let carry_space = space(from);
     let payer = &store.payers(&passed).await.unwrap()[0].subscription;
     store.load_size(&carry_space).await.unwrap().unwrap();
+    store
+        .small_payer_lists(&[passed, carry_space])
+        .await
+        .unwrap();
+    store
+        .carry_space_states(&[passed, carry_space])
+        .await
+        .unwrap();
     store.access_ids(&carry_space).await.unwrap();
     store.queue_unrecorded_passes(&carry_space).await.unwrap();
     store.spaces_waiting_since(lease.shard, 0, 3).await.unwrap();

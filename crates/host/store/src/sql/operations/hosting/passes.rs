@@ -1,6 +1,6 @@
 //! The queue of changed passes and short links, and the rows derived from them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 
 use minca_hosting::constants::{LINKS, PASSES};
 use minca_hosting::link::{HostedLink, MAX_LINKS};
@@ -23,7 +23,7 @@ use crate::sql::backend::TransactionKind;
 use crate::sql::dialect::Sql;
 use crate::sql::operations::cluster::outbox;
 use crate::sql::param::{Params, column};
-use crate::sql::row::{FromRow, Row, impl_from_row};
+use crate::sql::row::{FromRow, Row, impl_from_row, in_request_order};
 use crate::sql::transaction::Transaction;
 
 /// Queues all records in the collection `$2` of the carry spaces `$1` for processing, oldest first. On
@@ -530,6 +530,25 @@ impl Store {
         let sql =
             "SELECT key, reader_key FROM passes WHERE carry_space = $1 AND reader_key IS NOT NULL";
         self.run(op, async move { self.read_all(sql, &[carry_space]).await })
+    }
+
+    /// Returns the list that [`Store::set_readers`] last recorded for each of `spaces`, in order and with one
+    /// statement.
+    pub fn recorded_readers<'a>(
+        &'a self,
+        spaces: &'a [ContentId],
+    ) -> StoreFuture<'a, Vec<BTreeSet<(Did, bool)>>> {
+        let op = Operation::new("recorded_readers", "subscriptions");
+        self.run(op, async move {
+            let sql = "SELECT space, did, is_removed FROM readers WHERE space = ANY ($1)";
+            let mut lists: HashMap<ContentId, BTreeSet<(Did, bool)>> = HashMap::new();
+            for row in self.read_all::<Row>(sql, &[&spaces]).await? {
+                let reader = (row.get(1)?, row.get(2)?);
+                lists.entry(row.get(0)?).or_default().insert(reader);
+            }
+            let lists = in_request_order(spaces, lists).into_iter();
+            Ok(lists.map(Option::unwrap_or_default).collect())
+        })
     }
 
     /// Replaces the recorded list of who may read a space, and requests reviews of the accounts with a pass

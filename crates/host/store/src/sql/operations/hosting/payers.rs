@@ -1,18 +1,20 @@
 //! The payers of a space and their recent usage (08 §17.2).
 
+use std::collections::HashMap;
+
 use minca_hosting::allowances::{LimitHits, RecentUsage};
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 
-use super::subscription_row::select_subscriptions;
+use super::subscription_row::{select_subscriptions, subscription_columns};
 use crate::error::{StoreFuture, StoreResult};
 use crate::middleware::Operation;
 use crate::middleware::OperationKind::Read;
-use crate::model::{Holder, PayerLoad, Resource, SubscriptionMatch};
+use crate::model::{Bounded, Holder, PayerLoad, Resource, SpacePayer, SubscriptionMatch};
 use crate::sql::Store;
 use crate::sql::backend::TransactionKind;
 use crate::sql::param::Params;
-use crate::sql::row::Row;
+use crate::sql::row::{FromRow, Row, in_request_order};
 
 /// Selects up to 16 subscriptions in service that host the space `$1`. The subscription with the oldest
 /// pass for the space comes first, because it most likely belongs to the space's owner, and later passes of
@@ -38,6 +40,42 @@ macro_rules! usage_columns {
             refused_at"
     };
 }
+
+/// Like [`PAYERS`] for the spaces `$1`. After a subscription's columns, a row has the space's id, whether the
+/// space is small, the database's time and the subscription's [`usage_columns`]. A space is small if at most
+/// 16 subscriptions refer to it, and their details total at most 64 KiB. Any other space has one row, without
+/// a subscription. The count stops at 17, so a popular space costs no more than a small one.
+pub(crate) const SMALL_PAYER_LISTS: &str = concat!(
+    "WITH target AS MATERIALIZED (
+        SELECT s.id AS paid_space, s.is_carry_space, (
+            SELECT count(*) <= 16 AND coalesce(sum(size), 0) <= 65536 FROM (
+                SELECT octet_length(u.details) AS size
+                FROM passes p LEFT JOIN subscriptions u ON u.carry_space = p.carry_space
+                WHERE p.space = s.id AND p.is_waiting = false
+                UNION ALL
+                SELECT octet_length(details) FROM subscriptions WHERE carry_space = s.id
+                LIMIT 17
+            ) AS counted
+        ) AS is_small
+        FROM spaces s WHERE s.id = ANY ($1) AND NOT s.by_operator
+    ), selected AS MATERIALIZED (
+        SELECT paid_space, is_small, p.carry_space AS referrer
+        FROM target INNER JOIN passes p ON p.space = paid_space AND p.is_waiting = false WHERE is_small
+        UNION
+        SELECT paid_space, is_small, CASE WHEN is_small THEN paid_space END
+        FROM target WHERE is_carry_space OR NOT is_small
+    )
+    SELECT ",
+    subscription_columns!(),
+    ", paid_space, is_small, extract(epoch FROM now())::bigint, ",
+    usage_columns!(),
+    " FROM selected LEFT JOIN subscriptions ON carry_space = referrer AND NOT is_ended
+    LEFT JOIN payer_usage USING (id)
+    ORDER BY carry_space = coalesce((
+        SELECT p.carry_space FROM passes p WHERE p.space = paid_space AND is_small AND p.is_waiting = false
+        ORDER BY p.pass LIMIT 1
+    ), paid_space) DESC, greatest(paid_until, depleted_at) DESC, created_at, id"
+);
 
 const READ_USAGE: &str = concat!(
     "SELECT ",
@@ -118,6 +156,52 @@ impl Store {
         self.run(op, async move { self.read_intact(PAYERS, &[space]).await })
     }
 
+    /// Like [`Store::payers`] and [`Store::recent_usage`] for each of `spaces`, in order and with one
+    /// statement. A space is reported as too large if more than 16 subscriptions refer to it, or if their rows
+    /// total more than 64 KiB.
+    pub fn small_payer_lists<'a>(
+        &'a self,
+        spaces: &'a [ContentId],
+    ) -> StoreFuture<'a, Vec<Bounded<Vec<SpacePayer>>>> {
+        let op = Operation::new("small_payer_lists", "subscriptions").with_kind(Read);
+        self.run(op, async move {
+            let mut lists: HashMap<ContentId, Bounded<Vec<SpacePayer>>> = HashMap::new();
+            for row in self.read_all::<Row>(SMALL_PAYER_LISTS, &[&spaces]).await? {
+                let space: ContentId = row.get(10)?;
+                if !row.get::<bool>(11)? {
+                    lists.insert(space, Bounded::TooLarge);
+                    continue;
+                }
+                if row.is_null(0)? {
+                    continue;
+                }
+                let now = match self.clock {
+                    Some(clock) => clock(),
+                    None => row.get(12)?,
+                };
+                // Leave out a damaged usage row. It matters only if the payer has limits, and the caller
+                // then gets the error from `recent_usage`.
+                let usage = if row.is_null(13)? {
+                    Some(RecentUsage::default())
+                } else {
+                    decode_usage(&row, 13, now).ok()
+                };
+                let list = lists.entry(space).or_insert(Bounded::Within(Vec::new()));
+                match (SubscriptionMatch::from_row(row), list) {
+                    (Ok(found), Bounded::Within(payers)) => {
+                        payers.push(SpacePayer { found, usage })
+                    }
+                    (Ok(_), Bounded::TooLarge) => {}
+                    (Err(error), _) => tracing::error!(%error, "skipping a damaged row"),
+                }
+            }
+            let lists = in_request_order(spaces, lists).into_iter();
+            Ok(lists
+                .map(|list| list.unwrap_or(Bounded::Within(Vec::new())))
+                .collect())
+        })
+    }
+
     /// Returns the bytes of a space's versions and files, whether or not it is hosted.
     pub fn stored_size<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, u64> {
         let op = Operation::new("stored_size", "subscriptions").with_kind(Read);
@@ -134,7 +218,7 @@ impl Store {
         self.run(op, async move {
             let now = self.now().await?;
             let row = self.read_optional(READ_USAGE, &[payer]).await?;
-            row.map_or(Ok(RecentUsage::default()), |row| decode_usage(&row, now))
+            row.map_or(Ok(RecentUsage::default()), |row| decode_usage(&row, 0, now))
         })
     }
 
@@ -169,7 +253,7 @@ impl Store {
             let mut totals = Vec::new();
             let mut tx = self.begin(TransactionKind::Plain).await?;
             for (payer, added) in added {
-                let mut total = decode_usage(&tx.fetch_one(LOCK_USAGE, &[payer]).await?, now)?;
+                let mut total = decode_usage(&tx.fetch_one(LOCK_USAGE, &[payer]).await?, 0, now)?;
                 total.add(added);
                 let [egress, writes] = &total.traffic;
                 let params: Params = &[
@@ -259,17 +343,18 @@ impl Store {
     }
 }
 
-/// Decodes the [`usage_columns`] of a row, and decays the usage to the time `now`, in seconds since 1970.
-fn decode_usage(row: &Row, now: u64) -> StoreResult<RecentUsage> {
+/// Decodes the [`usage_columns`], starting at the column `first`, and decays the usage to the time `now`, in
+/// seconds since 1970.
+fn decode_usage(row: &Row, first: usize, now: u64) -> StoreResult<RecentUsage> {
     let mut usage = RecentUsage {
-        hour: row.get(0)?,
+        hour: row.get(first)?,
         traffic: Default::default(),
-        cpu: row.get(9)?,
-        paid_basis: row.get(10)?,
-        backlog_ms: row.get::<u64>(11)?.saturating_sub(now * 1_000),
-        hits: decode_hits(row, 12)?,
+        cpu: row.get(first + 9)?,
+        paid_basis: row.get(first + 10)?,
+        backlog_ms: row.get::<u64>(first + 11)?.saturating_sub(now * 1_000),
+        hits: decode_hits(row, first + 12)?,
     };
-    for (column, amount) in (1..).zip(usage.traffic.as_flattened_mut()) {
+    for (column, amount) in (first + 1..).zip(usage.traffic.as_flattened_mut()) {
         *amount = row.get(column)?;
     }
     Ok(usage.at(now))

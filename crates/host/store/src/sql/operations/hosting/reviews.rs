@@ -160,7 +160,9 @@ const POSTPONE_BY_ID: &str = postpone_idle!("id = $1");
 
 pub(crate) const POSTPONE_BY_SPACE: &str = postpone_idle!(
     "carry_space IN (
-        SELECT $1 UNION ALL SELECT carry_space FROM passes WHERE space = $1 AND is_waiting = false)"
+        SELECT requested.id FROM unnest($1::bytea[]) AS requested (id)
+        UNION ALL
+        SELECT carry_space FROM passes WHERE space = ANY ($1) AND is_waiting = false)"
 );
 
 /// Reviews of subscriptions. Every write to a subscription, its ledger or its passes requests one
@@ -437,11 +439,15 @@ impl Store {
         })
     }
 
-    /// Like [`Self::postpone_idle_deadline`], for every account that hosts `space`.
-    pub fn record_sync<'a>(&'a self, space: &'a ContentId, idle_at: u64) -> StoreFuture<'a, ()> {
-        let op = Operation::new("record_sync", "subscriptions");
+    /// Like [`Self::postpone_idle_deadline`], for every account that hosts one of `spaces`.
+    pub fn record_syncs<'a>(
+        &'a self,
+        spaces: &'a [ContentId],
+        idle_at: u64,
+    ) -> StoreFuture<'a, ()> {
+        let op = Operation::new("record_syncs", "subscriptions");
         self.run(op, async move {
-            self.postpone_idle(POSTPONE_BY_SPACE, &[space, &idle_at])
+            self.postpone_idle(POSTPONE_BY_SPACE, &[&spaces, &idle_at])
                 .await
         })
     }

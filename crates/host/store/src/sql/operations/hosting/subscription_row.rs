@@ -13,13 +13,22 @@ use crate::sql::param::Params;
 use crate::sql::row::{FromRow, Row};
 use crate::sql::transaction::Transaction;
 
-/// Selects the columns that [`SubscriptionMatch::from_row`] decodes.
+/// The columns of `subscriptions` that [`SubscriptionMatch::from_row`] decodes.
+macro_rules! subscription_columns {
+    () => {
+        "id, paid_until, created_at, revision, invoice_at, quota, carry_space, details,
+            (SELECT state FROM balances WHERE balances.id = subscriptions.id), bytes"
+    };
+}
+pub(in crate::sql) use subscription_columns;
+
+/// Selects the [`subscription_columns`] of the subscriptions that match `$filter`.
 macro_rules! select_subscriptions {
     (where $filter:literal) => {
         concat!(
-            "SELECT id, paid_until, created_at, revision, invoice_at, quota, carry_space, details,
-                (SELECT state FROM balances WHERE balances.id = subscriptions.id), bytes
-            FROM subscriptions WHERE ",
+            "SELECT ",
+            $crate::sql::operations::hosting::subscription_row::subscription_columns!(),
+            " FROM subscriptions WHERE ",
             $filter
         )
     };

@@ -11,11 +11,13 @@ use crate::error::{StoreError, StoreFuture, StoreResult};
 use crate::middleware::Operation;
 use crate::middleware::OperationKind::{Read, Space};
 use crate::model::{
-    ChangeKind, HostedSpace, Lease, NewSpace, PendingDeletion, ReadPolicy, Shard, SpaceStatus,
+    ChangeKind, HostedSpace, Lease, NewSpace, PendingDeletion, PolicyLookup, ReadPolicy, Shard,
+    SpaceStatus,
 };
 use crate::sql::Store;
 use crate::sql::backend::{TransactionKind, shard_of};
 use crate::sql::dialect::Sql;
+use crate::sql::list::{List, ListStatement};
 use crate::sql::operations::backup::quarantine;
 use crate::sql::operations::cluster::outbox;
 use crate::sql::operations::hosting::hosting_state;
@@ -100,21 +102,27 @@ pub(in crate::sql) const SET_CONSTITUTION: Sql = Sql::PerDatabase {
     sqlite: "UPDATE spaces SET constitution = $2 WHERE id = $1 AND constitution <> $2",
 };
 
-/// Selects the current read key of the space `$1`, and one of the offered keys `$2` if the table
-/// `read_keys` lists any of them for the space.
-const READ_POLICY: Sql = Sql::PerDatabase {
-    postgres: "SELECT s.read_key, (
-            SELECT listed.read_key FROM unnest($2::text[]) AS offered (read_key), LATERAL (
-                SELECT read_key FROM read_keys
-                WHERE space = s.space AND read_key = offered.read_key LIMIT 1
-            ) listed LIMIT 1
-        ) FROM spaces s WHERE s.id = $1 AND s.is_hosted",
-    sqlite: "SELECT s.read_key, (
-            SELECT listed.read_key FROM json_each($2) AS offered
-            CROSS JOIN read_keys listed ON listed.space = s.space AND listed.read_key = offered.value
-            LIMIT 1
-        ) FROM spaces s WHERE s.id = $1 AND s.is_hosted",
-};
+/// Selects one row for each requested pair of a space and an offered key, whether or not the space exists.
+/// The row says whether the space is hosted, gives its current read key, and says whether the table
+/// `read_keys` lists the offered key for the space.
+const READ_POLICIES: &str = "SELECT requested.position, coalesce(s.is_hosted, false), s.read_key,
+        coalesce((SELECT true FROM read_keys WHERE space = s.space AND read_key = requested.key), false)
+    FROM $rows LEFT JOIN spaces s ON s.id = requested.space";
+
+/// One input row of [`READ_POLICIES`]. A lookup has one row without a key, and one for each claimed key.
+pub(crate) struct OfferedKey<'a> {
+    lookup: usize,
+    space: &'a ContentId,
+    key: Option<&'a Did>,
+}
+
+pub(crate) fn read_policies_statement<'a>(offers: &'a [OfferedKey<'a>]) -> ListStatement<'a> {
+    List::of(offers)
+        .with_position()
+        .with("space", |offer| offer.space)
+        .with("key", |offer| offer.key)
+        .statement(READ_POLICIES)
+}
 
 /// Removes the operator's reference to the space `$1`. Also clears `retain_until`, the end of the space's
 /// retention period. A space without that date is never deleted automatically, so the data stays until
@@ -231,26 +239,59 @@ impl Store {
 
     /// Returns a space's read policy, or `None` if it is not hosted. Takes the same time in both cases.
     pub fn read_policy<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, Option<ReadPolicy>> {
-        self.read_policy_for(space, &[])
+        Box::pin(async move {
+            let lookups = [PolicyLookup {
+                space: *space,
+                read_keys: Vec::new(),
+            }];
+            Ok(self.read_policies(&lookups).await?.pop().flatten())
+        })
     }
 
-    /// Returns the read policy for a peer that claims to hold `keys`. If `keys` lacks the current read
-    /// key but includes an earlier read key of the space, the policy names that earlier key.
-    pub fn read_policy_for<'a>(
+    /// Like [`Store::read_policy`] for each of `lookups`, in order and with one statement. If a lookup's keys
+    /// lack the current read key but include an earlier read key of the space, the policy names that earlier
+    /// key.
+    pub fn read_policies<'a>(
         &'a self,
-        space: &'a ContentId,
-        keys: &'a [Did],
-    ) -> StoreFuture<'a, Option<ReadPolicy>> {
+        lookups: &'a [PolicyLookup],
+    ) -> StoreFuture<'a, Vec<Option<ReadPolicy>>> {
         let op = Operation::new("read_policy", "lookup").with_kind(Read);
         self.run(op, async move {
-            let row: Option<(Option<String>, Option<Did>)> =
-                self.read_optional(READ_POLICY, &[space, &keys]).await?;
-            let stored = row.as_ref().and_then(|row| row.0.as_deref());
-            let current = codec::did(stored.unwrap_or(PLACEHOLDER_DID))?;
-            let earlier = row.as_ref().and_then(|row| row.1);
-            let earlier = earlier.filter(|_| !keys.contains(&current));
-            let read_key = stored.map(|_| earlier.unwrap_or(current));
-            Ok(row.map(|_| ReadPolicy { read_key }))
+            let mut offers = Vec::new();
+            for (index, lookup) in lookups.iter().enumerate() {
+                let keys = std::iter::once(None).chain(lookup.read_keys.iter().map(Some));
+                offers.extend(keys.map(|key| OfferedKey {
+                    lookup: index,
+                    space: &lookup.space,
+                    key,
+                }));
+            }
+            let statement = read_policies_statement(&offers);
+            let mut policies = vec![None; lookups.len()];
+            let mut listed = HashSet::new();
+            for row in self.backend.fetch_list(&statement).await? {
+                let offer = row.requested(&offers)?;
+                match offer.key {
+                    None => policies[offer.lookup] = decode_read_policy(&row)?,
+                    Some(key) if row.get::<bool>(3)? => {
+                        listed.insert((offer.lookup, *key));
+                    }
+                    Some(_) => {}
+                }
+            }
+            for (index, (lookup, policy)) in lookups.iter().zip(&mut policies).enumerate() {
+                let mut claimed = lookup.read_keys.iter();
+                let earlier = claimed.find(|key| listed.contains(&(index, **key)));
+                if let Some(earlier) = earlier
+                    && let Some(ReadPolicy {
+                        read_key: Some(current),
+                    }) = policy
+                    && !lookup.read_keys.contains(current)
+                {
+                    *current = *earlier;
+                }
+            }
+            Ok(policies)
         })
     }
 
@@ -354,6 +395,15 @@ impl Store {
             tx.commit().await
         })
     }
+}
+
+/// Decodes a row of [`READ_POLICIES`]. Parses exactly one DID, whether or not the space is hosted.
+fn decode_read_policy(row: &Row) -> StoreResult<Option<ReadPolicy>> {
+    let is_hosted: bool = row.get(1)?;
+    let stored = row.get::<Option<&str>>(2)?.filter(|_| is_hosted);
+    let current = codec::did(stored.unwrap_or(PLACEHOLDER_DID))?;
+    let read_key = stored.map(|_| current);
+    Ok(is_hosted.then_some(ReadPolicy { read_key }))
 }
 
 fn delete_rows_sql((table, column): (&'static str, &'static str)) -> Sql {

@@ -15,7 +15,7 @@ use crate::codec;
 use crate::error::{BatchError, StoreFuture, StoreResult, corrupt};
 use crate::middleware::Operation;
 use crate::middleware::OperationKind::{Commit, Read};
-use crate::model::{Lease, Shard, SpaceBatch};
+use crate::model::{Bounded, CarrySpaceState, Lease, SMALL_CONSTITUTION_BYTES, Shard, SpaceBatch};
 use crate::packing::pack_key;
 use crate::sql::Store;
 use crate::sql::backend::LockPolicy;
@@ -24,7 +24,7 @@ use crate::sql::dialect::Sql;
 use crate::sql::list::{List, ListStatement};
 use crate::sql::operations::hosting::hosting_state;
 use crate::sql::param::Params;
-use crate::sql::row::Row;
+use crate::sql::row::{Row, in_request_order};
 use crate::version_codec::{decode_body, decode_meta, decode_version, id_of_damaged};
 
 // The values of the first column of the `OPEN` statement, which says what kind of data a row has.
@@ -38,79 +38,84 @@ const PENDING_FILE: i64 = 3;
 const WAITING_VERSION: i64 = 4;
 const OUTSIDER_BYTES: i64 = 5;
 
-/// Selects everything that the engine needs to open the space `$1`. `$2` lists the names of the collections
-/// that hold access changes. The first column is the row's kind. This is a single statement, so that all
-/// rows come from one database snapshot.
+/// Selects everything that the engine needs to open the spaces `$1`. `$2` lists the names of the
+/// collections that hold access changes. The first column is the row's kind, and the last column is the
+/// space's id. This is a single statement, so that all rows come from one database snapshot.
+///
+/// `OFFSET 0` makes Postgres run a subquery once for each space. A plan that was made while a table was
+/// small could otherwise read the whole table for every list.
 pub(crate) const OPEN: Sql = Sql::PerDatabase {
-    postgres: "WITH target AS (
-            SELECT space, read_key, restore_priority, is_carry_space, ingest_mode, is_hosted, outsider_bytes
-            FROM spaces WHERE id = $1 AND may_open
-        )
-        SELECT 0, NULL::bytea, read_key, NULL::bytea, constitution, NULL::bytea, NULL::bytea,
-            target.restore_priority, target.is_carry_space, target.ingest_mode, target.is_hosted
-        FROM target JOIN constitutions USING (space)
-        UNION ALL
-        SELECT 5, NULL, NULL, NULL, NULL, NULL, NULL, outsider_bytes, NULL, NULL, NULL
-        FROM target WHERE outsider_bytes > 0
-        UNION ALL
-        SELECT 1, NULL, c.name, NULL, c.sum, c.shallow, NULL, c.items, NULL, NULL, NULL
-        FROM target JOIN collections c USING (space)
-        UNION ALL
-        SELECT 2, v.id, c.name, v.key, v.envelope, n.bytes, v.body, v.body_bytes, NULL, NULL, NULL
-        FROM target CROSS JOIN unnest($2::text[]) AS requested (name)
-        JOIN collections c
-            ON c.space = target.space AND sha256(c.name::bytea) = sha256(requested.name::bytea)
-        JOIN versions v ON v.space = c.space AND v.collection = c.collection
-        LEFT JOIN notes n ON n.space = v.space AND n.note = v.note
-        UNION ALL
-        SELECT 4, w.id, NULL, NULL, w.metadata, NULL, NULL, NULL, NULL, NULL, NULL
-        FROM target JOIN waiting w ON w.space = target.space
-        UNION ALL
-        SELECT 3, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL
-        FROM target CROSS JOIN LATERAL (
-            SELECT FROM files f WHERE f.space = target.space AND f.stage = 0 ORDER BY f.since LIMIT 1
-        ) pending
-        UNION ALL
-        SELECT 3, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL
-        FROM target CROSS JOIN LATERAL (
-            SELECT FROM withheld_versions w WHERE w.space = target.space ORDER BY w.version LIMIT 1
-        ) withheld",
+    postgres: "SELECT part.*, target.id FROM spaces target CROSS JOIN LATERAL (
+            SELECT 0, NULL::bytea, target.read_key, NULL::bytea, constitution, NULL::bytea, NULL::bytea,
+                target.restore_priority, target.is_carry_space, target.ingest_mode, target.is_hosted
+            FROM constitutions WHERE space = target.space
+            UNION ALL
+            SELECT 5, NULL, NULL, NULL, NULL, NULL, NULL, target.outsider_bytes, NULL, NULL, NULL
+            WHERE target.outsider_bytes > 0
+            UNION ALL
+            SELECT 1, NULL, c.name, NULL, c.sum, c.shallow, NULL, c.items, NULL, NULL, NULL
+            FROM collections c WHERE c.space = target.space
+            UNION ALL
+            SELECT 2, v.id, c.name, v.key, v.envelope, n.bytes, v.body, v.body_bytes, NULL, NULL, NULL
+            FROM unnest($2::text[]) AS requested (name)
+            JOIN collections c
+                ON c.space = target.space AND sha256(c.name::bytea) = sha256(requested.name::bytea)
+            JOIN versions v ON v.space = c.space AND v.collection = c.collection
+            LEFT JOIN notes n ON n.space = v.space AND n.note = v.note
+            UNION ALL
+            SELECT 4, w.id, NULL, NULL, w.metadata, NULL, NULL, NULL, NULL, NULL, NULL
+            FROM waiting w WHERE w.space = target.space
+            UNION ALL
+            SELECT 3, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL
+            FROM (
+                SELECT FROM files f WHERE f.space = target.space AND f.stage = 0 ORDER BY f.since LIMIT 1
+            ) pending
+            UNION ALL
+            SELECT 3, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL
+            FROM (
+                SELECT FROM withheld_versions w WHERE w.space = target.space ORDER BY w.version LIMIT 1
+            ) withheld
+            OFFSET 0
+        ) part WHERE target.id = ANY ($1) AND target.may_open",
     sqlite: "WITH target AS (
-            SELECT space, read_key, constitution, restore_priority, is_carry_space, ingest_mode, is_hosted,
-                outsider_bytes
-            FROM spaces WHERE id = $1 AND may_open
+            SELECT id, space, read_key, constitution, restore_priority, is_carry_space, ingest_mode,
+                is_hosted, outsider_bytes
+            FROM spaces WHERE id IN (SELECT unhex(value) FROM json_each($1)) AND may_open
         )
         SELECT 0, NULL, read_key, NULL, constitution, NULL, NULL,
-            restore_priority, is_carry_space, ingest_mode, is_hosted
+            restore_priority, is_carry_space, ingest_mode, is_hosted, target.id
         FROM target
         UNION ALL
-        SELECT 5, NULL, NULL, NULL, NULL, NULL, NULL, outsider_bytes, NULL, NULL, NULL
+        SELECT 5, NULL, NULL, NULL, NULL, NULL, NULL, outsider_bytes, NULL, NULL, NULL, target.id
         FROM target WHERE outsider_bytes > 0
         UNION ALL
-        SELECT 1, NULL, c.name, NULL, c.sum, c.shallow, NULL, c.items, NULL, NULL, NULL
+        SELECT 1, NULL, c.name, NULL, c.sum, c.shallow, NULL, c.items, NULL, NULL, NULL, target.id
         FROM target CROSS JOIN collections c ON c.space = target.space
         UNION ALL
-        SELECT 2, v.id, c.name, v.key, v.envelope, n.bytes, v.body, v.body_bytes, NULL, NULL, NULL
+        SELECT 2, v.id, c.name, v.key, v.envelope, n.bytes, v.body, v.body_bytes, NULL, NULL, NULL, target.id
         FROM target CROSS JOIN json_each($2) AS requested
         CROSS JOIN collections c ON c.space = target.space AND c.name = requested.value
         CROSS JOIN versions v INDEXED BY versions_by_item
             ON v.space = c.space AND v.collection = c.collection
         LEFT JOIN notes n ON n.space = v.space AND n.note = v.note
         UNION ALL
-        SELECT 4, w.id, NULL, NULL, w.metadata, NULL, NULL, NULL, NULL, NULL, NULL
+        SELECT 4, w.id, NULL, NULL, w.metadata, NULL, NULL, NULL, NULL, NULL, NULL, target.id
         FROM target CROSS JOIN waiting w ON w.space = target.space
         UNION ALL
-        SELECT 3, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL
+        SELECT 3, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, target.id
         FROM target WHERE EXISTS (
             SELECT 1 FROM files f INDEXED BY files_to_fetch WHERE f.space = target.space AND f.stage = 0
         ) OR EXISTS (SELECT 1 FROM withheld_versions w WHERE w.space = target.space)",
 };
 
-/// Selects `$columns` from the versions `v` that are access changes of the space `$1`. `$2` lists the names
-/// of the collections that hold access changes. Postgres compares the hashes of the names, because its
-/// index is on the hash. SQLite compares the names themselves.
+/// Selects `$columns` from the versions `v` that are access changes of the space with the id `$space`, which
+/// is `$1` by default. `$2` lists the names of the collections that hold access changes. Postgres compares
+/// the hashes of the names, because its index is on the hash. SQLite compares the names themselves.
 macro_rules! select_access {
     ($columns:literal) => {
+        select_access!($columns, "$1")
+    };
+    ($columns:literal, $space:literal) => {
         concat!(
             "SELECT ",
             $columns,
@@ -119,7 +124,8 @@ macro_rules! select_access {
                 AND /*postgres*/ sha256(c.name::bytea) = sha256(requested.name::bytea) /*sqlite c.name = requested.name*/
             INNER JOIN versions v /*sqlite INDEXED BY versions_by_item*/
                 ON v.space = c.space AND v.collection = c.collection
-            WHERE s.id = $1"
+            WHERE s.id = ",
+            $space
         )
     };
 }
@@ -151,18 +157,59 @@ macro_rules! lacks_sampled_rows {
 }
 pub(in crate::sql) use lacks_sampled_rows;
 
+/// The columns of a [`LoadSize`] of the space `target`, apart from the size of the access history.
+macro_rules! other_size_columns {
+    () => {
+        concat!(
+            "(SELECT count(*) FROM collections WHERE space = target.space),
+            (SELECT coalesce(sum(octet_length(name)), 0) FROM collections WHERE space = target.space),
+            (SELECT count(*) FROM waiting WHERE space = target.space),
+            (SELECT coalesce(sum(octet_length(metadata)), 0) FROM waiting WHERE space = target.space),
+            target.is_damaged OR ",
+            lacks_sampled_rows!()
+        )
+    };
+}
+
 /// Selects the fields of a [`LoadSize`] for the space `$1`, without reading any version's body.
 pub(crate) const LOAD_SIZE: &str = concat!(
-    "SELECT access.count, access.bytes,
-        (SELECT count(*) FROM collections WHERE space = target.space),
-        (SELECT coalesce(sum(octet_length(name)), 0) FROM collections WHERE space = target.space),
-        (SELECT count(*) FROM waiting WHERE space = target.space),
-        (SELECT coalesce(sum(octet_length(metadata)), 0) FROM waiting WHERE space = target.space),
-        target.is_damaged OR ",
-    lacks_sampled_rows!(),
+    "SELECT access.count, access.bytes, ",
+    other_size_columns!(),
     " FROM spaces target CROSS JOIN (",
     select_access!("count(*) AS count, coalesce(sum(v.stub_bytes + v.body_bytes), 0) AS bytes"),
     ") AS access WHERE target.id = $1 AND target.may_open"
+);
+
+/// [`Store::small_load_sizes`] measures a space only if it has fewer than this many access changes, runs
+/// and waiting versions. Every collection has a run, so the limit also applies to collections.
+const MAX_MEASURED_ROWS: usize = 256;
+
+/// Like [`LOAD_SIZE`] for the spaces `$1`, with the space's id as the last column. The other columns are
+/// NULL if the space has at least `$3` access changes, runs or waiting versions, or a constitution of more
+/// than `$4` bytes. The counts stop at `$3`, so a large space costs no more than a small one. SQLite
+/// also limits the versions, because it reads all of their index entries to find the newest one.
+pub(crate) const SMALL_LOAD_SIZES: &str = concat!(
+    "WITH target AS MATERIALIZED (
+        SELECT head.id, head.space, head.versions, head.file_refs, head.is_damaged,
+            (SELECT count(*) FROM (",
+    select_access!("1", "head.id"),
+    " LIMIT $3) AS counted) AS access_count,
+            (SELECT count(*) FROM (SELECT 1 FROM runs WHERE space = head.space LIMIT $3) AS counted) < $3
+            AND (SELECT count(*) FROM (SELECT 1 FROM waiting WHERE space = head.space LIMIT $3) AS counted) < $3
+            /*sqlite AND head.versions < 16 * $3 */
+            AND /*postgres*/ coalesce((
+                SELECT octet_length(constitution) FROM constitutions WHERE space = head.space
+            ), 0) /*sqlite octet_length(head.constitution)*/ <= $4 AS is_rest_small
+        FROM spaces head WHERE head.id = ANY ($1) AND head.may_open
+    )
+    SELECT target.access_count, (",
+    select_access!("coalesce(sum(v.stub_bytes + v.body_bytes), 0)", "target.id"),
+    "), ",
+    other_size_columns!(),
+    ", target.id FROM target WHERE access_count < $3 AND is_rest_small
+    UNION ALL
+    SELECT NULL, NULL, NULL, NULL, NULL, NULL, NULL, target.id
+    FROM target WHERE NOT (access_count < $3 AND is_rest_small)"
 );
 
 /// Selects the result of [`Store::bytes_used`]. The `sys.*` versions are summed only for a space that is
@@ -179,6 +226,16 @@ pub(crate) const BYTES_USED: &str = "SELECT CASE WHEN s.ingest_mode = 1 AND EXIS
             AND /*postgres*/ starts_with(c.name, 'sys.') /*sqlite c.name GLOB 'sys.*'*/
     ) ELSE s.bytes END + s.waiting_bytes
     FROM spaces s WHERE s.id = $1 AND s.is_hosted";
+
+/// Selects the id and the [`CarrySpaceState`] of each of the spaces `$1`. The size is NULL unless the space
+/// has fewer than `$2` collections, all of them in `sys.*`. [`BYTES_USED`] then uses the same counters.
+pub(crate) const CARRY_SPACE_STATES: &str = "SELECT s.id,
+        CASE WHEN s.is_hosted AND (
+            SELECT count(*) < $2 AND count(*) = count(CASE WHEN substr(name, 1, 4) = 'sys.' THEN 1 END)
+            FROM (SELECT name FROM collections WHERE space = s.space LIMIT $2) AS counted
+        ) THEN s.bytes + s.waiting_bytes END,
+        coalesce((SELECT true FROM changed_passes WHERE carry_space = s.id ORDER BY key LIMIT 1), false)
+    FROM spaces s WHERE s.id = ANY ($1)";
 
 // The statements below materialize the requested keys together with their space, so that Postgres looks up
 // each row by its whole key. Without that, a query plan that Postgres made while the tables were empty
@@ -273,20 +330,57 @@ impl Store {
         let op = Operation::new("load_size", "lookup").with_kind(Read);
         self.run(op, async move {
             let params: Params = &[space, &ACCESS_COLLECTIONS.as_slice()];
-            let Some(row) = self.read_optional::<Row>(LOAD_SIZE, params).await? else {
-                return Ok(None);
-            };
-            let extent = |first: usize| -> StoreResult<Extent> {
-                let count = row.get(first)?;
-                let bytes = row.get(first + 1)?;
-                Ok(Extent { count, bytes })
-            };
-            Ok(Some(LoadSize {
-                access: extent(0)?,
-                collections: extent(2)?,
-                waiting: extent(4)?,
-                is_damaged: row.get(6)?,
-            }))
+            let row = self.read_optional::<Row>(LOAD_SIZE, params).await?;
+            row.as_ref().map(decode_load_size).transpose()
+        })
+    }
+
+    /// Like [`Store::load_size`] for each of `spaces`, in order and with one statement. The work per space is
+    /// bounded: a space with hundreds of access changes, runs or waiting versions, or with a constitution of
+    /// more than [`SMALL_CONSTITUTION_BYTES`], is reported as too large and is not measured.
+    pub fn small_load_sizes<'a>(
+        &'a self,
+        spaces: &'a [ContentId],
+    ) -> StoreFuture<'a, Vec<Option<Bounded<LoadSize>>>> {
+        let op = Operation::new("small_load_sizes", "lookup").with_kind(Read);
+        self.run(op, async move {
+            let params: Params = &[
+                &spaces,
+                &ACCESS_COLLECTIONS.as_slice(),
+                &MAX_MEASURED_ROWS,
+                &SMALL_CONSTITUTION_BYTES,
+            ];
+            let mut sizes: HashMap<ContentId, Bounded<LoadSize>> = HashMap::new();
+            for row in self.read_all::<Row>(SMALL_LOAD_SIZES, params).await? {
+                let size = if row.is_null(0)? {
+                    Bounded::TooLarge
+                } else {
+                    Bounded::Within(decode_load_size(&row)?)
+                };
+                sizes.insert(row.get(7)?, size);
+            }
+            Ok(in_request_order(spaces, sizes))
+        })
+    }
+
+    /// Returns what opening a carry space needs in addition to [`Store::open_space`], for each of `spaces`,
+    /// in order and with one statement. The result is `None` for an unknown space.
+    pub fn carry_space_states<'a>(
+        &'a self,
+        spaces: &'a [ContentId],
+    ) -> StoreFuture<'a, Vec<Option<CarrySpaceState>>> {
+        let op = Operation::new("carry_space_states", "read").with_kind(Read);
+        self.run(op, async move {
+            let params: Params = &[&spaces, &MAX_MEASURED_ROWS];
+            let mut states: HashMap<ContentId, CarrySpaceState> = HashMap::new();
+            for row in self.read_all::<Row>(CARRY_SPACE_STATES, params).await? {
+                let state = CarrySpaceState {
+                    bytes_used: row.get(1)?,
+                    has_changed_passes: row.get(2)?,
+                };
+                states.insert(row.get(0)?, state);
+            }
+            Ok(in_request_order(spaces, states))
         })
     }
 
@@ -358,6 +452,15 @@ impl Store {
         self.read_space(space, &ACCESS_COLLECTIONS)
     }
 
+    /// Like [`Store::open_space`] for each of `spaces`, in order and with one statement. The caller bounds
+    /// the size of the result, by checking [`Store::small_load_sizes`] first.
+    pub fn open_spaces<'a>(
+        &'a self,
+        spaces: &'a [ContentId],
+    ) -> StoreFuture<'a, Vec<Option<OpenedSpace>>> {
+        self.read_spaces(spaces, &ACCESS_COLLECTIONS)
+    }
+
     /// Like [`Store::open_space`], but does not load the versions of the access history.
     pub fn space_summary<'a>(
         &'a self,
@@ -371,10 +474,30 @@ impl Store {
         space: &'a ContentId,
         access: &'static [&'static str],
     ) -> StoreFuture<'a, Option<OpenedSpace>> {
+        Box::pin(async move {
+            let spaces = std::slice::from_ref(space);
+            Ok(self.read_spaces(spaces, access).await?.pop().flatten())
+        })
+    }
+
+    fn read_spaces<'a>(
+        &'a self,
+        spaces: &'a [ContentId],
+        access: &'static [&'static str],
+    ) -> StoreFuture<'a, Vec<Option<OpenedSpace>>> {
         let op = Operation::new("open_space", "open_space").with_kind(Read);
         self.run(op, async move {
-            let rows = self.read_all(OPEN, &[space, &access]).await?;
-            decode_opened_space(space, rows)
+            let mut rows_by_space: HashMap<ContentId, Vec<Row>> = HashMap::new();
+            for row in self.read_all::<Row>(OPEN, &[&spaces, &access]).await? {
+                rows_by_space.entry(row.get(11)?).or_default().push(row);
+            }
+            let mut opened = HashMap::new();
+            for (space, rows) in rows_by_space {
+                if let Some(state) = decode_opened_space(&space, rows)? {
+                    opened.insert(space, state);
+                }
+            }
+            Ok(in_request_order(spaces, opened))
         })
     }
 
@@ -519,6 +642,20 @@ impl Store {
             Ok(found.pop().unwrap_or_default())
         })
     }
+}
+
+fn decode_load_size(row: &Row) -> StoreResult<LoadSize> {
+    let extent = |first: usize| -> StoreResult<Extent> {
+        let count = row.get(first)?;
+        let bytes = row.get(first + 1)?;
+        Ok(Extent { count, bytes })
+    };
+    Ok(LoadSize {
+        access: extent(0)?,
+        collections: extent(2)?,
+        waiting: extent(4)?,
+        is_damaged: row.get(6)?,
+    })
 }
 
 fn decode_opened_space(space: &ContentId, rows: Vec<Row>) -> StoreResult<Option<OpenedSpace>> {
