@@ -22,11 +22,11 @@ use minca_record::content_id::ContentId;
 use parking_lot::Mutex;
 use prometheus::{Histogram, IntCounterVec};
 use rows::{Batch, RowQuery, RowSet, VersionRow};
-use store::{BatchError, Lease, Shard, SpaceBatch, Store, StoreError, StoreResult};
+use store::{BatchError, Lease, Shard, SpaceBatch, Store, StoreError, StoreFuture, StoreResult};
 use tokio::sync::{mpsc, oneshot};
 use tracing::{Instrument, Span};
 
-use crate::database::to_store_failure;
+use crate::database::{MAX_SPLITS, ReadReply, read_group, to_store_failure};
 use crate::flush_queue::FlushQueue;
 use crate::metrics::WorkerMetrics;
 use crate::shards::LeaseWatch;
@@ -43,9 +43,6 @@ const MAX_GROUP_WEIGHT: usize = 2_048;
 /// next versions of a bulk upload can then be judged while the previous ones are being committed.
 const MAX_EXPRESS_WEIGHT: usize = 32;
 const BYTES_PER_WEIGHT: u64 = 4 << 10;
-/// The most times that a failing group of reads or commits is halved to find the spaces with corrupt data.
-/// Needing more splits suggests that the whole database is failing.
-const MAX_SPLITS: usize = 32;
 
 /// Whether a command's weight (its rows and bytes) is a reliable bound on its cost to the database.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -81,7 +78,7 @@ enum Command {
 struct Read {
     space: ContentId,
     query: RowQuery,
-    reply: Reply<RowSet>,
+    reply: ReadReply<RowSet>,
 }
 
 struct Commit {
@@ -240,14 +237,16 @@ impl Batcher {
             let rows = self.store.read(&space, &query).await;
             return rows.map_err(to_store_failure);
         }
-        let command = |reply| {
-            Command::Read(Read {
-                space,
-                query,
-                reply,
-            })
+        let (reply, rows) = oneshot::channel();
+        let read = Read {
+            space,
+            query,
+            reply,
         };
-        submit(&self.express, command).await
+        // Ignore a failed send. If the lane's task has ended, `reply` is dropped, which is reported below.
+        let _ = self.express.send(Command::Read(read)).await;
+        let rows = rows.await.map_err(|_| StoreFailure::NotOwner)?;
+        rows.map_err(to_store_failure)
     }
 
     /// Commits a batch of a space that was opened under `lease`. Fails with [`StoreFailure::NotOwner`] if
@@ -331,7 +330,7 @@ impl Lane {
             while let Some(command) = next.take() {
                 weight += command.weight();
                 match command {
-                    Command::Read(read) => reads.push(read),
+                    Command::Read(read) => reads.push(((read.space, read.query), read.reply)),
                     Command::Commit(commit) => commits.push(commit),
                     Command::Settle(reply) => settled.push(reply),
                 }
@@ -339,36 +338,10 @@ impl Lane {
                     next = commands.try_recv().ok();
                 }
             }
-            self.read(reads).await;
+            read_group(&self.store, read_rows, reads).await;
             self.commit(commits).await;
             for reply in settled {
                 let _ = reply.send(Ok(()));
-            }
-        }
-    }
-
-    /// Runs `reads` as one query. If the query meets corrupt data, the group is halved and retried,
-    /// so that only the affected space fails.
-    async fn read(&self, reads: Vec<Read>) {
-        let mut groups = vec![reads];
-        let mut splits = 0..MAX_SPLITS;
-        while let Some(mut group) = groups.pop().filter(|group| !group.is_empty()) {
-            let queries: Vec<_> = group.iter().map(|read| (read.space, &read.query)).collect();
-            match catch_panic(self.store.read_many(&queries)).await {
-                Ok(found) => {
-                    for (read, rows) in group.into_iter().zip(found) {
-                        let _ = read.reply.send(Ok(rows));
-                    }
-                }
-                Err(StoreError::Corrupt(_)) if group.len() > 1 && splits.next().is_some() => {
-                    groups.extend([group.split_off(group.len() / 2), group]);
-                }
-                Err(error) => {
-                    let failure = to_store_failure(error);
-                    for read in group {
-                        let _ = read.reply.send(Err(failure));
-                    }
-                }
             }
         }
     }
@@ -467,11 +440,24 @@ impl Lane {
     }
 }
 
+fn read_rows<'a>(
+    store: &'a Store,
+    queries: &'a [(ContentId, RowQuery)],
+) -> StoreFuture<'a, Vec<RowSet>> {
+    Box::pin(async move {
+        let queries: Vec<_> = queries
+            .iter()
+            .map(|(space, query)| (*space, query))
+            .collect();
+        store.read_many(&queries).await
+    })
+}
+
 /// Converts a panic in `operation` into an error, so that the panic does not end the lane.
 async fn catch_panic<T>(operation: impl Future<Output = StoreResult<T>>) -> StoreResult<T> {
     let outcome = AssertUnwindSafe(operation).catch_unwind().await;
     outcome.unwrap_or_else(|_| {
-        tracing::error!("a grouped read or commit panicked");
+        tracing::error!("a group commit panicked");
         Err(StoreError::Unavailable("the operation panicked".to_owned()))
     })
 }

@@ -35,9 +35,9 @@ pub struct WorkerConfig {
     /// The number of concurrent group commits, at least 2. One is for small batches, and the others
     /// are for large batches. Each uses one store connection.
     pub max_concurrent_commits: usize,
-    /// The most store connections that peers' downloads may occupy, at least 1. Handshake lookups and the
-    /// loading of spaces each have a separate limit of the same size. These limits leave connections free
-    /// for commits, even when many peers reconnect at once.
+    /// The most store connections that peers' downloads may occupy, at least 1. The loading of large spaces
+    /// and the reading of long lists of payers each have a separate limit of the same size. These limits
+    /// leave connections free for commits, even when many peers reconnect at once.
     pub max_concurrent_bulk_reads: usize,
     /// Memory budget, in bytes, for messages that expand greatly when parsed, such as long arrays
     /// of numbers.

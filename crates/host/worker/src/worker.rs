@@ -27,7 +27,7 @@ use crate::hosting::{Hosting, HostingContext, PassApplier, UserRecorder};
 use crate::jobs::{JobSetup, Jobs, Pause, Queues};
 use crate::last_connections::LastConnections;
 use crate::metrics::WorkerMetrics;
-use crate::scheduling::{CpuPool, FairSemaphore, PayerIndex};
+use crate::scheduling::{CpuPool, PayerIndex};
 use crate::shards::{LeaseManager, LeaseTable, LeaseWatch, ShutdownSteps};
 use crate::space::{BucketSource, EffectServices, OpenSpaces, SpaceOpener, SpaceStorage};
 use crate::verify::VersionVerifier;
@@ -250,8 +250,7 @@ impl Worker {
             let (router_task, router) = Router::new(
                 opener,
                 parser,
-                store.clone(),
-                FairSemaphore::new(config.max_concurrent_bulk_reads, accounts.index()),
+                &store,
                 leases.clone(),
                 to_front.clone(),
                 &metrics,

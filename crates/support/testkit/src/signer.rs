@@ -59,6 +59,24 @@ pub fn private_space(
     })
 }
 
+/// A public space whose constitution takes more than 32 KiB.
+pub fn verbose_space(founder: &SigningKey) -> Constitution {
+    space_with(&[founder], &[], |constitution| {
+        let role = |number: usize| {
+            let collection = Value::from("a".repeat(512));
+            let statement = Value::from(vec!["==".into(), ".collection".into(), collection]);
+            let policy = Value::from(vec![statement]);
+            let grant = Object::from([("cmd", Value::from("/record")), ("pol", policy)]);
+            Value::from(Object::from([
+                ("name", Value::from(format!("role{number}"))),
+                ("grants", Value::from(vec![Value::from(grant)])),
+            ]))
+        };
+        let roles: Vec<Value> = (0..64).map(role).collect();
+        constitution.insert("roles", roles);
+    })
+}
+
 fn space_with(
     founders: &[&SigningKey],
     guests: &[&SigningKey],

@@ -25,11 +25,12 @@ use minca_hosting::policy::SharedPolicy;
 use minca_hosting::subscription::{Carry, Subscription, SubscriptionId};
 use minca_record::content_id::ContentId;
 use parking_lot::Mutex;
-use store::{Holder, PayerLoad, Store, StoreError};
+use store::{Bounded, Holder, PayerLoad, SpacePayer, Store, StoreError};
 
 use crate::config::WorkerConfig;
+use crate::database::GroupedReader;
 use crate::metrics::WorkerMetrics;
-use crate::scheduling::{PayerId, PayerIndex};
+use crate::scheduling::{FairSemaphore, PayerId, PayerIndex, Submitter};
 use cpu::CpuMeter;
 use memory::SpaceMemory;
 pub(crate) use memory::{MemoryShare, MemoryUsage, Pressure};
@@ -47,11 +48,18 @@ const RECORD_INTERVAL: Duration = Duration::from_secs(5);
 /// and, among the remaining payers, those with the most sockets.
 const REPORTED_PAYERS: usize = 20;
 
+/// The most spaces whose payers one statement reads. The store returns at most 64 KiB of subscriptions for
+/// each space.
+const MAX_PAYER_GROUP: usize = 128;
+
 /// The usage of all payers that have an open space on this worker.
 pub(crate) struct Accounts {
     store: Arc<Store>,
     /// `None` if the host does not offer subscriptions.
     policy: Option<SharedPolicy>,
+    small_payer_lists: GroupedReader<ContentId, Bounded<Vec<SpacePayer>>>,
+    /// Limits the concurrent reads of the lists of payers that are too large for `small_payer_lists`.
+    large_payer_lists: FairSemaphore,
     usage: Mutex<HashMap<SubscriptionId, Arc<PayerUsage>>>,
     index: PayerIndex,
     memory: Arc<SpaceMemory>,
@@ -123,6 +131,12 @@ impl Accounts {
         metrics: &WorkerMetrics,
     ) -> Accounts {
         Accounts {
+            small_payer_lists: GroupedReader::start(
+                &store,
+                Store::small_payer_lists,
+                MAX_PAYER_GROUP,
+            ),
+            large_payer_lists: FairSemaphore::new(config.max_concurrent_bulk_reads, index.clone()),
             store,
             policy,
             usage: Mutex::default(),
@@ -145,17 +159,22 @@ impl Accounts {
     async fn payers(&self, space: ContentId) -> Result<Vec<Payer>, StoreError> {
         let mut payers = Vec::new();
         if let Some(policy) = &self.policy {
-            let found = self.store.payers(&space).await?;
-            for found in found
-                .into_iter()
-                .filter(|payer| payer.subscription.is_served())
+            let mut listed = self.read_payers(space).await?;
+            listed.retain(|payer| payer.found.subscription.is_served());
+            for SpacePayer {
+                found,
+                usage: recorded,
+            } in listed
             {
                 let subscription = found.subscription;
                 let now = clock::unix_seconds();
                 let allowances = Allowances::of(&subscription, found.bytes, &policy.get(), now);
                 let usage = self.usage_of(subscription.id);
                 if allowances.is_some() && !usage.is_loaded() {
-                    usage.load(self.store.recent_usage(&subscription.id).await?);
+                    usage.load(match recorded {
+                        Some(recorded) => recorded,
+                        None => self.store.recent_usage(&subscription.id).await?,
+                    });
                 }
                 usage.record_paid_basis(allowances.map_or(0, |allowances| allowances.paid_basis));
                 let plan = allowances.map(|allowances| (Arc::new(subscription), allowances));
@@ -167,6 +186,20 @@ impl Accounts {
             payers.push(Payer { usage, plan: None });
         }
         Ok(payers)
+    }
+
+    /// Reads the subscriptions that host a space, together with those of other spaces if they are few.
+    async fn read_payers(&self, space: ContentId) -> Result<Vec<SpacePayer>, StoreError> {
+        if let Bounded::Within(payers) = self.small_payer_lists.read(space, 1).await? {
+            return Ok(payers);
+        }
+        let _permit = self
+            .large_payer_lists
+            .acquire(Submitter::host(space), 1)
+            .await;
+        let found = self.store.payers(&space).await?;
+        let without_usage = |found| SpacePayer { found, usage: None };
+        Ok(found.into_iter().map(without_usage).collect())
     }
 
     fn usage_of(&self, id: SubscriptionId) -> Arc<PayerUsage> {

@@ -8,26 +8,23 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use instrumentation::gauge_value;
 use link::{ConnectionId, LinkReceiver, LinkSender, ReadPolicy, ToFront, ToWorker};
 use minca_record::content_id::ContentId;
-use minca_record::did::Did;
 use minca_sync::close::Close;
 use prometheus::IntGauge;
-use store::{Store, StoreError};
+use store::{PolicyLookup, Store, StoreResult};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
-use tokio::time::{Duration, timeout};
 
 use super::parser::Parser;
 use super::task::Connection;
+use crate::database::GroupedReader;
 use crate::metrics::WorkerMetrics;
-use crate::scheduling::{FairSemaphore, Submitter};
 use crate::shards::LeaseWatch;
 use crate::space::{self, AuthenticatedPeer, DisconnectCause, Input, RestoreOutcome, SpaceOpener};
 
 const COMMAND_QUEUE_CAPACITY: usize = 16;
 
-/// How long a read policy lookup waits for its turn to query the database. The timeout keeps the queue of
-/// lookups from growing while the database hangs. The front-end retries a lookup that timed out.
-const LOOKUP_QUEUE_TIMEOUT: Duration = Duration::from_secs(30);
+/// The number of lookups and claimed read keys at which a statement takes no more lookups.
+const MAX_LOOKUP_GROUP_WEIGHT: usize = 512;
 
 /// Lets the rest of the worker reach the tasks of spaces.
 #[derive(Clone)]
@@ -79,8 +76,7 @@ type EndedTask = (ContentId, mpsc::Receiver<Input>);
 pub(crate) struct Router {
     opener: Arc<SpaceOpener>,
     parser: Arc<Parser>,
-    store: Arc<Store>,
-    lookups: FairSemaphore,
+    lookups: Arc<GroupedReader<PolicyLookup, Option<store::ReadPolicy>>>,
     leases: LeaseWatch,
     to_front: LinkSender<ToFront>,
     commands: mpsc::Receiver<(ContentId, Input)>,
@@ -97,8 +93,7 @@ impl Router {
     pub(crate) fn new(
         opener: SpaceOpener,
         parser: Parser,
-        store: Arc<Store>,
-        lookups: FairSemaphore,
+        store: &Arc<Store>,
         leases: LeaseWatch,
         to_front: LinkSender<ToFront>,
         metrics: &WorkerMetrics,
@@ -108,11 +103,11 @@ impl Router {
             commands: sender,
             connection_count: Arc::default(),
         };
+        let lookups = GroupedReader::start(store, Store::read_policies, MAX_LOOKUP_GROUP_WEIGHT);
         let router = Router {
             opener: Arc::new(opener),
             parser: Arc::new(parser),
-            store,
-            lookups,
+            lookups: Arc::new(lookups),
             leases,
             to_front,
             commands,
@@ -153,17 +148,12 @@ impl Router {
                 space,
                 read_keys,
             } => {
-                let store = Arc::clone(&self.store);
                 let to_front = self.to_front.clone();
-                let lookups = self.lookups.clone();
+                let lookups = Arc::clone(&self.lookups);
                 tokio::spawn(async move {
-                    let permit = lookups.acquire(Submitter::host(space), 1);
-                    let policy = match timeout(LOOKUP_QUEUE_TIMEOUT, permit).await {
-                        Ok(_permit) => read_policy(&store, &space, &read_keys)
-                            .await
-                            .unwrap_or(ReadPolicy::Unavailable),
-                        Err(_) => ReadPolicy::Unavailable,
-                    };
+                    let weight = 1 + read_keys.len();
+                    let lookup = PolicyLookup { space, read_keys };
+                    let policy = to_link_policy(lookups.read(lookup, weight).await);
                     let _ = to_front.send(ToFront::ReadPolicy { request, policy }).await;
                 });
             }
@@ -287,17 +277,12 @@ impl Router {
     }
 }
 
-/// Looks up the read policy of a space for a peer that claims `read_keys`. The lookup needs no lease,
-/// and costs the same whether or not the space exists.
-async fn read_policy(
-    store: &Store,
-    space: &ContentId,
-    read_keys: &[Did],
-) -> Result<ReadPolicy, StoreError> {
-    let policy = store.read_policy_for(space, read_keys).await?;
-    Ok(match policy.map(|policy| policy.read_key) {
-        None => ReadPolicy::NotHosted,
-        Some(None) => ReadPolicy::Public,
-        Some(Some(read_key)) => ReadPolicy::Private { read_key },
-    })
+/// Converts the result of a lookup for the front-end, which retries a lookup that failed.
+fn to_link_policy(found: StoreResult<Option<store::ReadPolicy>>) -> ReadPolicy {
+    match found.map(|policy| policy.map(|policy| policy.read_key)) {
+        Err(_) => ReadPolicy::Unavailable,
+        Ok(None) => ReadPolicy::NotHosted,
+        Ok(Some(None)) => ReadPolicy::Public,
+        Ok(Some(Some(read_key))) => ReadPolicy::Private { read_key },
+    }
 }

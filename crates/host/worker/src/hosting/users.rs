@@ -7,7 +7,7 @@
 //! reader or writer is lost, the space's users are undercounted. If the event for a member's removal is
 //! lost, it is queued again when the space next opens.
 
-use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use parking_lot::Mutex;
 use rows::Batch;
-use store::{Lease, Store, UserAction, UserEvent};
+use store::{Lease, Store, StoreError, UserAction, UserEvent};
 
 use super::Hosting;
 
@@ -32,6 +32,10 @@ use super::Hosting;
 const MAX_EVENTS: usize = 100_000;
 
 const EVENTS_PER_TRANSACTION: usize = 100;
+/// The most spaces whose activity one transaction records, or whose readers one statement checks.
+const SPACES_PER_BATCH: usize = 100;
+/// A statement that checks the readers of spaces takes no more spaces once they have this many readers.
+const READERS_PER_BATCH: usize = 10_000;
 const BATCH_DELAY: Duration = Duration::from_millis(250);
 
 /// The store counts a space's users only up to the free tier's limit on writers plus this number.
@@ -49,13 +53,20 @@ pub(crate) struct UserRecorder {
     policy: SharedPolicy,
     events: Mutex<Events>,
     job: Queue<()>,
+    /// The latest readers of the spaces for which `reader_checks` has yet to compare them with the store.
+    unchecked: Mutex<BTreeMap<ContentId, Arc<Readers>>>,
+    reader_checks: Queue<()>,
     /// For each space that is queued in `removals`, the DIDs to write to the store: its members, its
     /// removed accounts and its replaced read keys.
     removed: Mutex<HashMap<ContentId, Arc<Readers>>>,
     removals: Queue<ContentId>,
-    /// For each space, the last day on which a write to record its activity was queued in `syncs`.
+    /// For each space, the last day on which it was added to `active`.
     synced: Mutex<Cache<ContentId, u64>>,
-    syncs: Queue<ContentId>,
+    /// The spaces whose activity `syncs` has yet to record.
+    active: Mutex<BTreeSet<ContentId>>,
+    syncs: Queue<()>,
+    /// The spaces of batches that could not be recorded. Each is retried on its own.
+    sync_retries: Queue<ContentId>,
 }
 
 struct Events {
@@ -77,10 +88,14 @@ impl UserRecorder {
                 recent: Cache::new(MAX_EVENTS),
             }),
             job: Queue::default(),
+            unchecked: Mutex::default(),
+            reader_checks: Queue::default(),
             removed: Mutex::default(),
             removals: Queue::default(),
             synced: Mutex::new(Cache::new(MAX_EVENTS)),
+            active: Mutex::default(),
             syncs: Queue::default(),
+            sync_retries: Queue::default(),
         })
     }
 
@@ -90,12 +105,78 @@ impl UserRecorder {
         runner.spawn(Job::new("record_users"), &self.job, Arc::clone(self), flush);
         let job = Job::new("record_removals");
         runner.spawn(job, &self.removals, Arc::clone(self), Self::write_removed);
+        let job = Job::new("check_readers");
         runner.spawn(
-            Job::new("record_syncs"),
-            &self.syncs,
+            job,
+            &self.reader_checks,
             Arc::clone(self),
-            Self::write_sync,
+            Self::check_readers,
         );
+        let job = Job::new("record_syncs");
+        runner.spawn(job, &self.syncs, Arc::clone(self), Self::write_syncs);
+        let job = Job::new("retry_syncs");
+        runner.spawn(job, &self.sync_retries, Arc::clone(self), Self::retry_sync);
+    }
+
+    /// Records that a device is connected to `space` today, which counts as activity of the accounts that
+    /// host the space. The space need not be open. Only the first call of a day causes a write.
+    pub(crate) fn record_connected(&self, space: ContentId) {
+        if self.policy.get().idle_seconds().is_none() {
+            return;
+        }
+        let day = day_of(unix_seconds());
+        let mut synced = self.synced.lock();
+        if synced.get(&space) != Some(day) {
+            synced.insert(space, day, 1);
+            self.active.lock().insert(space);
+            self.syncs.schedule((), BATCH_DELAY);
+        }
+    }
+
+    /// Queues a write of a space's readers, which is skipped if the store already has the same list.
+    fn push_readers(&self, space: ContentId, readers: Readers) {
+        self.unchecked.lock().insert(space, Arc::new(readers));
+        self.reader_checks.schedule((), BATCH_DELAY);
+    }
+
+    /// Compares the readers of a batch of spaces with the store, and queues a write for each space whose list
+    /// may differ. Most lists are reported by a space that has just opened, and are unchanged.
+    async fn check_readers(self: Arc<Self>, (): ()) -> Result<Next, Error> {
+        let mut spaces = Vec::new();
+        let mut lists = Vec::new();
+        let mut count = 0;
+        while spaces.len() < SPACES_PER_BATCH && count < READERS_PER_BATCH {
+            let Some((space, readers)) = self.unchecked.lock().pop_first() else {
+                break;
+            };
+            if self.removed.lock().contains_key(&space) {
+                // An earlier list is being written, so a comparison with the store would prove nothing.
+                self.queue_removal(space, readers);
+            } else {
+                count += readers.len();
+                spaces.push(space);
+                lists.push(readers);
+            }
+        }
+        if spaces.is_empty() {
+            return Ok(Next::Done);
+        }
+        // If the read fails, every list counts as changed. The job that writes the lists retries each space
+        // on its own, and reports the error.
+        let recorded = self.store.recorded_readers(&spaces).await;
+        let mut recorded = recorded.unwrap_or_default().into_iter();
+        for (space, readers) in spaces.into_iter().zip(lists) {
+            if recorded.next().as_ref() != Some(&*readers) {
+                self.queue_removal(space, readers);
+            }
+        }
+        let waiting = self.unchecked.lock().len();
+        Ok(next_batch(waiting))
+    }
+
+    fn queue_removal(&self, space: ContentId, readers: Arc<Readers>) {
+        self.removed.lock().insert(space, readers);
+        self.removals.trigger(space);
     }
 
     async fn write_removed(self: Arc<Self>, space: ContentId) -> Result<Next, Error> {
@@ -110,21 +191,35 @@ impl UserRecorder {
         Ok(Next::Done)
     }
 
-    async fn write_sync(self: Arc<Self>, space: ContentId) -> Result<Next, Error> {
-        if let Some(period) = self.policy.get().idle_seconds() {
-            let idle_at = idle_deadline(period, unix_seconds());
-            self.store.record_sync(&space, idle_at).await?;
+    /// Records the activity of a batch of spaces in one transaction.
+    async fn write_syncs(self: Arc<Self>, (): ()) -> Result<Next, Error> {
+        let spaces: Vec<ContentId> = {
+            let mut active = self.active.lock();
+            let waiting = std::iter::from_fn(|| active.pop_first());
+            waiting.take(SPACES_PER_BATCH).collect()
+        };
+        if !spaces.is_empty() && self.postpone_idle_deadlines(&spaces).await.is_err() {
+            // Retry each space on its own, so that one damaged row cannot make other accounts look idle. The
+            // job that retries reports the error.
+            for space in spaces {
+                self.sync_retries.trigger(space);
+            }
         }
+        let waiting = self.active.lock().len();
+        Ok(next_batch(waiting))
+    }
+
+    async fn retry_sync(self: Arc<Self>, space: ContentId) -> Result<Next, Error> {
+        self.postpone_idle_deadlines(&[space]).await?;
         Ok(Next::Done)
     }
 
-    /// Queues a write that records the space as active, unless one was already queued on this `day`.
-    fn push_sync(&self, space: ContentId, day: u64) {
-        let mut synced = self.synced.lock();
-        if synced.get(&space) != Some(day) {
-            synced.insert(space, day, 1);
-            self.syncs.trigger(space);
-        }
+    async fn postpone_idle_deadlines(&self, spaces: &[ContentId]) -> Result<(), StoreError> {
+        let Some(period) = self.policy.get().idle_seconds() else {
+            return Ok(());
+        };
+        let idle_at = idle_deadline(period, unix_seconds());
+        self.store.record_syncs(spaces, idle_at).await
     }
 
     async fn flush(&self) -> Result<Next, Error> {
@@ -181,6 +276,15 @@ impl UserRecorder {
         });
         drop(events);
         self.job.schedule((), BATCH_DELAY);
+    }
+}
+
+/// When a job that handles spaces in batches runs again, if `waiting` spaces are left.
+fn next_batch(waiting: usize) -> Next {
+    match waiting {
+        0 => Next::Done,
+        1..SPACES_PER_BATCH => Next::After(BATCH_DELAY),
+        _ => Next::Continue,
     }
 }
 
@@ -242,7 +346,7 @@ impl UserTracker {
         }
         let day = day_of(unix_seconds());
         if std::mem::replace(&mut self.synced_on, day) != day {
-            self.recorder.push_sync(self.space, day);
+            self.recorder.record_connected(self.space);
         }
     }
 
@@ -300,11 +404,7 @@ impl UserTracker {
                 }
             }
             if self.is_shared || !replaced.is_empty() {
-                self.recorder
-                    .removed
-                    .lock()
-                    .insert(self.space, Arc::new(readers));
-                self.recorder.removals.schedule(self.space, BATCH_DELAY);
+                self.recorder.push_readers(self.space, readers);
             }
         }
         for (account, is_history) in std::mem::take(&mut self.writers) {

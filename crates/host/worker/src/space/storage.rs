@@ -3,17 +3,21 @@
 use std::sync::Arc;
 
 use backup::HistoryError;
-use engine::{Judge, Lane, StoreFailure};
+use engine::{Judge, StoreFailure, memory_to_open};
 use minca_record::content_id::ContentId;
 use minca_sync::close::Close;
-use rows::{Batch, IngestMode, LoadSize, OpenedSpace, RowQuery, RowSet, StoredVersion};
-use store::{Lease, SpaceBatch, Store, StoreError};
+use rows::{
+    Batch, IngestMode, IngestPolicy, LoadSize, OpenedSpace, RowQuery, RowSet, StoredVersion,
+};
+use store::{
+    Bounded, CarrySpaceState, Lease, SMALL_CONSTITUTION_BYTES, SpaceBatch, Store, StoreError,
+};
 use tracing::Span;
 
 use crate::accounts::{Accounts, PeerMeter, SpaceAccount, Urgency};
 use crate::batcher::{Batcher, Cost};
 use crate::damage::{Damage, DamageQueue};
-use crate::database::to_store_failure;
+use crate::database::{GroupedReader, to_store_failure};
 use crate::history::HistoryLoader;
 use crate::hosting::PassApplier;
 use crate::scheduling::{FairSemaphore, Submitter};
@@ -26,6 +30,16 @@ const SLOWED_READ_BYTES: usize = 64 << 10;
 /// batch of this size takes less time than handing it to the CPU pool.
 const MAX_INLINE_PACK_BYTES: u64 = 16 << 10;
 const PACKED_BYTES_PER_MICRO: u64 = 100;
+
+/// The most spaces that one statement measures.
+const MAX_MEASURED_GROUP: usize = 128;
+
+/// The most memory, in bytes, that a space may need to be loaded together with other spaces. The limit is
+/// below the size at which an access history is loaded in pages.
+const MAX_SMALL_SPACE_BYTES: usize = 512 << 10;
+
+/// A statement that loads small spaces takes no more of them once they need this many bytes.
+const MAX_LOADED_GROUP_BYTES: usize = 4 << 20;
 
 /// Why a space was not opened.
 #[derive(Clone, Copy)]
@@ -59,6 +73,8 @@ impl From<StoreError> for Rejection {
 pub(super) struct MeasuredSpace {
     pub(super) account: Arc<SpaceAccount>,
     pub(super) size: LoadSize,
+    /// Whether the space can be loaded together with other spaces.
+    is_small: bool,
 }
 
 /// The initial state of a space's task.
@@ -69,13 +85,17 @@ pub(super) struct LoadedSpace {
     pub(super) judge: Judge,
 }
 
-/// The store as open spaces use it. This type groups small reads and commits across spaces, shares large
-/// reads fairly between submitters, and applies the passes of carry spaces.
+/// The store as open spaces use it. This type groups small loads, reads and commits across spaces, shares
+/// large loads and reads fairly between submitters, and applies the passes of carry spaces.
 pub(crate) struct SpaceStorage {
     store: Arc<Store>,
     batcher: Batcher,
     bulk_reads: FairSemaphore,
-    loads: FairSemaphore,
+    small_sizes: GroupedReader<ContentId, Option<Bounded<LoadSize>>>,
+    small_loads: GroupedReader<ContentId, Option<OpenedSpace>>,
+    carry_states: GroupedReader<ContentId, Option<CarrySpaceState>>,
+    /// Limits the concurrent statements that measure or load one large space.
+    large_loads: FairSemaphore,
     accounts: Arc<Accounts>,
     histories: Arc<HistoryLoader>,
     /// Applies the passes of carry spaces. `None` if the host does not offer subscriptions.
@@ -94,10 +114,17 @@ impl SpaceStorage {
         damage: DamageQueue,
     ) -> SpaceStorage {
         SpaceStorage {
+            small_sizes: GroupedReader::start(&store, Store::small_load_sizes, MAX_MEASURED_GROUP),
+            small_loads: GroupedReader::start(&store, Store::open_spaces, MAX_LOADED_GROUP_BYTES),
+            carry_states: GroupedReader::start(
+                &store,
+                Store::carry_space_states,
+                MAX_MEASURED_GROUP,
+            ),
             store,
             batcher,
             bulk_reads: FairSemaphore::new(max_reads, accounts.index()),
-            loads: FairSemaphore::new(max_reads, accounts.index()),
+            large_loads: FairSemaphore::new(max_reads, accounts.index()),
             accounts,
             histories,
             passes,
@@ -134,18 +161,27 @@ impl SpaceStorage {
     ) -> Result<MeasuredSpace, Rejection> {
         let settled = self.batcher.settle_space(lease.shard, space).await;
         settled.map_err(|_| Close::CouldNotOpen)?;
-        let _permit = self.loads.acquire(Submitter::host(space), 1).await;
-        let size = self
-            .store
-            .load_size(&space)
-            .await?
-            .ok_or(Close::NotAReader)?;
+        let (size, account) = tokio::join!(
+            self.small_sizes.read(space, 1),
+            SpaceAccount::open(&self.accounts, space)
+        );
+        let (size, is_small) = match size?.ok_or(Close::NotAReader)? {
+            Bounded::Within(size) => (size, memory_to_open(&size) <= MAX_SMALL_SPACE_BYTES),
+            Bounded::TooLarge => {
+                let _permit = self.large_loads.acquire(Submitter::host(space), 1).await;
+                let size = self.store.load_size(&space).await?;
+                (size.ok_or(Close::NotAReader)?, false)
+            }
+        };
         if size.is_damaged {
             self.report(space, Damage::MissingRows);
             return Err(Rejection::NotOwner);
         }
-        let account = SpaceAccount::open(&self.accounts, space).await?;
-        Ok(MeasuredSpace { account, size })
+        Ok(MeasuredSpace {
+            account: account?,
+            size,
+            is_small,
+        })
     }
 
     /// Loads a space for which memory is reserved.
@@ -157,31 +193,22 @@ impl SpaceStorage {
         let account = &measured.account;
         let size = &measured.size;
         let space = account.space();
-        // Wait for the permit in a different lane from the one that `measure` uses. In a shared lane,
-        // this load would wait behind the `measure` call of every other space that begins to open. After
-        // a mass reconnect, no space would then finish loading.
-        let submitter = Submitter {
-            lane: Lane::Live,
-            ..Submitter::host(space)
+        let bytes = memory_to_open(size);
+        let stored = if measured.is_small {
+            let weight = bytes + SMALL_CONSTITUTION_BYTES;
+            self.small_loads.read(space, weight).await
+        } else {
+            let cost = 1 + bytes / 65_536;
+            let _permit = self.large_loads.acquire(Submitter::host(space), cost).await;
+            self.histories.read(account, size).await
         };
-        let cost = 1 + engine::memory_to_open(size) / 65_536;
-        let permit = self.loads.acquire(submitter, cost).await;
-        let stored = self.histories.read(account, size).await;
         if let Err(StoreError::Corrupt(_)) = stored {
             self.report(space, Damage::CorruptRows);
         }
-        let stored = stored?;
-        drop(permit);
-        let mut stored = stored.ok_or(Close::NotAReader)?;
-        if stored.policy.mode == IngestMode::SystemOnly {
-            account.measure_carry_space().await?;
-        }
-        if stored.policy.is_carry_space
-            && let Some(passes) = &self.passes
-        {
-            // Apply pending passes before any peer is admitted. A peer that finds itself level with the
-            // host assumes that its passes are in effect.
-            passes.apply(lease, space).await?;
+        let mut stored = stored?.ok_or(Close::NotAReader)?;
+        if stored.policy.is_carry_space || stored.policy.mode == IngestMode::SystemOnly {
+            self.prepare_carry_space(account, stored.policy, lease)
+                .await?;
         }
         let judge = match self.histories.replay(account, size, &mut stored).await {
             Ok(judge) => judge,
@@ -195,6 +222,35 @@ impl SpaceStorage {
             }
         };
         Ok(LoadedSpace { stored, judge })
+    }
+
+    /// Measures a carry space for its size limit, and applies its pending passes.
+    async fn prepare_carry_space(
+        &self,
+        account: &SpaceAccount,
+        policy: IngestPolicy,
+        lease: Lease,
+    ) -> Result<(), Rejection> {
+        let space = account.space();
+        let state = self.carry_states.read(space, 1).await?;
+        let state = state.ok_or(Close::NotAReader)?;
+        if policy.mode == IngestMode::SystemOnly {
+            match state.bytes_used {
+                Some(bytes) => account.set_carry_space_size(bytes),
+                None => {
+                    account.measure_carry_space().await?;
+                }
+            }
+        }
+        if policy.is_carry_space
+            && state.has_changed_passes
+            && let Some(passes) = &self.passes
+        {
+            // Apply pending passes before any peer is admitted. A peer that finds itself level with the
+            // host assumes that its passes are in effect.
+            passes.apply(lease, space).await?;
+        }
+        Ok(())
     }
 
     /// Reads rows, together with those of other spaces if the query is small.

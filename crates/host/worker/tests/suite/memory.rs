@@ -235,21 +235,3 @@ async fn the_memory_estimate_for_spaces_is_within_a_factor_of_two() {
 async fn the_memory_estimate_for_peers_is_within_a_factor_of_two() {
     assert_estimate_matches_rss((1..=1_000).map(|peer| (numbered_space(1).id(), peer))).await;
 }
-
-#[tokio::test]
-async fn in_a_mass_reconnect_spaces_finish_opening_while_others_have_not_begun() {
-    let mut host = start(1 << 30).await;
-    let spaces = host_spaces(&host, 200).await;
-    host.store
-        .middleware
-        .measurements
-        .forget_permits(usize::MAX);
-    for (connection, space) in (0..).zip(&spaces) {
-        host.front.admit(connection, space.id(), key(1).did()).await;
-    }
-    eventually_eq!(host.metrics.connections.get(), 200);
-    host.store.middleware.measurements.add_permits(100);
-    eventually!(host.metrics.open_spaces.get() >= 25);
-    host.store.middleware.measurements.add_permits(100);
-    host.wait_for_open_spaces(200).await;
-}

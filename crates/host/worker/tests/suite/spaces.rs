@@ -16,7 +16,9 @@ use minca_sync::envelope::write_who;
 use minca_sync::message::{Message, RequestId, write_want};
 use store::{AcquireOutcome, Holder, Shard};
 use testkit::eventually;
-use testkit::signer::{Draft, VersionSigner, key, note as note_of, space, version_id};
+use testkit::signer::{
+    Draft, VersionSigner, key, note as note_of, space, verbose_space, version_id,
+};
 use worker::WorkerConfig;
 
 fn config() -> WorkerConfig {
@@ -198,7 +200,8 @@ async fn a_full_space_evicts_a_stranger_instead_of_a_members_device() {
 #[tokio::test]
 async fn a_space_that_panics_closes_its_own_peers_and_no_others() {
     let (mut host, first, mut signer) = start(config()).await;
-    let second = space(&[&key(1), &key(2)], &[]);
+    // Only a large space is read by its own task.
+    let second = verbose_space(&key(2));
     host.host_space(&second).await;
     host.front.join(1, first.id(), key(1).did()).await;
     host.store
@@ -544,6 +547,30 @@ async fn socket_replacement_is_rate_limited() {
 }
 
 #[tokio::test]
+async fn large_spaces_do_not_delay_a_small_one() {
+    let config = WorkerConfig {
+        max_concurrent_bulk_reads: 1,
+        ..config()
+    };
+    let (mut host, small, _) = start(config).await;
+    let large = [2, 3].map(|founder| verbose_space(&key(founder)));
+    for space in &large {
+        host.host_space(space).await;
+    }
+    let faults = Arc::clone(&host.store.middleware);
+    let permits = faults.large_measurements.forget_permits(usize::MAX);
+    for (connection, space) in (2..).zip(&large) {
+        host.front.admit(connection, space.id(), key(1).did()).await;
+    }
+    let waiting = || faults.large_measurements_waiting.load(Ordering::SeqCst);
+    eventually!(waiting() > 0);
+    host.front.join(1, small.id(), key(1).did()).await;
+    assert_eq!(waiting(), 1);
+    faults.large_measurements.add_permits(permits);
+    host.wait_for_open_spaces(3).await;
+}
+
+#[tokio::test]
 async fn mass_reconnects_do_not_flood_the_database() {
     let mut host = TestWorker::start(WorkerConfig::default()).await;
     let peer = key(1).did();
@@ -563,5 +590,5 @@ async fn mass_reconnects_do_not_flood_the_database() {
         host.front.next(id).await;
     }
     let peak = host.store.middleware.max_lookups.load(Ordering::SeqCst);
-    assert!((2..=6).contains(&peak), "{peak}");
+    assert_eq!(peak, 1);
 }

@@ -148,8 +148,13 @@ impl SpaceAccount {
     /// available for records.
     pub(crate) async fn measure_carry_space(&self) -> Result<u64, StoreError> {
         let bytes = self.accounts.store.bytes_used(&self.space).await?;
-        self.state.lock().carry_bytes = Some(bytes);
+        self.set_carry_space_size(bytes);
         Ok(MAX_CARRY_SPACE_BYTES.saturating_sub(bytes))
+    }
+
+    /// Like [`SpaceAccount::measure_carry_space`], for a caller that has read the size itself.
+    pub(crate) fn set_carry_space_size(&self, bytes: u64) {
+        self.state.lock().carry_bytes = Some(bytes);
     }
 
     /// Reserves storage for as many of a message's versions as fit, and returns which versions fit. If

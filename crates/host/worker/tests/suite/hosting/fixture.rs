@@ -226,6 +226,13 @@ impl Fixture {
         self.store_metrics.operations.count("subscriptions", "ok")
     }
 
+    /// How many operations have succeeded in the groups that handshakes and opening spaces use.
+    pub(crate) fn space_operations(&self) -> u64 {
+        let count = |group| self.store_metrics.operations.count(group, "ok");
+        let groups = ["lookup", "open_space", "read", "subscriptions"];
+        groups.into_iter().map(count).sum()
+    }
+
     /// Makes the database fail at a step until [`Fixture::clear_fault`].
     pub(crate) async fn fail_at(&self, step: &str) {
         self.change_schema(format!(

@@ -1,6 +1,7 @@
 //! A space is hosted and served only while a subscription references it.
 
 mod control;
+mod crowd;
 pub(crate) mod fixture;
 mod isolation;
 mod limits;

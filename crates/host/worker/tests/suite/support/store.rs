@@ -3,10 +3,13 @@
 use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::Duration;
 
-use store::{Middleware, Next, Operation, Store, StoreError, StoreResult};
+use store::{Middleware, Next, Operation, OperationKind, Store, StoreError, StoreResult};
 use testkit::eventually;
 use tokio::sync::{Notify, Semaphore};
+
+const READ_DELAY: Duration = Duration::from_millis(100);
 
 pub struct Faults {
     /// Each commit consumes a permit first.
@@ -30,8 +33,11 @@ pub struct Faults {
     pub hangs_at_open: AtomicBool,
     pub panics_at_open: AtomicBool,
     pub panics_at_commit: AtomicBool,
-    /// The first read of each space that opens consumes a permit first.
-    pub measurements: Semaphore,
+    /// Each read takes [`READ_DELAY`] longer, as if the database were far away.
+    pub delays_reads: AtomicBool,
+    /// Each measurement of one large space consumes a permit first.
+    pub large_measurements: Semaphore,
+    pub large_measurements_waiting: AtomicUsize,
     /// Each read of versions consumes a permit first.
     pub bulk_reads: Semaphore,
     pub bulk_reads_waiting: AtomicUsize,
@@ -70,7 +76,9 @@ impl Faults {
             hangs_at_open: AtomicBool::new(false),
             panics_at_open: AtomicBool::new(false),
             panics_at_commit: AtomicBool::new(false),
-            measurements: Semaphore::new(1_000_000),
+            delays_reads: AtomicBool::new(false),
+            large_measurements: Semaphore::new(1_000_000),
+            large_measurements_waiting: AtomicUsize::new(0),
             bulk_reads: Semaphore::new(1_000_000),
             bulk_reads_waiting: AtomicUsize::new(0),
             max_bulk_reads_waiting: AtomicUsize::new(0),
@@ -154,11 +162,17 @@ impl Middleware for Faults {
         let panics =
             |flag: &AtomicBool| assert!(!flag.swap(false, Ordering::SeqCst), "injected panic");
         let failed = || Err(StoreError::Unavailable("injected failure".to_owned()));
+        if is_set(&self.delays_reads) && operation.kind == Some(OperationKind::Read) {
+            tokio::time::sleep(READ_DELAY).await;
+        }
         match operation.name {
             "read_policy" | "open_space" if is_set(&self.fails_lookups) => return failed(),
             "open_space" if is_set(&self.hangs_at_open) => std::future::pending().await,
             "open_space" => panics(&self.panics_at_open),
-            "load_size" => self.measurements.acquire().await.unwrap().forget(),
+            "load_size" => {
+                let waiting = &self.large_measurements_waiting;
+                consume_permit(&self.large_measurements, waiting, &AtomicUsize::new(0)).await;
+            }
             "read_policy" => {
                 let count = self.lookups.fetch_add(1, Ordering::SeqCst) + 1;
                 self.max_lookups.fetch_max(count, Ordering::SeqCst);
