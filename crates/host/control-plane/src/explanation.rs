@@ -160,7 +160,7 @@ impl StoredSpace<'_> {
 
     /// Reports the space's versions that wait for a dependency.
     pub async fn stall(&self) -> Result<StallReport, ExplainError> {
-        let opened = self.store.space_summary(&self.space).await?;
+        let opened = self.store.open_space_without_history(&self.space).await?;
         let opened = opened.ok_or(ExplainError::NotHosted)?;
         let mut wanted = RowQuery {
             versions: WaitingRow::outside_dependencies(&opened.waiting),

@@ -50,7 +50,9 @@ impl HistoryLoader {
         size: &LoadSize,
     ) -> Result<Option<OpenedSpace>, StoreError> {
         if HistoryLoader::is_paged(size) {
-            self.store.space_summary(&account.space()).await
+            self.store
+                .open_space_without_history(&account.space())
+                .await
         } else {
             self.store.open_space(&account.space()).await
         }

@@ -60,7 +60,7 @@ pub use search::{SubscriptionMatch, SubscriptionSearch};
 pub use shared_space_limit::{SharedSpaceStatus, UserAction, UserEvent};
 pub use space::{
     Bounded, CarrySpaceState, HostedSpace, NewSpace, PendingDeletion, PolicyLookup, ReadPolicy,
-    SMALL_CONSTITUTION_BYTES, SpaceBatch, SpaceCounters, SpaceStatus, Totals,
+    SMALL_CONSTITUTION_BYTES, SpaceBatch, SpaceCounters, SpaceStatus, SpaceSummary, Totals,
 };
 pub use subscription::{AcceptedRequest, DueReview, Milestone, SubscriptionChange, WriteOutcome};
 pub use support::{ErasurePlan, KeepReason, PlannedSpace, SpaceFacts, StalledSpace};

@@ -5,8 +5,10 @@ use std::sync::Arc;
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
+use minca_sync::shallow::Sums;
 use rows::Batch;
 
+use super::HostingState;
 use crate::version_codec::EncodedBatch;
 
 /// A space to be hosted.
@@ -74,6 +76,25 @@ pub struct CarrySpaceState {
     pub bytes_used: Option<u64>,
     /// Whether the space has changed passes that are not applied yet.
     pub has_changed_passes: bool,
+}
+
+/// The state of a space that decides whether its idle peers are still up to date.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SpaceSummary {
+    /// `None` for a retained or suspended space that awaits a restore.
+    pub state: Option<HostingState>,
+    /// Whether the space must be restored from the bucket. The stored data may be incomplete.
+    pub needs_restore: bool,
+    /// Whether the space is marked as damaged. Unlike [`Store::load_size`](crate::Store::load_size), the
+    /// summary does not look for missing rows.
+    pub is_damaged: bool,
+    /// Whether the space has files to fetch, or versions whose files are withheld.
+    pub has_pending_files: bool,
+    /// Whether versions wait for a dependency.
+    pub has_waiting_versions: bool,
+    /// The entries of [`rows::OpenedSpace::sums`], sorted by name. They are left out if the space has more
+    /// than 64 collections, or more than 8 KiB of collection names.
+    pub sums: Bounded<Vec<(String, Sums)>>,
 }
 
 /// A request for the read policy of a space.

@@ -15,7 +15,7 @@ use crate::sql::operations::hosting::{
     references, reviews, shared_space_limit, subscriptions,
 };
 use crate::sql::operations::operators::{audit, decisions, erasure, search};
-use crate::sql::operations::spaces::{files, lifecycle, prune, tombstones, versions};
+use crate::sql::operations::spaces::{files, lifecycle, prune, summaries, tombstones, versions};
 
 /// The plan steps of every statement in `sql`.
 async fn plan(pool: &SqlitePool, sql: impl Into<Sql>) -> Vec<String> {
@@ -158,6 +158,7 @@ async fn statements_read_only_the_requested_rows() {
         scrub::UNFLUSHED_AMONG,
         scrub_schedule::IN_SCRUB,
         scrub_schedule::TO_SCRUB,
+        summaries::SUMMARIES,
         tombstones::BY_DIGEST,
         tombstones::WITHOUT_ROW,
         files::NEXT_KEPT_FILE,

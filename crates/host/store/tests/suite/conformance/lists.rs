@@ -5,7 +5,7 @@ use std::ops::Range;
 use minca_hosting::allowances::RecentUsage;
 use minca_record::content_id::ContentId;
 use rows::{Batch, VersionRow};
-use store::{Bounded, CarrySpaceState, NewSpace, SMALL_CONSTITUTION_BYTES, Store};
+use store::{Bounded, CarrySpaceState, NewSpace, SMALL_CONSTITUTION_BYTES, SpaceSummary, Store};
 
 use super::hosting_helpers::{add_pass, attach_and_lease, pass_target, pass_version};
 use super::model::{commit, insert_batch, version, waiting_writes};
@@ -127,4 +127,45 @@ pub(crate) async fn carry_space_states_report_sizes_and_changed_passes(store: &S
         store.carry_space_states(&spaces).await.unwrap(),
         [Some(with_other_collection), None, Some(with_pass)]
     );
+}
+
+pub(crate) async fn summaries_agree_with_the_opened_spaces(store: &Store) {
+    let numbered = |number: u64| format!("app.{number}");
+    host_with(store, 1, batch_in(0..64, numbered)).await;
+    host_with(store, 2, batch_in(0..65, numbered)).await;
+    host_with(store, 3, batch_in(0..1, |_| "a".repeat(9_000))).await;
+    host_with(store, 4, with_waiting(1)).await;
+    let withheld = Batch {
+        withheld: vec![version(1).id],
+        ..insert_batch(vec![version(1)])
+    };
+    host_with(store, 5, withheld).await;
+    let (damaged, lease) = host_space(store, 6).await;
+    store.set_damaged(&lease, &damaged).await.unwrap();
+    let (unhosted, lease) = host_space(store, 7).await;
+    store.unhost_space(&lease, &unhosted).await.unwrap();
+
+    let numbers = [7, 6, 5, 4, 3, 2, 1, 9, 1];
+    let spaces = numbers.map(space);
+    let states = store.hosting_states(&spaces).await.unwrap();
+    let mut expected = Vec::new();
+    for (number, state) in numbers.into_iter().zip(states) {
+        let opened = store.open_space(&space(number)).await.unwrap();
+        expected.push(opened.map(|mut opened| {
+            opened.sums.sort_by(|(left, _), (right, _)| left.cmp(right));
+            SpaceSummary {
+                state,
+                needs_restore: opened.needs_restore,
+                is_damaged: number == 6,
+                has_pending_files: number == 5,
+                has_waiting_versions: number == 4,
+                sums: match number {
+                    2 | 3 => Bounded::TooLarge,
+                    _ => Bounded::Within(opened.sums),
+                },
+            }
+        }));
+    }
+    assert_eq!(expected.iter().flatten().count(), 7);
+    assert_eq!(store.space_summaries(&spaces).await.unwrap(), expected);
 }

@@ -94,6 +94,7 @@ macro_rules! conformance_tests {
             lists::a_large_space_is_not_measured_in_a_list,
             lists::a_list_has_the_payers_and_usage_of_each_space,
             lists::carry_space_states_report_sizes_and_changed_passes,
+            lists::summaries_agree_with_the_opened_spaces,
             reads::missing_data_reads_as_empty,
             reads::a_read_of_many_spaces_keeps_their_rows_apart,
             reads::reading_a_record_also_returns_its_current_version,

@@ -74,6 +74,7 @@ async fn exercise_spaces(store: &Store, space_id: ContentId, lease: &Lease, from
     store.read_policies(&lookups).await.unwrap();
     store.small_load_sizes(&listed).await.unwrap();
     store.open_spaces(&listed).await.unwrap();
+    store.space_summaries(&listed).await.unwrap();
     store.open_space(&space_id).await.unwrap();
     store.read(&space_id, &wanted).await.unwrap();
     let at = |timestamp| Item {

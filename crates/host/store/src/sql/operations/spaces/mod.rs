@@ -3,5 +3,6 @@
 pub(crate) mod files;
 pub(crate) mod lifecycle;
 pub(crate) mod prune;
+pub(crate) mod summaries;
 pub(crate) mod tombstones;
 pub(crate) mod versions;

@@ -462,7 +462,7 @@ impl Store {
     }
 
     /// Like [`Store::open_space`], but does not load the versions of the access history.
-    pub fn space_summary<'a>(
+    pub fn open_space_without_history<'a>(
         &'a self,
         space: &'a ContentId,
     ) -> StoreFuture<'a, Option<OpenedSpace>> {

@@ -1,0 +1,100 @@
+//! Summaries of many spaces, which show whether a space has changed without opening it.
+
+use std::collections::HashMap;
+
+use minca_record::content_id::ContentId;
+
+use crate::error::{StoreFuture, StoreResult};
+use crate::middleware::Operation;
+use crate::middleware::OperationKind::Read;
+use crate::model::{Bounded, SpaceSummary};
+use crate::sql::Store;
+use crate::sql::operations::hosting::hosting_state;
+use crate::sql::param::Params;
+use crate::sql::row::{Row, in_request_order, required};
+
+/// The most collections whose sums a summary includes.
+const MAX_COLLECTIONS: usize = 64;
+
+/// The most bytes of collection names that a summary includes.
+const MAX_NAME_BYTES: usize = 8 << 10;
+
+/// Selects one row for each collection of the spaces `$1`. Every row repeats the state of its space. A space
+/// has a single row without a collection if it has no collections, more than `$2` of them, or more than `$3`
+/// bytes of names.
+pub(crate) const SUMMARIES: &str = "WITH target AS MATERIALIZED (
+        SELECT s.space, s.id, s.read_key, s.is_carry_space, s.ingest_mode, s.is_hosted,
+            s.restore_priority IS NOT NULL AS needs_restore, s.is_damaged,
+            coalesce(
+                (SELECT true FROM files f /*sqlite INDEXED BY files_to_fetch*/
+                    WHERE f.space = s.space AND f.stage = 0 ORDER BY f.since LIMIT 1),
+                (SELECT true FROM withheld_versions w WHERE w.space = s.space ORDER BY w.version LIMIT 1),
+                false
+            ) AS has_pending_files,
+            coalesce((SELECT true FROM waiting w WHERE w.space = s.space ORDER BY w.id LIMIT 1), false)
+                AS has_waiting_versions,
+            (
+                SELECT count(*) <= $2 AND coalesce(sum(size), 0) <= $3 FROM (
+                    SELECT octet_length(name) AS size FROM collections WHERE space = s.space LIMIT $2 + 1
+                ) AS counted
+            ) AS is_small
+        FROM spaces s WHERE s.id = ANY ($1) AND s.may_open
+    )
+    SELECT id, read_key, is_carry_space, ingest_mode, is_hosted, needs_restore, is_damaged,
+        has_pending_files, has_waiting_versions, is_small, c.name, c.items, c.sum, c.shallow
+    FROM target LEFT JOIN /*postgres*/ LATERAL (
+        SELECT * FROM collections WHERE space = target.space AND is_small OFFSET 0
+    ) c ON true /*sqlite collections c ON c.space = CASE WHEN is_small THEN target.space END*/";
+
+/// Summaries of spaces.
+impl Store {
+    /// Returns the summary of each of `spaces`, in order, or `None` for a space that is neither hosted nor
+    /// awaiting a restore. One statement reads all summaries, so they come from one database snapshot. Pass
+    /// at most 1,000 spaces, because the result can take about 20 KiB for each.
+    pub fn space_summaries<'a>(
+        &'a self,
+        spaces: &'a [ContentId],
+    ) -> StoreFuture<'a, Vec<Option<SpaceSummary>>> {
+        let op = Operation::new("space_summaries", "lookup").with_kind(Read);
+        self.run(op, async move {
+            let params: Params = &[&spaces, &MAX_COLLECTIONS, &MAX_NAME_BYTES];
+            let mut rows_by_space: HashMap<ContentId, Vec<Row>> = HashMap::new();
+            for row in self.read_all::<Row>(SUMMARIES, params).await? {
+                rows_by_space.entry(row.get(0)?).or_default().push(row);
+            }
+            let mut summaries = HashMap::new();
+            for (space, rows) in rows_by_space {
+                summaries.insert(space, decode_summary(&rows)?);
+            }
+            Ok(in_request_order(spaces, summaries))
+        })
+    }
+}
+
+/// Decodes the rows that [`SUMMARIES`] selects for one space.
+fn decode_summary(rows: &[Row]) -> StoreResult<SpaceSummary> {
+    let first = required(rows.first())?;
+    let mut sums = Vec::new();
+    for row in rows {
+        if !row.is_null(10)? {
+            sums.push((row.collection_name(10)?, row.sums(11)?));
+        }
+    }
+    sums.sort_unstable_by(|(left, _), (right, _)| left.cmp(right));
+    let is_hosted: bool = first.get(4)?;
+    let is_small: bool = first.get(9)?;
+    Ok(SpaceSummary {
+        state: is_hosted
+            .then(|| hosting_state::decode(first))
+            .transpose()?,
+        needs_restore: first.get(5)?,
+        is_damaged: first.get(6)?,
+        has_pending_files: first.get(7)?,
+        has_waiting_versions: first.get(8)?,
+        sums: if is_small {
+            Bounded::Within(sums)
+        } else {
+            Bounded::TooLarge
+        },
+    })
+}
