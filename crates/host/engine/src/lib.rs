@@ -37,6 +37,7 @@
 //!      [`Engine::next_wake`] asks for an immediate tick.
 //!    - **Start a commit** of the accepted versions, if none is in flight.
 //! 4. **Start background work**: item reads, file fetches and the scan of withheld versions.
+//! 5. **Update the tickets** with which the peers' sockets can move to another engine.
 //!
 //! A single write takes four events:
 //!
@@ -60,6 +61,7 @@
 //! | `files` | fetching files into the bucket and serving them |
 //! | `ingest` | the write path from a message to a commit; waiting versions |
 //! | `connection` | sending to one peer and charging it |
+//! | `ticket`, `parking` | what a front-end keeps for a socket between two engines |
 //! | `access` | the [`Judge`], the read key and each peer's read access |
 //! | `limits` | CPU budgets, request rates and fair queueing |
 //! | `reads`, `outbox` | store reads with retries; the buffer of effects |
@@ -81,9 +83,11 @@ mod ingest;
 mod limits;
 mod memory;
 mod outbox;
+mod parking;
 mod peers;
 mod reads;
 mod reconcile;
+mod ticket;
 mod validator;
 
 pub use crate::access::{CorruptAccessError, Judge, PeerRank};
@@ -92,9 +96,12 @@ pub use crate::costs::CpuCosts;
 pub use crate::engine::Engine;
 pub use crate::event::{
     CpuAccount, Effect, Event, FileEffect, FileEvent, FileFrame, FileRead, JobId, Lane, Metric,
-    Millis, PeerId, PeerMessage, Principal, StorageGrant, StoreFailure, UploadOutcome, Verdict,
+    Millis, ParkingOffer, PeerId, PeerMessage, Principal, StorageGrant, StoreFailure,
+    UploadOutcome, Verdict,
 };
 pub use crate::files::file_frames;
 pub use crate::limits::PeerScheduler;
 pub use crate::memory::{MemoryEstimate, memory_to_open};
+pub use crate::parking::stamp;
+pub use crate::ticket::{Interests, Ticket, Tickets};
 pub use crate::validator::{ValidatedVersion, Validator};

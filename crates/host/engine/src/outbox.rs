@@ -21,6 +21,11 @@ impl Outbox {
         self.effects.push(effect);
     }
 
+    /// Puts an effect before all others of the current event.
+    pub(crate) fn push_first(&mut self, effect: Effect) {
+        self.effects.insert(0, effect);
+    }
+
     pub(crate) fn push_file(&mut self, effect: FileEffect) {
         self.push(Effect::File(effect));
     }
@@ -45,6 +50,15 @@ impl Outbox {
         RequestId::from(self.last_request)
     }
 
+    pub(crate) fn last_request(&self) -> u32 {
+        self.last_request
+    }
+
+    /// Makes the next request id higher than `used`.
+    pub(crate) fn skip_requests(&mut self, used: u32) {
+        self.last_request = self.last_request.max(used);
+    }
+
     /// Schedules a peer to be polled, like waking a task.
     pub(crate) fn wake(&mut self, peer: PeerId) {
         self.woken.insert(peer);
@@ -67,10 +81,14 @@ impl Outbox {
         self.has_new_timer = true;
     }
 
-    /// Moves the effects to `effects`. Returns whether there were any, or a timer changed.
-    pub(crate) fn flush(&mut self, effects: &mut Vec<Effect>) -> bool {
-        let was_active = std::mem::take(&mut self.has_new_timer) || !self.effects.is_empty();
+    /// Whether the current event has produced an effect or changed a timer.
+    pub(crate) fn is_active(&self) -> bool {
+        self.has_new_timer || !self.effects.is_empty()
+    }
+
+    /// Ends the current event, and moves its effects to `effects`.
+    pub(crate) fn flush(&mut self, effects: &mut Vec<Effect>) {
+        self.has_new_timer = false;
         effects.append(&mut self.effects);
-        was_active
     }
 }

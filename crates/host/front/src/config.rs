@@ -105,11 +105,14 @@ pub struct Timeouts {
     pub http: Duration,
     /// Time from the challenge until a socket that has sent no hello is closed with `4008`.
     pub hello: Duration,
-    /// Time that a handshake may wait in its address's queue, and then for the space's owner,
-    /// before it is closed with `1013`. Must exceed the lease TTL, to outlast a failover.
+    /// Time that a handshake may wait at each of its queues without progress, before it is closed with
+    /// `1013`. Must exceed the lease TTL, to outlast a failover.
     pub handshake_wait: Duration,
-    /// Time allowed for work in flight before a socket is closed with `1001`. Applies to the
-    /// previous owner's output after a shard moves, and to accepted handshakes at shutdown.
+    /// Time that an admitted socket may wait for a new worker without progress, before it is closed
+    /// with `1013`. Up to a quarter is added at random.
+    pub reattach: Duration,
+    /// Time allowed for work in flight. Applies to the previous owner's output after a shard moves, and
+    /// to accepted handshakes at shutdown.
     pub grace: Duration,
     /// Silence in either direction after which the host pings. A peer that then stays silent for as
     /// long again is dropped.
@@ -161,6 +164,7 @@ impl Default for Timeouts {
             http: Duration::from_secs(120),
             hello: Duration::from_secs(10),
             handshake_wait: Duration::from_secs(60),
+            reattach: Duration::from_secs(75),
             grace: Duration::from_secs(2),
             ping: Duration::from_secs(35),
             receive: Duration::from_secs(120),

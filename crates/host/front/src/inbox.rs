@@ -4,7 +4,7 @@
 //! connection.
 
 use bytes::Bytes;
-use link::{MAX_MESSAGE_BYTES, OUTBOUND_WINDOW};
+use link::{MAX_MESSAGE_BYTES, OUTBOUND_WINDOW, Signal};
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use tokio::sync::Notify;
@@ -29,10 +29,11 @@ pub(crate) struct Inbox {
 #[derive(Debug, Default)]
 struct Inner {
     is_open: bool,
-    is_detached: bool,
     command: Option<CloseCommand>,
     /// Inbound credit returned by the worker, in bytes.
     credit: usize,
+    /// The connection's other signals, in order.
+    signals: Vec<Signal>,
     /// Whether the worker is rate limiting the peer.
     is_throttled: bool,
     /// The payer that the worker has named, until the socket is counted against it.
@@ -62,16 +63,6 @@ impl Inbox {
         self.inner.lock().is_open
     }
 
-    /// Stops forwarding to the worker, and starts the grace period for its remaining output.
-    pub(crate) fn detach(&self) {
-        self.inner.lock().is_detached = true;
-        self.changed.notify_one();
-    }
-
-    pub(crate) fn is_detached(&self) -> bool {
-        self.inner.lock().is_detached
-    }
-
     /// The first command wins, except that [`CloseCommand::Drop`] overrides any earlier one.
     pub(crate) fn close(&self, command: CloseCommand) {
         let mut inner = self.inner.lock();
@@ -93,9 +84,13 @@ impl Inbox {
         }
     }
 
-    pub(crate) fn add_credit(&self, bytes: usize) {
+    /// Queues a signal for the socket's relay.
+    pub(crate) fn signal(&self, signal: Signal) {
         let mut inner = self.inner.lock();
-        inner.credit = inner.credit.saturating_add(bytes);
+        match signal {
+            Signal::Credit(bytes) => inner.credit = inner.credit.saturating_add(bytes),
+            signal => inner.signals.push(signal),
+        }
         drop(inner);
         self.changed.notify_one();
     }
@@ -118,8 +113,12 @@ impl Inbox {
         self.inner.lock().payer.take()
     }
 
-    pub(crate) fn take_credit(&self) -> usize {
-        std::mem::take(&mut self.inner.lock().credit)
+    /// Takes all signals at once, so that credit is never seen without the withdrawal before it.
+    pub(crate) fn take_signals(&self) -> impl Iterator<Item = Signal> + use<> {
+        let mut inner = self.inner.lock();
+        let credit = Some(std::mem::take(&mut inner.credit)).filter(|bytes| *bytes > 0);
+        let signals = std::mem::take(&mut inner.signals);
+        credit.map(Signal::Credit).into_iter().chain(signals)
     }
 
     /// Queues a message for the peer. `false` if the worker exceeded its window.

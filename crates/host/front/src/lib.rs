@@ -1,8 +1,9 @@
 //! The front-end: HTTP, WebSockets, the handshake, connection limits and routing.
 //!
 //! A front-end implements part 04 of the protocol and relays each socket's messages over a [`link`]
-//! to the worker that owns its space, found through a [`Directory`]. It stores no space state, so
-//! it can stop at any time and devices redial. It also serves the relay mailbox at `/`, on top of a
+//! to the worker that owns its space, found through a [`Directory`]. It keeps sockets open while
+//! their workers change. It stores no space state, so it can stop at any time and devices redial.
+//! It also serves the relay mailbox at `/`, on top of a
 //! [`MailStore`].
 //!
 //! One task owns each connection, first as HTTP and then as a WebSocket. Other tasks reach it

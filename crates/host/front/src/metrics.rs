@@ -39,6 +39,32 @@ impl HandshakeResult {
     }
 }
 
+/// What became of a socket that lost its worker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Reattachment {
+    Attached,
+    /// It was in the middle of an exchange, or had no ticket for another reason.
+    Busy,
+    Refused,
+    /// The new owner runs a release without tickets.
+    Unsupported,
+    /// No owner admitted it in time.
+    Expired,
+    /// The device left, or the process is stopping.
+    Abandoned,
+}
+
+impl Reattachment {
+    const LABELS: [&str; 6] = [
+        "attached",
+        "busy",
+        "refused",
+        "unsupported",
+        "expired",
+        "abandoned",
+    ];
+}
+
 /// The limits of 04 §7.
 const LIMITS: &[&str] = &[
     "sockets",
@@ -64,6 +90,11 @@ pub struct FrontMetrics {
     pub waiting_handshakes: IntGauge,
     pub sockets: IntGaugeVec,
     pub sockets_limit: IntGauge,
+    pub detached_sockets: IntGauge,
+    pub reattachments: IntCounterVec,
+    pub parked_sockets: IntGauge,
+    pub wakeups: IntCounterVec,
+    pub admission_requests: IntGaugeVec,
     pub closes: IntCounterVec,
     pub messages: IntCounterVec,
     pub socket_bytes: IntCounterVec,
@@ -112,6 +143,33 @@ impl FrontMetrics {
             sockets_limit: registry.gauge(
                 "minca_host_sockets_limit",
                 "Maximum number of WebSockets, in all states.",
+            )?,
+            detached_sockets: registry.gauge(
+                "minca_host_sockets_detached",
+                "Open WebSockets that have been without a worker for over a second.",
+            )?,
+            reattachments: registry.counters(
+                "minca_host_reattachments_total",
+                "WebSockets that lost their worker, by outcome. Only the result attached keeps the \
+                 socket open. A busy socket was in the middle of an exchange, an expired one found no \
+                 owner in time, and unsupported means that the owner runs 0.1.0.",
+                &[("result", &Reattachment::LABELS)],
+            )?,
+            parked_sockets: registry.gauge(
+                "minca_host_sockets_parked",
+                "Open WebSockets of quiet spaces, whose hellos the front-end answers itself.",
+            )?,
+            wakeups: registry.counters(
+                "minca_host_socket_wakeups_total",
+                "Parked WebSockets that needed their worker again, because the device sent a \
+                 message or because the space changed or was opened.",
+                &[("cause", &["device", "space"])],
+            )?,
+            admission_requests: registry.gauges(
+                "minca_host_admission_requests",
+                "Requests of handshakes and re-attachments. A queued request waits for its turn, a \
+                 sent one for the worker's answer, and a deferred one for an owner that can serve it.",
+                &[("state", &["queued", "sent", "deferred"])],
             )?,
             closes: registry.counters(
                 "minca_host_socket_closes_total",
@@ -170,7 +228,7 @@ impl FrontMetrics {
                 registry,
                 (
                     "minca_host_link_requests_total",
-                    "Handshake requests sent to workers. Errors are retried; some are normal \
+                    "Admission requests sent to workers. Errors are retried; some are normal \
                      while shards move.",
                 ),
                 (
@@ -178,7 +236,7 @@ impl FrontMetrics {
                     "Round-trip time of requests to workers. An admission may include opening \
                      the space.",
                 ),
-                &["lookup", "admit"],
+                &["lookup", "admit", "watch"],
             )?,
         };
         for HandshakeResult(result, fault) in HandshakeResult::ALL {
@@ -206,6 +264,11 @@ impl FrontMetrics {
 
     pub(crate) fn record_handshake(&self, HandshakeResult(result, fault): HandshakeResult) {
         self.handshakes.with_label_values(&[result, fault]).inc();
+    }
+
+    pub(crate) fn record_reattachment(&self, result: Reattachment) {
+        let label = Reattachment::LABELS[result as usize];
+        self.reattachments.with_label_values(&[label]).inc();
     }
 
     pub(crate) fn record_limit(&self, limit: &str) {

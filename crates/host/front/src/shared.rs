@@ -11,7 +11,7 @@ use crate::metrics::FrontMetrics;
 use crate::routing::{Directory, Router};
 use instrumentation::gauge_value;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::{Semaphore, watch};
 
 /// A front-end's lifecycle phase.
@@ -70,7 +70,11 @@ impl Shared {
             is_unverified: config.is_unverified,
             address_hasher: AddressHasher::new(&identity.signing_key),
             identity,
-            router: Arc::new(Router::new(directory, metrics.clone())),
+            router: Arc::new(Router::new(
+                directory,
+                config.timeouts.grace,
+                metrics.clone(),
+            )),
             sockets: Arc::new(SocketRegistry::new(
                 limits,
                 config.suspended.clone(),
@@ -103,6 +107,12 @@ impl Shared {
     pub(crate) async fn shutdown_grace_elapsed(&self) {
         self.reached(Phase::Draining).await;
         tokio::time::sleep(self.timeouts.grace.min(self.timeouts.drain / 2)).await;
+    }
+
+    /// Whether the process is waiting for its own worker to stop. A socket that loses its worker then
+    /// closes, because its writes could be held for minutes and then be lost with the process.
+    pub(crate) fn is_stopping_worker(&self) -> bool {
+        self.is_stopping.load(Ordering::Relaxed) && self.phase() == Phase::Serving
     }
 
     pub(crate) fn phase(&self) -> Phase {

@@ -8,7 +8,7 @@ use futures::{Stream, StreamExt};
 use tokio::sync::mpsc::{self, Permit};
 use tokio::task::coop;
 
-use crate::{ToFront, ToWorker};
+use crate::{ToFront, ToWorker, VERSION};
 
 /// The other end was dropped, or the transport failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -31,7 +31,11 @@ type Dispatch<M> = dyn Fn(M) + Send + Sync;
 
 /// The sending half of an [`End`]. Clones share the link.
 #[derive(Clone)]
-pub struct LinkSender<M>(Target<M>);
+pub struct LinkSender<M> {
+    target: Target<M>,
+    /// The protocol version of the session.
+    version: u32,
+}
 
 /// The destination of a sender's messages. The callbacks run on the sending task. That saves a task
 /// switch per message, and lets `Closed` take effect before `send` returns.
@@ -65,12 +69,18 @@ impl<M> LinkSender<M> {
         channel: mpsc::Sender<M>,
         enqueue: impl Fn(M, Permit<'_, M>) + Send + Sync + 'static,
     ) -> Self {
-        Self(Target::Channel(channel, Arc::new(enqueue)))
+        Self {
+            target: Target::Channel(channel, Arc::new(enqueue)),
+            version: VERSION,
+        }
     }
 
     /// A sender that is never full or down.
     pub(crate) fn direct(dispatch: impl Fn(M) + Send + Sync + 'static) -> Self {
-        Self(Target::Direct(Arc::new(dispatch)))
+        Self {
+            target: Target::Direct(Arc::new(dispatch)),
+            version: VERSION,
+        }
     }
 
     /// Sends a message, waiting while the link is full. Cancelling loses the message; use
@@ -81,7 +91,7 @@ impl<M> LinkSender<M> {
 
     /// Waits for capacity for one message. Cancel safe.
     pub async fn reserve(&self) -> Result<Slot<'_, M>, LinkDown> {
-        Ok(Slot(match &self.0 {
+        Ok(Slot(match &self.target {
             Target::Channel(channel, enqueue) => {
                 Reservation::Channel(channel.reserve().await.map_err(|_| LinkDown)?, &**enqueue)
             }
@@ -94,7 +104,7 @@ impl<M> LinkSender<M> {
 
     /// Sends a message if there is capacity now.
     pub fn try_send(&self, message: M) -> Result<(), TrySendError<M>> {
-        match &self.0 {
+        match &self.target {
             Target::Channel(channel, enqueue) => match channel.try_reserve() {
                 Ok(permit) => enqueue(message, permit),
                 Err(_) if channel.is_closed() => return Err(TrySendError::Down(message)),
@@ -105,9 +115,14 @@ impl<M> LinkSender<M> {
         Ok(())
     }
 
+    /// Whether the other end understands tickets and [`ToWorker::Watch`], which came with version 2.
+    pub fn supports_tickets(&self) -> bool {
+        self.version >= 2
+    }
+
     /// Whether the link is down.
     pub fn is_down(&self) -> bool {
-        matches!(&self.0, Target::Channel(channel, _) if channel.is_closed())
+        matches!(&self.target, Target::Channel(channel, _) if channel.is_closed())
     }
 }
 
@@ -153,6 +168,12 @@ impl<S, R> End<S, R> {
     ) -> Self {
         let receiver = LinkReceiver(Box::pin(incoming));
         Self { sender, receiver }
+    }
+
+    /// Records the protocol version that the two ends have agreed on. The default is the latest.
+    pub fn with_version(mut self, version: u32) -> Self {
+        self.sender.version = version;
+        self
     }
 
     /// See [`LinkSender::send`].

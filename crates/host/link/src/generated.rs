@@ -7,7 +7,7 @@ pub struct ToWorker {
     /// A lookup's request id, or a connection id that is never reused within the session.
     #[prost(uint64, tag = "1")]
     pub id: u64,
-    #[prost(oneof = "to_worker::Kind", tags = "2, 3, 4, 5, 6, 7")]
+    #[prost(oneof = "to_worker::Kind", tags = "2, 3, 4, 5, 6, 7, 8")]
     pub kind: ::core::option::Option<to_worker::Kind>,
 }
 /// Nested message and enum types in `ToWorker`.
@@ -26,6 +26,9 @@ pub mod to_worker {
         Oversized(super::Empty),
         #[prost(message, tag = "7")]
         Closed(super::Empty),
+        /// Since version 2.
+        #[prost(message, tag = "8")]
+        Watch(super::Watch),
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -33,7 +36,10 @@ pub struct ToFront {
     /// The id of the lookup or connection.
     #[prost(uint64, tag = "1")]
     pub id: u64,
-    #[prost(oneof = "to_front::Kind", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11")]
+    #[prost(
+        oneof = "to_front::Kind",
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14"
+    )]
     pub kind: ::core::option::Option<to_front::Kind>,
 }
 /// Nested message and enum types in `ToFront`.
@@ -61,6 +67,13 @@ pub mod to_front {
         Close(super::Close),
         #[prost(fixed64, tag = "11")]
         Payer(u64),
+        /// The next three are sent only for an `Admit` with a `socket`, or for a `Watch`.
+        #[prost(message, tag = "12")]
+        Ticket(super::Ticket),
+        #[prost(message, tag = "13")]
+        Park(super::Parking),
+        #[prost(message, tag = "14")]
+        Wake(super::Empty),
     }
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -83,6 +96,44 @@ pub struct Admit {
     pub read_key: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(fixed64, tag = "4")]
     pub address: u64,
+    /// Present if the front-end can re-attach the socket.
+    #[prost(fixed64, optional, tag = "5")]
+    pub socket: ::core::option::Option<u64>,
+    /// Since version 2. A worker that ignored the ticket would admit a member as anonymous.
+    #[prost(bytes = "bytes", optional, tag = "6")]
+    pub ticket: ::core::option::Option<::prost::bytes::Bytes>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Watch {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub space: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub stamp: ::prost::bytes::Bytes,
+    #[prost(fixed64, tag = "3")]
+    pub socket: u64,
+    #[prost(fixed64, tag = "4")]
+    pub address: u64,
+    #[prost(fixed64, tag = "5")]
+    pub payer: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Ticket {
+    #[prost(uint64, tag = "1")]
+    pub number: u64,
+    /// Absent in a withdrawal.
+    #[prost(bytes = "bytes", optional, tag = "2")]
+    pub ticket: ::core::option::Option<::prost::bytes::Bytes>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Parking {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub stamp: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub interests: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "3")]
+    pub reply: ::prost::bytes::Bytes,
+    #[prost(fixed64, tag = "4")]
+    pub payer: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Fragment {
@@ -104,6 +155,9 @@ pub struct Close {
     /// In `refused`: the client exceeded a limit of its own, so the host is not at fault.
     #[prost(bool, tag = "2")]
     pub limited: bool,
+    /// In `close`: the front-end may keep the socket, and attach it to the shard's next owner.
+    #[prost(bool, tag = "3")]
+    pub detach: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReadPolicy {

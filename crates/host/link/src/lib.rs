@@ -13,24 +13,35 @@
 //!
 //! **Failure.** Sessions are not resumed. The front-end's `recv` returns `None`, and the worker
 //! receives `Closed` for each of the session's connections.
+//!
+//! **Sockets outlive connections.** A connection is one attachment of a socket to a worker. The
+//! front-end keeps a [`Relay`] for each socket, which decides whether it can be attached again.
 
 mod channel;
 mod credit;
 mod message;
 mod multiplexer;
+mod parking;
 mod proto;
 mod queue;
+mod relay;
 mod transport;
 
 pub use channel::{
     End, FrontEnd, LinkDown, LinkReceiver, LinkSender, Slot, TrySendError, WorkerEnd,
 };
 pub use credit::Window;
-pub use message::{ConnectionId, ReadPolicy, ToFront, ToWorker};
+pub use message::{ConnectionId, ReadPolicy, Resumption, SocketId, ToFront, ToWorker};
 pub use multiplexer::{Limits, Multiplexer};
+pub use parking::{Parking, Stamp, interests_digest};
+pub use queue::{Lane, Message};
+pub use relay::{Relay, Request, Signal, Urgency};
 pub use transport::grpc;
 pub use transport::grpc::credentials::{Credentials, CredentialsError};
 pub use transport::local::pair;
+
+/// The latest version of the protocol.
+const VERSION: u32 = 2;
 
 /// Bytes per connection that a front-end may send without receiving credit.
 pub const INBOUND_WINDOW: usize = 1 << 20;

@@ -4,12 +4,25 @@ use bytes::Bytes;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 
-/// The close code for an evicted or refused connection (04 §4).
-pub(crate) const TRY_AGAIN_LATER: u16 = 1013;
+use crate::parking::{Parking, Stamp};
 
 /// Identifies a client socket at one end of a link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct ConnectionId(pub u64);
+
+/// Identifies a client socket across all its attachments. The front-end chooses it at random.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct SocketId(pub u64);
+
+/// The part of an admission that lets a socket outlive its worker.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Resumption {
+    /// The socket.
+    pub socket: SocketId,
+    /// The socket's latest [ticket](ToFront::Ticket), or `None` in a handshake. A ticket may be sent
+    /// only to a worker that [supports tickets](crate::LinkSender::supports_tickets).
+    pub ticket: Option<Bytes>,
+}
 
 /// A message from a front-end to a worker.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,6 +51,24 @@ pub enum ToWorker {
         read_key: Option<Did>,
         /// A keyed hash of the client address.
         address: u64,
+        /// `None` if the front-end cannot re-attach sockets. The worker then issues no tickets.
+        resumption: Option<Resumption>,
+    },
+    /// Registers a parked socket without opening its space. Answered with `Wake` if the space no
+    /// longer has this stamp, and otherwise like an `Admit`.
+    Watch {
+        /// The socket.
+        connection: ConnectionId,
+        /// The socket's space.
+        space: ContentId,
+        /// [`Parking::stamp`].
+        stamp: Stamp,
+        /// The socket's id in its [`Resumption`].
+        socket: SocketId,
+        /// A keyed hash of the client address.
+        address: u64,
+        /// [`Parking::payer`].
+        payer: u64,
     },
     /// A complete binary message from an admitted peer.
     Message {
@@ -58,7 +89,7 @@ pub enum ToWorker {
         /// The socket.
         connection: ConnectionId,
     },
-    /// Ends the connection. Sent exactly once for every `Admit`, whatever the answer was.
+    /// Ends the connection. Sent exactly once for every `Admit` and `Watch`, whatever the answer was.
     Closed {
         /// The socket.
         connection: ConnectionId,
@@ -144,6 +175,37 @@ pub enum ToFront {
         /// The close code (04 §4).
         code: u16,
     },
+    /// Like `Close` with 1001, except that the front-end may keep the socket and attach it to the
+    /// shard's next owner.
+    Detach {
+        /// The socket.
+        connection: ConnectionId,
+    },
+    /// Issues or withdraws the *ticket* with which another worker can take the socket over.
+    ///
+    /// A new ticket follows the earlier `Send`s. A withdrawal overtakes them, and precedes later
+    /// credit. The two can therefore arrive out of order, and the highest number counts.
+    Ticket {
+        /// The socket.
+        connection: ConnectionId,
+        /// Counts from 1 in each admission.
+        number: u64,
+        /// The ticket, which only workers can read, or `None` to withdraw it.
+        ticket: Option<Bytes>,
+    },
+    /// Offers to park the socket. The front-end accepts by sending a `Watch` and ending this
+    /// connection. It declines by doing nothing.
+    Park {
+        /// The socket.
+        connection: ConnectionId,
+        /// What the front-end needs while the socket is parked.
+        parking: Box<Parking>,
+    },
+    /// A parked socket's space has changed or is in use. The front-end re-attaches the socket.
+    Wake {
+        /// The socket.
+        connection: ConnectionId,
+    },
 }
 
 /// The proof that a peer needs to connect to a space.
@@ -168,6 +230,7 @@ impl ToWorker {
         match self {
             Self::Lookup { request, .. } => request,
             Self::Admit { connection, .. }
+            | Self::Watch { connection, .. }
             | Self::Message { connection, .. }
             | Self::Credit { connection, .. }
             | Self::Oversized { connection }
@@ -178,7 +241,7 @@ impl ToWorker {
 
 impl ToFront {
     /// The connection id, or a lookup's request id.
-    pub(crate) fn id_mut(&mut self) -> &mut u64 {
+    pub fn id_mut(&mut self) -> &mut u64 {
         match self {
             Self::ReadPolicy { request, .. } => request,
             Self::Admitted { connection }
@@ -190,7 +253,11 @@ impl ToFront {
             | Self::Credit { connection, .. }
             | Self::Throttled { connection, .. }
             | Self::Payer { connection, .. }
-            | Self::Close { connection, .. } => &mut connection.0,
+            | Self::Close { connection, .. }
+            | Self::Detach { connection }
+            | Self::Ticket { connection, .. }
+            | Self::Park { connection, .. }
+            | Self::Wake { connection } => &mut connection.0,
         }
     }
 }

@@ -7,14 +7,14 @@ use std::task::{Context, Poll, Waker};
 
 use futures::Stream;
 use limits::{Share, SocketRanking};
+use minca_sync::close::Close;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc::{self, Permit};
 
 use crate::channel::stream_channel;
-use crate::message::TRY_AGAIN_LATER;
 use crate::queue::{Frame, Message, QUANTUM, Reassembler, SendQueue};
-use crate::{ConnectionId, End, LINK_QUEUE, LinkSender, ToFront, ToWorker, WorkerEnd};
+use crate::{ConnectionId, End, LINK_QUEUE, LinkSender, SocketId, ToFront, ToWorker, WorkerEnd};
 
 /// A worker's limits for all front-ends together.
 ///
@@ -65,6 +65,8 @@ struct State {
     /// The sum of `inbound_bytes` over all connections.
     inbound_bytes: usize,
     connections_by_address: HashMap<u64, usize>,
+    /// The newest connection of each socket that can be re-attached.
+    sockets: HashMap<SocketId, u64>,
     ranking: SocketRanking<Account>,
     limits: Limits,
     has_worker: bool,
@@ -99,11 +101,13 @@ struct Origin {
 struct Connection {
     origin: Origin,
     address: u64,
+    socket: Option<SocketId>,
     reassembler: Reassembler,
     /// Bytes received and not yet credited.
     inbound_bytes: usize,
     is_closing: bool,
-    /// Whether the worker has neither admitted it nor named its payer.
+    /// Whether it has yet to get a place within the connection limit. That is decided when the
+    /// worker admits it or names its payer.
     is_new: bool,
 }
 
@@ -125,6 +129,7 @@ impl Multiplexer {
             last_id: 0,
             inbound_bytes: 0,
             connections_by_address: HashMap::new(),
+            sockets: HashMap::new(),
             ranking: SocketRanking::default(),
             limits,
             has_worker: true,
@@ -273,56 +278,22 @@ impl State {
                 self.lookups.insert(self.last_id, origin);
                 self.last_id
             }
-            ToWorker::Admit { .. } if session.ids.contains_key(&origin.id) => return None,
+            ToWorker::Admit { .. } | ToWorker::Watch { .. }
+                if session.ids.contains_key(&origin.id) =>
+            {
+                return None;
+            }
             ToWorker::Admit {
-                connection,
                 address,
+                ref resumption,
                 ..
             } => {
-                let count = self
-                    .connections_by_address
-                    .get(&address)
-                    .map_or(0, |count| *count);
-                let preemptible = (self.ranking.over_share(self.limits.connections))
-                    .filter(|(account, _)| *account != Account::Address(address))
-                    .map_or(0, |(_, connections)| connections);
-                // A few connections may exceed the limit until their payers are known.
-                let headroom = if preemptible > 0 {
-                    1 + self.limits.connections / 8
-                } else {
-                    0
-                };
-                if self.connections.len() >= self.limits.connections + headroom {
-                    let code = TRY_AGAIN_LATER;
-                    self.enqueue(origin, ToFront::Refused { connection, code });
-                    return None;
-                }
-                let share = Share {
-                    capacity: self.limits.connections,
-                    max: self.limits.connections_per_address,
-                };
-                if !share.allows(
-                    count,
-                    (self.connections.len() - count).saturating_sub(preemptible),
-                ) {
-                    self.enqueue(origin, ToFront::Limited { connection });
-                    return None;
-                }
-                self.connections_by_address.insert(address, count + 1);
-                self.last_id += 1;
-                session.ids.insert(origin.id, self.last_id);
-                let connection = Connection {
-                    origin,
-                    address,
-                    reassembler: Reassembler::default(),
-                    inbound_bytes: 0,
-                    is_closing: false,
-                    is_new: true,
-                };
-                self.connections.insert(self.last_id, connection);
-                self.ranking.insert(Account::Address(address), self.last_id);
-                self.last_id
+                let socket = resumption.as_ref().map(|resumption| resumption.socket);
+                self.connect(origin, address, socket)?
             }
+            ToWorker::Watch {
+                address, socket, ..
+            } => self.connect(origin, address, Some(socket))?,
             ToWorker::Closed { .. } => {
                 session.queue.discard(origin.id);
                 let id = session.ids.remove(&origin.id)?;
@@ -341,6 +312,64 @@ impl State {
         connection.reassembler.push(frame)
     }
 
+    /// Adds a connection and returns the worker's id for it, or refuses it and returns `None`.
+    fn connect(&mut self, origin: Origin, address: u64, socket: Option<SocketId>) -> Option<u64> {
+        // A socket that is being parked or woken keeps its place. The front-end ends the socket's
+        // previous connection once this one is answered.
+        let is_new = socket.is_none_or(|socket| !self.sockets.contains_key(&socket));
+        if is_new && let Some(refusal) = self.check_limits(ConnectionId(origin.id), address) {
+            self.enqueue(origin, refusal);
+            return None;
+        }
+        self.last_id += 1;
+        let id = self.last_id;
+        self.sessions
+            .get_mut(&origin.session)?
+            .ids
+            .insert(origin.id, id);
+        *self.connections_by_address.entry(address).or_default() += 1;
+        self.sockets.extend(socket.map(|socket| (socket, id)));
+        let connection = Connection {
+            origin,
+            address,
+            socket,
+            reassembler: Reassembler::default(),
+            inbound_bytes: 0,
+            is_closing: false,
+            is_new,
+        };
+        self.connections.insert(id, connection);
+        self.ranking.insert(Account::Address(address), id);
+        Some(id)
+    }
+
+    /// The refusal of a new connection from `address`, if the worker has no room for it.
+    fn check_limits(&self, connection: ConnectionId, address: u64) -> Option<ToFront> {
+        let preemptible = (self.ranking.over_share(self.limits.connections))
+            .filter(|(account, _)| *account != Account::Address(address))
+            .map_or(0, |(_, connections)| connections);
+        // A few connections may exceed the limit until their payers are known.
+        let headroom = if preemptible > 0 {
+            1 + self.limits.connections / 8
+        } else {
+            0
+        };
+        if self.connections.len() >= self.limits.connections + headroom {
+            let code = Close::TryAgainLater.code();
+            return Some(ToFront::Refused { connection, code });
+        }
+        let share = Share {
+            capacity: self.limits.connections,
+            max: self.limits.connections_per_address,
+        };
+        let own = self
+            .connections_by_address
+            .get(&address)
+            .map_or(0, |count| *count);
+        let others = (self.connections.len() - own).saturating_sub(preemptible);
+        (!share.allows(own, others)).then_some(ToFront::Limited { connection })
+    }
+
     /// Queues a message for its front-end. `None` if the recipient no longer exists.
     fn dispatch(&mut self, mut message: ToFront) -> Option<()> {
         let id = *message.id_mut();
@@ -354,9 +383,11 @@ impl State {
                     connection.inbound_bytes -= bytes;
                     self.inbound_bytes -= bytes;
                 }
+                // Credit must never arrive without the withdrawal that precedes it.
+                ToFront::Ticket { ticket: None, .. } => {}
                 // A priority message would overtake the close.
                 _ if connection.is_closing => return None,
-                ToFront::Close { .. } => connection.is_closing = true,
+                ToFront::Close { .. } | ToFront::Detach { .. } => connection.is_closing = true,
                 _ => {}
             }
             connection.origin
@@ -445,6 +476,11 @@ impl State {
     fn remove(&mut self, id: u64) -> Option<Origin> {
         let connection = self.connections.remove(&id)?;
         self.ranking.remove(id);
+        if let Some(socket) = connection.socket
+            && self.sockets.get(&socket) == Some(&id)
+        {
+            self.sockets.remove(&socket);
+        }
         self.inbound_bytes -= connection.inbound_bytes;
         if let Some(count @ 2..) = self.connections_by_address.remove(&connection.address) {
             self.connections_by_address
@@ -459,7 +495,7 @@ impl State {
             && let Some(session) = self.sessions.get_mut(&origin.session)
         {
             let connection = ConnectionId(origin.id);
-            let code = TRY_AGAIN_LATER;
+            let code = Close::TryAgainLater.code();
             session.ids.remove(&origin.id);
             session.queue.discard(origin.id);
             session

@@ -3,10 +3,10 @@
 use bytes::Bytes;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
+use minca_sync::close::Close;
 
-use crate::message::TRY_AGAIN_LATER;
 use crate::queue::Frame;
-use crate::{ConnectionId, ReadPolicy, ToFront, ToWorker};
+use crate::{ConnectionId, Parking, ReadPolicy, Resumption, SocketId, ToFront, ToWorker};
 
 #[allow(
     unreachable_pub,
@@ -36,12 +36,29 @@ impl From<Frame<ToWorker>> for pb::ToWorker {
                 peer,
                 read_key,
                 address,
+                resumption,
                 ..
             } => Kind::Admit(pb::Admit {
                 space: digest(space),
                 peer: peer.to_string(),
                 read_key: read_key.map(|key| key.to_string()),
                 address,
+                socket: resumption.as_ref().map(|resumption| resumption.socket.0),
+                ticket: resumption.and_then(|resumption| resumption.ticket),
+            }),
+            ToWorker::Watch {
+                space,
+                stamp,
+                socket,
+                address,
+                payer,
+                ..
+            } => Kind::Watch(pb::Watch {
+                space: digest(space),
+                stamp: Bytes::copy_from_slice(&stamp),
+                socket: socket.0,
+                address,
+                payer,
             }),
             ToWorker::Message { bytes: data, .. } => {
                 Kind::Message(pb::Fragment { data, remaining })
@@ -78,6 +95,18 @@ impl pb::ToWorker {
                 peer: Did::parse(&admit.peer).ok()?,
                 read_key: admit.read_key.as_deref().map(Did::parse).transpose().ok()?,
                 address: admit.address,
+                resumption: admit.socket.map(|socket| Resumption {
+                    socket: SocketId(socket),
+                    ticket: admit.ticket,
+                }),
+            },
+            Kind::Watch(watch) => ToWorker::Watch {
+                connection,
+                space: space(&watch.space)?,
+                stamp: watch.stamp[..].try_into().ok()?,
+                socket: SocketId(watch.socket),
+                address: watch.address,
+                payer: watch.payer,
             },
             Kind::Message(fragment) => ToWorker::Message {
                 connection,
@@ -97,24 +126,40 @@ impl From<Frame<ToFront>> for pb::ToFront {
         let id = *frame.message.id_mut();
         let remaining = frame.remaining as u64;
         let fragment = |data| pb::Fragment { data, remaining };
-        let close = |code: u16, limited| pb::Close {
+        let close = |code: u16| pb::Close {
             code: code.into(),
-            limited,
+            ..pb::Close::default()
         };
         let kind = Some(match frame.message {
             ToFront::ReadPolicy { policy, .. } => Kind::ReadPolicy(policy.into()),
             ToFront::Admitted { .. } => Kind::Admitted(pb::Empty {}),
-            ToFront::Refused { code, .. } => Kind::Refused(close(code, false)),
+            ToFront::Refused { code, .. } => Kind::Refused(close(code)),
             // Encoded as a flagged refusal, so a front-end that ignores the flag still closes with
             // "try again later".
-            ToFront::Limited { .. } => Kind::Refused(close(TRY_AGAIN_LATER, true)),
+            ToFront::Limited { .. } => Kind::Refused(pb::Close {
+                limited: true,
+                ..close(Close::TryAgainLater.code())
+            }),
             ToFront::NotOwner { .. } => Kind::NotOwner(pb::Empty {}),
             ToFront::Send { bytes, .. } => Kind::Send(fragment(bytes)),
             ToFront::SendPriority { bytes, .. } => Kind::SendPriority(fragment(bytes)),
             ToFront::Credit { bytes, .. } => Kind::Credit(pb::Credit { bytes }),
             ToFront::Throttled { is_throttled, .. } => Kind::Throttled(is_throttled),
             ToFront::Payer { payer, .. } => Kind::Payer(payer),
-            ToFront::Close { code, .. } => Kind::Close(close(code, false)),
+            ToFront::Close { code, .. } => Kind::Close(close(code)),
+            // Likewise, a front-end that ignores this flag closes the socket.
+            ToFront::Detach { .. } => Kind::Close(pb::Close {
+                detach: true,
+                ..close(Close::ShuttingDown.code())
+            }),
+            ToFront::Ticket { number, ticket, .. } => Kind::Ticket(pb::Ticket { number, ticket }),
+            ToFront::Park { parking, .. } => Kind::Park(pb::Parking {
+                stamp: Bytes::copy_from_slice(&parking.stamp),
+                interests: Bytes::copy_from_slice(&parking.interests),
+                reply: parking.reply,
+                payer: parking.payer,
+            }),
+            ToFront::Wake { .. } => Kind::Wake(pb::Empty {}),
         });
         Self { id, kind }
     }
@@ -152,10 +197,27 @@ impl pb::ToFront {
                 is_throttled,
             },
             Kind::Payer(payer) => ToFront::Payer { connection, payer },
+            Kind::Close(close) if close.detach => ToFront::Detach { connection },
             Kind::Close(close) => ToFront::Close {
                 connection,
                 code: close.code.try_into().ok()?,
             },
+            // Tickets and replies are copied, because a slice would keep the receive buffer alive.
+            Kind::Ticket(pb::Ticket { number, ticket }) => ToFront::Ticket {
+                connection,
+                number,
+                ticket: ticket.as_deref().map(Bytes::copy_from_slice),
+            },
+            Kind::Park(parking) => ToFront::Park {
+                connection,
+                parking: Box::new(Parking {
+                    stamp: parking.stamp[..].try_into().ok()?,
+                    interests: parking.interests[..].try_into().ok()?,
+                    reply: Bytes::copy_from_slice(&parking.reply),
+                    payer: parking.payer,
+                }),
+            },
+            Kind::Wake(_) => ToFront::Wake { connection },
         };
         Some(Frame { message, remaining })
     }
@@ -232,13 +294,19 @@ mod tests {
         let peer = Did::parse(DID).unwrap();
         let did = DID.as_bytes();
         let hi = || Bytes::from("hi");
-        let admit = |read_key, address| ToWorker::Admit { connection, space, peer, read_key, address };
+        let admit = |read_key, address| ToWorker::Admit { connection, space, peer, read_key, address, resumption: None };
         let read = pb::ToWorker::into_frame;
         let lookup = |read_keys| ToWorker::Lookup { request, space, read_keys };
         check(lookup(vec![]), 0, &[b"\x12\x22\x0a\x20", DIGEST], read);
         check(lookup(vec![peer]), 0, &[b"\x12\x5d\x0a\x20", DIGEST, b"\x12\x39", did], read);
         check(admit(None, 1), 0, &[b"\x1a\x66\x0a\x20", DIGEST, b"\x12\x39", did, b"\x21\x01", &[0; 7]], read);
         check(admit(Some(peer), 0), 0, &[b"\x1a\x98\x01\x0a\x20", DIGEST, b"\x12\x39", did, b"\x1a\x39", did], read);
+        let socket = SocketId(2);
+        let resumption = Some(Resumption { socket, ticket: Some(hi()) });
+        let reattach = ToWorker::Admit { connection, space, peer, read_key: None, address: 0, resumption };
+        check(reattach, 0, &[b"\x1a\x6a\x0a\x20", DIGEST, b"\x12\x39", did, b"\x29\x02", &[0; 7], b"\x32\x02hi"], read);
+        let watch = ToWorker::Watch { connection, space, stamp: [4; 16], socket, address: 1, payer: 3 };
+        check(watch, 0, &[b"\x42\x4f\x0a\x20", DIGEST, b"\x12\x10", &[4; 16], b"\x19\x02", &[0; 7], b"\x21\x01", &[0; 7], b"\x29\x03", &[0; 7]], read);
         check(ToWorker::Message { connection, bytes: hi() }, 5, &[b"\x22\x06\x0a\x02hi\x10\x05"], read);
         check(ToWorker::Credit { connection, bytes: 9 }, 0, &[b"\x2a\x02\x08\x09"], read);
         check(ToWorker::Oversized { connection }, 0, &[b"\x32\x00"], read);
@@ -260,6 +328,12 @@ mod tests {
         check(ToFront::Throttled { connection, is_throttled: false }, 0, &[b"\x48\x00"], read);
         check(ToFront::Payer { connection, payer: 1 }, 0, &[b"\x59\x01", &[0; 7]], read);
         check(ToFront::Close { connection, code: 1013 }, 0, &[b"\x52\x03\x08\xf5\x07"], read);
+        check(ToFront::Detach { connection }, 0, &[b"\x52\x05\x08\xe9\x07\x18\x01"], read);
+        check(ToFront::Ticket { connection, number: 1, ticket: Some(hi()) }, 0, &[b"\x62\x06\x08\x01\x12\x02hi"], read);
+        check(ToFront::Ticket { connection, number: 2, ticket: None }, 0, &[b"\x62\x02\x08\x02"], read);
+        let parking = Box::new(Parking { stamp: [4; 16], interests: [5; 16], reply: hi(), payer: 3 });
+        check(ToFront::Park { connection, parking }, 0, &[b"\x6a\x31\x0a\x10", &[4; 16], b"\x12\x10", &[5; 16], b"\x1a\x02hi\x21\x03", &[0; 7]], read);
+        check(ToFront::Wake { connection }, 0, &[b"\x72\x00"], read);
     }
 
     #[test]

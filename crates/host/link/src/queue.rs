@@ -20,18 +20,24 @@ pub(crate) struct Frame<M> {
     pub(crate) remaining: usize,
 }
 
-pub(crate) enum Lane {
+/// The order in which a session sends its queued messages. Each lane keeps its own order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Lane {
     /// Like `Control`, but not part of a connection.
     Lookup,
     /// Overtakes the data of all connections.
     Control,
     /// Overtakes the ordinary data of its own connection.
     Priority,
+    /// Overtakes nothing.
     Ordinary,
 }
 
-pub(crate) trait Message: Clone {
+/// A message in either direction.
+pub trait Message: Clone {
+    /// The lane in which the message is queued.
     fn lane(&self) -> Lane;
+    /// The peer's message that this message carries, which the link may split into fragments.
     fn payload(&mut self) -> Option<&mut Bytes>;
 }
 
@@ -39,7 +45,7 @@ impl Message for ToWorker {
     fn lane(&self) -> Lane {
         match self {
             Self::Lookup { .. } => Lane::Lookup,
-            Self::Admit { .. } | Self::Credit { .. } => Lane::Control,
+            Self::Admit { .. } | Self::Watch { .. } | Self::Credit { .. } => Lane::Control,
             Self::Message { .. } | Self::Oversized { .. } | Self::Closed { .. } => Lane::Ordinary,
         }
     }
@@ -62,9 +68,15 @@ impl Message for ToFront {
             | Self::NotOwner { .. }
             | Self::Credit { .. }
             | Self::Payer { .. }
-            | Self::Throttled { .. } => Lane::Control,
+            | Self::Throttled { .. }
+            | Self::Ticket { ticket: None, .. }
+            | Self::Wake { .. } => Lane::Control,
             Self::SendPriority { .. } => Lane::Priority,
-            Self::Send { .. } | Self::Close { .. } => Lane::Ordinary,
+            Self::Send { .. }
+            | Self::Close { .. }
+            | Self::Detach { .. }
+            | Self::Ticket { .. }
+            | Self::Park { .. } => Lane::Ordinary,
         }
     }
 

@@ -16,7 +16,8 @@ pub struct WorkerConfig {
     pub link_address: Option<String>,
     /// Threads in the CPU pool, at least 1.
     pub verify_threads: usize,
-    /// How long a space without peers stays open.
+    /// How long a space without peers stays open, and how long a space must be quiet before its
+    /// sockets are parked.
     pub idle_timeout: Duration,
     /// Memory budget for all open spaces, in bytes.
     pub space_memory: usize,

@@ -9,7 +9,8 @@
 //!
 //! 1. `jobs` maintains the bucket and applies control changes.
 //! 2. `connection` routes messages to spaces.
-//! 3. `space` opens spaces and drives their engines.
+//! 3. `space` opens spaces and drives their engines, and `parked` watches those whose sockets are
+//!    parked.
 //! 4. `batcher` stores versions, `verify` checks them, `files` transfers files, `history`
 //!    replays access histories and `hosting` applies passes.
 //! 5. `shards` manages leases, and `flush_queue` decides when spaces are backed up.
@@ -29,6 +30,7 @@ mod hosting;
 mod jobs;
 mod last_connections;
 mod metrics;
+mod parked;
 mod random;
 mod scheduling;
 mod shards;

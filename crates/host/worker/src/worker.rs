@@ -27,6 +27,7 @@ use crate::hosting::{Hosting, HostingContext, PassApplier, UserRecorder};
 use crate::jobs::{JobSetup, Jobs, Pause, Queues};
 use crate::last_connections::LastConnections;
 use crate::metrics::WorkerMetrics;
+use crate::parked::ParkedSockets;
 use crate::scheduling::{CpuPool, PayerIndex};
 use crate::shards::{LeaseManager, LeaseTable, LeaseWatch, ShutdownSteps};
 use crate::space::{BucketSource, EffectServices, OpenSpaces, SpaceOpener, SpaceStorage};
@@ -188,6 +189,9 @@ impl Worker {
             });
 
             // Create the components that open spaces and route connections to them.
+            let (to_front, from_front) = end.split();
+            let parked =
+                ParkedSockets::new(&store, leases.clone(), to_front.clone(), users.clone());
             let cache = Arc::new(FileCache::new(config.file_cache_bytes));
             let services = EffectServices {
                 storage: Arc::new(SpaceStorage::new(
@@ -223,6 +227,7 @@ impl Worker {
                 upload_budget: Arc::new(UploadBudget::new(config.file_memory)),
                 users: users.clone(),
                 connections: connections.clone(),
+                parked: parked.clone(),
             };
             let open_spaces = OpenSpaces::default();
             let source = BucketSource::new(
@@ -245,11 +250,11 @@ impl Worker {
                 source,
                 &metrics,
             );
-            let (to_front, from_front) = end.split();
             let parser = Parser::new(pool, &config, &metrics);
             let (router_task, router) = Router::new(
                 opener,
                 parser,
+                parked.clone(),
                 &store,
                 leases.clone(),
                 to_front.clone(),
@@ -278,6 +283,7 @@ impl Worker {
                 router: router.clone(),
                 batcher: batcher.clone(),
                 open_spaces,
+                parked,
                 uploader,
                 upload_budget,
                 hosting,

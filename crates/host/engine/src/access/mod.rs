@@ -26,7 +26,7 @@ use minca_sync::peer_state::{Membership, Peer, PeerState, peer_state};
 
 pub use judge::{CorruptAccessError, Judge};
 pub(crate) use judge::{Decision, JudgeInput, decode_stored};
-pub(crate) use presence::Presence;
+pub(crate) use presence::{Presence, Who};
 
 use crate::config::EngineConfig;
 use crate::event::{Effect, Millis, PeerId};
@@ -88,6 +88,11 @@ impl ReadAccess {
             barred: Cache::new(MAX_BARRED_SESSIONS),
             pending_checks: BTreeSet::new(),
         }
+    }
+
+    /// The committed read key; `None` in a public space.
+    pub(crate) fn read_key(&self) -> Option<Did> {
+        self.read_key
     }
 
     pub(crate) fn is_private(&self) -> bool {

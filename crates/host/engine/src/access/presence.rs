@@ -21,7 +21,7 @@ const MAX_DISCONNECT_DELAY: Millis = 10_000;
 
 /// The result of the peer's latest `who`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Who {
+pub(crate) enum Who {
     Awaited,
     /// No `who` arrived before the deadline.
     Overdue,
@@ -32,6 +32,15 @@ enum Who {
         account: Did,
         applies_to_space: bool,
     },
+}
+
+impl Who {
+    pub(crate) fn account(self) -> Option<Did> {
+        match self {
+            Who::Account { account, .. } => Some(account),
+            Who::Awaited | Who::Overdue | Who::Anonymous => None,
+        }
+    }
 }
 
 /// A [`PeerState`] with its timers.
@@ -86,6 +95,29 @@ impl Presence {
         }
     }
 
+    /// Continues from a ticket. The peer was open when the ticket was issued, so its probation has
+    /// ended. In a private space it stays held until its first check.
+    pub(crate) fn resume(&mut self, who: Who) {
+        self.who = who;
+        self.is_on_probation = false;
+    }
+
+    pub(crate) fn who(&self) -> Who {
+        self.who
+    }
+
+    /// Whether the peer is open, and no `who` that could change that is being checked.
+    pub(crate) fn is_settled(&self) -> bool {
+        self.is_open() && !self.is_checking_who
+    }
+
+    /// See [`Engine::identity`](crate::Engine::identity).
+    pub(crate) fn identity(&self, now: Millis) -> Option<Did> {
+        let is_awaited = self.who == Who::Awaited && now < self.admitted_at + WHO_TIMEOUT_MS;
+        let is_known = !is_awaited && !self.is_checking_who && !self.is_on_probation;
+        is_known.then(|| self.who.account().unwrap_or(self.session))
+    }
+
     pub(crate) fn session(&self) -> Did {
         self.session
     }
@@ -114,7 +146,7 @@ impl Presence {
     /// The peer's account or, failing that, its session key, if the access history names it
     /// (03 §3.4).
     pub(crate) fn named_account(&self, judge: &Judge) -> Option<Did> {
-        let mut accounts = self.account().into_iter().chain([self.session]);
+        let mut accounts = self.who.account().into_iter().chain([self.session]);
         accounts.find(|account| judge.names(account))
     }
 
@@ -236,12 +268,5 @@ impl Presence {
             },
             PeerState::Gone => State::Gone,
         };
-    }
-
-    fn account(&self) -> Option<Did> {
-        match self.who {
-            Who::Account { account, .. } => Some(account),
-            _ => None,
-        }
     }
 }

@@ -98,6 +98,7 @@ impl Engine {
         let Some(commit) = self.ingest.finish_commit(job, &mut self.judge) else {
             return;
         };
+        self.quiet.restart(now);
         self.sets.apply_commit(&commit, self.ingest.pipeline());
         if let Some(read_key) = commit.batch().read_key {
             self.access.on_key_committed(read_key, &mut self.out);

@@ -11,8 +11,9 @@ use super::Engine;
 use crate::connection::Connection;
 use crate::event::{Effect, Lane, Millis, PeerId, PeerMessage, Principal};
 use crate::ingest::Sender;
-use crate::peers::has_versions;
-use crate::reconcile::PeerSync;
+use crate::peers::{TicketIssuer, has_versions};
+use crate::reconcile::{Comparison, PeerSync};
+use crate::ticket::Tickets;
 
 impl Engine {
     pub(super) fn on_joined(
@@ -21,18 +22,27 @@ impl Engine {
         did: Did,
         read_key: Option<Did>,
         address: u64,
+        tickets: Tickets,
         now: Millis,
     ) {
+        self.quiet.restart(now);
         let presence = self.access.admit(id, did, read_key, &self.config, now);
         let mut connection = Connection::new(id, self.host, address, presence);
         let mut sync = PeerSync::new(Arc::clone(&self.config), &self.sizes, now);
-        connection.introduce(&mut self.out);
+        let issuer = TicketIssuer::new(&tickets);
+        if let Tickets::Presented(ticket) = tickets {
+            connection.presence_mut().resume(ticket.who);
+            self.out.skip_requests(ticket.last_request);
+            sync.set_interests(ticket.interests);
+        } else {
+            connection.introduce(&mut self.out);
+        }
         if connection.is_open() {
             let io = &mut connection.io(&self.judge, &mut self.cpu, &mut self.out, now);
             sync.send_hello(false, io, &mut self.sets, &self.ingest);
             io.wake();
         }
-        self.peers.insert(id, connection, sync);
+        self.peers.insert(id, connection, sync, issuer);
     }
 
     pub(super) fn on_left(&mut self, id: PeerId, now: Millis) {
@@ -77,6 +87,9 @@ impl Engine {
         let Some(peer) = self.peers.get_mut(id) else {
             return;
         };
+        if is_activity(&message) {
+            self.quiet.restart(now);
+        }
         let out = &mut self.out;
         match message {
             PeerMessage::Malformed => {
@@ -99,6 +112,7 @@ impl Engine {
                 out.record_limit("ignored")
             }
             PeerMessage::Sync(Message::WantFile(want)) => {
+                peer.tickets.invalidate();
                 let io = &mut peer.connection.io(&self.judge, &mut self.cpu, out, now);
                 peer.downloads.on_request(want, io, &self.config);
             }
@@ -187,6 +201,7 @@ impl Engine {
                 return self.ingest_versions(id, versions, Lane::Live, bytes, now);
             }
             PeerMessage::Who(payload) => {
+                peer.tickets.invalidate();
                 peer.connection
                     .presence_mut()
                     .on_who(payload, now, &mut self.out)
@@ -200,13 +215,24 @@ impl Engine {
                     .io(&self.judge, &mut self.cpu, &mut self.out, now);
                 match message {
                     Message::Hello(hello) => {
-                        sync.on_hello(hello, !peer.inbox.is_empty(), io, sets, ingest)
+                        if !sync.has_interests_of(&hello) {
+                            peer.tickets.invalidate();
+                        }
+                        let has_input = !peer.inbox.is_empty();
+                        if sync.on_hello(hello, has_input, io, sets, ingest) == Comparison::Differs
+                        {
+                            self.quiet.restart(now);
+                        }
                     }
                     Message::Reconcile(request) => {
+                        peer.tickets.invalidate();
                         sync.on_reconcile(request, io, sets, ingest, &mut self.sizes)
                     }
                     Message::Reconciled(reply) => sync.on_reconciled(reply, io, sets, ingest),
-                    Message::Want(want) => sync.on_want(want, io, &mut self.reads),
+                    Message::Want(want) => {
+                        peer.tickets.invalidate();
+                        sync.on_want(want, io, &mut self.reads)
+                    }
                     // A host writes nothing itself, so it needs no acknowledgements.
                     Message::Stored(_) => {}
                     // Handled above or on arrival.
@@ -283,4 +309,12 @@ impl Engine {
             }
         }
     }
+}
+
+/// Whether this message shows that the space is in use. For a hello, that depends on its sums.
+fn is_activity(message: &PeerMessage) -> bool {
+    !matches!(
+        message,
+        PeerMessage::Sync(Message::Hello(_) | Message::Stored(_))
+    )
 }

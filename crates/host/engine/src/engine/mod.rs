@@ -3,6 +3,7 @@
 
 mod commits;
 mod messages;
+mod moves;
 mod results;
 
 use std::sync::Arc;
@@ -19,6 +20,7 @@ use crate::ingest::{Capacity, Ingest};
 use crate::limits::CpuLimiter;
 use crate::memory::{self, MemoryEstimate};
 use crate::outbox::Outbox;
+use crate::parking::QuietTimer;
 use crate::peers::{IngestSlots, Peers};
 use crate::reads::StoreReads;
 use crate::reconcile::{ItemSets, MessageSizes};
@@ -40,6 +42,7 @@ pub struct Engine {
     cpu: CpuLimiter,
     reads: StoreReads,
     out: Outbox,
+    quiet: QuietTimer,
     /// Replaying or judging was interrupted to yield the thread.
     has_yielded: bool,
     /// Caches [`Peers::next_wake`].
@@ -73,6 +76,7 @@ impl Engine {
             cpu: CpuLimiter::per_minute(config.cpu_micros_per_minute),
             reads: StoreReads::new(&config),
             out: Outbox::default(),
+            quiet: QuietTimer::default(),
             has_yielded: false,
             peers_wake: None,
             config,
@@ -137,13 +141,16 @@ impl Engine {
         self.dispatch(event, now);
         self.make_progress(now);
         self.cpu.report(&mut self.out);
-        // Every peer returns credit after each push. If that caused nothing, the timers are
-        // unchanged and the scan over all peers can be skipped.
-        if self.out.flush(effects) || !is_credit {
+        // Every peer returns credit after each push. If that caused nothing, the tickets and timers are
+        // unchanged and the scans over all peers can be skipped.
+        if self.out.is_active() || !is_credit {
+            self.update_tickets();
+            self.offer_parking(now);
             self.peers_wake = self.peers.next_wake();
         } else {
             debug_assert_eq!(self.peers_wake, self.peers.next_wake());
         }
+        self.out.flush(effects);
     }
 
     fn dispatch(&mut self, event: Event, now: Millis) {
@@ -153,7 +160,8 @@ impl Engine {
                 did,
                 read_key,
                 address,
-            } => self.on_joined(peer, did, read_key, address, now),
+                tickets,
+            } => self.on_joined(peer, did, read_key, address, tickets, now),
             Event::PeerLeft { peer } => self.on_left(peer, now),
             Event::Message {
                 peer,
@@ -285,6 +293,7 @@ impl Engine {
             self.ingest.next_wake(&self.reads),
             self.sets.next_wake(),
             self.fetcher.next_wake(),
+            self.quiet.next_wake(),
         ];
         timers.into_iter().flatten().min()
     }

@@ -18,6 +18,7 @@ use minca_sync::shallow::Depth;
 
 pub use files::{FileEffect, FileEvent, FileFrame, FileRead, UploadOutcome};
 
+use crate::ticket::{Interests, Tickets};
 use crate::validator::ValidatedVersion;
 use rows::{Batch, RowQuery, RowSet, StoredVersion};
 
@@ -114,6 +115,7 @@ pub enum Event {
         /// The read key that the peer proved; `None` in a public space.
         read_key: Option<Did>,
         address: u64,
+        tickets: Tickets,
     },
     /// A peer disconnected. Its state is dropped (05 §6.1).
     PeerLeft { peer: PeerId },
@@ -278,6 +280,21 @@ pub enum Effect {
     Throttled { peer: PeerId, is_throttled: bool },
     /// Close the peer's socket with this code (04 §4).
     Close { peer: PeerId, code: u16 },
+    /// Give the peer's front-end a [`Ticket`](crate::Ticket), or withdraw it with `None`. `number`
+    /// counts from 1 for each peer.
+    ///
+    /// A ticket must not overtake the messages sent before it. A withdrawal must not be overtaken by
+    /// any later message or credit.
+    Ticket {
+        peer: PeerId,
+        number: u64,
+        ticket: Option<Bytes>,
+    },
+    /// Offer the peer's front-end to park the socket. If the front-end accepts, the peer leaves.
+    Park {
+        peer: PeerId,
+        offer: Box<ParkingOffer>,
+    },
     /// Record a metric.
     Metric(Metric),
     /// Readers of this private space must prove this key from now on (04 §6.3).
@@ -286,6 +303,17 @@ pub enum Effect {
     ReportMissingRows,
     /// This process lost the space, or its rows are damaged: close every connection and drop the engine.
     Abandon,
+}
+
+/// What a front-end needs to answer a parked peer's hellos.
+#[derive(Debug)]
+pub struct ParkingOffer {
+    /// The space's [`stamp`](crate::stamp). The reply is valid only while the stamp stays the same.
+    pub stamp: [u8; 16],
+    /// What the peer's last hello said.
+    pub interests: Interests,
+    /// The host's reply to a hello, as a complete data message.
+    pub reply: Bytes,
 }
 
 /// The priority class of validation work. Each lane has a guaranteed share.

@@ -161,6 +161,11 @@ impl Downloads {
         ready.map(|frame| frame.message.len()).sum::<usize>() + slots * size_of::<Reply>()
     }
 
+    /// Whether the peer has no open request.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
     fn len(&self) -> usize {
         self.queued.len() + self.active.len()
     }
@@ -235,7 +240,7 @@ impl Downloads {
         if self.sweep_at.is_some_and(|at| at <= now) {
             self.send_keepalives(io);
         }
-        self.sweep_at = (self.len() > 0).then(|| (now + 1).next_multiple_of(SWEEP_INTERVAL));
+        self.sweep_at = (!self.is_empty()).then(|| (now + 1).next_multiple_of(SWEEP_INTERVAL));
         if self.next_wake() != next_wake {
             io.out().timer_changed();
         }

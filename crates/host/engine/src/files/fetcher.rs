@@ -71,6 +71,16 @@ impl Fetcher {
         self.fetches.iter().any(Fetch::is_uploading)
     }
 
+    /// Whether a `want-file` to this peer is unanswered.
+    pub(crate) fn awaits(&self, peer: PeerId) -> bool {
+        self.sources.has_requests(peer)
+    }
+
+    /// Whether no file is being fetched, or waits for a source or for quota.
+    pub(crate) fn is_finished(&self) -> bool {
+        self.fetches.is_empty() && self.listing.is_complete() && !self.rescan.has_deferred()
+    }
+
     /// Makes the next [`Fetcher::poll`] look for work.
     pub(crate) fn wake(&mut self) {
         self.is_dirty = true;

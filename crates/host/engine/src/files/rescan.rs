@@ -52,6 +52,10 @@ impl RescanTimer {
         self.deferred = self.deferred.max(Some(reason));
     }
 
+    pub(super) fn has_deferred(&self) -> bool {
+        self.deferred.is_some()
+    }
+
     pub(super) fn on_quota_freed(&mut self, now: Millis) {
         if self.deferred == Some(Deferred::OverQuota) {
             self.rescan_by(now + QUOTA_FREED_DEBOUNCE);

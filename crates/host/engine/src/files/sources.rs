@@ -98,6 +98,10 @@ impl Sources {
         self.sources.is_empty()
     }
 
+    pub(super) fn has_requests(&self, peer: PeerId) -> bool {
+        (self.sources.get(&peer)).is_some_and(|source| !source.requests.is_empty())
+    }
+
     /// Returns whether the peer is new.
     pub(super) fn add(&mut self, peer: PeerId) -> bool {
         let is_new = !self.sources.contains_key(&peer);

@@ -36,6 +36,10 @@ impl IngestFilter {
         }
     }
 
+    pub(crate) fn policy(&self) -> IngestPolicy {
+        self.policy
+    }
+
     /// The collections that the host advertises and reconciles.
     pub(crate) fn holds(&self) -> &Holds {
         &self.holds

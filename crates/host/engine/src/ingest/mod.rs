@@ -210,6 +210,11 @@ impl Ingest {
         !self.inbound.is_empty() || !self.pipeline.is_empty()
     }
 
+    /// Whether nothing will be stored until a peer sends more versions.
+    pub(crate) fn is_settled(&self) -> bool {
+        !self.is_busy() && !self.is_restoring && self.waiting.is_idle() && self.withheld.is_idle()
+    }
+
     pub(crate) fn is_restoring(&self) -> bool {
         self.is_restoring
     }

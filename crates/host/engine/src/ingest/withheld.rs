@@ -57,6 +57,10 @@ impl WithheldScan {
         }
     }
 
+    pub(super) fn is_idle(&self) -> bool {
+        matches!(self.state, ScanState::Idle)
+    }
+
     /// When the next page is to be read.
     pub(super) fn due(&self) -> Option<Millis> {
         match self.state {

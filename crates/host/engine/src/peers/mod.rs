@@ -14,6 +14,7 @@
 
 mod inbox;
 mod slots;
+mod tickets;
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
@@ -24,6 +25,7 @@ use minca_sync::message::{write_push_update, write_stored};
 
 pub(crate) use inbox::{Inbox, has_versions};
 pub(crate) use slots::IngestSlots;
+pub(crate) use tickets::TicketIssuer;
 
 use crate::access::Judge;
 use crate::config::EngineConfig;
@@ -49,6 +51,7 @@ pub(crate) struct Peer {
     pub(crate) inbox: Inbox,
     pub(crate) sync: PeerSync,
     pub(crate) downloads: Downloads,
+    pub(crate) tickets: TicketIssuer,
     /// The peer's last message with a committed access change.
     last_access_change: Option<BatchId>,
 }
@@ -95,12 +98,19 @@ impl Peers {
         }
     }
 
-    pub(crate) fn insert(&mut self, id: PeerId, connection: Connection, sync: PeerSync) {
+    pub(crate) fn insert(
+        &mut self,
+        id: PeerId,
+        connection: Connection,
+        sync: PeerSync,
+        tickets: TicketIssuer,
+    ) {
         let peer = Peer {
             connection,
             inbox: Inbox::new(Arc::clone(&self.config)),
             sync,
             downloads: Downloads::new(&self.config),
+            tickets,
             last_access_change: None,
         };
         self.peers.insert(id, Box::new(peer));

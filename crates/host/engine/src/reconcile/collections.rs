@@ -48,6 +48,10 @@ impl Collections {
         self.sums.len()
     }
 
+    pub(super) fn sums(&self) -> &BTreeMap<String, Sums> {
+        &self.sums
+    }
+
     pub(super) fn memory(&self) -> usize {
         self.len() * memory::COLLECTION + self.name_bytes
     }

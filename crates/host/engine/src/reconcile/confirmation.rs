@@ -49,6 +49,10 @@ impl Unconfirmed {
         }
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.discarded.is_empty() && self.requests.is_empty()
+    }
+
     pub(super) fn has_discarded(&self) -> bool {
         !self.discarded.is_empty()
     }

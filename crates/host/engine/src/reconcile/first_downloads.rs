@@ -152,6 +152,22 @@ impl FirstDownloads {
         }
     }
 
+    /// Whether the peer is expected to send another round, or to request more versions.
+    pub(super) fn is_running(&self) -> bool {
+        let is_running = |download: &Download| download.is_listing || download.unsent > 0;
+        !self.released.is_empty() || self.downloads.values().any(is_running)
+    }
+
+    /// Ends the downloads of a peer whose hello shows that it lacks nothing. It may have received
+    /// the listed versions from another peer, and would then never request them.
+    pub(super) fn on_level(&mut self) {
+        for download in self.downloads.values_mut() {
+            if download.postponed.is_none() {
+                download.unsent = 0;
+            }
+        }
+    }
+
     /// When [`FirstDownloads::on_idle`] is due.
     pub(super) fn idle_at(&self) -> Option<Millis> {
         self.idle_at

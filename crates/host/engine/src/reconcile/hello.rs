@@ -13,6 +13,7 @@ use crate::config::EngineConfig;
 use crate::connection::PeerIo;
 use crate::event::Millis;
 use crate::ingest::Ingest;
+use crate::ticket::Interests;
 
 /// Maximum hellos sent to a new peer when the collections do not fit in one.
 const MAX_PAGES: usize = 32;
@@ -23,13 +24,18 @@ const MAX_QUEUED_NAME_BYTES: usize = 2 << 20;
 /// A pessimistic round-trip time, within which a peer's next request is expected.
 const ROUND_TRIP: Millis = 500;
 
+/// The result of comparing a peer's hello with the host's sums.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Comparison {
+    Differs,
+    /// The sums are equal, or the hello needed no comparison now.
+    NoDifferenceFound,
+}
+
 /// The contents of a peer's last hello, and the schedule of the hellos to send it.
 #[derive(Debug)]
 pub(super) struct Hellos {
-    /// `None` before the peer's first hello.
-    holds: Option<Holds>,
-    /// The item sets that the peer wants to compare (05 §5.1).
-    depth: Depth,
+    interests: Interests,
     rate: RateLimiter,
     /// The peer's newest hello that exceeded the rate limit.
     throttled: Option<Hello>,
@@ -37,6 +43,8 @@ pub(super) struct Hellos {
     greeted_at: Option<Millis>,
     /// When the next hello that is not a reply is due.
     announce_at: Millis,
+    /// Whether that hello has something to announce, and is not merely the periodic one.
+    has_news: bool,
     /// When the reply to the peer's hello is due, if one is owed.
     reply_at: Option<Millis>,
     /// Set while an exchange is running: when to report progress if it has not ended by then.
@@ -50,12 +58,12 @@ pub(super) struct Hellos {
 impl Hellos {
     pub(super) fn new(per_minute: u64, now: Millis) -> Hellos {
         Hellos {
-            holds: None,
-            depth: Depth::Full,
+            interests: Interests::default(),
             rate: RateLimiter::per_minute(per_minute),
             throttled: None,
             greeted_at: None,
             announce_at: now,
+            has_news: false,
             reply_at: None,
             level_at: None,
             busy_until: 0,
@@ -64,20 +72,18 @@ impl Hellos {
     }
 
     pub(super) fn depth(&self) -> Depth {
-        self.depth
+        self.interests.depth
     }
 
     /// Whether the peer holds only some of the space's collections.
     pub(super) fn is_partial_peer(&self) -> bool {
-        matches!(self.holds, Some(Holds::Only(_)))
+        matches!(self.interests.holds, Holds::Only(_))
     }
 
     /// The collection names kept from the peer's hellos.
     pub(super) fn names(&self) -> impl Iterator<Item = &str> {
         let throttled = self.throttled.iter();
-        let holds = self
-            .holds
-            .iter()
+        let holds = std::iter::once(&self.interests.holds)
             .chain(throttled.clone().map(|hello| &hello.holds));
         let held = holds.filter_map(|holds| match holds {
             Holds::All => None,
@@ -120,13 +126,40 @@ impl Hellos {
 impl PeerSync {
     /// Whether the peer holds a collection. Before its first hello it is sent everything (05 §7).
     pub(crate) fn holds(&self, collection: &str) -> bool {
-        let holds = self.hellos.holds.as_ref();
-        holds.is_none_or(|holds| holds.includes(collection))
+        self.hellos.interests.holds.includes(collection)
+    }
+
+    pub(crate) fn interests(&self) -> &Interests {
+        &self.hellos.interests
+    }
+
+    /// Sets the interests that an earlier engine learned from the peer's hellos.
+    pub(crate) fn set_interests(&mut self, interests: Interests) {
+        self.hellos.interests = interests;
+        self.count_names();
+    }
+
+    /// Whether `hello` repeats the peer's known interests.
+    pub(crate) fn has_interests_of(&self, hello: &Hello) -> bool {
+        let known = &self.hellos.interests;
+        known.holds == hello.holds
+            && known.depth == hello.depth
+            && known.checks_files == hello.checks_files
+    }
+
+    /// Whether the peer has yet to be sent a reply, or to be told of new versions.
+    pub(crate) fn owes_hello(&self) -> bool {
+        let hellos = &self.hellos;
+        hellos.has_news
+            || hellos.reply_at.is_some()
+            || hellos.level_at.is_some()
+            || hellos.throttled.is_some()
     }
 
     /// Schedules a hello for `time`, unless one is due earlier.
     pub(crate) fn hello_by(&mut self, time: Millis) {
         self.hellos.announce_at = self.hellos.announce_at.min(time);
+        self.hellos.has_news = true;
     }
 
     /// Postpones hellos if the peer's message is part of a bulk transfer.
@@ -148,10 +181,14 @@ impl PeerSync {
         io: &mut PeerIo<'_>,
         sets: &mut ItemSets,
         ingest: &Ingest,
-    ) {
+    ) -> Comparison {
+        let mut comparison = Comparison::NoDifferenceFound;
         let hellos = &mut self.hellos;
-        hellos.holds = Some(hello.holds.clone());
-        hellos.depth = hello.depth;
+        hellos.interests = Interests {
+            holds: hello.holds.clone(),
+            depth: hello.depth,
+            checks_files: hello.checks_files,
+        };
         // The hello that this one replaces may still need its answer.
         hello.reply &= hellos.throttled.take().is_none_or(|older| older.reply);
         if io.host_initiates() || !hello.reply {
@@ -162,10 +199,11 @@ impl PeerSync {
                 hellos
                     .rate
                     .charge(sets.collections().hello_weight(), io.now());
-                self.compare_sums(&hello, has_input, io, sets, ingest);
+                comparison = self.compare_sums(&hello, has_input, io, sets, ingest);
             }
         }
         self.count_names();
+        comparison
     }
 
     /// Answers a hello and, as initiator, queues the collections that differ.
@@ -176,9 +214,15 @@ impl PeerSync {
         io: &mut PeerIo<'_>,
         sets: &mut ItemSets,
         ingest: &Ingest,
-    ) {
+    ) -> Comparison {
         let now = io.now();
         let mut differing = sets.collections().differing(hello, ingest.filter().holds());
+        let comparison = if differing.is_empty() {
+            self.first_downloads.on_level();
+            Comparison::NoDifferenceFound
+        } else {
+            Comparison::Differs
+        };
         if !hello.reply {
             // Both sides send their opening hellos at once, and the host's already starts an
             // initiating peer's sessions. An immediate reply would make the peer repeat them and
@@ -211,6 +255,7 @@ impl PeerSync {
         if replies_now {
             self.send_hello(true, io, sets, ingest);
         }
+        comparison
     }
 
     /// Sends a hello with the committed sums.
@@ -229,6 +274,7 @@ impl PeerSync {
         // The initiator's reply starts no exchange, so it cannot replace an announcement.
         if !(reply && initiates) {
             hellos.announce_at = io.now() + self.config.hello_interval;
+            hellos.has_news = false;
         }
         // A peer that initiates learns of collections only from hellos, so it gets all pages at
         // first.
@@ -240,7 +286,7 @@ impl PeerSync {
         let total = collections.len();
         let mut rotated = 0;
         for _ in 0..pages {
-            let page = collections.next_page(holds, hellos.depth);
+            let page = collections.next_page(holds, hellos.depth());
             let is_last = page.rotating == 0 || rotated + page.fingerprints.len() >= total;
             rotated += page.rotating;
             io.send(|buffer| write_hello(buffer, holds, page.fingerprints, reply));

@@ -9,6 +9,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use minca_sync::item::Item;
+use minca_sync::message::{Holds, write_hello};
 use minca_sync::negentropy::ItemRuns;
 use minca_sync::run::Run;
 use minca_sync::shallow::{Depth, Sums};
@@ -69,6 +70,17 @@ impl ItemSets {
 
     pub(super) fn collections(&mut self) -> &mut Collections {
         &mut self.collections
+    }
+
+    /// The sums of every collection with a committed version.
+    pub(crate) fn collection_sums(&self) -> &BTreeMap<String, Sums> {
+        self.collections.sums()
+    }
+
+    /// Writes the reply to a hello of a peer that compares at `depth`. The host holds `holds`.
+    pub(crate) fn write_reply(&mut self, buffer: &mut Vec<u8>, holds: &Holds, depth: Depth) {
+        let page = self.collections.next_page(holds, depth);
+        write_hello(buffer, holds, page.fingerprints, true);
     }
 
     /// The priority of a collection, by the number of versions that the host has.

@@ -43,6 +43,7 @@ use minca_record::content_id::ContentId;
 
 use confirmation::Unconfirmed;
 use first_downloads::FirstDownloads;
+pub(crate) use hello::Comparison;
 use hello::Hellos;
 use initiator::Sessions;
 pub(crate) use item_sets::ItemSets;
@@ -187,6 +188,17 @@ impl PeerSync {
             + self.slowed_wants.memory()
             + self.unconfirmed.memory()
             + self.first_downloads.memory()
+    }
+
+    /// Whether another engine could take the peer over: neither side waits for a reply, and no state
+    /// is needed to avoid confirming a discarded write.
+    pub(crate) fn is_between_exchanges(&self) -> bool {
+        self.is_quiet()
+            && !self.is_responding()
+            && !self.wants.has_expired()
+            && self.slowed_wants.is_empty()
+            && self.unconfirmed.is_empty()
+            && !self.first_downloads.is_running()
     }
 
     /// Whether no session, want or offer is pending (05 §6.5).

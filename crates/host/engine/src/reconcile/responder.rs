@@ -44,7 +44,7 @@ impl SlowedWants {
             .sum()
     }
 
-    fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.queue.is_empty() && self.reading_since.is_none()
     }
 

@@ -167,6 +167,11 @@ impl WantQueue {
         }
     }
 
+    /// Whether the peer may still answer a `want` that has timed out.
+    pub(super) fn has_expired(&self) -> bool {
+        !self.expired.is_empty()
+    }
+
     /// The earliest time from which a timeout runs.
     pub(super) fn waiting_since(&self) -> Option<Millis> {
         self.in_flight.first().map(|want| want.since)

@@ -6,11 +6,11 @@
 use crate::connection::peer::{Disconnect, DropReason, Event, Peer};
 use crate::connection::proof::{Claim, generate_nonce, lookup_id};
 use crate::metrics::HandshakeResult;
-use crate::routing::{Refusal, Route};
+use crate::routing::{Applicant, Caller, Refusal, Route};
 use crate::websocket::frame::Incoming;
 use futures::FutureExt;
 use instrumentation::{GaugeGuard, record_result, span};
-use link::{ReadPolicy, ToWorker};
+use link::{ReadPolicy, SocketId, Urgency};
 use minca_sync::close::Close;
 use minca_sync::frame::Frame;
 use minca_sync::handshake::{parse_hello, write_challenge};
@@ -25,7 +25,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 use tracing::Instrument;
 
-/// A handshake is *held* (waiting for an unavailable worker) once one reply has taken this long.
+/// A handshake is *held* (waiting for a busy or unavailable worker) once one reply has taken this long.
 const HOLD_THRESHOLD: Duration = Duration::from_secs(1);
 
 /// The state of a running handshake.
@@ -39,7 +39,10 @@ struct Progress {
 }
 
 /// Runs the handshake and counts its result. On success the welcome is queued.
-pub(crate) async fn run<S>(peer: &mut Peer<S>, target: String) -> Result<Route, Disconnect>
+pub(crate) async fn run<S>(
+    peer: &mut Peer<S>,
+    target: String,
+) -> Result<(Applicant, Route), Disconnect>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
@@ -61,16 +64,19 @@ where
     };
     let overloaded = Close::TryAgainLater.code();
     let (label, result) = match result {
-        Ok(Ok(route)) => {
+        Ok(Ok(admitted)) => {
             let seconds = progress.started.elapsed().as_secs_f64();
             shared.metrics.handshake_duration.observe(seconds);
-            (HandshakeResult::ADMITTED, Ok(route))
+            (HandshakeResult::ADMITTED, Ok(admitted))
         }
         Ok(Err(Refusal::Limited)) => (HandshakeResult::LIMITED, Err(refused(overloaded))),
         Ok(Err(Refusal::Code(code))) if code == overloaded => {
             (HandshakeResult::OVERLOADED, Err(refused(code)))
         }
-        Ok(Err(Refusal::Code(code))) => (classify(refused(code)), Err(refused(code))),
+        Ok(Err(refusal)) => {
+            let end = refused(refusal.code());
+            (classify(end), Err(end))
+        }
         // Clients give up sooner than the host does. Count this as unavailable, or an outage would
         // look like ordinary disconnects.
         Err(end) if progress.is_held && classify(end) == HandshakeResult::DISCONNECTED => {
@@ -93,7 +99,7 @@ async fn admit<S>(
     peer: &mut Peer<S>,
     target: &str,
     progress: &mut Progress,
-) -> Result<Result<Route, Refusal>, Disconnect>
+) -> Result<Result<(Applicant, Route), Refusal>, Disconnect>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
@@ -101,12 +107,12 @@ where
     let router = &shared.router;
 
     // Queueing instead of refusing avoids client backoff during a mass reconnect.
-    let deadline = progress.started + shared.timeouts.handshake_wait;
-    if !acquire_slot(peer, progress, deadline).await? {
+    if !acquire_slot(peer, progress).await? {
         return Ok(Err(Refusal::Limited));
     }
     progress.started = Instant::now();
-    let deadline = progress.started + shared.timeouts.handshake_wait;
+    let address = shared.address_hasher.id(peer.permit.address);
+    let caller = Caller::new(address, shared.timeouts.handshake_wait, Urgency::Ordinary);
 
     // Steps 1 and 2.
     let Target::Peer { space: requested } = Target::parse(target) else {
@@ -117,7 +123,7 @@ where
     let policy = if shared.hide_read_key {
         None
     } else {
-        Some(hold(peer, progress, deadline, router.lookup(space, &[])).await?)
+        Some(look_up(peer, progress, router.lookup(space, &[], &caller)).await?)
     };
     let read_key = match policy {
         Some(ReadPolicy::Private { read_key }) => Some(read_key),
@@ -144,11 +150,12 @@ where
         nonce,
         policy: match policy {
             Some(policy) if !is_behind => policy,
-            _ => hold(peer, progress, deadline, router.lookup(space, &claimed)).await?,
+            _ => look_up(peer, progress, router.lookup(space, &claimed, &caller)).await?,
         },
     };
+    let claimed_at = Instant::now();
     // Otherwise all held handshakes would queue for verification at once.
-    if !acquire_slot(peer, progress, deadline).await? {
+    if !acquire_slot(peer, progress).await? {
         return Ok(Err(Refusal::Limited));
     }
     let host = Arc::clone(&shared);
@@ -160,48 +167,51 @@ where
             .await
             .ok()
     };
-    let proof = drive(peer, verify, false, deadline).await?;
+    let deadline = Instant::now() + shared.timeouts.handshake_wait;
+    let proof = drive(peer, verify, false, Some(deadline)).await?;
     let proof = proof
         .ok_or(Disconnect::close(Close::TryAgainLater))?
         .ok_or(Disconnect::close(Close::InternalError))?
         .map_err(Disconnect::close)?;
 
-    // The worker performs steps 7 to 9.
-    let address = shared.address_hasher.id(peer.permit.address);
-    let inbox = Arc::clone(&peer.permit.inbox);
-    let admission = router.admit(space, inbox, |connection| ToWorker::Admit {
-        connection,
+    // The worker performs steps 7 to 9. The request is urgent, so that a started handshake finishes
+    // before new ones begin.
+    caller.set_urgency(Urgency::Urgent);
+    caller.extend(claimed_at.elapsed());
+    let socket = getrandom::u64().map_err(|_| Disconnect::close(Close::InternalError))?;
+    let applicant = Applicant {
         space,
         peer: proof.peer,
         read_key: proof.read_key,
         address,
-    });
-    let admission = hold(peer, progress, deadline, admission).await?;
-    if admission.is_ok() {
-        // Before the welcome, which would reset the client's backoff (04 §8).
-        if !peer.permit.try_mark_admitted() {
-            return Ok(Err(Refusal::Limited));
-        }
-        peer.socket.decoder.set_admitted(shared.limits.message);
-        peer.socket.queue_text(proof.welcome);
-        peer.permit.inbox.open();
+        socket: SocketId(socket),
+    };
+    let inbox = Arc::clone(&peer.permit.inbox);
+    let admission = router.attach(&applicant, None, &inbox, &caller);
+    let route = match hold(peer, progress, admission).await? {
+        Ok(route) => route,
+        Err(refusal) => return Ok(Err(refusal)),
+    };
+    // Before the welcome, which would reset the client's backoff (04 §8).
+    if !peer.permit.try_mark_admitted() {
+        return Ok(Err(Refusal::Limited));
     }
-    Ok(admission)
+    peer.socket.decoder.set_admitted(shared.limits.message);
+    peer.socket.queue_text(proof.welcome);
+    peer.permit.inbox.open();
+    Ok(Ok((applicant, route)))
 }
 
-/// Waits for one of the address's slots, unless the handshake has one; false at `deadline`. The
+/// Waits for one of the address's slots, unless the handshake has one; false after a timeout. The
 /// socket is not read, so that a long queue buffers no messages.
-async fn acquire_slot<S>(
-    peer: &mut Peer<S>,
-    progress: &mut Progress,
-    deadline: Instant,
-) -> Result<bool, Disconnect>
+async fn acquire_slot<S>(peer: &mut Peer<S>, progress: &mut Progress) -> Result<bool, Disconnect>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
     if progress.slot.is_none() {
         let slot = peer.permit.handshake_slot();
-        progress.slot = drive(peer, slot, false, deadline).await?.flatten();
+        let deadline = Instant::now() + peer.shared.timeouts.handshake_wait;
+        progress.slot = drive(peer, slot, false, Some(deadline)).await?.flatten();
     }
     Ok(progress.slot.is_some())
 }
@@ -222,19 +232,31 @@ where
     }
 }
 
-/// Awaits a worker's reply, or fails with [`Close::TryAgainLater`] at `deadline`.
+/// Awaits the result of a lookup, or fails with [`Close::TryAgainLater`] if no worker answers.
+async fn look_up<S>(
+    peer: &mut Peer<S>,
+    progress: &mut Progress,
+    lookup: impl Future<Output = Result<ReadPolicy, Refusal>>,
+) -> Result<ReadPolicy, Disconnect>
+where
+    S: AsyncRead + AsyncWrite + Unpin,
+{
+    let policy = hold(peer, progress, lookup).await?;
+    policy.map_err(|_| Disconnect::close(Close::TryAgainLater))
+}
+
+/// Services the socket while awaiting the result of a request to a worker.
 async fn hold<S, T>(
     peer: &mut Peer<S>,
     progress: &mut Progress,
-    deadline: Instant,
     reply: impl Future<Output = T>,
 ) -> Result<T, Disconnect>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
     let mut reply = pin!(reply);
-    let held_at = deadline.min(Instant::now() + HOLD_THRESHOLD);
-    if let Some(value) = drive(peer, &mut reply, false, held_at).await? {
+    let held_at = Instant::now() + HOLD_THRESHOLD;
+    if let Some(value) = drive(peer, &mut reply, false, Some(held_at)).await? {
         return Ok(value);
     }
     // Held handshakes accumulate during a failover, and must not delay those of healthy shards.
@@ -242,7 +264,7 @@ where
     let _gauge = GaugeGuard::new(peer.shared.metrics.waiting_handshakes.clone());
     progress.is_held = true;
     // Reading detects a device that gave up. Admitting it later would replace its newer socket.
-    let value = drive(peer, reply, true, deadline).await?;
+    let value = drive(peer, reply, true, None).await?;
     progress.is_held = false;
     value.ok_or(Disconnect::close(Close::TryAgainLater))
 }
@@ -253,13 +275,13 @@ async fn drive<S, T>(
     peer: &mut Peer<S>,
     future: impl Future<Output = T>,
     may_read: bool,
-    deadline: Instant,
+    deadline: Option<Instant>,
 ) -> Result<Option<T>, Disconnect>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
     let mut future = pin!(future);
-    while Instant::now() < deadline {
+    while deadline.is_none_or(|deadline| Instant::now() < deadline) {
         let reading = may_read && peer.early_message.is_none();
         let saved = match &peer.early_message {
             Some(Incoming::Text(text)) => text.len(),
@@ -269,7 +291,7 @@ where
         let event = tokio::select! {
             biased;
             value = &mut future => return Ok(Some(value)),
-            event = peer.next_event(reading, saved, None, Some(deadline)) => event,
+            event = peer.next_event(reading, saved, None, deadline) => event,
         };
         match event {
             Ok(Event::Message(message)) => peer.early_message = Some(message),

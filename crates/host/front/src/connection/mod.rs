@@ -1,7 +1,7 @@
 //! The task that serves one WebSocket: it runs the handshake, relays messages and closes it.
 
+mod attachment;
 mod closing;
-mod forward;
 mod handshake;
 pub(crate) mod peer;
 mod proof;

@@ -128,8 +128,10 @@ pub(crate) struct Peer<S> {
     /// A message that arrived while the handshake was waiting for a worker. The next read returns
     /// it.
     pub(crate) early_message: Option<Incoming>,
-    /// Bytes written but not yet credited to the worker.
-    pub(crate) credit: usize,
+    /// Bytes of messages written since the relay was last told.
+    pub(crate) written: usize,
+    /// Bytes of input that outlive the socket, and count against the memory budget while it closes.
+    pub(crate) held_input: usize,
     heartbeat: Heartbeat,
     receive_timer: Option<(Instant, ReceiveTimer)>,
     /// Set while output is queued.
@@ -147,7 +149,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
         Self {
             socket: Socket::new(io, unread, limits.handshake_message),
             early_message: None,
-            credit: 0,
+            written: 0,
+            held_input: 0,
             heartbeat: Heartbeat::new(now),
             receive_timer: None,
             send_timer: None,
@@ -260,10 +263,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
         });
     }
 
-    /// Reports the memory use of a closing socket, which buffers no input.
+    /// Reports the memory use of a closing socket, which reads no more input.
     pub(crate) fn report_closing_memory(&mut self) {
         self.receive_timer = None;
-        self.report_memory(0);
+        self.report_memory(self.held_input);
     }
 
     /// Decodes one buffered message, or handles one control frame.
@@ -335,7 +338,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
         }
         if let Some(bytes) = sent.message {
             self.permit.inbox.record_written(bytes);
-            self.credit += bytes;
+            self.written += bytes;
             self.permit.metrics().bytes_out.inc_by(bytes as u64);
         }
     }

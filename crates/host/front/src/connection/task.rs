@@ -1,17 +1,15 @@
 //! A socket's lifecycle: handshake, forwarding and close.
 
-use super::{closing, forward, handshake};
-use crate::connection::peer::{Disconnect, Peer};
+use super::attachment::Attachment;
+use super::{closing, handshake};
+use crate::connection::peer::{Disconnect, DropReason, Peer};
 use crate::http::server::{PeerRequest, Upgrade};
 use crate::inbox::CloseCommand;
-use crate::routing::Route;
 use crate::shared::{Phase, Shared};
 use crate::websocket::compression::Compressor;
-use link::ToWorker;
 use minca_sync::close::Close;
 use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::time::timeout;
 
 /// Serves one socket from the `101` until it closes.
 pub(crate) async fn serve<S>(upgrade: Upgrade<S>, request: PeerRequest, shared: Arc<Shared>)
@@ -39,18 +37,44 @@ async fn run<S>(peer: &mut Peer<S>, target: String)
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
-    // The worker is notified when the route is dropped, so keep it until the socket has closed.
-    let route = Box::pin(handshake::run(peer, target)).await;
-    let end = match &route {
-        Ok(route) => serve_admitted(peer, route).await,
-        Err(end) => *end,
+    let (applicant, route) = match Box::pin(handshake::run(peer, target)).await {
+        Ok(admitted) => admitted,
+        Err(end) => return close(peer, end).await,
     };
+    // The worker is notified when the attachment is dropped, so keep it until the socket has closed.
+    let mut attachment = Attachment::new(applicant, route, &peer.shared);
+    let end = serve_admitted(peer, &mut attachment).await;
+    if keeps_input(end) {
+        peer.held_input = attachment.held_bytes();
+    }
+    close(peer, end).await;
+    if peer.held_input > 0 {
+        let _gauge = peer.shared.metrics.socket_in("closing");
+        peer.report_closing_memory();
+        Box::pin(attachment.deliver_held_writes(&peer.permit.inbox, &peer.shared)).await;
+    }
+}
+
+async fn close<S>(peer: &mut Peer<S>, end: Disconnect)
+where
+    S: AsyncRead + AsyncWrite + Unpin,
+{
     tracing::debug!(reason = ?end, "closing a socket");
     let _gauge = peer.shared.metrics.socket_in("closing");
     Box::pin(closing::close(peer, end)).await;
 }
 
-async fn serve_admitted<S>(peer: &mut Peer<S>, route: &Route) -> Disconnect
+/// Whether a socket's input is still wanted after this end. It is not if the host refused the peer or
+/// needs the memory.
+fn keeps_input(end: Disconnect) -> bool {
+    match end {
+        Disconnect::ByPeer(_) => true,
+        Disconnect::Dropped(reason) => reason != DropReason::Evicted,
+        Disconnect::Close { code, .. } => code == Close::ShuttingDown.code(),
+    }
+}
+
+async fn serve_admitted<S>(peer: &mut Peer<S>, attachment: &mut Attachment) -> Disconnect
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
@@ -61,15 +85,13 @@ where
             .inbox
             .close(CloseCommand::AfterOutput(Close::ShuttingDown.code()));
     }
-    let end = forward::run(peer, route).await;
+    let end = attachment.run(peer).await;
     let closed_with =
         |close: Close| matches!(end, Disconnect::Close { code, .. } if code == close.code());
     if closed_with(Close::ShuttingDown) || closed_with(Close::InternalError) {
         peer.permit.allow_redial();
     } else if closed_with(Close::TooBig) {
-        let connection = route.id();
-        let report = route.link().send(ToWorker::Oversized { connection });
-        let _ = Box::pin(timeout(peer.shared.timeouts.grace, report)).await;
+        Box::pin(attachment.report_oversized(peer.shared.timeouts.grace)).await;
     }
     end
 }

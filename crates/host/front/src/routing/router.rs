@@ -1,20 +1,23 @@
-//! Keeps one session per worker, and retries handshake requests until the owner answers.
+//! Keeps one session per worker, and repeats each request until the owner answers.
 
+use super::request::{Applicant, Caller, Refusal};
 use super::session::{Route, Session};
 use super::{Directory, WorkerRef};
 use crate::inbox::Inbox;
 use crate::metrics::FrontMetrics;
 use backon::{BackoffBuilder, ExponentialBackoff, ExponentialBuilder};
 use instrumentation::{GaugeGuard, child_span};
-use link::{ConnectionId, FrontEnd, ReadPolicy, ToFront, ToWorker};
+use link::{ConnectionId, FrontEnd, ReadPolicy, Request, ToFront, ToWorker, Urgency};
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
+use minca_sync::close::Close;
 use parking_lot::Mutex;
 use std::collections::HashMap;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -22,14 +25,33 @@ const MIN_BACKOFF: Duration = Duration::from_millis(25);
 /// The maximum delay before jitter, which can double it.
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
 const MIN_REFRESH_INTERVAL: Duration = Duration::from_millis(250);
-const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// How often a session frees the places of slow requests, and checks whether it is still needed.
+const SESSION_TICK: Duration = Duration::from_secs(1);
 
-/// A worker's refusal to admit a peer.
-pub(crate) enum Refusal {
-    /// The close code.
-    Code(u16),
-    /// The peer is over a per-space or per-address limit.
-    Limited,
+/// A request to the owner of a space's shard.
+struct Operation<'a, M> {
+    /// The label in metrics and traces.
+    name: &'static str,
+    space: ContentId,
+    /// Whether the worker may have to open the space before it answers.
+    may_open: bool,
+    /// Whether only a worker that supports tickets may be asked.
+    needs_tickets: bool,
+    /// Receives the connection's messages once it is admitted. `None` for a lookup.
+    inbox: Option<&'a Arc<Inbox>>,
+    /// Builds the message of one attempt.
+    message: M,
+}
+
+/// The result of one attempt.
+enum Attempt {
+    /// The worker's final answer, and the connection that it concerns.
+    Answered(ToFront, Route),
+    Failed(Refusal),
+    /// The shard has no reachable owner, or has moved. The router signals when that changes.
+    NoOwner,
+    /// The owner in the map cannot serve the space at the moment. Nothing signals when it can.
+    Unavailable,
 }
 
 pub(crate) struct Router {
@@ -40,17 +62,24 @@ pub(crate) struct Router {
     retry: watch::Sender<()>,
     refresh: Notify,
     stop: CancellationToken,
+    /// How long a shard's previous owner may finish its work.
+    grace: Duration,
     metrics: FrontMetrics,
 }
 
 impl Router {
-    pub(crate) fn new(directory: Arc<dyn Directory>, metrics: FrontMetrics) -> Self {
+    pub(crate) fn new(
+        directory: Arc<dyn Directory>,
+        grace: Duration,
+        metrics: FrontMetrics,
+    ) -> Self {
         Self {
             directory,
             sessions: Mutex::default(),
             retry: watch::Sender::new(()),
             refresh: Notify::new(),
             stop: CancellationToken::new(),
+            grace,
             metrics,
         }
     }
@@ -65,7 +94,8 @@ impl Router {
                 let sessions = self.sessions.lock().clone();
                 for (worker, session) in sessions {
                     if let Some(session) = session {
-                        session.detach(|space| self.has_moved(space, &worker));
+                        let deadline = Instant::now() + self.grace;
+                        session.report_moves(|space| self.has_moved(space, &worker), deadline);
                     }
                 }
                 for worker in self.directory.workers() {
@@ -92,80 +122,155 @@ impl Router {
         owner.is_some_and(|owner| owner != *worker)
     }
 
-    /// The space's read policy, never [`ReadPolicy::Unavailable`]. Retries until dropped.
-    /// `read_keys` are the keys that the peer claims, if its hello has arrived.
+    /// The space's read policy, never [`ReadPolicy::Unavailable`]. `read_keys` are the keys that the
+    /// peer claims, if its hello has arrived.
     pub(crate) async fn lookup(
         self: &Arc<Self>,
         space: ContentId,
         read_keys: &[Did],
-    ) -> ReadPolicy {
-        let message = |ConnectionId(request)| ToWorker::Lookup {
-            request,
+        caller: &Caller,
+    ) -> Result<ReadPolicy, Refusal> {
+        let operation = Operation {
+            name: "lookup",
             space,
-            read_keys: read_keys.to_vec(),
-        };
-        self.request("lookup", space, None, message, |reply, _| match reply {
-            ToFront::ReadPolicy { policy, .. } if policy != ReadPolicy::Unavailable => Some(policy),
-            _ => None,
-        })
-        .await
-    }
-
-    /// Sends an `Admit` and returns the route, or the refusal. Retries until dropped.
-    pub(crate) async fn admit(
-        self: &Arc<Self>,
-        space: ContentId,
-        inbox: Arc<Inbox>,
-        message: impl Fn(ConnectionId) -> ToWorker,
-    ) -> Result<Route, Refusal> {
-        self.request(
-            "admit",
-            space,
-            Some(inbox),
-            message,
-            |reply, route| match reply {
-                ToFront::Admitted { .. } => Some(Ok(route)),
-                ToFront::Refused { code, .. } | ToFront::Close { code, .. } => {
-                    Some(Err(Refusal::Code(code)))
-                }
-                ToFront::Limited { .. } => Some(Err(Refusal::Limited)),
-                _ => None,
+            may_open: false,
+            needs_tickets: false,
+            inbox: None,
+            message: |ConnectionId(request)| ToWorker::Lookup {
+                request,
+                space,
+                read_keys: read_keys.to_vec(),
             },
-        )
-        .await
+        };
+        match self.request(&operation, caller).await? {
+            (ToFront::ReadPolicy { policy, .. }, _) => Ok(policy),
+            _ => Err(Refusal::Code(Close::InternalError.code())),
+        }
     }
 
-    /// Sends `message` to the space's current owner until `accept` returns a value.
-    async fn request<T>(
+    /// Connects a socket to its space's owner, whose messages then arrive in `inbox`. `request` is
+    /// `None` for the socket's first admission.
+    pub(crate) async fn attach(
         self: &Arc<Self>,
-        operation: &'static str,
-        space: ContentId,
-        inbox: Option<Arc<Inbox>>,
-        message: impl Fn(ConnectionId) -> ToWorker,
-        accept: impl Fn(ToFront, Route) -> Option<T>,
-    ) -> T {
+        applicant: &Applicant,
+        request: Option<Request>,
+        inbox: &Arc<Inbox>,
+        caller: &Caller,
+    ) -> Result<Route, Refusal> {
+        let is_watch = matches!(request, Some(Request::Watch { .. }));
+        let operation = Operation {
+            name: if is_watch { "watch" } else { "admit" },
+            space: applicant.space,
+            may_open: !is_watch,
+            needs_tickets: request.is_some(),
+            inbox: Some(inbox),
+            message: |connection| applicant.message(request.clone(), connection),
+        };
+        let (answer, route) = self.request(&operation, caller).await?;
+        match answer {
+            ToFront::Admitted { .. } => Ok(route),
+            ToFront::Refused { code, .. } | ToFront::Close { code, .. } => Err(Refusal::Code(code)),
+            ToFront::Limited { .. } => Err(Refusal::Limited),
+            ToFront::Wake { .. } => Err(Refusal::Outdated),
+            _ => Err(Refusal::Code(Close::InternalError.code())),
+        }
+    }
+
+    /// Asks the space's current owner until it gives a final answer, or the caller's deadline passes.
+    async fn request(
+        self: &Arc<Self>,
+        operation: &Operation<'_, impl Fn(ConnectionId) -> ToWorker>,
+        caller: &Caller,
+    ) -> Result<(ToFront, Route), Refusal> {
         let mut delays = backoff();
         loop {
             let mut retry = self.retry.subscribe();
-            let attempt = async {
-                let worker = self.directory.owner(&space)?;
-                let (mut route, reply) = self.session(&worker)?.register(space, inbox.clone())?;
-                // `run` may have handled a move just before the route was registered.
-                if self.has_moved(&space, &worker) {
-                    return None;
-                }
-                let span = child_span!("link", operation);
-                let timer = self.metrics.link_requests.start(operation, span);
-                let reply = route.request(message(route.id()), reply).await;
-                let value = reply.and_then(|reply| accept(reply, route));
-                timer.finish(value.is_some());
-                value
+            // The attempt is boxed, so that a crowd without an owner does not keep its memory.
+            let delay = match Box::pin(self.attempt(operation, caller)).await {
+                Attempt::Answered(answer, route) => return Ok((answer, route)),
+                Attempt::Failed(refusal) => return Err(refusal),
+                Attempt::NoOwner => None,
+                Attempt::Unavailable => Some(delays.next().unwrap_or(MAX_BACKOFF)),
             };
-            if let Some(value) = attempt.await {
-                return value;
-            }
             self.refresh.notify_one();
-            let _ = timeout(delays.next().unwrap_or(MAX_BACKOFF), retry.changed()).await;
+            let _gauge = GaugeGuard::new(
+                self.metrics
+                    .admission_requests
+                    .with_label_values(&["deferred"]),
+            );
+            let deadline = caller.deadline();
+            let until = delay.map_or(deadline, |delay| deadline.min(Instant::now() + delay));
+            let _ = timeout_at(until, retry.changed()).await;
+            if Instant::now() >= deadline {
+                return Err(Refusal::Expired);
+            }
+        }
+    }
+
+    /// Waits for a place in the owner's queue, sends the request and awaits the answer.
+    async fn attempt(
+        self: &Arc<Self>,
+        operation: &Operation<'_, impl Fn(ConnectionId) -> ToWorker>,
+        caller: &Caller,
+    ) -> Attempt {
+        let space = operation.space;
+        let Some(worker) = self.directory.owner(&space) else {
+            return Attempt::NoOwner;
+        };
+        let Some(session) = self.session(&worker) else {
+            return Attempt::NoOwner;
+        };
+        if operation.needs_tickets && !session.supports_tickets() {
+            return Attempt::Failed(Refusal::Unsupported);
+        }
+        let Some((mut route, mut reply)) = session.register(space, operation.inbox.cloned()) else {
+            return Attempt::NoOwner;
+        };
+        // `run` may have handled a move just before the route was registered.
+        if self.has_moved(&space, &worker) {
+            return Attempt::NoOwner;
+        }
+        let mut urgency = caller.urgency();
+        let opens = operation.may_open.then_some(space);
+        let (entry, turn) =
+            (session.queue()).enter(caller.address(), opens, *urgency.borrow_and_update());
+        let answer = {
+            let mut exchange = pin!(async {
+                tokio::select! {
+                    _ = turn => {}
+                    _ = &mut reply => return None,
+                }
+                let span = child_span!("link", operation = operation.name);
+                let timer = self.metrics.link_requests.start(operation.name, span);
+                let answer = route.request((operation.message)(route.id()), reply).await;
+                timer.finish(answer.as_ref().is_some_and(is_final));
+                answer
+            });
+            loop {
+                let deadline = caller.deadline() + entry.time_in_progress();
+                if Instant::now() >= deadline {
+                    return Attempt::Failed(Refusal::Expired);
+                }
+                tokio::select! {
+                    biased;
+                    answer = &mut exchange => break answer,
+                    Ok(()) = urgency.changed() => {
+                        if *urgency.borrow() == Urgency::Urgent {
+                            entry.promote();
+                        }
+                    }
+                    () = sleep_until(deadline) => {}
+                }
+            }
+        };
+        caller.extend(entry.time_in_progress());
+        match answer {
+            Some(answer) if is_final(&answer) => {
+                entry.finish();
+                Attempt::Answered(answer, route)
+            }
+            Some(_) => Attempt::Unavailable,
+            None => Attempt::NoOwner,
         }
     }
 
@@ -235,28 +340,42 @@ impl Router {
     async fn serve(&self, worker: &WorkerRef, link: FrontEnd) {
         let _gauge = GaugeGuard::new(self.metrics.link_sessions.clone());
         let (sender, mut receiver) = link.split();
-        let session = Arc::new(Session::new(sender));
+        let session = Arc::new(Session::new(sender, &self.metrics));
         self.sessions
             .lock()
             .insert(worker.clone(), Some(Arc::clone(&session)));
         self.retry.send_replace(());
         self.directory.set_connected(worker, true);
         tokio::select! {
-            () = async {
-                while let Some(message) = receiver.recv().await {
-                    session.dispatch(message);
+                    () = async {
+                        while let Some(message) = receiver.recv().await {
+                            session.dispatch(message);
+                        }
+                    } => {}
+                    () = async {
+                        while !session.is_idle() || self.directory.workers().contains(worker) {
+                            sleep(SESSION_TICK).await;
+        session.queue().free_overdue_places();
+                        }
+                    } => {}
                 }
-            } => {}
-            () = async {
-                while !session.is_idle() || self.directory.workers().contains(worker) {
-                    sleep(IDLE_CHECK_INTERVAL).await;
-                }
-            } => {}
-        }
         self.sessions.lock().insert(worker.clone(), None);
         self.directory.set_connected(worker, false);
         session.close();
     }
+}
+
+/// Whether an answer ends its request. Otherwise the request must be repeated.
+fn is_final(answer: &ToFront) -> bool {
+    !matches!(
+        answer,
+        ToFront::NotOwner { .. }
+            | ToFront::Detach { .. }
+            | ToFront::ReadPolicy {
+                policy: ReadPolicy::Unavailable,
+                ..
+            }
+    )
 }
 
 fn backoff() -> ExponentialBackoff {

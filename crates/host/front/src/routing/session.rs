@@ -1,24 +1,28 @@
 //! One link session and the sockets routed over it. Dispatching never waits for a socket.
 
+use super::queue::AdmissionQueue;
 use crate::inbox::{CloseCommand, Inbox};
-use link::{ConnectionId, LinkSender, ToFront, ToWorker, TrySendError};
+use crate::metrics::FrontMetrics;
+use link::{ConnectionId, LinkSender, Signal, ToFront, ToWorker, TrySendError};
 use minca_record::content_id::ContentId;
 use minca_sync::close::Close;
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::sync::Arc;
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
 pub(super) struct Session {
     link: LinkSender<ToWorker>,
     table: Mutex<RouteTable>,
+    queue: AdmissionQueue,
 }
 
 #[derive(Default)]
 struct RouteTable {
     last_id: u64,
     is_closed: bool,
-    /// Requests awaiting a reply. Removing one makes its handshake retry.
+    /// Requests awaiting a reply. Removing one makes its caller retry.
     pending: HashMap<ConnectionId, PendingRequest>,
     admitted: HashMap<ConnectionId, (ContentId, Arc<Inbox>)>,
 }
@@ -35,21 +39,30 @@ struct PendingRequest {
 pub(crate) struct Route {
     session: Arc<Session>,
     id: ConnectionId,
-    /// Every `Admit` must be followed by one `Closed`.
-    has_sent_admit: bool,
+    /// Every `Admit` and `Watch` must be followed by one `Closed`.
+    needs_close: bool,
 }
 
 impl Session {
-    pub(super) fn new(link: LinkSender<ToWorker>) -> Self {
+    pub(super) fn new(link: LinkSender<ToWorker>, metrics: &FrontMetrics) -> Self {
         Self {
             link,
             table: Mutex::default(),
+            queue: AdmissionQueue::new(metrics),
         }
+    }
+
+    pub(super) fn queue(&self) -> &AdmissionQueue {
+        &self.queue
+    }
+
+    pub(super) fn supports_tickets(&self) -> bool {
+        self.link.supports_tickets()
     }
 
     /// Adds a pending request, unless the session has ended.
     pub(super) fn register(
-        self: Arc<Self>,
+        self: &Arc<Self>,
         space: ContentId,
         inbox: Option<Arc<Inbox>>,
     ) -> Option<(Route, oneshot::Receiver<ToFront>)> {
@@ -68,27 +81,15 @@ impl Session {
         table.pending.insert(id, request);
         drop(table);
         let route = Route {
-            session: self,
+            session: Arc::clone(self),
             id,
-            has_sent_admit: false,
+            needs_close: false,
         };
         Some((route, receiver))
     }
 
-    pub(super) fn dispatch(&self, message: ToFront) {
-        let id = match &message {
-            ToFront::ReadPolicy { request, .. } => ConnectionId(*request),
-            ToFront::Admitted { connection }
-            | ToFront::Refused { connection, .. }
-            | ToFront::Limited { connection }
-            | ToFront::NotOwner { connection }
-            | ToFront::Send { connection, .. }
-            | ToFront::SendPriority { connection, .. }
-            | ToFront::Credit { connection, .. }
-            | ToFront::Throttled { connection, .. }
-            | ToFront::Payer { connection, .. }
-            | ToFront::Close { connection, .. } => *connection,
-        };
+    pub(super) fn dispatch(&self, mut message: ToFront) {
+        let id = ConnectionId(*message.id_mut());
         let mut table = self.table.lock();
         if let Some((_, inbox)) = table.admitted.get(&id) {
             deliver(inbox, message);
@@ -108,28 +109,28 @@ impl Session {
         }
     }
 
-    /// For each space that now has another owner, drops its pending requests so that their
-    /// handshakes retry, and detaches its sockets.
-    pub(super) fn detach(&self, has_moved: impl Fn(&ContentId) -> bool) {
+    /// For each space that now has another owner, drops its pending requests so that their callers
+    /// retry. Tells its sockets that this worker has until `deadline` to finish.
+    pub(super) fn report_moves(&self, has_moved: impl Fn(&ContentId) -> bool, deadline: Instant) {
         let mut table = self.table.lock();
         table
             .pending
             .retain(|_, request| !has_moved(&request.space));
         for (space, inbox) in table.admitted.values() {
             if has_moved(space) {
-                inbox.detach();
+                inbox.signal(Signal::Moved(deadline.into_std()));
             }
         }
     }
 
-    /// Drops all pending requests so that their handshakes retry, and closes all sockets after
-    /// their queued output.
+    /// Drops all pending requests so that their callers retry, and tells all sockets that their
+    /// worker is lost.
     pub(super) fn close(&self) {
         let mut table = self.table.lock();
         table.is_closed = true;
         table.pending.clear();
         for (_, inbox) in table.admitted.values() {
-            inbox.close(CloseCommand::AfterOutput(Close::InternalError.code()));
+            inbox.signal(Signal::LinkLost);
         }
     }
 
@@ -147,15 +148,14 @@ fn deliver(inbox: &Inbox, message: ToFront) {
                 inbox.close(CloseCommand::Immediate(Close::InternalError.code()));
             }
         }
-        ToFront::Credit { bytes, .. } => inbox.add_credit(bytes as usize),
         ToFront::Throttled { is_throttled, .. } => inbox.set_throttled(is_throttled),
         ToFront::Payer { payer, .. } => inbox.set_payer(payer),
         ToFront::Close { code, .. } => inbox.close(CloseCommand::AfterOutput(code)),
-        ToFront::ReadPolicy { .. }
-        | ToFront::Admitted { .. }
-        | ToFront::Refused { .. }
-        | ToFront::Limited { .. }
-        | ToFront::NotOwner { .. } => {}
+        message => {
+            if let Some(signal) = Signal::from_message(message) {
+                inbox.signal(signal);
+            }
+        }
     }
 }
 
@@ -169,6 +169,11 @@ impl Route {
         &self.session.link
     }
 
+    /// Drops the worker's further messages. The worker keeps the connection until the route is dropped.
+    pub(crate) fn stop_delivery(&self) {
+        self.session.table.lock().admitted.remove(&self.id);
+    }
+
     /// Sends `message` and awaits the reply. `None` if the session ends or the shard moves first.
     pub(super) async fn request(
         &mut self,
@@ -179,7 +184,7 @@ impl Route {
             slot = self.session.link.reserve() => slot.ok()?,
             _ = &mut reply => return None,
         };
-        self.has_sent_admit = matches!(message, ToWorker::Admit { .. });
+        self.needs_close = matches!(message, ToWorker::Admit { .. } | ToWorker::Watch { .. });
         slot.send(message);
         reply.await.ok()
     }
@@ -192,7 +197,7 @@ impl Drop for Route {
         table.pending.remove(&connection);
         table.admitted.remove(&connection);
         drop(table);
-        if self.has_sent_admit
+        if self.needs_close
             && let Err(TrySendError::Full(closed)) =
                 self.link().try_send(ToWorker::Closed { connection })
         {

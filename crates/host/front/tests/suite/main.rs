@@ -12,5 +12,6 @@ mod handshake;
 mod http;
 mod lifecycle;
 mod limits;
+mod reattachment;
 mod routing;
 mod support;

@@ -104,6 +104,7 @@ fn admit(address: u64, connection: ConnectionId) -> ToWorker {
         peer,
         read_key: None,
         address,
+        resumption: None,
     }
 }
 
@@ -520,4 +521,32 @@ async fn a_full_worker_closes_the_oldest_connection_of_the_heaviest_payer() {
     expect(&mut front, [ToFront::Payer { connection, payer }]).await;
     let connection = ConnectionId(2);
     expect(&mut front, [ToFront::Close { connection, code }]).await;
+}
+
+#[tokio::test]
+async fn a_socket_that_is_being_parked_keeps_its_place_in_a_full_worker() {
+    let mut worker = Worker::start(1 << 20).await;
+    let mut front = worker.connect(Grpc).await;
+    let watch = |connection, socket| ToWorker::Watch {
+        connection: ConnectionId(connection),
+        space: SPACE,
+        stamp: [0; 16],
+        socket: link::SocketId(socket),
+        address: socket,
+        payer: 0,
+    };
+    // The fifth connection belongs to the first socket.
+    for (number, socket) in (1..).zip([1, 2, 3, 4, 1]) {
+        front.send(watch(number, socket)).await.unwrap();
+        let Some(ToWorker::Watch { connection, .. }) = worker.end.recv().await else {
+            panic!("expected a watch");
+        };
+        send(&worker.end, [ToFront::Admitted { connection }]);
+        let connection = ConnectionId(number);
+        expect(&mut front, [ToFront::Admitted { connection }]).await;
+    }
+    front.send(watch(6, 6)).await.unwrap();
+    let connection = ConnectionId(6);
+    let code = 1013;
+    expect(&mut front, [ToFront::Refused { connection, code }]).await;
 }

@@ -18,6 +18,9 @@ const MIN_SEND_QUEUE: usize = 8 * link::CREDIT_BATCH;
 /// How long beyond the lease a handshake waits for its space's worker.
 const FAILOVER_GRACE: Duration = Duration::from_secs(45);
 
+/// How long a socket stays open while its shard has no reachable owner, in lease TTLs.
+const REATTACH_LEASES: u32 = 5;
+
 impl Config {
     /// The limits per space by which `explain` and the admin API judge a space.
     pub fn space_limits(&self) -> control_plane::explanation::SpaceLimits {
@@ -124,6 +127,7 @@ fn timeouts(limits: &LimitsConfig, lease: Duration) -> Timeouts {
         headers: limits.header_timeout,
         hello: limits.handshake_timeout,
         handshake_wait: lease + FAILOVER_GRACE,
+        reattach: lease * REATTACH_LEASES,
         ping: limits.ping_interval,
         drain: limits.drain_timeout,
         ..Timeouts::default()

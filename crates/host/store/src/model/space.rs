@@ -88,10 +88,8 @@ pub struct SpaceSummary {
     /// Whether the space is marked as damaged. Unlike [`Store::load_size`](crate::Store::load_size), the
     /// summary does not look for missing rows.
     pub is_damaged: bool,
-    /// Whether the space has files to fetch, or versions whose files are withheld.
+    /// Whether the space has files to fetch.
     pub has_pending_files: bool,
-    /// Whether versions wait for a dependency.
-    pub has_waiting_versions: bool,
     /// The entries of [`rows::OpenedSpace::sums`], sorted by name. They are left out if the space has more
     /// than 64 collections, or more than 8 KiB of collection names.
     pub sums: Bounded<Vec<(String, Sums)>>,

@@ -18,6 +18,7 @@ use super::parser::Parser;
 use super::task::Connection;
 use crate::database::GroupedReader;
 use crate::metrics::WorkerMetrics;
+use crate::parked::ParkedSockets;
 use crate::shards::LeaseWatch;
 use crate::space::{self, AuthenticatedPeer, DisconnectCause, Input, RestoreOutcome, SpaceOpener};
 
@@ -76,6 +77,7 @@ type EndedTask = (ContentId, mpsc::Receiver<Input>);
 pub(crate) struct Router {
     opener: Arc<SpaceOpener>,
     parser: Arc<Parser>,
+    parked: Arc<ParkedSockets>,
     lookups: Arc<GroupedReader<PolicyLookup, Option<store::ReadPolicy>>>,
     leases: LeaseWatch,
     to_front: LinkSender<ToFront>,
@@ -93,6 +95,7 @@ impl Router {
     pub(crate) fn new(
         opener: SpaceOpener,
         parser: Parser,
+        parked: Arc<ParkedSockets>,
         store: &Arc<Store>,
         leases: LeaseWatch,
         to_front: LinkSender<ToFront>,
@@ -107,6 +110,7 @@ impl Router {
         let router = Router {
             opener: Arc::new(opener),
             parser: Arc::new(parser),
+            parked,
             lookups: Arc::new(lookups),
             leases,
             to_front,
@@ -131,7 +135,7 @@ impl Router {
                 Some((space, input)) = self.commands.recv() => self.handle_command(space, input),
                 Some(ended) = self.tasks.join_next(), if !self.tasks.is_empty() => self.reap(ended),
             }
-            let count = self.connections.len();
+            let count = self.connections.len() + self.parked.count();
             self.connection_count.store(count, Ordering::Relaxed);
             self.connection_gauge.set(gauge_value(count));
         }
@@ -168,12 +172,16 @@ impl Router {
                 peer,
                 read_key,
                 address,
+                resumption,
             } => {
+                // The peer may be about to write, and its readers should be attached by then.
+                self.parked.wake(&space);
                 let authenticated = AuthenticatedPeer {
                     connection,
                     did: peer,
                     read_key,
                     address,
+                    resumption: resumption.map(Box::new),
                 };
                 let space_task = self.ensure_task(space);
                 let to_front = self.to_front.clone();
@@ -186,6 +194,13 @@ impl Router {
                 );
                 self.connections.insert(connection, handle);
             }
+            ToWorker::Watch {
+                connection,
+                space,
+                stamp,
+                payer,
+                ..
+            } => self.parked.watch(connection, space, stamp, payer),
             ToWorker::Message { connection, bytes } => {
                 let fits = self
                     .connections
@@ -210,6 +225,7 @@ impl Router {
             }
             ToWorker::Closed { connection } => {
                 self.connections.remove(&connection);
+                self.parked.remove(connection);
             }
         }
     }
@@ -222,8 +238,9 @@ impl Router {
     }
 
     /// Forwards a job's command to a space's task. A restore request opens the space; other commands
-    /// apply only if the space is already open.
+    /// apply only if the space is already open. Every command wakes the space's parked sockets.
     fn handle_command(&mut self, space: ContentId, input: Input) {
+        self.parked.wake(&space);
         match input {
             Input::Disconnect { done, .. } if !self.spaces.contains_key(&space) => {
                 let _ = done.send(());

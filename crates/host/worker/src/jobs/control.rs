@@ -17,6 +17,7 @@ use super::flush::Flusher;
 use super::pause::Pause;
 use super::scan::ScanQueue;
 use crate::connection::RouterHandle;
+use crate::parked::ParkedSockets;
 use crate::shards::LeaseWatch;
 use crate::space::{DisconnectCause, OpenSpaces};
 
@@ -60,6 +61,7 @@ pub(super) struct Outbox {
     pub(super) store: Arc<Store>,
     pub(super) worker: Holder,
     pub(super) open_spaces: OpenSpaces,
+    pub(super) parked: Arc<ParkedSockets>,
     pub(super) router: RouterHandle,
     pub(super) disconnects: Queue<ContentId>,
     pub(super) metadata: ScanQueue,
@@ -132,7 +134,7 @@ impl Outbox {
         Ok(Next::Done)
     }
 
-    /// Triggers the jobs that `changes` need, then deletes the changes from the outbox. A trigger that is
+    /// Wakes parked sockets and triggers the jobs that `changes` need, then deletes the changes from the outbox. A trigger that is
     /// lost in a crash or handover does no harm, because the shard's next owner scans the database and
     /// finds the pending work there.
     async fn complete(&self, changes: &[SpaceChange]) -> Result<(), StoreError> {
@@ -140,6 +142,7 @@ impl Outbox {
             return Ok(());
         }
         for change in changes {
+            self.parked.wake(&change.space);
             let shard = self.store.shard_of(&change.space);
             self.metadata.scan(shard);
             match change.state {

@@ -43,6 +43,7 @@ use crate::files::Uploader;
 use crate::hosting::{HostingContext, PassApplier, UserRecorder};
 use crate::last_connections::LastConnections;
 use crate::metrics::WorkerMetrics;
+use crate::parked::ParkedSockets;
 use crate::shards::LeaseWatch;
 use crate::space::OpenSpaces;
 
@@ -83,6 +84,7 @@ pub(crate) struct JobSetup {
     pub(crate) router: RouterHandle,
     pub(crate) batcher: Batcher,
     pub(crate) open_spaces: OpenSpaces,
+    pub(crate) parked: Arc<ParkedSockets>,
     pub(crate) uploader: Arc<Uploader>,
     pub(crate) upload_budget: Arc<UploadBudget>,
     pub(crate) hosting: Option<Arc<HostingContext>>,
@@ -121,6 +123,7 @@ impl Jobs {
             router,
             batcher,
             open_spaces,
+            parked,
             uploader,
             upload_budget,
             hosting,
@@ -133,6 +136,7 @@ impl Jobs {
             store: store.clone(),
             worker,
             open_spaces,
+            parked: parked.clone(),
             router: router.clone(),
             disconnects: Queue::default(),
             metadata: queues.metadata.clone(),
@@ -186,6 +190,7 @@ impl Jobs {
 
         let maintenance = Runner::new(metrics.jobs.clone());
         accounts.spawn(&maintenance, worker);
+        parked.spawn(&maintenance, config.idle_timeout);
         outbox.spawn(&maintenance, &queues.outbox);
         let requests = MaintenanceRequests {
             store: store.clone(),

@@ -77,6 +77,16 @@ impl Egress {
         None
     }
 
+    /// Returns a message that costs nothing, unless it must wait behind the connection's held messages.
+    pub(super) fn follow(&mut self, connection: ConnectionId, message: ToFront) -> Option<ToFront> {
+        let output = self.outputs.get_mut(&connection)?;
+        if output.held.is_empty() {
+            return Some(message);
+        }
+        output.held.push_back((message, 0));
+        None
+    }
+
     /// Waits until held messages may be sent, and returns them. Cancel-safe.
     pub(super) async fn released(&mut self) -> Vec<ToFront> {
         let Some(connection) = self.payments.next().await else {

@@ -5,7 +5,7 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use engine::{Effect, Event, Metric, Millis, PeerId, StorageGrant};
+use engine::{Effect, Event, Metric, Millis, ParkingOffer, PeerId, StorageGrant};
 use futures::future::{BoxFuture, FutureExt};
 use futures::stream::{FuturesUnordered, StreamExt};
 use link::ToFront;
@@ -24,6 +24,7 @@ use crate::damage::Damage;
 use crate::files::{Downloader, Uploader};
 use crate::hosting::{UserRecorder, may_change_passes};
 use crate::last_connections::LastConnections;
+use crate::parked::ParkedSockets;
 use crate::scheduling::Submitter;
 use crate::shards::LeaseWatch;
 use crate::verify::{NoteVerifier, VersionVerifier};
@@ -45,11 +46,13 @@ pub(crate) struct EffectServices {
     /// Records who reads and writes each space. `None` if the host does not offer subscriptions.
     pub(crate) users: Option<Arc<UserRecorder>>,
     pub(crate) connections: Arc<LastConnections>,
+    pub(crate) parked: Arc<ParkedSockets>,
 }
 
 /// An effect that the space's task must apply itself, in order.
 pub(super) enum Action {
     Send(ToFront),
+    Park(PeerId, Box<ParkingOffer>),
     /// The engine has finished with the batch of versions that a restore or a pull gave it.
     BatchIngested,
     ReadKeyChanged(Did),
@@ -67,6 +70,7 @@ pub(super) struct Executor {
     versions: Arc<VersionVerifier>,
     notes: Arc<NoteVerifier>,
     connections: Arc<LastConnections>,
+    parked: Arc<ParkedSockets>,
     account: Arc<SpaceAccount>,
     files: FileEffects,
     in_flight: FuturesUnordered<BoxFuture<'static, Event>>,
@@ -106,6 +110,7 @@ impl Executor {
             versions: Arc::clone(&services.versions),
             notes: Arc::clone(&services.notes),
             connections: Arc::clone(&services.connections),
+            parked: Arc::clone(&services.parked),
             account: Arc::clone(&account),
             files: FileEffects::new(
                 account,
@@ -176,8 +181,12 @@ impl Executor {
         let Some(event) = self.in_flight.next().await else {
             return std::future::pending().await;
         };
-        if self.is_committing_passes() && matches!(event, Event::Committed { .. }) {
-            self.passes = PassCommitState::Unchanged;
+        if let Event::Committed { .. } = event {
+            // This includes a failed commit, which may have succeeded nevertheless.
+            self.parked.wake(&self.space);
+            if self.is_committing_passes() {
+                self.passes = PassCommitState::Unchanged;
+            }
         }
         event
     }
@@ -331,6 +340,16 @@ impl Executor {
                 connection: to_connection_id(peer),
                 code,
             }),
+            Effect::Ticket {
+                peer,
+                number,
+                ticket,
+            } => send(ToFront::Ticket {
+                connection: to_connection_id(peer),
+                number,
+                ticket,
+            }),
+            Effect::Park { peer, offer } => Some(Action::Park(peer, offer)),
             Effect::ReadKeyChanged(read_key) => Some(Action::ReadKeyChanged(read_key)),
             Effect::ReportMissingRows => {
                 storage.report(space, Damage::MissingRows);

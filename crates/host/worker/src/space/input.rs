@@ -1,7 +1,7 @@
 //! The messages that connections and jobs send to a space's task.
 
 use engine::PeerMessage;
-use link::ConnectionId;
+use link::{ConnectionId, Resumption};
 use minca_record::did::Did;
 use store::HostingState;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
@@ -80,12 +80,14 @@ pub(crate) enum RestoreOutcome {
 }
 
 /// A peer whose handshake the front-end has verified.
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 pub(crate) struct AuthenticatedPeer {
     pub(crate) connection: ConnectionId,
     pub(crate) did: Did,
     pub(crate) read_key: Option<Did>,
     pub(crate) address: u64,
+    /// `None` if the peer's front-end cannot re-attach sockets. It is boxed to keep `Input` small.
+    pub(crate) resumption: Option<Box<Resumption>>,
 }
 
 /// A guard that keeps a connection from forwarding more messages, and keeps the connection's memory

@@ -192,6 +192,11 @@ impl SpaceOpener {
         if may_be_limited {
             engine.expect_discards();
         }
+        // A space that polls the bucket for other writers' segments must stay open.
+        if config.pull_interval.is_none() {
+            engine
+                .allow_parking(u64::try_from(config.idle_timeout.as_millis()).unwrap_or(u64::MAX));
+        }
         engine.load_outsider_bytes(stored.outsider_bytes);
         engine.load_waiting(stored.waiting);
         if stored.has_pending_files {

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use engine::{Engine, Millis, PeerId};
-use link::{ConnectionId, LinkSender, ToFront};
+use engine::{Engine, Millis, ParkingOffer, PeerId, PeerRank, Tickets};
+use link::{ConnectionId, LinkSender, Parking, ToFront, interests_digest};
 use minca_record::did::Did;
 use minca_sync::close::Close;
 use store::HostingState;
@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use super::egress::Egress;
 use super::input::{AuthenticatedPeer, Barrier, DisconnectCause};
 use super::open_spaces::Registration;
-use super::sockets::{Admission, Sockets};
+use super::sockets::{Admission, Candidate, Origin, Sockets};
 use crate::accounts::{Membership, PeerMeter, SpaceAccount};
 use crate::scheduling::PayerId;
 
@@ -68,6 +68,15 @@ impl Peers {
     /// Sends one of the engine's messages, or holds it until the payers' minimum rate allows it. Returns
     /// true if the receiving peer has just become limited to the minimum rate.
     pub(super) async fn send_metered(&mut self, message: ToFront, engine: &mut Engine) -> bool {
+        if let ToFront::Ticket {
+            connection,
+            ticket: Some(_),
+            ..
+        } = message
+        {
+            self.send_in_order(connection, message).await;
+            return false;
+        }
         let (ToFront::Send { connection, bytes } | ToFront::SendPriority { connection, bytes }) =
             &message
         else {
@@ -84,6 +93,47 @@ impl Peers {
             self.send(message).await;
         }
         engine.set_slowed(peer, meter.was_slowed())
+    }
+
+    /// Sends a message that must not overtake the connection's held messages.
+    async fn send_in_order(&mut self, connection: ConnectionId, message: ToFront) {
+        if let Some(message) = self.egress.follow(connection, message) {
+            self.send(message).await;
+        }
+    }
+
+    /// Offers the front-end to park a peer's socket.
+    pub(super) async fn offer_parking(
+        &mut self,
+        peer: PeerId,
+        offer: ParkingOffer,
+        engine: &mut Engine,
+    ) {
+        let ParkingOffer {
+            stamp,
+            interests,
+            reply,
+        } = offer;
+        let membership = if engine.is_member(peer) {
+            Membership::Member
+        } else {
+            Membership::NonMember
+        };
+        let parking = Box::new(Parking {
+            stamp,
+            interests: interests_digest(&interests.holds, interests.depth, interests.checks_files),
+            reply,
+            payer: self.share_of(membership),
+        });
+        let connection = to_connection_id(peer);
+        self.send_in_order(
+            connection,
+            ToFront::Park {
+                connection,
+                parking,
+            },
+        )
+        .await;
     }
 
     /// Returns the traffic meter of a peer, or `None` if the peer is not connected. Also tells the meter
@@ -118,13 +168,17 @@ impl Peers {
         }
     }
 
-    /// Tells the front-end which share of its sockets a connection counts against. The front-end divides
-    /// its limit on sockets into shares. Each payer has two: one for the anonymous readers of its public
-    /// spaces, and one for all its other peers.
+    /// Tells the front-end which share of its sockets a connection counts against.
     pub(super) async fn send_payer(&mut self, connection: ConnectionId, membership: Membership) {
-        let is_anonymous = membership == Membership::NonMember && self.is_public();
-        let payer = self.payer.0 ^ u64::from(is_anonymous);
+        let payer = self.share_of(membership);
         self.send(ToFront::Payer { connection, payer }).await;
+    }
+
+    /// The front-end divides its limit on sockets into shares. Each payer has two: one for the anonymous
+    /// readers of its public spaces, and one for all its other peers.
+    fn share_of(&self, membership: Membership) -> u64 {
+        let is_anonymous = membership == Membership::NonMember && self.is_public();
+        self.payer.0 ^ u64::from(is_anonymous)
     }
 
     pub(super) fn is_public(&self) -> bool {
@@ -143,8 +197,19 @@ impl Peers {
     }
 
     pub(super) async fn disconnect_all(&mut self, close: Close) {
-        for connection in self.sockets.take_all() {
+        for (connection, _) in self.sockets.take_all() {
             self.disconnect(connection, close).await;
+        }
+    }
+
+    /// Hands all sockets back to their front-ends, which attach them to the shard's next owner or close
+    /// them.
+    pub(super) async fn detach_all(&mut self) {
+        for (connection, socket) in self.sockets.take_all() {
+            match socket {
+                Some(_) => self.send(ToFront::Detach { connection }).await,
+                None => self.disconnect(connection, Close::ShuttingDown).await,
+            }
         }
     }
 
@@ -153,16 +218,40 @@ impl Peers {
     pub(super) fn admit(
         &mut self,
         peer: &AuthenticatedPeer,
+        tickets: &Tickets,
         engine: &mut Engine,
         now: Millis,
     ) -> Option<Admission> {
         self.state?;
-        let rank = engine.joining_rank(&peer.did, peer.read_key, now)?;
+        let instant = Instant::now();
+        let (rank, origin) = if let Tickets::Presented(ticket) = tickets {
+            let rank = engine.reattaching_rank(&peer.did, peer.read_key, ticket, now)?;
+            (rank, Origin::Reattachment)
+        } else {
+            let rank = engine.joining_rank(&peer.did, peer.read_key, now)?;
+            // An evicted reader that has since become a member may return at once.
+            let evicted = self.sockets.evicted_identity(&peer.did, instant);
+            match evicted.filter(|identity| !engine.names(identity)) {
+                Some(_) if rank != PeerRank::Probation => (rank, Origin::Eviction),
+                _ => (rank, Origin::Handshake),
+            }
+        };
+        let candidate = Candidate {
+            did: peer.did,
+            connection: peer.connection,
+            socket: peer.resumption.as_ref().map(|resumption| resumption.socket),
+            rank,
+            origin,
+        };
         let rank_of = |connection| engine.rank(to_peer_id(connection));
-        Some(
-            self.sockets
-                .admit(peer.did, peer.connection, rank, Instant::now(), rank_of),
-        )
+        let admission = self.sockets.admit(candidate, instant, rank_of);
+        // A peer that has had no chance to identify itself may be a member, and is not remembered.
+        if let Admission::Evicts(connection, session) = admission
+            && let Some(identity) = engine.identity(to_peer_id(connection), now)
+        {
+            self.sockets.remember_eviction(session, identity, instant);
+        }
+        Some(admission)
     }
 
     /// Whether the peer proved the current read key, or the space is public.

@@ -5,7 +5,7 @@
 
 use std::collections::VecDeque;
 
-use engine::{Effect, Engine, Event, FileEffect, Metric, PeerMessage};
+use engine::{Effect, Engine, Event, FileEffect, Metric, PeerMessage, Ticket, Tickets};
 use jobs::consume_budget_for;
 use link::ToFront;
 use minca_sync::close::Close;
@@ -135,9 +135,10 @@ impl SpaceTask {
                     biased;
                     () = self.guard.closing() => {
                         self.finish_work(|task| task.engine.is_ingesting()).await;
-                        // The shard is closing on this worker. Disconnect the peers, so that they redial
-                        // and reach its next owner.
-                        return self.peers.disconnect_all(Close::ShuttingDown).await;
+                        if self.guard.has_pause_timed_out() {
+                            return self.peers.disconnect_all(Close::ShuttingDown).await;
+                        }
+                        return self.peers.detach_all().await;
                     }
                     pressure = self.activity.pressure() => match pressure {
                         Pressure::Close if self.is_idle() && inputs.is_empty() => {
@@ -232,11 +233,24 @@ impl SpaceTask {
             } => {
                 self.executor.set_checks_files(*peer, hello.checks_files);
             }
+            Event::PeerJoined {
+                peer,
+                tickets: Tickets::Presented(ticket),
+                ..
+            } => {
+                self.executor
+                    .set_checks_files(*peer, ticket.interests().checks_files);
+            }
             Event::PeerLeft { peer } => self.executor.forget_peer(*peer),
             _ => {}
         }
         let identified = match &event {
-            Event::WhoChecked { peer, .. } => Some(*peer),
+            Event::WhoChecked { peer, .. }
+            | Event::PeerJoined {
+                peer,
+                tickets: Tickets::Presented(_),
+                ..
+            } => Some(*peer),
             _ => None,
         };
         if let Event::Verified { .. } = event {
@@ -279,6 +293,11 @@ impl SpaceTask {
                     if has_slowed {
                         self.metrics.count(Metric::Limited("egress"));
                     }
+                }
+                Some(Action::Park(peer, offer)) => {
+                    self.peers
+                        .offer_parking(peer, *offer, &mut self.engine)
+                        .await;
                 }
                 Some(Action::BatchIngested) => {
                     self.bucket_reader
@@ -361,7 +380,14 @@ impl SpaceTask {
             return None;
         }
         let now = self.activity.clock().now();
-        let Some(admission) = self.peers.admit(&authenticated, &mut self.engine, now) else {
+        let Some(tickets) = read_tickets(&authenticated) else {
+            self.peers.refuse(connection, Close::ShuttingDown).await;
+            return None;
+        };
+        let Some(admission) = self
+            .peers
+            .admit(&authenticated, &tickets, &mut self.engine, now)
+        else {
             self.peers.refuse(connection, Close::NotAReader).await;
             return None;
         };
@@ -373,12 +399,27 @@ impl SpaceTask {
                 self.peers.send(ToFront::Limited { connection }).await;
                 return None;
             }
+            Admission::Superseded => {
+                self.peers.refuse(connection, Close::Replaced).await;
+                return None;
+            }
             Admission::Admitted => None,
-            Admission::Replaces(older) => Some((older, Close::Replaced)),
-            Admission::Evicts(other) => Some((other, Close::TryAgainLater)),
+            Admission::Replaces(older) => {
+                self.peers.disconnect(older, Close::Replaced).await;
+                Some(older)
+            }
+            // The front-end has usually left that connection. If this request is the outdated one
+            // instead, the front-end attaches the socket again.
+            Admission::Resumes(older) => {
+                self.peers.send(ToFront::Detach { connection: older }).await;
+                Some(older)
+            }
+            Admission::Evicts(other, _) => {
+                self.peers.disconnect(other, Close::TryAgainLater).await;
+                Some(other)
+            }
         };
-        if let Some((displaced, close)) = displaced {
-            self.peers.disconnect(displaced, close).await;
+        if let Some(displaced) = displaced {
             self.peers.remove(displaced);
             let peer = to_peer_id(displaced);
             self.handle(Event::PeerLeft { peer }).await;
@@ -396,6 +437,7 @@ impl SpaceTask {
             did: authenticated.did,
             read_key: authenticated.read_key,
             address: authenticated.address,
+            tickets,
         })
     }
 
@@ -466,7 +508,8 @@ impl SpaceTask {
                 can_admit = false;
                 break;
             }
-            if started_at.elapsed() > ADMISSION_TIMEOUT
+            if !can_admit
+                && started_at.elapsed() > ADMISSION_TIMEOUT
                 && self.reject_waiters(inputs, joining).await == Flow::End
             {
                 return false;
@@ -543,6 +586,18 @@ impl SpaceTask {
     fn is_idle(&self) -> bool {
         self.engine.is_idle() && !self.bucket_reader.needs_restore()
     }
+}
+
+/// Returns whether a joining peer uses tickets, with the one that it presents. Returns `None` if this
+/// release cannot read that ticket.
+fn read_tickets(peer: &AuthenticatedPeer) -> Option<Tickets> {
+    let Some(resumption) = &peer.resumption else {
+        return Some(Tickets::Unsupported);
+    };
+    Some(match &resumption.ticket {
+        Some(ticket) => Tickets::Presented(Box::new(Ticket::decode(ticket)?)),
+        None => Tickets::New,
+    })
 }
 
 /// Returns the cost of handling an event, in bytes. The space's task yields to the async runtime whenever

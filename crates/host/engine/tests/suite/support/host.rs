@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use engine::{
     CpuAccount, Effect, Engine, EngineConfig, Event, FileEffect, FileEvent, JobId, Lane, Metric,
-    Millis, PeerId, PeerMessage, StorageGrant, StoreFailure, Validator,
+    Millis, PeerId, PeerMessage, StorageGrant, StoreFailure, Tickets, Validator,
 };
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
@@ -475,6 +475,7 @@ impl Host {
             did,
             read_key: self.current_read_key(),
             address,
+            tickets: Tickets::Unsupported,
         });
     }
 
@@ -500,6 +501,7 @@ impl Host {
                 did,
                 read_key,
                 address: peer,
+                tickets: Tickets::Unsupported,
             });
         }
         is_admitted

@@ -50,24 +50,30 @@ pub struct Cluster {
     pub address: SocketAddr,
     pub metrics: FrontMetrics,
     pub directory: Arc<FakeDirectory>,
-    _handle: FrontHandle,
+    pub handle: FrontHandle,
 }
 
 impl Cluster {
     pub async fn start(change: impl FnOnce(&mut FrontConfig)) -> Self {
         let directory = Arc::new(FakeDirectory::default());
-        let (address, _handle, metrics) = start_front(change, directory.clone()).await;
+        let (address, handle, metrics) = start_front(change, directory.clone()).await;
         Self {
             address,
             metrics,
             directory,
-            _handle,
+            handle,
         }
     }
 
     /// Makes worker `id` accept one session.
     pub fn worker(&self, id: &str, behavior: Behavior) -> Worker {
+        self.worker_with_version(id, behavior, 2)
+    }
+
+    /// Like [`Cluster::worker`], for a worker whose highest link version is `version`.
+    pub fn worker_with_version(&self, id: &str, behavior: Behavior, version: u32) -> Worker {
         let (front, worker) = link::pair();
+        let front = front.with_version(version);
         self.directory.links.lock().insert(id.to_owned(), front);
         Worker::start(worker, behavior)
     }

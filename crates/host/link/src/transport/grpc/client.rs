@@ -71,10 +71,10 @@ async fn open_session(
     let open = Box::pin(async {
         let mut client = dial(address, credentials).await?;
         let response = client.session(request).await.map_err(connect_error)?;
-        negotiate(response.metadata()).map_err(connect_error)?;
-        Ok((client, response.into_inner()))
+        let version = negotiate(response.metadata()).map_err(connect_error)?;
+        Ok((client, version, response.into_inner()))
     });
-    let (client, responses) = tokio::time::timeout(CONNECT_TIMEOUT, open)
+    let (client, version, responses) = tokio::time::timeout(CONNECT_TIMEOUT, open)
         .await
         .map_err(connect_error)??;
 
@@ -100,7 +100,7 @@ async fn open_session(
         }
     });
     let incoming = frames.filter_map(move |frame| ready(admissions.lock().incoming(frame)));
-    Ok(End::new(sender, incoming))
+    Ok(End::new(sender, incoming).with_version(version))
 }
 
 pub(super) async fn dial(
@@ -189,12 +189,14 @@ impl Admissions {
         let id = *message.id_mut();
         *message.id_mut() = match message {
             ToWorker::Lookup { .. } => id,
-            ToWorker::Admit { .. } => *self.wire_ids.entry(id).or_insert_with(|| {
-                self.last_id += 1;
-                self.by_wire_id
-                    .insert(self.last_id, (id, Reassembler::default()));
-                self.last_id
-            }),
+            ToWorker::Admit { .. } | ToWorker::Watch { .. } => {
+                *self.wire_ids.entry(id).or_insert_with(|| {
+                    self.last_id += 1;
+                    self.by_wire_id
+                        .insert(self.last_id, (id, Reassembler::default()));
+                    self.last_id
+                })
+            }
             ToWorker::Closed { .. } => {
                 let wire_id = self.wire_ids.remove(&id)?;
                 self.by_wire_id.remove(&wire_id);

@@ -17,7 +17,7 @@ pub use client::{ConnectError, connect};
 pub use server::serve;
 
 /// The supported protocol versions. The range must overlap the previous release's.
-const VERSIONS: RangeInclusive<u32> = 1..=1;
+const VERSIONS: RangeInclusive<u32> = 1..=crate::VERSION;
 const MIN_VERSION_KEY: &str = "link-min-version";
 const MAX_VERSION_KEY: &str = "link-max-version";
 const WORKER_KEY: &str = "link-worker-bin";

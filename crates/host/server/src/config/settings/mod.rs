@@ -90,7 +90,8 @@ table! {
         #[arg(value_name = "BOOL", default_value = "true", action = clap::ArgAction::Set)]
         pub challenge_read_key: bool,
 
-        /// How long a space without peers stays open
+        /// How long a space must be quiet before its sockets are parked, and how long it then stays open
+        /// without peers
         #[arg(
             value_name = "DURATION",
             default_value = format_duration(WorkerConfig::default().idle_timeout),

@@ -7,6 +7,8 @@ use minca_record::content_id::ContentId;
 use rows::{Batch, VersionRow};
 use store::{Bounded, CarrySpaceState, NewSpace, SMALL_CONSTITUTION_BYTES, SpaceSummary, Store};
 
+use super::files::batch_with_files;
+use super::files_model::file;
 use super::hosting_helpers::{add_pass, attach_and_lease, pass_target, pass_version};
 use super::model::{commit, insert_batch, version, waiting_writes};
 use super::subscriptions::id;
@@ -135,11 +137,7 @@ pub(crate) async fn summaries_agree_with_the_opened_spaces(store: &Store) {
     host_with(store, 2, batch_in(0..65, numbered)).await;
     host_with(store, 3, batch_in(0..1, |_| "a".repeat(9_000))).await;
     host_with(store, 4, with_waiting(1)).await;
-    let withheld = Batch {
-        withheld: vec![version(1).id],
-        ..insert_batch(vec![version(1)])
-    };
-    host_with(store, 5, withheld).await;
+    host_with(store, 5, batch_with_files(1, &[file(1)])).await;
     let (damaged, lease) = host_space(store, 6).await;
     store.set_damaged(&lease, &damaged).await.unwrap();
     let (unhosted, lease) = host_space(store, 7).await;
@@ -158,7 +156,6 @@ pub(crate) async fn summaries_agree_with_the_opened_spaces(store: &Store) {
                 needs_restore: opened.needs_restore,
                 is_damaged: number == 6,
                 has_pending_files: number == 5,
-                has_waiting_versions: number == 4,
                 sums: match number {
                     2 | 3 => Bounded::TooLarge,
                     _ => Bounded::Within(opened.sums),

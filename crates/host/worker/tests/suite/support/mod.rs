@@ -243,6 +243,7 @@ impl Front {
             peer,
             read_key: None,
             address,
+            resumption: None,
         })
         .await;
     }
@@ -260,6 +261,7 @@ impl Front {
             peer,
             read_key: Some(read_key),
             address: connection,
+            resumption: None,
         })
         .await;
     }
@@ -364,7 +366,11 @@ impl Front {
                 | ToFront::NotOwner { connection }
                 | ToFront::Limited { connection }
                 | ToFront::Refused { connection, .. }
-                | ToFront::Close { connection, .. } => *connection,
+                | ToFront::Close { connection, .. }
+                | ToFront::Detach { connection }
+                | ToFront::Ticket { connection, .. }
+                | ToFront::Park { connection, .. }
+                | ToFront::Wake { connection } => *connection,
                 ToFront::Send { connection, bytes }
                 | ToFront::SendPriority { connection, bytes } => {
                     let connection = *connection;

@@ -28,11 +28,8 @@ pub(crate) const SUMMARIES: &str = "WITH target AS MATERIALIZED (
             coalesce(
                 (SELECT true FROM files f /*sqlite INDEXED BY files_to_fetch*/
                     WHERE f.space = s.space AND f.stage = 0 ORDER BY f.since LIMIT 1),
-                (SELECT true FROM withheld_versions w WHERE w.space = s.space ORDER BY w.version LIMIT 1),
                 false
             ) AS has_pending_files,
-            coalesce((SELECT true FROM waiting w WHERE w.space = s.space ORDER BY w.id LIMIT 1), false)
-                AS has_waiting_versions,
             (
                 SELECT count(*) <= $2 AND coalesce(sum(size), 0) <= $3 FROM (
                     SELECT octet_length(name) AS size FROM collections WHERE space = s.space LIMIT $2 + 1
@@ -41,7 +38,7 @@ pub(crate) const SUMMARIES: &str = "WITH target AS MATERIALIZED (
         FROM spaces s WHERE s.id = ANY ($1) AND s.may_open
     )
     SELECT id, read_key, is_carry_space, ingest_mode, is_hosted, needs_restore, is_damaged,
-        has_pending_files, has_waiting_versions, is_small, c.name, c.items, c.sum, c.shallow
+        has_pending_files, is_small, c.name, c.items, c.sum, c.shallow
     FROM target LEFT JOIN /*postgres*/ LATERAL (
         SELECT * FROM collections WHERE space = target.space AND is_small OFFSET 0
     ) c ON true /*sqlite collections c ON c.space = CASE WHEN is_small THEN target.space END*/";
@@ -76,13 +73,13 @@ fn decode_summary(rows: &[Row]) -> StoreResult<SpaceSummary> {
     let first = required(rows.first())?;
     let mut sums = Vec::new();
     for row in rows {
-        if !row.is_null(10)? {
-            sums.push((row.collection_name(10)?, row.sums(11)?));
+        if !row.is_null(9)? {
+            sums.push((row.collection_name(9)?, row.sums(10)?));
         }
     }
     sums.sort_unstable_by(|(left, _), (right, _)| left.cmp(right));
     let is_hosted: bool = first.get(4)?;
-    let is_small: bool = first.get(9)?;
+    let is_small: bool = first.get(8)?;
     Ok(SpaceSummary {
         state: is_hosted
             .then(|| hosting_state::decode(first))
@@ -90,7 +87,6 @@ fn decode_summary(rows: &[Row]) -> StoreResult<SpaceSummary> {
         needs_restore: first.get(5)?,
         is_damaged: first.get(6)?,
         has_pending_files: first.get(7)?,
-        has_waiting_versions: first.get(8)?,
         sums: if is_small {
             Bounded::Within(sums)
         } else {

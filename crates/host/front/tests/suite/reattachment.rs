@@ -1,0 +1,335 @@
+//! Sockets that outlive their worker, parked sockets, and the admission queue.
+
+use crate::support::cluster::Cluster;
+use crate::support::*;
+use bytes::Bytes;
+use front::FrontConfig;
+use link::{ConnectionId, Parking, Resumption, ToFront, ToWorker, interests_digest};
+use minca_sync::message::Holds;
+use minca_sync::shallow::Depth;
+use std::time::Duration;
+use testkit::eventually_eq;
+
+const WRITE: &str =
+    r#"{"type":"sync","payload":{"v":8,"type":"push-update","version":{"collection":"notes"}}}"#;
+const HELLO: &str = r#"{"type":"sync","payload":{"v":8,"type":"hello","sums":{}}}"#;
+const REPLY: &str = r#"{"type":"sync","payload":{"v":8,"type":"hello","sums":{},"reply":true}}"#;
+
+/// A socket with a ticket from worker `a`, which returns no credit.
+struct Fixture {
+    cluster: Cluster,
+    client: Client,
+    a: Worker,
+    connection: ConnectionId,
+}
+
+impl Fixture {
+    async fn start(change: impl FnOnce(&mut FrontConfig)) -> Self {
+        let cluster = Cluster::start(change).await;
+        let behavior = Behavior {
+            returns_credit: false,
+            ..Behavior::default()
+        };
+        let mut a = cluster.worker("a", behavior);
+        cluster.assign(public_space(), Some("a"));
+        let mut client = cluster.join(public_space()).await;
+        let connection = a.next_admit().await;
+        let ticket = Some(Bytes::from("ticket"));
+        a.link
+            .send(ToFront::Ticket {
+                connection,
+                number: 1,
+                ticket,
+            })
+            .await
+            .unwrap();
+        // This message follows the ticket, so the front-end has the ticket once the message arrives.
+        a.send(connection, "ticketed").await;
+        expect(&mut client, "ticketed").await;
+        Self {
+            cluster,
+            client,
+            a,
+            connection,
+        }
+    }
+
+    /// Parks the socket, and returns the connection of its `Watch`.
+    async fn park(&mut self) -> ConnectionId {
+        let parking = Box::new(Parking {
+            stamp: [1; 16],
+            interests: interests_digest(&Holds::All, Depth::Full, false),
+            reply: REPLY.into(),
+            payer: 1,
+        });
+        let connection = self.connection;
+        self.a
+            .link
+            .send(ToFront::Park {
+                connection,
+                parking,
+            })
+            .await
+            .unwrap();
+        let watch = next_watch(&mut self.a).await;
+        self.a
+            .link
+            .send(ToFront::Admitted { connection: watch })
+            .await
+            .unwrap();
+        assert_eq!(self.a.recv().await, ToWorker::Closed { connection });
+        watch
+    }
+}
+
+async fn expect(client: &mut Client, message: &str) {
+    let frame = client.read_frame().await;
+    assert_eq!(frame, Some((FIN | BINARY, message.as_bytes().to_vec())));
+}
+
+async fn next_watch(worker: &mut Worker) -> ConnectionId {
+    match worker.recv().await {
+        ToWorker::Watch {
+            connection,
+            stamp: [1, ..],
+            ..
+        } => connection,
+        other => panic!("expected a watch, got {other:?}"),
+    }
+}
+
+async fn next_reattachment(worker: &mut Worker) -> ConnectionId {
+    match worker.recv().await {
+        ToWorker::Admit {
+            connection,
+            resumption:
+                Some(Resumption {
+                    ticket: Some(ticket),
+                    ..
+                }),
+            ..
+        } if ticket == "ticket" => connection,
+        other => panic!("expected a re-attachment, got {other:?}"),
+    }
+}
+
+fn results(cluster: &Cluster, result: &str) -> u64 {
+    cluster
+        .metrics
+        .reattachments
+        .with_label_values(&[result])
+        .get()
+}
+
+#[tokio::test]
+async fn a_socket_survives_a_crash_and_its_unhandled_write_is_sent_again() {
+    let Fixture {
+        cluster,
+        mut client,
+        mut a,
+        ..
+    } = Fixture::start(|_| {}).await;
+    client.send(FIN | BINARY, WRITE.as_bytes()).await;
+    assert_eq!(a.message().await, WRITE);
+    a.kill();
+    eventually_eq!(cluster.metrics.detached_sockets.get(), 1);
+    client.send(FIN | BINARY, b"later").await;
+
+    let mut b = cluster.worker("b", Behavior::default());
+    cluster.assign(public_space(), Some("b"));
+    let connection = next_reattachment(&mut b).await;
+    assert_eq!(b.message().await, WRITE);
+    assert_eq!(b.message().await, "later");
+    b.send(connection, "hello").await;
+    expect(&mut client, "hello").await;
+    assert_eq!(results(&cluster, "attached"), 1);
+    assert_eq!(cluster.metrics.detached_sockets.get(), 0);
+}
+
+#[tokio::test]
+async fn a_write_is_delivered_although_its_device_left_while_detached() {
+    let Fixture {
+        cluster,
+        mut client,
+        a,
+        ..
+    } = Fixture::start(|_| {}).await;
+    a.kill();
+    eventually_eq!(cluster.metrics.detached_sockets.get(), 1);
+    client.send(FIN | BINARY, WRITE.as_bytes()).await;
+    drop(client);
+    eventually_eq!(results(&cluster, "abandoned"), 1);
+
+    let mut b = cluster.worker("b", Behavior::default());
+    cluster.assign(public_space(), Some("b"));
+    let connection = next_reattachment(&mut b).await;
+    assert_eq!(b.message().await, WRITE);
+    assert_eq!(b.recv().await, ToWorker::Closed { connection });
+}
+
+#[tokio::test]
+async fn a_socket_closes_if_the_new_owner_refuses_it_or_has_no_tickets_or_never_comes() {
+    for (result, code) in [("refused", 4003), ("unsupported", 1001), ("expired", 1013)] {
+        let mut fixture = Fixture::start(|config| {
+            if result == "expired" {
+                config.timeouts.reattach = Duration::from_millis(50);
+            }
+        })
+        .await;
+        let cluster = &fixture.cluster;
+        let behavior = Behavior {
+            admit_reply: AdmitReply::Refuse(4003),
+            ..Behavior::default()
+        };
+        let version = if result == "unsupported" { 1 } else { 2 };
+        let _b = (result != "expired").then(|| cluster.worker_with_version("b", behavior, version));
+        cluster.assign(public_space(), Some("b"));
+        assert_eq!(fixture.client.closed().await, Some(code));
+        assert_eq!(results(cluster, result), 1);
+    }
+}
+
+#[tokio::test]
+async fn a_socket_closes_when_the_worker_of_its_own_process_stops() {
+    let mut fixture = Fixture::start(|_| {}).await;
+    fixture.cluster.handle.announce_shutdown();
+    let connection = fixture.connection;
+    fixture
+        .a
+        .link
+        .send(ToFront::Detach { connection })
+        .await
+        .unwrap();
+    assert_eq!(fixture.client.closed().await, Some(1001));
+}
+
+#[tokio::test]
+async fn a_parked_socket_answers_hellos_until_its_space_wakes_it() {
+    let mut fixture = Fixture::start(|_| {}).await;
+    let watch = fixture.park().await;
+    fixture.client.send(FIN | BINARY, HELLO.as_bytes()).await;
+    expect(&mut fixture.client, REPLY).await;
+    let metrics = &fixture.cluster.metrics;
+    assert_eq!(metrics.parked_sockets.get(), 1);
+
+    fixture
+        .a
+        .link
+        .send(ToFront::Wake { connection: watch })
+        .await
+        .unwrap();
+    next_reattachment(&mut fixture.a).await;
+    assert_eq!(
+        fixture.a.recv().await,
+        ToWorker::Closed { connection: watch }
+    );
+    assert_eq!(metrics.parked_sockets.get(), 0);
+    assert_eq!(metrics.wakeups.with_label_values(&["space"]).get(), 1);
+    assert_eq!(results(&fixture.cluster, "attached"), 0);
+}
+
+#[tokio::test]
+async fn a_parked_devices_write_is_delivered_although_it_leaves_at_once() {
+    let mut fixture = Fixture::start(|_| {}).await;
+    fixture.park().await;
+    let frames = [
+        frame(FIN | BINARY, WRITE.as_bytes()),
+        frame(FIN | CLOSE, &[]),
+    ];
+    fixture.client.send_raw(&frames.concat()).await;
+    assert_eq!(fixture.a.message().await, WRITE);
+}
+
+#[tokio::test]
+async fn a_parked_socket_gets_no_reply_until_the_new_owner_has_checked_its_stamp() {
+    for is_outdated in [false, true] {
+        let mut fixture = Fixture::start(|_| {}).await;
+        fixture.park().await;
+        let Fixture {
+            cluster,
+            mut client,
+            a,
+            ..
+        } = fixture;
+        a.kill();
+        eventually_eq!(cluster.metrics.detached_sockets.get(), 1);
+        client.send(FIN | BINARY, HELLO.as_bytes()).await;
+        eventually_eq!(
+            cluster
+                .metrics
+                .messages
+                .with_label_values(&["binary"])
+                .get(),
+            1
+        );
+
+        let mut b = cluster.worker("b", Behavior::default());
+        cluster.assign(public_space(), Some("b"));
+        let connection = next_watch(&mut b).await;
+        if is_outdated {
+            b.link.send(ToFront::Wake { connection }).await.unwrap();
+            assert_eq!(b.recv().await, ToWorker::Closed { connection });
+            let connection = next_reattachment(&mut b).await;
+            assert_eq!(b.message().await, HELLO);
+            b.send(connection, "current").await;
+            expect(&mut client, "current").await;
+        } else {
+            b.link.send(ToFront::Admitted { connection }).await.unwrap();
+            expect(&mut client, REPLY).await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_crowd_waits_in_the_front_end_and_outlasts_its_deadline_while_the_queue_moves() {
+    const CROWD: usize = 120;
+    const WAIT: Duration = Duration::from_secs(600);
+    let cluster = Cluster::start(|config| {
+        config.timeouts.handshake_wait = WAIT;
+        config.timeouts.ping = 10 * WAIT;
+    })
+    .await;
+    let behavior = Behavior {
+        answers_lookups: false,
+        ..Behavior::default()
+    };
+    let mut worker = cluster.worker("a", behavior);
+    cluster.assign(public_space(), Some("a"));
+    let mut clients = Vec::new();
+    for _ in 0..CROWD {
+        clients.push(cluster.dial(public_space()).await);
+    }
+    let requests = |state| {
+        cluster
+            .metrics
+            .admission_requests
+            .with_label_values(&[state])
+            .get()
+    };
+    eventually_eq!((requests("sent"), requests("queued")), (96, 24));
+
+    for answered in 0..CROWD {
+        // Together, these pauses take twice as long as a handshake may wait.
+        if answered % 30 == 0 {
+            tokio::time::pause();
+            tokio::time::advance(WAIT / 2).await;
+            tokio::time::resume();
+        }
+        let ToWorker::Lookup { request, .. } = worker.recv().await else {
+            panic!("expected a lookup");
+        };
+        let policy = link::ReadPolicy::Public;
+        worker
+            .link
+            .send(ToFront::ReadPolicy { request, policy })
+            .await
+            .unwrap();
+        eventually_eq!(
+            requests("sent") + requests("queued"),
+            (CROWD - answered - 1) as i64
+        );
+    }
+    for client in &mut clients {
+        client.challenge().await;
+    }
+}

@@ -1,0 +1,56 @@
+//! What a front-end keeps for a parked socket, so that it can answer the device's hellos itself.
+
+use bytes::Bytes;
+use minca_record::hash::sha256;
+use minca_sync::message::{Hello, Holds, Message};
+use minca_sync::shallow::Depth;
+
+use crate::relay::parse_sync;
+
+/// A hash of a space's sums, read key and ingest policy. A parked socket misses nothing while its
+/// space's stamp stays the same.
+pub type Stamp = [u8; 16];
+
+/// The state of a parked socket, apart from its ticket.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Parking {
+    /// The space's stamp when the socket was parked.
+    pub stamp: Stamp,
+    /// The [`interests_digest`] of the device's last hello.
+    pub interests: [u8; 16],
+    /// The host's reply to a hello, as a complete data message.
+    pub reply: Bytes,
+    /// The payer that the socket counts against.
+    pub payer: u64,
+}
+
+impl Parking {
+    /// Whether `hello` tells the host nothing new: the device's interests are the same, and it is
+    /// level on every collection that both sides hold (05 §6.2).
+    pub(crate) fn is_unchanged(&self, hello: &Hello) -> bool {
+        let Some(Message::Hello(own)) = parse_sync(&self.reply) else {
+            return false;
+        };
+        let both_hold = |name: &str| hello.holds.includes(name) && own.holds.includes(name);
+        let theirs = hello.sums.iter().filter(|(name, _)| both_hold(name));
+        let ours = own.sums.iter().filter(|(name, _)| both_hold(name));
+        theirs.eq(ours)
+            && interests_digest(&hello.holds, hello.depth, hello.checks_files) == self.interests
+    }
+}
+
+/// A hash of the members of a hello that a ticket records. Workers and front-ends of adjacent
+/// releases must compute the same value, or every hello wakes its socket.
+pub fn interests_digest(holds: &Holds, depth: Depth, checks_files: bool) -> [u8; 16] {
+    let mut input = vec![u8::from(depth == Depth::Shallow), u8::from(checks_files)];
+    if let Holds::Only(names) = holds {
+        input.push(1);
+        for name in names {
+            input.extend_from_slice(&(name.len() as u64).to_be_bytes());
+            input.extend_from_slice(name.as_bytes());
+        }
+    }
+    let mut digest = [0; 16];
+    digest.copy_from_slice(&sha256(&input)[..16]);
+    digest
+}

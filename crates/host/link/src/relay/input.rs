@@ -1,0 +1,200 @@
+//! A device's messages on their way to a worker: those not yet sent, and those not yet credited.
+
+use std::collections::VecDeque;
+use std::time::Instant;
+
+use bytes::Bytes;
+use minca_sync::envelope::{Envelope, Kind};
+use minca_sync::frame::Frame;
+use minca_sync::message::{Hello, Message, WantFile};
+
+use crate::{INBOUND_WINDOW, Window};
+
+/// The most bytes of sent messages that are kept for resending. It is also the size of the largest
+/// message that a front-end parses.
+const MAX_KEPT_BYTES: usize = 64 << 10;
+
+/// The memory that a queued message uses in addition to its bytes.
+const MESSAGE_OVERHEAD: usize = 128;
+
+/// What a message means to a front-end that has no worker to pass it to.
+pub(super) enum Meaning {
+    Hello(Hello),
+    /// Versions that the host did not request. Receiving them twice is harmless.
+    Write,
+    WantFile(WantFile),
+    /// An acknowledgement or a live message, which a host drops.
+    Ignored,
+    /// Any other message, including one that is too large to parse here.
+    Other,
+}
+
+impl Meaning {
+    pub(super) fn of(message: &[u8]) -> Meaning {
+        let Some(envelope) = parse_envelope(message) else {
+            return Meaning::Other;
+        };
+        match envelope.kind {
+            Kind::Sync => match Message::from_json(envelope.payload) {
+                Ok(Message::Hello(hello)) => Meaning::Hello(hello),
+                Ok(Message::PushUpdate(_)) => Meaning::Write,
+                Ok(Message::Versions(versions)) if versions.id.is_none() => Meaning::Write,
+                Ok(Message::WantFile(want)) => Meaning::WantFile(want),
+                Ok(Message::Stored(_)) => Meaning::Ignored,
+                _ => Meaning::Other,
+            },
+            Kind::Live => Meaning::Ignored,
+            Kind::Who | Kind::Other(_) => Meaning::Other,
+        }
+    }
+}
+
+fn parse_envelope(message: &[u8]) -> Option<Envelope> {
+    if message.len() > MAX_KEPT_BYTES {
+        return None;
+    }
+    Envelope::parse(Frame::Binary(message)).ok()?
+}
+
+/// Parses a small data message. `None` if it is not a valid sync message.
+pub(crate) fn parse_sync(message: &[u8]) -> Option<Message> {
+    let envelope = parse_envelope(message).filter(|envelope| envelope.kind == Kind::Sync)?;
+    Message::from_json(envelope.payload).ok()
+}
+
+/// Why a message is queued.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Purpose {
+    /// The socket was attached when the message arrived, so the message was not parsed.
+    Unparsed,
+    /// A hello. `is_unchanged` if the front-end may answer it while the socket is parked.
+    Hello { is_unchanged: bool, is_reply: bool },
+    /// A `want-file`, which the front-end answers at this time if it is still queued.
+    WantFile(Instant),
+    /// A message that only a worker can handle, and that may contain a write.
+    Worker,
+}
+
+/// The messages that no worker has been sent yet, in order.
+#[derive(Debug, Default)]
+pub(super) struct Unsent {
+    messages: VecDeque<(Bytes, Purpose)>,
+    bytes: usize,
+}
+
+impl Unsent {
+    pub(super) fn is_empty(&self) -> bool {
+        self.messages.is_empty()
+    }
+
+    /// The memory that the messages use, in bytes.
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub(super) fn purposes(&self) -> impl Iterator<Item = Purpose> {
+        self.messages.iter().map(|(_, purpose)| *purpose)
+    }
+
+    pub(super) fn first(&self) -> Option<&Bytes> {
+        self.messages.front().map(|(message, _)| message)
+    }
+
+    pub(super) fn push(&mut self, message: Bytes, purpose: Purpose) {
+        self.bytes += message.len() + MESSAGE_OVERHEAD;
+        self.messages.push_back((message, purpose));
+    }
+
+    /// Removes the first message whose purpose satisfies `matches`.
+    pub(super) fn take(&mut self, matches: impl Fn(Purpose) -> bool) -> Option<(Bytes, Purpose)> {
+        let index = self.purposes().position(matches)?;
+        let (message, purpose) = self.messages.remove(index)?;
+        self.bytes -= message.len() + MESSAGE_OVERHEAD;
+        if self.messages.is_empty() && self.messages.capacity() > 4 {
+            self.messages = VecDeque::new();
+        }
+        Some((message, purpose))
+    }
+
+    pub(super) fn into_messages(self) -> impl Iterator<Item = Bytes> {
+        self.messages.into_iter().map(|(message, _)| message)
+    }
+}
+
+/// The messages that the worker may not have handled.
+///
+/// Credit is a byte count that returns out of order, so it does not identify a message. Every
+/// message is therefore in doubt until nothing is outstanding.
+#[derive(Debug)]
+pub(super) struct Uncredited {
+    window: Window,
+    /// The messages since nothing was last outstanding. Empty once they exceed [`MAX_KEPT_BYTES`].
+    messages: Vec<Bytes>,
+    /// The memory of those messages, including any that were not kept.
+    bytes: usize,
+}
+
+impl Default for Uncredited {
+    fn default() -> Self {
+        Uncredited {
+            window: Window::new(INBOUND_WINDOW),
+            messages: Vec::new(),
+            bytes: 0,
+        }
+    }
+}
+
+impl Uncredited {
+    pub(super) fn is_empty(&self) -> bool {
+        self.window.outstanding() == 0
+    }
+
+    /// The memory that the messages use here or in the worker, in bytes.
+    pub(super) fn bytes(&self) -> usize {
+        let kept = if self.messages.is_empty() {
+            0
+        } else {
+            self.bytes
+        };
+        self.window.outstanding().max(kept)
+    }
+
+    pub(super) fn has_room_for(&self, message: &[u8]) -> bool {
+        self.window.may_send(message.len())
+    }
+
+    pub(super) fn push(&mut self, message: &Bytes) {
+        if message.is_empty() {
+            // An empty message is never credited, and has no effect.
+            return;
+        }
+        self.window.record_sent(message.len());
+        self.bytes = self.bytes.saturating_add(message.len() + MESSAGE_OVERHEAD);
+        if self.bytes <= MAX_KEPT_BYTES {
+            self.messages.push(message.clone());
+        } else {
+            self.messages = Vec::new();
+        }
+    }
+
+    pub(super) fn add_credit(&mut self, bytes: usize) {
+        self.window.add_credit(bytes);
+        if self.is_empty() {
+            self.messages.clear();
+            self.messages.shrink_to(4);
+            self.bytes = 0;
+        }
+    }
+
+    /// The messages to send to the next worker. `None` if some were not kept, or if it is unsafe to
+    /// send one twice: a second reply to a request could end the device's session early, and the
+    /// note in a `who` may have expired.
+    pub(super) fn into_repeatable(self) -> Option<Vec<Bytes>> {
+        let is_repeatable = |message: &Bytes| match Meaning::of(message) {
+            Meaning::Hello(_) | Meaning::Write | Meaning::Ignored => true,
+            Meaning::WantFile(_) | Meaning::Other => false,
+        };
+        let is_complete = self.bytes <= MAX_KEPT_BYTES;
+        (is_complete && self.messages.iter().all(is_repeatable)).then_some(self.messages)
+    }
+}

@@ -1,0 +1,450 @@
+//! The front-end's state of one admitted socket, as a sans-I/O state machine.
+//!
+//! ```text
+//!              the worker is lost               Admit with the ticket
+//!   attached ─────────────────────▶ detached ─────────────────────────▶ attached
+//!      │ Park                          ▲
+//!      ▼            Watch              │ Wake, or a message for the worker
+//!   unwatched ───────────────────▶ parked
+//!      ▲                               │
+//!      └──────── the worker is lost ───┘
+//! ```
+//!
+//! An attached or parked socket has a *connection* to a worker. When [`Relay::should_leave`] says
+//! so, the driver stops delivering that connection's messages, passes on the signals that have
+//! already arrived, and calls [`Relay::leave`]. It then sends [`Relay::request`] to the shard's
+//! owner, and reports the admission with [`Relay::on_admitted`].
+//!
+//! Invariants:
+//!
+//! - A socket leaves its worker only with a valid ticket. The worker withdraws the ticket while
+//!   either side waits for a reply, so no request is lost.
+//! - Every message from the device reaches a worker in order, or the socket closes. A later reply
+//!   therefore never confirms a write that was lost.
+//! - The front-end answers a hello only while the shard's owner watches the socket's stamp.
+
+mod input;
+#[cfg(test)]
+mod tests;
+
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use minca_record::did::Did;
+use minca_sync::close::Close;
+use minca_sync::envelope::write_sync;
+use minca_sync::message::write_file_slowed;
+
+pub(crate) use input::parse_sync;
+use input::{Meaning, Purpose, Uncredited, Unsent};
+
+use crate::parking::{Parking, Stamp};
+use crate::{CREDIT_BATCH, ConnectionId, INBOUND_WINDOW, ToFront, ToWorker};
+
+/// How long a `want-file` waits for a worker before the front-end answers it. A device that hears
+/// nothing for 5 s stops asking the host for files for ten minutes (05 §16.6).
+const WANT_FILE_WAIT: Duration = Duration::from_secs(2);
+
+/// The most messages per minute that the front-end handles for a parked socket. A device that sends
+/// more is woken, so that the worker's rate limits and traffic meters apply to it.
+const MAX_PARKED_MESSAGES: u32 = 10;
+const MINUTE: Duration = Duration::from_secs(60);
+
+/// An event of the socket's current connection.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Signal {
+    /// [`ToFront::Credit`], in bytes.
+    Credit(usize),
+    /// [`ToFront::Ticket`], with its number.
+    Ticket(u64, Option<Bytes>),
+    /// [`ToFront::Park`].
+    Park(Box<Parking>),
+    /// [`ToFront::Wake`].
+    Wake,
+    /// [`ToFront::Detach`].
+    Detach,
+    /// The shard map names another owner. The previous owner has until this time to finish.
+    Moved(Instant),
+    /// The link session has ended.
+    LinkLost,
+}
+
+impl Signal {
+    /// The signal that a worker's message carries, or `None` if a relay has no use for the message.
+    pub fn from_message(message: ToFront) -> Option<Signal> {
+        match message {
+            ToFront::Credit { bytes, .. } => Some(Signal::Credit(bytes as usize)),
+            ToFront::Ticket { number, ticket, .. } => Some(Signal::Ticket(number, ticket)),
+            ToFront::Park { parking, .. } => Some(Signal::Park(parking)),
+            ToFront::Wake { .. } => Some(Signal::Wake),
+            ToFront::Detach { .. } => Some(Signal::Detach),
+            _ => None,
+        }
+    }
+}
+
+/// What a socket without a connection asks of its shard's owner.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Request {
+    /// [`ToWorker::Admit`] with this ticket.
+    Attach(Bytes),
+    /// [`ToWorker::Watch`].
+    Watch {
+        /// [`Parking::stamp`].
+        stamp: Stamp,
+        /// [`Parking::payer`].
+        payer: u64,
+    },
+}
+
+/// How soon a request needs an answer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Urgency {
+    /// Work that has started is waiting for the answer.
+    Urgent,
+    /// The request may wait for the urgent ones.
+    Ordinary,
+}
+
+/// The state of the socket's connection.
+#[derive(Debug)]
+enum Connection {
+    Live,
+    /// The worker has offered to park the socket, and the relay accepts.
+    Offered(Box<Parking>),
+    /// The socket was parked, and now needs a worker.
+    Woken,
+    /// The worker no longer owns the shard, but may finish its work until this time. It is sent
+    /// nothing more, because it would answer under access rules that the new owner may have changed.
+    Moved(Instant),
+    /// The worker is gone. If the socket cannot be re-attached, it closes for this reason.
+    Lost(Close),
+    None,
+}
+
+/// Relays one socket's messages to its current worker, and decides what happens when the socket
+/// loses that worker. See the module documentation for the states.
+#[derive(Debug)]
+pub struct Relay {
+    host: Did,
+    connection: Connection,
+    ticket: Option<Bytes>,
+    /// The highest ticket number of the current connection.
+    ticket_number: u64,
+    /// Set while the socket is parked or unwatched.
+    parking: Option<Box<Parking>>,
+    /// The start of the current minute of a parked socket, and the messages received in it.
+    parked_messages: Option<(Instant, u32)>,
+    /// Whether the socket was woken since it last had a worker.
+    is_woken: bool,
+    unsent: Unsent,
+    uncredited: Uncredited,
+    /// Whether a write is being sent for the second time. A write that makes its worker fail must
+    /// not be offered to every other worker without the device's backoff.
+    is_resending: bool,
+    /// Bytes written to the socket for which the worker has not been sent credit.
+    credit: usize,
+    /// Unwritten bytes that the current worker did not send, and so gets no credit for.
+    foreign_output: usize,
+}
+
+impl Relay {
+    /// The relay of a socket that a worker has just admitted. `host` is the host's DID.
+    pub fn new(host: Did) -> Relay {
+        Relay {
+            host,
+            connection: Connection::Live,
+            ticket: None,
+            ticket_number: 0,
+            parking: None,
+            parked_messages: None,
+            is_woken: false,
+            unsent: Unsent::default(),
+            uncredited: Uncredited::default(),
+            is_resending: false,
+            credit: 0,
+            foreign_output: 0,
+        }
+    }
+
+    /// Whether the socket is parked, with or without a worker that watches it.
+    pub fn is_parked(&self) -> bool {
+        self.parking.is_some()
+    }
+
+    /// Whether the connection's worker has failed, or no longer owns the shard.
+    pub fn has_lost_worker(&self) -> bool {
+        matches!(self.connection, Connection::Moved(_) | Connection::Lost(_))
+    }
+
+    /// The memory that the device's unhandled messages use, in bytes.
+    pub fn buffered_bytes(&self) -> usize {
+        self.unsent.bytes() + self.uncredited.bytes()
+    }
+
+    /// Whether the driver may read another message. An attached socket is read one message beyond
+    /// the worker's credit (04 §7.2), and one without a worker until a window is full.
+    pub fn wants_input(&self) -> bool {
+        match self.connection {
+            Connection::None => self.unsent.bytes() < INBOUND_WINDOW,
+            Connection::Live if self.is_parked() => self.unsent.bytes() < INBOUND_WINDOW,
+            Connection::Live => self.unsent.is_empty(),
+            _ => false,
+        }
+    }
+
+    /// Whether a write may have arrived while the socket had no worker, and has not been sent. The
+    /// device counts such a write as kept (05 §9), so the driver delivers it even after a close.
+    pub fn has_held_writes(&self) -> bool {
+        (self.unsent.purposes()).any(|purpose| purpose == Purpose::Worker)
+    }
+
+    /// Whether a worker has handled every message from the device.
+    pub fn is_drained(&self) -> bool {
+        self.unsent.is_empty() && self.uncredited.is_empty()
+    }
+
+    /// Accepts a binary message from the device.
+    pub fn on_input(&mut self, message: Bytes, now: Instant) {
+        if self.is_attached() {
+            self.unsent.push(message, Purpose::Unparsed);
+            return;
+        }
+        if self.is_parked() {
+            self.parked_messages
+                .take_if(|(since, _)| *since + MINUTE <= now);
+            let (_, count) = self.parked_messages.get_or_insert((now, 0));
+            *count += 1;
+            if *count > MAX_PARKED_MESSAGES {
+                self.wake();
+            }
+        }
+        self.hold(message, now);
+    }
+
+    /// Queues a message that no worker can take now, and wakes the socket if it needs one.
+    fn hold(&mut self, message: Bytes, now: Instant) {
+        let purpose = match Meaning::of(&message) {
+            Meaning::Ignored => return,
+            Meaning::Hello(hello) => Purpose::Hello {
+                is_unchanged: (self.parking.as_ref())
+                    .is_some_and(|parking| parking.is_unchanged(&hello)),
+                is_reply: hello.reply,
+            },
+            Meaning::WantFile(_) => Purpose::WantFile(now + WANT_FILE_WAIT),
+            Meaning::Write | Meaning::Other => Purpose::Worker,
+        };
+        self.unsent.push(message, purpose);
+        if !is_unchanged_hello(purpose) {
+            self.wake();
+        }
+    }
+
+    fn wake(&mut self) {
+        if self.parking.take().is_none() {
+            return;
+        }
+        self.is_woken = true;
+        if let Connection::Live = self.connection {
+            self.connection = Connection::Woken;
+        }
+    }
+
+    /// Records that messages of `bytes` bytes in total were written to the socket.
+    pub fn on_written(&mut self, bytes: usize) {
+        let foreign = bytes.min(self.foreign_output);
+        self.foreign_output -= foreign;
+        self.credit += bytes - foreign;
+    }
+
+    /// Applies an event of the current connection. Signals must be applied in their order of
+    /// arrival, and all that have arrived must be applied before [`Relay::should_leave`] is asked.
+    pub fn on_signal(&mut self, signal: Signal) {
+        match signal {
+            Signal::Credit(bytes) => {
+                self.uncredited.add_credit(bytes);
+                self.is_resending &= !self.is_drained();
+            }
+            Signal::Ticket(number, _) if number <= self.ticket_number => {}
+            Signal::Ticket(number, ticket) => {
+                self.ticket_number = number;
+                self.ticket = ticket;
+                if let Connection::Offered(_) = self.connection {
+                    self.connection = Connection::Live;
+                }
+            }
+            Signal::Park(parking) => {
+                if self.is_attached() && self.ticket.is_some() && self.is_drained() {
+                    self.connection = Connection::Offered(parking);
+                }
+            }
+            Signal::Wake => self.wake(),
+            Signal::Moved(deadline) => {
+                if !self.has_lost_worker() {
+                    self.lose_worker(Connection::Moved(deadline));
+                }
+            }
+            Signal::Detach => self.lose_worker(Connection::Lost(Close::ShuttingDown)),
+            Signal::LinkLost => self.lose_worker(Connection::Lost(Close::InternalError)),
+        }
+    }
+
+    fn lose_worker(&mut self, state: Connection) {
+        if !matches!(self.connection, Connection::None | Connection::Lost(_)) {
+            self.connection = state;
+        }
+    }
+
+    fn is_attached(&self) -> bool {
+        matches!(self.connection, Connection::Live) && !self.is_parked()
+    }
+
+    /// Whether [`Relay::next_for_worker`] has a message.
+    pub fn has_message_for_worker(&self) -> bool {
+        let can_send = |message: &Bytes| self.uncredited.has_room_for(message);
+        self.is_attached()
+            && (self.credit >= CREDIT_BATCH || self.unsent.first().is_some_and(can_send))
+    }
+
+    /// Takes the next credit or message that may be sent over `connection`.
+    pub fn next_for_worker(&mut self, connection: ConnectionId) -> Option<ToWorker> {
+        if !self.has_message_for_worker() {
+            return None;
+        }
+        if self.credit >= CREDIT_BATCH {
+            let bytes = u32::try_from(self.credit).unwrap_or(u32::MAX);
+            self.credit -= bytes as usize;
+            return Some(ToWorker::Credit { connection, bytes });
+        }
+        let (bytes, _) = self.unsent.take(|_| true)?;
+        self.uncredited.push(&bytes);
+        Some(ToWorker::Message { connection, bytes })
+    }
+
+    /// Takes the next message with which the front-end answers the device itself: the reply to a
+    /// parked socket's hello, or the `file-done` for a request that has waited too long.
+    pub fn next_for_device(&mut self, now: Instant) -> Option<Bytes> {
+        let reply = match (&self.connection, &self.parking) {
+            (Connection::Live, Some(parking)) => loop {
+                let (_, purpose) = self.unsent.take(is_unchanged_hello)?;
+                if let Purpose::Hello {
+                    is_reply: false, ..
+                } = purpose
+                {
+                    break parking.reply.clone();
+                }
+            },
+            (Connection::None, _) => {
+                let is_due = |purpose| matches!(purpose, Purpose::WantFile(at) if at <= now);
+                let (message, _) = self.unsent.take(is_due)?;
+                let Meaning::WantFile(want) = Meaning::of(&message) else {
+                    return None;
+                };
+                // The flag tells Holdfast's client to ask again. Other clients ignore it, and retry.
+                let missing: Vec<_> = want.selection.parts().collect();
+                write_sync(&self.host, |buffer| {
+                    write_file_slowed(buffer, want.id, &want.file, &missing)
+                })
+                .into()
+            }
+            _ => return None,
+        };
+        self.foreign_output += reply.len();
+        Some(reply)
+    }
+
+    /// When [`Relay::should_leave`] or [`Relay::next_for_device`] changes without another event.
+    pub fn next_wake(&self) -> Option<Instant> {
+        match self.connection {
+            Connection::Moved(deadline) => Some(deadline),
+            Connection::None => self.unsent.purposes().find_map(|purpose| match purpose {
+                Purpose::WantFile(at) => Some(at),
+                _ => None,
+            }),
+            _ => None,
+        }
+    }
+
+    /// Whether the driver must end the current connection now, and then call [`Relay::leave`].
+    pub fn should_leave(&self, now: Instant) -> bool {
+        match self.connection {
+            Connection::Live | Connection::None => false,
+            Connection::Moved(deadline) => {
+                deadline <= now || (self.ticket.is_some() && self.uncredited.is_empty())
+            }
+            Connection::Offered(_) | Connection::Woken | Connection::Lost(_) => true,
+        }
+    }
+
+    /// Ends the current connection. `unwritten` is the size in bytes of the output that is queued for
+    /// the socket.
+    ///
+    /// # Errors
+    /// Returns the reason to close the socket if it has no ticket, or if the worker may not have
+    /// handled a message that cannot be sent again. The relay must then be dropped.
+    pub fn leave(&mut self, unwritten: usize, now: Instant) -> Result<(), Close> {
+        let mut close = Close::ShuttingDown;
+        match std::mem::replace(&mut self.connection, Connection::None) {
+            Connection::Offered(parking) => self.parking = Some(parking),
+            Connection::Lost(reason) => close = reason,
+            _ => {}
+        }
+        if self.ticket.is_none() {
+            return Err(close);
+        }
+        let uncredited = std::mem::take(&mut self.uncredited);
+        let repeated = uncredited.into_repeatable().ok_or(close)?;
+        let is_write = |message: &Bytes| matches!(Meaning::of(message), Meaning::Write);
+        if repeated.iter().any(is_write) && std::mem::replace(&mut self.is_resending, true) {
+            return Err(close);
+        }
+        let unsent = std::mem::take(&mut self.unsent);
+        for message in repeated.into_iter().chain(unsent.into_messages()) {
+            self.hold(message, now);
+        }
+        self.credit = 0;
+        self.foreign_output = unwritten;
+        Ok(())
+    }
+
+    /// What to ask of the shard's owner. `None` while the socket has a connection. A `Watch` turns
+    /// into an `Attach` if the socket is woken before the owner answers.
+    pub fn request(&self) -> Option<Request> {
+        match (&self.connection, &self.parking) {
+            (Connection::None, Some(parking)) => Some(Request::Watch {
+                stamp: parking.stamp,
+                payer: parking.payer,
+            }),
+            (Connection::None, None) => self.ticket.clone().map(Request::Attach),
+            _ => None,
+        }
+    }
+
+    /// The urgency of [`Relay::request`]. Hellos do not count, because every device sends them.
+    pub fn urgency(&self) -> Urgency {
+        let is_work = |purpose| !matches!(purpose, Purpose::Hello { .. });
+        if self.is_woken || self.unsent.purposes().any(is_work) {
+            Urgency::Urgent
+        } else {
+            Urgency::Ordinary
+        }
+    }
+
+    /// Records that the owner has admitted the current [`Relay::request`]. The ticket stays valid
+    /// until that worker withdraws it.
+    pub fn on_admitted(&mut self) {
+        self.connection = Connection::Live;
+        self.ticket_number = 0;
+        self.is_woken = false;
+    }
+}
+
+fn is_unchanged_hello(purpose: Purpose) -> bool {
+    matches!(
+        purpose,
+        Purpose::Hello {
+            is_unchanged: true,
+            ..
+        }
+    )
+}

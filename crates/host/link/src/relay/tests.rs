@@ -1,0 +1,287 @@
+//! Tests of the relay's decisions. The engine's `moves` simulation runs it against real engines.
+
+use minca_sync::message::{Holds, Message};
+use minca_sync::shallow::Depth;
+
+use super::*;
+use crate::interests_digest;
+
+const HOST: &str = "did:key:zDnaed8DYZ8Hx21hjLc7fE9TXMkDUV65S3ys8HtLrnPC1piwd";
+const CONNECTION: ConnectionId = ConnectionId(1);
+
+fn sync(members: &str) -> Bytes {
+    format!(r#"{{"type":"sync","payload":{{"v":8,{members}}}}}"#).into()
+}
+
+fn hello(sum: char, members: &str) -> Bytes {
+    let sum = sum.to_string().repeat(32);
+    sync(&format!(
+        r#""type":"hello","sums":{{"notes":"{sum}"}}{members}"#
+    ))
+}
+
+fn write(size: usize) -> Bytes {
+    let body = "x".repeat(size);
+    sync(&format!(
+        r#""type":"push-update","version":{{"collection":"notes","body":"{body}"}}"#
+    ))
+}
+
+fn want_file() -> Bytes {
+    let hash = "a".repeat(64);
+    sync(&format!(
+        r#""type":"want-file","id":7,"hash":"{hash}","chunks":[0,0]"#
+    ))
+}
+
+fn ticket(number: u64) -> Signal {
+    Signal::Ticket(number, Some(Bytes::from("ticket")))
+}
+
+fn parking() -> Box<Parking> {
+    Box::new(Parking {
+        stamp: [1; 16],
+        interests: interests_digest(&Holds::All, Depth::Full, false),
+        reply: hello('a', r#","reply":true"#),
+        payer: 2,
+    })
+}
+
+fn attached() -> Relay {
+    let mut relay = Relay::new(Did::parse(HOST).unwrap());
+    relay.on_signal(ticket(1));
+    relay
+}
+
+fn parked(now: Instant) -> Relay {
+    let mut relay = attached();
+    relay.on_signal(Signal::Park(parking()));
+    assert!(relay.should_leave(now));
+    relay.leave(0, now).unwrap();
+    assert!(matches!(relay.request(), Some(Request::Watch { .. })));
+    relay.on_admitted();
+    relay
+}
+
+/// Takes the device's messages that may be sent to the worker now.
+fn forwarded(relay: &mut Relay) -> Vec<Bytes> {
+    let sent = std::iter::from_fn(|| relay.next_for_worker(CONNECTION));
+    let messages = sent.filter_map(|message| match message {
+        ToWorker::Message { bytes, .. } => Some(bytes),
+        _ => None,
+    });
+    messages.collect()
+}
+
+fn send(relay: &mut Relay, message: &Bytes, now: Instant) {
+    relay.on_input(message.clone(), now);
+    assert_eq!(forwarded(relay), std::slice::from_ref(message));
+}
+
+fn crash(relay: &mut Relay, now: Instant) -> Result<(), Close> {
+    relay.on_signal(Signal::LinkLost);
+    assert!(relay.should_leave(now));
+    relay.leave(0, now)
+}
+
+#[test]
+fn a_withdrawal_that_overtook_its_ticket_still_counts() {
+    let mut relay = attached();
+    relay.on_signal(Signal::Ticket(4, None));
+    relay.on_signal(ticket(3));
+    assert_eq!(crash(&mut relay, Instant::now()), Err(Close::InternalError));
+}
+
+#[test]
+fn uncredited_writes_and_hellos_precede_later_input_at_the_next_worker() {
+    let now = Instant::now();
+    let mut relay = attached();
+    let credited = write(1);
+    send(&mut relay, &credited, now);
+    relay.on_signal(Signal::Credit(credited.len()));
+    let messages = [write(2), hello('a', ""), write(3)];
+    send(&mut relay, &messages[0], now);
+    send(&mut relay, &messages[1], now);
+    crash(&mut relay, now).unwrap();
+    relay.on_input(messages[2].clone(), now);
+    assert!(relay.has_held_writes() && forwarded(&mut relay).is_empty());
+    assert_eq!(relay.urgency(), Urgency::Urgent);
+    relay.on_admitted();
+    assert_eq!(forwarded(&mut relay), messages);
+}
+
+#[test]
+fn a_write_is_resent_only_once() {
+    let now = Instant::now();
+    let mut relay = attached();
+    for is_credited in [true, false] {
+        send(&mut relay, &write(1), now);
+        crash(&mut relay, now).unwrap();
+        relay.on_admitted();
+        assert_eq!(forwarded(&mut relay), [write(1)]);
+        if is_credited {
+            relay.on_signal(Signal::Credit(write(1).len()));
+        }
+    }
+    assert!(crash(&mut relay, now).is_err());
+}
+
+#[test]
+fn an_uncredited_message_that_cannot_be_repeated_closes_the_socket() {
+    let now = Instant::now();
+    let who = Bytes::from(r#"{"type":"who","payload":{}}"#);
+    let want = sync(r#""type":"want","id":1,"ids":[]"#);
+    let answer = sync(r#""type":"versions","id":1,"versions":[]"#);
+    for message in [who, want, answer, want_file(), write(70_000)] {
+        let mut relay = attached();
+        send(&mut relay, &message, now);
+        // Credit for a later message can arrive first.
+        send(&mut relay, &write(1), now);
+        relay.on_signal(Signal::Credit(write(1).len()));
+        assert!(crash(&mut relay, now).is_err());
+    }
+}
+
+#[test]
+fn a_previous_owner_is_sent_nothing_and_may_finish_until_its_deadline() {
+    let now = Instant::now();
+    let deadline = now + Duration::from_secs(2);
+    let mut relay = attached();
+    send(&mut relay, &write(1), now);
+    relay.on_input(write(2), now);
+    relay.on_signal(Signal::Moved(deadline));
+    assert!(forwarded(&mut relay).is_empty());
+    assert!(!relay.should_leave(now) && relay.should_leave(deadline));
+    relay.on_signal(Signal::Credit(write(1).len()));
+    assert!(relay.should_leave(now));
+    relay.leave(0, now).unwrap();
+    relay.on_admitted();
+    assert_eq!(forwarded(&mut relay), [write(2)]);
+}
+
+#[test]
+fn a_new_worker_gets_no_credit_for_earlier_output() {
+    let now = Instant::now();
+    let mut relay = attached();
+    relay.on_written(CREDIT_BATCH - 1);
+    relay.on_signal(Signal::Detach);
+    relay.leave(CREDIT_BATCH, now).unwrap();
+    relay.on_admitted();
+    relay.on_written(2 * CREDIT_BATCH - 1);
+    assert!(!relay.has_message_for_worker());
+    relay.on_written(1);
+    let credit = ToWorker::Credit {
+        connection: CONNECTION,
+        bytes: CREDIT_BATCH as u32,
+    };
+    assert_eq!(relay.next_for_worker(CONNECTION), Some(credit));
+}
+
+#[test]
+fn a_file_request_is_answered_only_if_no_worker_takes_it_in_time() {
+    let now = Instant::now();
+    for is_in_time in [true, false] {
+        let mut relay = attached();
+        crash(&mut relay, now).unwrap();
+        relay.on_input(want_file(), now);
+        assert_eq!(relay.next_for_device(now), None);
+        let due = relay.next_wake().unwrap();
+        if is_in_time {
+            relay.on_admitted();
+            assert_eq!(relay.next_for_device(due), None);
+            assert_eq!(forwarded(&mut relay), [want_file()]);
+        } else {
+            let done = parse_sync(&relay.next_for_device(due).unwrap());
+            assert!(matches!(done, Some(Message::FileDone(done)) if done.is_slowed));
+            assert!(relay.is_drained());
+        }
+    }
+}
+
+#[test]
+fn a_detached_socket_is_read_until_a_window_is_full() {
+    let now = Instant::now();
+    let mut relay = attached();
+    crash(&mut relay, now).unwrap();
+    relay.on_input(write(INBOUND_WINDOW / 2), now);
+    assert!(relay.wants_input());
+    relay.on_input(write(INBOUND_WINDOW / 2), now);
+    assert!(!relay.wants_input());
+}
+
+#[test]
+fn an_offer_to_park_is_declined_while_anything_is_in_flight() {
+    let now = Instant::now();
+    let mut relay = attached();
+    send(&mut relay, &write(1), now);
+    relay.on_signal(Signal::Park(parking()));
+    assert!(!relay.should_leave(now));
+
+    let mut relay = attached();
+    relay.on_signal(Signal::Park(parking()));
+    relay.on_signal(Signal::Ticket(2, None));
+    assert!(!relay.should_leave(now));
+}
+
+#[test]
+fn a_parked_socket_answers_only_an_unchanged_hello() {
+    let now = Instant::now();
+    let mut relay = parked(now);
+    let ignored = [
+        hello('a', r#","reply":true"#),
+        sync(r#""type":"stored","ids":[]"#),
+    ];
+    for message in ignored.into_iter().chain([hello('a', "")]) {
+        relay.on_input(message, now);
+    }
+    assert_eq!(relay.next_for_device(now), Some(parking().reply));
+    assert_eq!(relay.next_for_device(now), None);
+    assert!(relay.is_drained() && !relay.should_leave(now));
+
+    let changes = [
+        hello('b', ""),
+        hello('a', r#","shallow":true"#),
+        hello('a', r#","checksFiles":true"#),
+        hello('a', r#","holds":["notes"]"#),
+        sync(r#""type":"hello","sums":{}"#),
+        write(1),
+        want_file(),
+    ];
+    for message in changes {
+        let mut relay = parked(now);
+        relay.on_input(message.clone(), now);
+        assert_eq!(relay.next_for_device(now), None);
+        assert!(relay.should_leave(now) && !relay.has_lost_worker());
+        relay.leave(0, now).unwrap();
+        assert!(matches!(relay.request(), Some(Request::Attach(_))));
+        relay.on_admitted();
+        assert_eq!(forwarded(&mut relay), [message]);
+    }
+}
+
+#[test]
+fn an_unwatched_socket_holds_its_hello_and_stays_parked() {
+    let now = Instant::now();
+    let mut relay = parked(now);
+    crash(&mut relay, now).unwrap();
+    relay.on_input(hello('a', ""), now);
+    assert_eq!(relay.next_for_device(now), None);
+    assert!(matches!(relay.request(), Some(Request::Watch { .. })));
+    assert_eq!(relay.urgency(), Urgency::Ordinary);
+    relay.on_admitted();
+    assert_eq!(relay.next_for_device(now), Some(parking().reply));
+}
+
+#[test]
+fn a_parked_socket_that_sends_many_messages_is_woken() {
+    let start = Instant::now();
+    let mut relay = parked(start);
+    for now in [start, start + MINUTE] {
+        for _ in 0..MAX_PARKED_MESSAGES {
+            relay.on_input(hello('a', ""), now);
+            assert!(relay.next_for_device(now).is_some());
+        }
+    }
+    relay.on_input(hello('a', ""), start + MINUTE);
+    assert!(!relay.is_parked());
+}
