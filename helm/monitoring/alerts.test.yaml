@@ -16,6 +16,9 @@ tests:
       - {series: 'minca_host_handshakes_total{job="holdfast", instance="a", fault="host", result="unavailable"}', values: 0x60}
       - {series: 'minca_host_write_ack_duration_seconds_count{job="holdfast", instance="a"}', values: 0x60}
       - {series: 'minca_host_write_ack_duration_seconds_bucket{job="holdfast", instance="a", le="1"}', values: 0x60}
+      - {series: 'minca_host_sockets_detached{job="holdfast", instance="a"}', values: 0x60}
+      - {series: 'minca_host_reattachments_total{job="holdfast", instance="a", result="expired"}', values: 0x60}
+      - {series: 'minca_host_handshakes_waiting{job="holdfast", instance="a"}', values: 0x60}
       - {series: 'minca_host_commits_total{job="holdfast", instance="a", result="error"}', values: 0x60}
       - {series: 'minca_host_bucket_operations_total{job="holdfast", instance="a", operation="put", result="error"}', values: 0x60}
       - {series: 'minca_host_database_rollbacks_total{job="holdfast", instance="a"}', values: 0x60}
@@ -344,6 +347,180 @@ tests:
         exp_samples:
           - {labels: '{alertname="HoldfastWorkerUnreachable", severity="critical", job="holdfast"}', value: 1}
 
+  - name: a long rolling restart of the workers, with detached sockets at every scrape
+    interval: 1m
+    input_series:
+      - *up
+      - *role
+      - *shards
+      - {series: 'minca_host_sockets_detached{job="holdfast", instance="a"}', values: 0x4 2000x19 0x10}
+      - {series: 'minca_host_reattachments_total{job="holdfast", instance="a", result="attached"}', values: 0x4 10000+10000x19 200000x10}
+      - {series: 'minca_host_reattachments_total{job="holdfast", instance="a", result="busy"}', values: 0x4 50+50x19 1000x10}
+      - {series: 'minca_host_reattachments_total{job="holdfast", instance="a", result="expired"}', values: 0x35}
+    promql_expr_test:
+      - {expr: &ever_fired 'max_over_time(ALERTS{alertstate="firing"}[1h])', eval_time: 35m, exp_samples: []}
+
+  - name: a worker crashes, and the others take over within the lease TTL
+    interval: 1m
+    input_series:
+      - *up
+      - *role
+      - *shards
+      - {series: 'minca_host_shards_unowned{job="holdfast", instance="a"}', values: 0x9 21 0x20}
+      - {series: 'minca_host_shards_unreachable{job="holdfast", instance="a"}', values: 0x9 21 0x20}
+      - {series: 'minca_host_sockets_detached{job="holdfast", instance="a"}', values: 0x9 30000 0x20}
+      - {series: 'minca_host_reattachments_total{job="holdfast", instance="a", result="attached"}', values: 0x10 30000x19}
+      - {series: 'minca_host_reattachments_total{job="holdfast", instance="a", result="expired"}', values: 0x30}
+    promql_expr_test:
+      - {expr: *ever_fired, eval_time: 30m, exp_samples: []}
+
+  - name: a few handshakes fail while many sockets re-attach
+    interval: 1m
+    input_series:
+      - *up
+      - *role
+      - *shards
+      - {series: 'minca_host_handshakes_total{job="holdfast", instance="a", fault="none", result="admitted"}', values: 0+10x30}
+      - {series: 'minca_host_handshakes_total{job="holdfast", instance="a", fault="host", result="unavailable"}', values: 0x9 25x20}
+      - {series: 'minca_host_reattachments_total{job="holdfast", instance="a", result="attached"}', values: 0x9 10000x20}
+      - {series: 'minca_host_reattachments_total{job="holdfast", instance="a", result="expired"}', values: 0x30}
+    promql_expr_test:
+      - {expr: *ever_fired, eval_time: 30m, exp_samples: []}
+
+  - name: sockets re-attach slowly, and none expires
+    interval: 1m
+    input_series:
+      - *up
+      - *role
+      - *shards
+      - {series: 'minca_host_shards_unowned{job="holdfast", instance="a"}', values: 0x25}
+      - {series: 'minca_host_shards_unreachable{job="holdfast", instance="a"}', values: 0x25}
+      - {series: 'minca_host_sockets_detached{job="holdfast", instance="a"}', values: 0x4 15000-1000x15 0x4}
+      - {series: 'minca_host_reattachments_total{job="holdfast", instance="a", result="attached"}', values: 0x4 0+1000x15 15000x4}
+      - {series: 'minca_host_reattachments_total{job="holdfast", instance="a", result="expired"}', values: 0x25}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 9m, exp_samples: []}
+      - expr: *firing
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="HoldfastSocketsDetached", severity="critical", job="holdfast"}', value: 1}
+      - {expr: *firing, eval_time: 20m, exp_samples: []}
+
+  - name: brief handovers do not hide sockets that stay detached
+    interval: 1m
+    input_series:
+      - *up
+      - *role
+      - *shards
+      - {series: 'minca_host_shards_unowned{job="holdfast", instance="a"}', values: 0 8 0 8 0 8 0 8 0 8 0}
+      - {series: 'minca_host_shards_unreachable{job="holdfast", instance="a"}', values: 8 0 8 0 8 0 8 0 8 0 8}
+      - {series: 'minca_host_sockets_detached{job="holdfast", instance="a"}', values: 500x10}
+      - {series: 'minca_host_reattachments_total{job="holdfast", instance="a", result="attached"}', values: 0x10}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 6m
+        exp_samples:
+          - {labels: '{alertname="HoldfastSocketsDetached", severity="critical", job="holdfast"}', value: 1}
+
+  - name: a few sockets expire on a quiet host
+    interval: 1m
+    input_series:
+      - *up
+      - *role
+      - *shards
+      - {series: 'minca_host_sockets_detached{job="holdfast", instance="a"}', values: 0x9 3 0x35}
+      - {series: 'minca_host_reattachments_total{job="holdfast", instance="a", result="attached"}', values: 0x45}
+      - {series: 'minca_host_reattachments_total{job="holdfast", instance="a", result="expired"}', values: 0x10 3x34}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 10m, exp_samples: []}
+      - expr: *firing
+        eval_time: 11m
+        exp_samples:
+          - {labels: '{alertname="HoldfastSocketsDetached", severity="warning", job="holdfast"}', value: 1}
+      - expr: *firing
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="HoldfastSocketsDetached", severity="warning", job="holdfast"}', value: 1}
+      - {expr: *firing, eval_time: 42m, exp_samples: []}
+
+  - name: many sockets expire, and the outage ends before a handshake fails
+    interval: 1m
+    input_series:
+      - *up
+      - *role
+      - *shards
+      - {series: 'minca_host_handshakes_total{job="holdfast", instance="a", fault="none", result="admitted"}', values: 0x11 5000x10}
+      - {series: 'minca_host_handshakes_total{job="holdfast", instance="a", fault="host", result="unavailable"}', values: 0x22}
+      - {series: 'minca_host_sockets_detached{job="holdfast", instance="a"}', values: 0x9 5000 0x11}
+      - {series: 'minca_host_reattachments_total{job="holdfast", instance="a", result="attached"}', values: 0x22}
+      - {series: 'minca_host_reattachments_total{job="holdfast", instance="a", result="expired"}', values: 0x10 5000x11}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 10m, exp_samples: []}
+      - expr: *firing
+        eval_time: 13m
+        exp_samples:
+          - {labels: '{alertname="HoldfastAvailabilityBudgetBurn", severity="critical", job="holdfast"}', value: 1}
+          - {labels: '{alertname="HoldfastSocketsDetached", severity="warning", job="holdfast"}', value: 1}
+
+  - name: sockets keep expiring, at 1% of the re-attachments
+    interval: 1m
+    input_series:
+      - *up
+      - *role
+      - *shards
+      - {series: 'minca_host_reattachments_total{job="holdfast", instance="a", result="attached"}', values: 0+990x360}
+      - {series: 'minca_host_reattachments_total{job="holdfast", instance="a", result="expired"}', values: 0+10x360}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 6h
+        exp_samples:
+          - {labels: '{alertname="HoldfastAvailabilityBudgetBurn", severity="warning", job="holdfast"}', value: 1}
+          - {labels: '{alertname="HoldfastSocketsDetached", severity="warning", job="holdfast"}', value: 1}
+
+  # With a long lease, sockets stay detached for minutes before they expire.
+  - name: detached sockets do not page again while shards are unowned
+    interval: 1m
+    input_series:
+      - *up
+      - *role
+      - *shards
+      - {series: 'minca_host_sockets_detached{job="holdfast", instance="a"}', values: 500x10}
+      - {series: 'minca_host_reattachments_total{job="holdfast", instance="a", result="attached"}', values: 0x10}
+      - {series: 'minca_host_shards_unowned{job="holdfast", instance="a"}', values: 8x10}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="HoldfastShardsUnowned", severity="critical", job="holdfast"}', value: 1}
+
+  - name: detached sockets do not page again while shards are unreachable
+    interval: 1m
+    input_series:
+      - *up
+      - *role
+      - *shards
+      - {series: 'minca_host_sockets_detached{job="holdfast", instance="a"}', values: 500x10}
+      - {series: 'minca_host_reattachments_total{job="holdfast", instance="a", result="attached"}', values: 0x10}
+      - {series: 'minca_host_shards_unreachable{job="holdfast", instance="a"}', values: 8x10}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="HoldfastWorkerUnreachable", severity="critical", job="holdfast"}', value: 1}
+
+  - name: detached sockets do not page again while no worker owns a shard
+    interval: 1m
+    input_series:
+      - *up
+      - *role
+      - {series: 'minca_host_sockets_detached{job="holdfast", instance="a"}', values: 500x10}
+      - {series: 'minca_host_reattachments_total{job="holdfast", instance="a", result="attached"}', values: 0x10}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="HoldfastNoShardOwner", severity="critical", job="holdfast"}', value: 1}
+
   - name: a worker is unhealthy
     interval: 1m
     input_series:
@@ -654,6 +831,34 @@ tests:
         eval_time: 30m
         exp_samples:
           - {labels: '{alertname="HoldfastRetentionClockLag", severity="warning", job="holdfast"}', value: 1}
+
+  - name: a crowd is admitted slowly, and no handshake fails
+    interval: 1m
+    input_series:
+      - *up
+      - *role
+      - *shards
+      - {series: 'minca_host_handshakes_waiting{job="holdfast", instance="a"}', values: 0x4 30000-1000x20}
+      - {series: 'minca_host_handshakes_total{job="holdfast", instance="a", fault="none", result="admitted"}', values: 0x4 0+1000x20}
+      - {series: 'minca_host_handshakes_total{job="holdfast", instance="a", fault="host", result="unavailable"}', values: 0x25}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 14m, exp_samples: []}
+      - expr: *firing
+        eval_time: 15m
+        exp_samples:
+          - {labels: '{alertname="HoldfastAdmissionQueueSlow", severity="warning", job="holdfast"}', value: 1}
+
+  - name: a busy admission queue keeps up
+    interval: 1m
+    input_series:
+      - *up
+      - *role
+      - *shards
+      - {series: 'minca_host_handshakes_waiting{job="holdfast", instance="a"}', values: 500x30}
+      - {series: 'minca_host_handshakes_total{job="holdfast", instance="a", fault="none", result="admitted"}', values: 0+6000x30}
+      - {series: 'minca_host_handshakes_total{job="holdfast", instance="a", fault="host", result="unavailable"}', values: 0x30}
+    promql_expr_test:
+      - {expr: *ever_fired, eval_time: 30m, exp_samples: []}
 
   - name: a front-end and a worker run out of sockets
     interval: 1m

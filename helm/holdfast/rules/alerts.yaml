@@ -7,38 +7,66 @@ groups:
     rules:
       # Burn rate: the long window shows that the problem is significant, and the short one that it
       # continues. The minimum count keeps a few failures on a quiet host from alerting.
+      #
+      # `or` combines the series of the two counters. Unlike `+`, it works if one counter is absent.
       - alert: HoldfastAvailabilityBudgetBurn
         expr: |
-          sum by (job) (rate(minca_host_handshakes_total{job=~"holdfast.*", fault="host"}[1h]))
-            / sum by (job) (rate(minca_host_handshakes_total{job=~"holdfast.*", fault!="client"}[1h])) > 14.4 * 0.001
+          sum by (job) (
+            rate(minca_host_handshakes_total{job=~"holdfast.*", fault="host"}[1h])
+              or rate(minca_host_reattachments_total{job=~"holdfast.*", result="expired"}[1h])
+          ) / sum by (job) (
+            rate(minca_host_handshakes_total{job=~"holdfast.*", fault!="client"}[1h])
+              or rate(minca_host_reattachments_total{job=~"holdfast.*", result=~"attached|expired"}[1h])
+          ) > 14.4 * 0.001
           and
-          sum by (job) (rate(minca_host_handshakes_total{job=~"holdfast.*", fault="host"}[5m]))
-            / sum by (job) (rate(minca_host_handshakes_total{job=~"holdfast.*", fault!="client"}[5m])) > 14.4 * 0.001
+          sum by (job) (
+            rate(minca_host_handshakes_total{job=~"holdfast.*", fault="host"}[5m])
+              or rate(minca_host_reattachments_total{job=~"holdfast.*", result="expired"}[5m])
+          ) / sum by (job) (
+            rate(minca_host_handshakes_total{job=~"holdfast.*", fault!="client"}[5m])
+              or rate(minca_host_reattachments_total{job=~"holdfast.*", result=~"attached|expired"}[5m])
+          ) > 14.4 * 0.001
           and
-          sum by (job) (increase(minca_host_handshakes_total{job=~"holdfast.*", fault="host"}[1h])) > 20
+          sum by (job) (
+            increase(minca_host_handshakes_total{job=~"holdfast.*", fault="host"}[1h])
+              or increase(minca_host_reattachments_total{job=~"holdfast.*", result="expired"}[1h])
+          ) > 20
         for: 2m
         labels:
           severity: critical
         annotations:
           summary: Devices cannot connect
-          description: "{{ $value | humanizePercentage }} of handshakes with {{ $labels.job }} failed in the last 1h. The objective allows 0.1%."
+          description: "{{ $value | humanizePercentage }} of handshakes and re-attachments on {{ $labels.job }} failed in the last 1h. The objective allows 0.1%."
           runbook_url: docs/operations/runbooks.md#holdfastavailabilitybudgetburn
 
       - alert: HoldfastAvailabilityBudgetBurn
         expr: |
-          sum by (job) (rate(minca_host_handshakes_total{job=~"holdfast.*", fault="host"}[6h]))
-            / sum by (job) (rate(minca_host_handshakes_total{job=~"holdfast.*", fault!="client"}[6h])) > 6 * 0.001
+          sum by (job) (
+            rate(minca_host_handshakes_total{job=~"holdfast.*", fault="host"}[6h])
+              or rate(minca_host_reattachments_total{job=~"holdfast.*", result="expired"}[6h])
+          ) / sum by (job) (
+            rate(minca_host_handshakes_total{job=~"holdfast.*", fault!="client"}[6h])
+              or rate(minca_host_reattachments_total{job=~"holdfast.*", result=~"attached|expired"}[6h])
+          ) > 6 * 0.001
           and
-          sum by (job) (rate(minca_host_handshakes_total{job=~"holdfast.*", fault="host"}[30m]))
-            / sum by (job) (rate(minca_host_handshakes_total{job=~"holdfast.*", fault!="client"}[30m])) > 6 * 0.001
+          sum by (job) (
+            rate(minca_host_handshakes_total{job=~"holdfast.*", fault="host"}[30m])
+              or rate(minca_host_reattachments_total{job=~"holdfast.*", result="expired"}[30m])
+          ) / sum by (job) (
+            rate(minca_host_handshakes_total{job=~"holdfast.*", fault!="client"}[30m])
+              or rate(minca_host_reattachments_total{job=~"holdfast.*", result=~"attached|expired"}[30m])
+          ) > 6 * 0.001
           and
-          sum by (job) (increase(minca_host_handshakes_total{job=~"holdfast.*", fault="host"}[6h])) > 20
+          sum by (job) (
+            increase(minca_host_handshakes_total{job=~"holdfast.*", fault="host"}[6h])
+              or increase(minca_host_reattachments_total{job=~"holdfast.*", result="expired"}[6h])
+          ) > 20
         for: 15m
         labels:
           severity: warning
         annotations:
           summary: Devices cannot connect
-          description: "{{ $value | humanizePercentage }} of handshakes with {{ $labels.job }} failed in the last 6h. The objective allows 0.1%."
+          description: "{{ $value | humanizePercentage }} of handshakes and re-attachments on {{ $labels.job }} failed in the last 6h. The objective allows 0.1%."
           runbook_url: docs/operations/runbooks.md#holdfastavailabilitybudgetburn
 
       # Prometheus 3 stores le="1" as le="1.0".
@@ -191,6 +219,39 @@ groups:
           summary: No front-end can reach some shards
           description: "Every front-end of {{ $labels.job }} is cut off from {{ $value }} shards or more."
           runbook_url: docs/operations/runbooks.md#holdfastworkerunreachable
+
+      # During a long rolling restart, some sockets are detached at every scrape. The first clause
+      # therefore requires a backlog that would take over a minute to clear at the current rate.
+      # The other clauses exclude the outages for which the critical shard alerts above already page.
+      - alert: HoldfastSocketsDetached
+        expr: |
+          sum by (job) (minca_host_sockets_detached{job=~"holdfast.*"})
+            > 60 * sum by (job) (rate(minca_host_reattachments_total{job=~"holdfast.*"}[2m]))
+          and
+          sum by (job) (max_over_time(minca_host_shards_owned{job=~"holdfast.*"}[3m])) > 0
+          unless
+          max by (job) (min_over_time(minca_host_shards_unowned{job=~"holdfast.*"}[2m])) > 0
+          unless
+          min by (job) (min_over_time(minca_host_shards_unreachable{job=~"holdfast.*"}[2m])) > 0
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: Connected devices have no worker
+          description: "{{ $value }} sockets of {{ $labels.job }} are waiting for a worker, so their devices do not sync."
+          runbook_url: docs/operations/runbooks.md#holdfastsocketsdetached
+
+      # A socket that makes no progress expires before the previous alert can fire. This is only a
+      # warning, because the availability alert pages if many sockets expire.
+      - alert: HoldfastSocketsDetached
+        expr: |
+          round(sum by (job) (increase(minca_host_reattachments_total{job=~"holdfast.*", result="expired"}[30m]))) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: Sockets were closed for lack of a worker
+          description: "{{ $labels.job }} closed {{ $value }} sockets in the last 30 minutes because no worker took them over in time."
+          runbook_url: docs/operations/runbooks.md#holdfastsocketsdetached
 
       - alert: HoldfastWorkerWithdrawn
         expr: |
@@ -480,6 +541,20 @@ groups:
           summary: A front-end is shedding load
           description: "{{ $labels.instance }} of {{ $labels.job }} keeps reaching its {{ $labels.limit }} limit."
           runbook_url: docs/operations/runbooks.md#holdfastfrontendsaturated
+
+      # Handshakes do not fail while the admission queue moves, so the availability alert cannot detect
+      # a slow queue. This alert requires a backlog that would take over two minutes to clear.
+      - alert: HoldfastAdmissionQueueSlow
+        expr: |
+          sum by (job) (minca_host_handshakes_waiting{job=~"holdfast.*"})
+            > 120 * sum by (job) (rate(minca_host_handshakes_total{job=~"holdfast.*", fault!="client"}[5m]))
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: Devices wait minutes to connect
+          description: "{{ $value }} handshakes with {{ $labels.job }} are waiting for a worker."
+          runbook_url: docs/operations/runbooks.md#holdfastadmissionqueueslow
 
       - alert: HoldfastCpuPoolSaturated
         expr: |

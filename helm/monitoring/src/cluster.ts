@@ -44,10 +44,18 @@ export default dashboard("holdfast-cluster", "Holdfast / Cluster and storage", {
     [
       graph("Link requests", "reqps", "Requests from front-ends to workers. Some errors are normal during a handover.",
         rateBy("result", "link_requests_total")),
-      graph("Link latency, p99", "s", "Round trips to a worker. Admit includes opening the space.",
+      graph("Link latency, p99", "s", "Round trips to a worker, without the wait in the admission queue. Admit includes opening the space.",
         p99By("operation", "link_request_duration_seconds")),
       graph("Link failures", "ops", "Failed connection attempts and lost sessions to workers.",
         rateBy("reason", "link_failures_total")),
+    ],
+    [
+      graph("Detached sockets", "short", "Open sockets that have had no worker for over a second, by front-end. Their devices do not sync. A brief peak is normal when shards move.",
+        by("instance", metric("sockets_detached"))),
+      graph("Re-attachments", "ops", "Attempts to move a socket to a new worker. Every result except attached closes the socket. Expired counts against availability.",
+        rateBy("result", "reattachments_total")),
+      graph("Admission queue", "short", "Requests for handshakes and re-attachments. Queued requests wait for their turn, sent ones for the worker's answer, and deferred ones for a reachable owner.",
+        by("state", metric("admission_requests"))),
     ],
   ],
   Saturation: [

@@ -2,19 +2,25 @@
 
 import { by, dashboard, graph, max, metric, nonZero, p99By, percentiles, rate, rateBy, ready, series, stat, sum, total } from "./panels.js";
 
-const admitted = `${total("handshakes_total", 'fault="none"')} / ${total("handshakes_total", 'fault!="client"')}`;
+/** The number of matching handshakes and re-attachments in the selected period. */
+function attempts(handshakes: string, reattachments: string): string {
+  const increase = (name: string, matchers: string) => `increase(${metric(name, matchers)}[$__range])`;
+  return sum(`${increase("handshakes_total", handshakes)} or ${increase("reattachments_total", reattachments)}`);
+}
+
+const admitted = `${attempts('fault="none"', 'result="attached"')} / ${attempts('fault!="client"', 'result=~"attached|expired"')}`;
 const timeServed = `avg_over_time(clamp_max(${ready("worker")}, 1)[$__range:15s])`;
 
 export default dashboard("holdfast-overview", "Holdfast / Overview", {
   Summary: [
     [
-      stat("Availability", "percentunit", "The share of the selected period with a ready front-end, times the share of handshakes admitted, excluding client errors. Objective: 99.9%.",
+      stat("Availability", "percentunit", "The share of the selected period with a ready front-end, times the share of handshakes and re-attachments that succeeded, excluding client errors. Objective: 99.9%.",
         `${timeServed} * (${admitted} >= 0 or clamp_max(count(${series("up")}), 1))`,
         { goodFrom: 0.999 }).decimals(3),
       stat("Writes within 1 s", "percentunit", "Writes acknowledged within a second in the selected period. Objective: 99%.",
         `${total("write_ack_duration_seconds_bucket", 'le=~"1(.0)?"')} / ${total("write_ack_duration_seconds_count")}`,
         { goodFrom: 0.99 }).decimals(2),
-      stat("Open sockets", "short", "A device opens one WebSocket per space.",
+      stat("Open sockets", "short", "A device opens one WebSocket per space. Includes detached sockets, which have no worker.",
         sum(metric("sockets", 'state="open"'))),
       stat("Writes", "wps", "Versions acknowledged per second.",
         sum(rate(metric("write_ack_duration_seconds_count")))),
@@ -39,13 +45,16 @@ export default dashboard("holdfast-overview", "Holdfast / Overview", {
         rateBy("result", "handshakes_total")),
       graph("Handshake latency", "s", "Admitted handshakes, excluding the wait for the client's hello.",
         percentiles("handshake_duration_seconds")),
-      graph("Sockets", "short", "WebSockets by state, and handshakes that have waited over a second for a worker.",
-        { ...by("state", metric("sockets")), "waiting for a worker": sum(metric("handshakes_waiting")) }),
+      graph("Sockets", "short", "WebSockets by state. Waiting handshakes and detached sockets have had no worker for over a second. Detached sockets also count as open.", {
+        ...by("state", metric("sockets")),
+        "waiting handshakes": sum(metric("handshakes_waiting")),
+        detached: sum(metric("sockets_detached")),
+      }),
     ],
     [
       graph("Traffic", "Bps", "Message payloads from and to devices.",
         rateBy("direction", "socket_bytes_total")),
-      graph("Closed sockets", "ops", "By close code. 1001 and 1011 follow a restart or handover; 1013 means try again later.",
+      graph("Closed sockets", "ops", "By close code. 1001 and 1011 follow a front-end's restart or a failed re-attachment; 1013 means try again later.",
         rateBy("code", "socket_closes_total")),
       graph("Connection limits", "ops", "Requests refused or throttled by a front-end.",
         rateBy("limit", "connection_limit_hits_total")),
@@ -55,7 +64,7 @@ export default dashboard("holdfast-overview", "Holdfast / Overview", {
     [
       graph("Versions", "ops", "Received versions by verdict. Later means that a dependency has not arrived yet.",
         rateBy("result", "versions_total")),
-      graph("Write latency", "s", "From receiving a version to acknowledging its commit.",
+      graph("Write latency", "s", "From a worker receiving a version to acknowledging its commit. Excludes the time that a socket is detached.",
         percentiles("write_ack_duration_seconds")),
       graph("Sync limits", "ops", "Messages throttled or dropped by a worker.",
         nonZero(rateBy("limit", "sync_limit_hits_total"))),
