@@ -57,6 +57,12 @@ export default dashboard("holdfast-cluster", "Holdfast / Cluster and storage", {
       graph("Admission queue", "short", "Requests for handshakes and re-attachments. Queued requests wait for their turn, sent ones for the worker's answer, and deferred ones for a reachable owner.",
         by("state", metric("admission_requests"))),
     ],
+    [
+      graph("Parked sockets", "short", "Idle sockets whose space is closed in the worker, by front-end. Parking is normal, and their devices miss no changes.",
+        by("instance", metric("sockets_parked"))),
+      graph("Socket wake-ups", "ops", "Parked sockets that became active. Device means that the device sent something, and space that the space changed or was opened.",
+        rateBy("cause", "socket_wakeups_total")),
+    ],
   ],
   Saturation: [
     [
@@ -70,7 +76,7 @@ export default dashboard("holdfast-cluster", "Holdfast / Cluster and storage", {
         by("version", metric("build_info"))),
     ],
     [
-      graph("Sockets", "percentunit", "Share of limits.sockets in use.", {
+      graph("Sockets", "percentunit", "Share of limits.sockets in use. Parked sockets count on both front-ends and workers.", {
         ...utilization(metric("sockets"), metric("sockets_limit"), " front-end"),
         ...utilization(metric("worker_connections"), metric("worker_connections_limit"), " worker"),
       }),
@@ -78,7 +84,7 @@ export default dashboard("holdfast-cluster", "Holdfast / Cluster and storage", {
         utilization(metric("message_memory_bytes"), metric("message_memory_limit_bytes"))),
       graph("Space memory", "percentunit", "Share of space-memory in use. A high value is harmless unless spaces wait.",
         utilization(metric("space_memory_bytes"), metric("space_memory_limit_bytes"))),
-      graph("Spaces waiting for memory", "short", "Their devices cannot connect until memory is free.",
+      graph("Spaces waiting for memory", "short", "Their devices cannot connect or sync until memory is free.",
         by("instance", metric("spaces_waiting_for_memory"))),
     ],
   ],

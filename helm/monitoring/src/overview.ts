@@ -20,7 +20,7 @@ export default dashboard("holdfast-overview", "Holdfast / Overview", {
       stat("Writes within 1 s", "percentunit", "Writes acknowledged within a second in the selected period. Objective: 99%.",
         `${total("write_ack_duration_seconds_bucket", 'le=~"1(.0)?"')} / ${total("write_ack_duration_seconds_count")}`,
         { goodFrom: 0.99 }).decimals(2),
-      stat("Open sockets", "short", "A device opens one WebSocket per space. Includes detached sockets, which have no worker.",
+      stat("Open sockets", "short", "A device opens one WebSocket per space. Includes parked sockets, which are idle, and detached sockets, which have no worker.",
         sum(metric("sockets", 'state="open"'))),
       stat("Writes", "wps", "Versions acknowledged per second.",
         sum(rate(metric("write_ack_duration_seconds_count")))),
@@ -45,10 +45,11 @@ export default dashboard("holdfast-overview", "Holdfast / Overview", {
         rateBy("result", "handshakes_total")),
       graph("Handshake latency", "s", "Admitted handshakes, excluding the wait for the client's hello.",
         percentiles("handshake_duration_seconds")),
-      graph("Sockets", "short", "WebSockets by state. Waiting handshakes and detached sockets have had no worker for over a second. Detached sockets also count as open.", {
+      graph("Sockets", "short", "WebSockets by state. Waiting handshakes and detached sockets have had no worker for over a second. Parked sockets are idle. Detached and parked sockets also count as open.", {
         ...by("state", metric("sockets")),
         "waiting handshakes": sum(metric("handshakes_waiting")),
         detached: sum(metric("sockets_detached")),
+        parked: sum(metric("sockets_parked")),
       }),
     ],
     [
@@ -64,7 +65,7 @@ export default dashboard("holdfast-overview", "Holdfast / Overview", {
     [
       graph("Versions", "ops", "Received versions by verdict. Later means that a dependency has not arrived yet.",
         rateBy("result", "versions_total")),
-      graph("Write latency", "s", "From a worker receiving a version to acknowledging its commit. Excludes the time that a socket is detached.",
+      graph("Write latency", "s", "From a worker receiving a version to acknowledging its commit. Excludes the time that a socket is detached or waking up.",
         percentiles("write_ack_duration_seconds")),
       graph("Sync limits", "ops", "Messages throttled or dropped by a worker.",
         nonZero(rateBy("limit", "sync_limit_hits_total"))),
@@ -80,9 +81,9 @@ export default dashboard("holdfast-overview", "Holdfast / Overview", {
   ],
   "Spaces and files": [
     [
-      graph("Spaces", "short", "Spaces in memory, and those whose writes are stalled on a dependency.",
+      graph("Spaces", "short", "Spaces in memory, and those whose writes are stalled on a dependency. A space whose sockets are all parked is not in memory.",
         { open: sum(metric("open_spaces")), stalled: sum(metric("stalled_spaces")) }),
-      graph("Space opens", "ops", "Spaces loaded from the database. Unavailable is retried.",
+      graph("Space opens", "ops", "Spaces loaded from the database, for example for a handshake or a parked socket's wake-up. Unavailable is retried.",
         rateBy("result", "space_opens_total")),
       graph("Space open latency", "s", "Includes the wait for memory.",
         percentiles("space_open_duration_seconds")),
