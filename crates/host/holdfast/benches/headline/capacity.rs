@@ -1,245 +1,361 @@
-//! How many devices one worker holds, when each has its own space.
+//! What idle devices cost one worker when each has its own space, and how soon a new worker takes
+//! them over.
 //!
 //! A process may be limited to 20,000 descriptors, so the devices are spread over several front-ends,
 //! and over as many *generators*: copies of this program that each hold one front-end's sockets.
 
-use std::io::Write;
 use std::net::SocketAddr;
 use std::process::Stdio;
-use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use futures::future::join_all;
-use minca_record::hex;
 use testkit::cluster::{Cluster, NodeId, Role};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
-use tokio::process::{Child, Command};
-use tokio::sync::Semaphore;
+use tokio::process::{Child, ChildStdout, Command};
 use tokio::task::spawn_blocking;
-use tokio::time::sleep;
+use tokio::time::{Duration, Instant, sleep};
 
-use crate::host::{self, Backend};
-use crate::report::Report;
+use crate::client::TIMEOUT;
+use crate::deployment::{host_spaces, new_cluster, row};
+use crate::fleet::{Arrival, Delivery, Fleet, Pair, until, until_delivered, warm_up};
 use crate::report::Target::{AtLeast, AtMost};
-use crate::sockets::{HELLO_INTERVAL, redial_delay};
-use crate::tenant::{CONCURRENCY, Tenant};
+use crate::report::{Report, Target};
+use crate::sockets::HELLO_INTERVAL;
+use crate::tenant::Tenant;
 use crate::usage::{cpu_seconds, memory_kib};
 use crate::{Run, scaled};
 
 const DEVICES: usize = 100_000;
 const DEVICES_PER_FRONT: usize = 14_500;
 const WORKER_MEMORY: u64 = 6 << 30;
-/// Further devices, which each write twice while the others are connected.
-const WRITERS: usize = 200;
+/// Further spaces with a writer and a reader each, which measure the latency of writes.
+const LATENCY_PAIRS: usize = 200;
+/// Further pairs, which stay quiet until the worker is killed and then write.
+const TAKEOVER_PAIRS: usize = 100;
+const PAIRS: usize = LATENCY_PAIRS + TAKEOVER_PAIRS;
+/// How long all spaces are quiet before the cost of idle devices is measured.
+const QUIET_PERIOD: Duration = Duration::from_secs(150);
 /// The wait for devices ends when none has connected for this long.
 const STALL: Duration = Duration::from_secs(120);
 
-/// Hosts the spaces that a file lists, as if they had been added and backed up. The admin API would take
-/// longer than the measurement. The number of shards is a power of two.
-const HOST_SPACES: &str = "INSERT INTO spaces (id, shard, read_key, is_hosted, revision)
-        SELECT decode(id, 'hex'), get_byte(decode(id, 'hex'), 7) % shards, read_key, true, 1 FROM listed, deployment;
-    INSERT INTO constitutions
-        SELECT space, decode(l.constitution, 'hex') FROM listed l JOIN spaces s ON s.id = decode(l.id, 'hex');
-    UPDATE spaces SET backup_revision = revision";
-
 pub(crate) async fn capacity(run: Run, report: &mut Report) {
-    assert!(run.backend == Backend::Postgres, "a cluster needs Postgres");
-    let devices = scaled(DEVICES, run.scale);
-    let mut cluster = Cluster::direct(host::binary(), &["--lease-ttl=15s"]);
-    let worker = cluster.define(Role::Worker);
-    cluster.limit_memory(worker, WORKER_MEMORY);
-    let count = devices.div_ceil(DEVICES_PER_FRONT);
-    let fronts: Vec<_> = (0..count).map(|_| cluster.define(Role::Front)).collect();
-    let generators = fronts.iter().enumerate().map(|(index, front)| {
-        let numbers = [index, index + 1].map(|index| WRITERS + devices * index / count);
-        start_generator(numbers, cluster[*front].address())
-    });
-    let (mut generators, rows): (Vec<_>, String) = join_all(generators).await.into_iter().unzip();
-    let mut writers: Vec<_> = (0..WRITERS).map(Tenant::new).collect();
-    host_spaces(
-        &mut cluster,
-        &(rows + &writers.iter().map(row).collect::<String>()),
-    );
-    cluster.start(worker).await;
-    cluster.start_all(&fronts).await;
+    let mut scenario = Box::pin(Scenario::start(run)).await;
+    scenario.connect(report).await;
+    eprintln!("  waiting {QUIET_PERIOD:?} for the spaces to be quiet");
+    sleep(QUIET_PERIOD).await;
+    scenario.measure_idle_devices(report).await;
+    scenario.measure_latency(report).await;
+    scenario.measure_takeover(report).await;
+    scenario.samples.assert_healthy();
+    scenario.cluster.assert_healthy();
+}
 
-    for generator in &mut generators {
-        let input = generator.stdin.as_mut().unwrap();
-        input.write_all(b"connect\n").await.unwrap();
+struct Scenario {
+    /// The number of devices in the generators.
+    devices: usize,
+    generators: Vec<Generator>,
+    /// The devices of the pairs, which run in this process.
+    samples: Fleet,
+    /// The tenants whose pairs have not started yet.
+    waiting_tenants: Vec<Tenant>,
+    /// The [`LATENCY_PAIRS`], followed by the [`TAKEOVER_PAIRS`].
+    pairs: Vec<Pair>,
+    cluster: Cluster,
+    worker: NodeId,
+    fronts: Vec<NodeId>,
+}
+
+impl Scenario {
+    /// Starts the cluster and the generators. No device dials yet.
+    async fn start(run: Run) -> Scenario {
+        let devices = scaled(DEVICES, run.scale);
+        let mut cluster = new_cluster(run);
+        let worker = cluster.define(Role::Worker);
+        cluster.limit_memory(worker, WORKER_MEMORY);
+        let count = (devices + 2 * PAIRS).div_ceil(DEVICES_PER_FRONT);
+        let fronts: Vec<_> = (0..count).map(|_| cluster.define(Role::Front)).collect();
+        let generators = fronts.iter().enumerate().map(|(index, front)| {
+            let numbers = [index, index + 1].map(|index| PAIRS + devices * index / count);
+            Generator::start(numbers, cluster[*front].address())
+        });
+        let (generators, mut rows): (Vec<_>, String) =
+            join_all(generators).await.into_iter().unzip();
+        let waiting_tenants: Vec<_> = (0..PAIRS).map(Tenant::new).collect();
+        rows.extend(waiting_tenants.iter().map(row));
+        host_spaces(&mut cluster, &rows);
+        cluster.start(worker).await;
+        cluster.start_all(&fronts).await;
+        Scenario {
+            devices,
+            generators,
+            samples: Fleet::new(Arrival::Paced),
+            waiting_tenants,
+            pairs: Vec::new(),
+            cluster,
+            worker,
+            fronts,
+        }
     }
-    let (connected, seconds) = until_connected(&cluster, worker, devices).await;
-    report.add("connected devices", connected, AtLeast(devices as f64));
-    report.add("time to connect them, s", seconds, None);
 
-    let front_pids: Vec<_> = fronts.iter().map(|front| cluster[*front].pid()).collect();
-    let cpu = || {
-        let fronts = front_pids.iter().map(|pid| cpu_seconds(*pid));
-        [cpu_seconds(cluster[worker].pid()), fronts.sum()]
-    };
-    let before = cpu();
-    sleep(HELLO_INTERVAL).await;
-    for ((name, before), after) in ["worker", "front-ends"].iter().zip(before).zip(cpu()) {
-        let percent = 100.0 * (after - before) / HELLO_INTERVAL.as_secs_f64();
+    /// Connects all devices. Half of the takeover pairs connect first and half last, in case a takeover
+    /// follows the order of connection.
+    async fn connect(&mut self, report: &mut Report) {
+        self.start_pairs(LATENCY_PAIRS + TAKEOVER_PAIRS / 2).await;
+        let started = Instant::now();
+        self.tell_generators("connect").await;
+        let (connected, connected_at) = self.until_connected().await;
+        let target = AtLeast(self.devices as f64);
+        report.add("connected devices", connected as f64, target);
+        let seconds = (connected_at - started).as_secs_f64();
+        report.add("time to connect them, s", seconds, None);
+        self.start_pairs(self.waiting_tenants.len()).await;
+    }
+
+    async fn start_pairs(&mut self, count: usize) {
+        let first = self.pairs.len();
+        for tenant in self.waiting_tenants.drain(..count) {
+            let number = self.pairs.len();
+            let addresses = [number, number + 1].map(|index| {
+                let front = self.fronts[index % self.fronts.len()];
+                self.cluster[front].address()
+            });
+            self.pairs.push(self.samples.add_pair(tenant, addresses));
+        }
+        warm_up(&self.samples, &mut self.pairs[first..]).await;
+    }
+
+    async fn measure_idle_devices(&self, report: &mut Report) {
+        let [worker, fronts] = self.cores().await;
+        let measure = "CPU of the worker when idle, cores";
+        report.add(measure, worker, self.full_size_target(0.05));
+        report.add("CPU of all front-ends when idle, cores", fronts, None);
+        self.report_worker_memory("the worker", report);
+        let current = self.memory_mib(&self.fronts, "VmRSS");
+        report.add("memory of all front-ends when idle, MiB", current, None);
+        let peak = self.memory_mib(&self.fronts, "VmHWM");
+        let target = self.full_size_target(900.0);
+        report.add("peak memory of all front-ends, MiB", peak, target);
+    }
+
+    /// Writes once to each quiet space, one at a time, and then again while the spaces are active.
+    async fn measure_latency(&mut self, report: &mut Report) {
+        let quiet = write_in_turn(&mut self.pairs[..LATENCY_PAIRS]).await;
+        let active = write_in_turn(&mut self.pairs[..LATENCY_PAIRS]).await;
+        let events: [(&str, Latency); 2] = [
+            ("acknowledgement", Delivery::time_to_acknowledge),
+            ("delivery", Delivery::time_to_arrive),
+        ];
+        for (event, latency) in events {
+            for (state, deliveries) in [("quiet", &quiet), ("active", &active)] {
+                for percentile in [50, 99] {
+                    let measure = format!("{event} in {state} spaces, p{percentile}, ms");
+                    report.add(&measure, latency_ms(deliveries, latency, percentile), None);
+                }
+            }
+            // The target also allows three round trips, which take almost no time on one machine.
+            let delay = latency_ms(&quiet, latency, 50) - latency_ms(&active, latency, 50);
+            let measure = format!("{event}, p50 of quiet minus active, ms");
+            report.add(&measure, delay, AtMost(10.0));
+        }
+    }
+
+    async fn measure_takeover(&mut self, report: &mut Report) {
+        let killed_at = Instant::now();
+        self.cluster.kill(self.worker);
+        self.cluster.spawn(self.worker);
+        // Without a timeout, because redialling devices can slow the new worker's start.
+        while !self.cluster[self.worker].is_ready().await {
+            sleep(Duration::from_millis(200)).await;
+        }
+        self.tell_generators("reset").await;
+        let pairs = self.pairs[LATENCY_PAIRS..].iter_mut();
+        let deliveries: Vec<_> = pairs.map(Pair::write).collect();
+        let (returned, returned_at) = self.until_connected().await;
+        let missing = until_delivered(&deliveries).await;
+
+        let arrivals = deliveries.iter().map(Delivery::arrived_at);
+        let arrivals = arrivals.map(|arrival| arrival.unwrap_or_else(Instant::now));
+        let seconds = (arrivals.max().unwrap() - killed_at).as_secs_f64();
+        let measure = "from a SIGKILL until all sampled writes arrive, s";
+        report.add(measure, seconds, self.full_size_target(45.0));
         report.add(
-            &format!("CPU of the {name} when idle, % of a core"),
-            percent,
+            "sampled writes that did not arrive",
+            missing as f64,
+            AtMost(0.0),
+        );
+        // A device that keeps its socket may hear nothing until its next hello, up to 30 s later.
+        let seconds = (returned_at - killed_at).as_secs_f64();
+        report.add(
+            "from a SIGKILL until all devices get a hello, s",
+            seconds,
             None,
         );
+        let target = AtLeast(self.devices as f64);
+        report.add("devices that get a hello", returned as f64, target);
+
+        let [cores, _] = self.cores().await;
+        report.add("CPU of the new worker when idle, cores", cores, None);
+        self.report_worker_memory("the new worker", report);
+        let peak = self.memory_mib(&self.fronts, "VmHWM");
+        report.add("peak memory of all front-ends then, MiB", peak, None);
     }
-    let mut latencies = Vec::new();
-    for writer in &mut writers {
-        let mut socket = writer.connect(cluster[fronts[0]].address()).await.unwrap();
-        for push in [writer.push(1), writer.push(1)] {
-            let sent = Instant::now();
-            push.call(&mut socket).await.unwrap();
-            latencies.push(sent.elapsed().as_secs_f64() * 1e3);
+
+    /// The allocator may keep freed memory resident, so the current figure can be close to the peak.
+    fn report_worker_memory(&self, name: &str, report: &mut Report) {
+        let current = self.memory_mib(&[self.worker], "VmRSS");
+        let measure = format!("memory of {name} when idle, MiB");
+        report.add(&measure, current, self.full_size_target(400.0));
+        let peak = self.memory_mib(&[self.worker], "VmHWM");
+        let limit = AtMost((WORKER_MEMORY >> 20) as f64);
+        report.add(&format!("peak memory of {name}, MiB"), peak, limit);
+    }
+
+    /// An upper limit that applies only to a run with all [`DEVICES`].
+    fn full_size_target(&self, limit: f64) -> Option<Target> {
+        (self.devices == DEVICES).then_some(AtMost(limit))
+    }
+
+    /// The sum of a memory field of `/proc/PID/status` over `nodes`.
+    fn memory_mib(&self, nodes: &[NodeId], field: &str) -> f64 {
+        let pids = nodes.iter().map(|node| self.cluster[*node].pid());
+        pids.map(|pid| memory_kib(pid, field) / 1024.0).sum()
+    }
+
+    /// The CPU usage of the worker and of all front-ends, while each device sends one hello.
+    async fn cores(&self) -> [f64; 2] {
+        let seconds = |nodes: &[NodeId]| -> f64 {
+            let pids = nodes.iter().map(|node| self.cluster[*node].pid());
+            pids.map(cpu_seconds).sum()
+        };
+        let worker_before = seconds(&[self.worker]);
+        let fronts_before = seconds(&self.fronts);
+        sleep(HELLO_INTERVAL).await;
+        let worker = seconds(&[self.worker]) - worker_before;
+        let fronts = seconds(&self.fronts) - fronts_before;
+        [worker, fronts].map(|used| used / HELLO_INTERVAL.as_secs_f64())
+    }
+
+    async fn tell_generators(&mut self, command: &str) {
+        for generator in &mut self.generators {
+            generator.send(command).await;
         }
     }
-    latencies.sort_by(f64::total_cmp);
-    for percentile in [50, 99] {
-        let latency = latencies[latencies.len() * percentile / 100];
-        report.add(&format!("write latency, p{percentile}, ms"), latency, None);
-    }
-    let peak_mib = |pid| memory_kib(pid, "VmHWM") / 1024.0;
-    let limit = AtMost((WORKER_MEMORY >> 20) as f64);
-    report.add(
-        "peak memory of the worker, MiB",
-        peak_mib(cluster[worker].pid()),
-        limit,
-    );
-    let fronts_mib = || front_pids.iter().map(|pid| peak_mib(*pid)).sum();
-    report.add("peak memory of all front-ends, MiB", fronts_mib(), None);
 
-    let killed_at = Instant::now();
-    cluster.kill(worker);
-    cluster.spawn(worker);
-    while !cluster[worker].is_ready().await {
-        sleep(Duration::from_millis(200)).await;
-    }
-    let (returned, _) = until_connected(&cluster, worker, devices).await;
-    report.add(
-        "devices that return after a SIGKILL",
-        returned,
-        AtLeast(devices as f64),
-    );
-    report.add(
-        "time until they have, s",
-        killed_at.elapsed().as_secs_f64(),
-        None,
-    );
-    report.add(
-        "peak memory of the new worker, MiB",
-        peak_mib(cluster[worker].pid()),
-        limit,
-    );
-    report.add(
-        "peak memory of all front-ends then, MiB",
-        fronts_mib(),
-        None,
-    );
-}
-
-/// A tenant's line in the file of [`HOST_SPACES`].
-fn row(tenant: &Tenant) -> String {
-    let space = &tenant.space;
-    let mut constitution = space.constitution_json().into_object().unwrap();
-    constitution.remove("id");
-    let id = hex::encode(space.id().digest());
-    let read_key = space.read_key().unwrap().did();
-    format!(
-        "{id}\t{read_key}\t{}\n",
-        hex::encode(&constitution.canonical())
-    )
-}
-
-fn host_spaces(cluster: &mut Cluster, rows: &str) {
-    let mut file = tempfile::NamedTempFile::new().unwrap();
-    file.write_all(rows.as_bytes()).unwrap();
-    for sql in [
-        "CREATE UNLOGGED TABLE listed (id text, read_key text, constitution text)",
-        &format!("\\copy listed FROM '{}'", file.path().display()),
-        HOST_SPACES,
-        "DROP TABLE listed",
-        "VACUUM ANALYZE",
-    ] {
-        host::query(cluster.postgres(), sql);
-    }
-}
-
-/// Returns the generator of the tenants `from..to`, and their rows.
-async fn start_generator([from, to]: [usize; 2], front: SocketAddr) -> (Child, String) {
-    let mut process = Command::new(std::env::current_exe().unwrap())
-        .arg(format!("--generate={from} {to} {front}"))
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .kill_on_drop(true)
-        .spawn()
-        .unwrap();
-    let mut output = BufReader::new(process.stdout.take().unwrap());
-    let mut rows = String::new();
-    for _ in from..to {
-        assert!(output.read_line(&mut rows).await.unwrap() > 0);
-    }
-    (process, rows)
-}
-
-/// The number of open spaces when all `devices` have connected or no more do, and the seconds until then.
-async fn until_connected(cluster: &Cluster, worker: NodeId, devices: usize) -> (f64, f64) {
-    let started = Instant::now();
-    let mut most = (0.0, Instant::now());
-    for second in 0_u32.. {
-        let open = cluster[worker].metric("minca_host_open_spaces").await;
-        if second.is_multiple_of(15) {
-            eprintln!("  {open} open spaces after {:.0?}", started.elapsed());
+    /// Waits until all devices are connected or no more connect. Returns their number, and the time at
+    /// which the last one connected. The devices are asked, because a connected device's space need not
+    /// be open in the worker.
+    async fn until_connected(&mut self) -> (usize, Instant) {
+        let started = Instant::now();
+        let mut most = 0;
+        let mut most_at = started;
+        for round in 0_u32.. {
+            let counts = join_all(self.generators.iter_mut().map(Generator::connected)).await;
+            let connected: usize = counts.into_iter().sum();
+            if round.is_multiple_of(15) {
+                eprintln!("  {connected} devices after {:.0?}", started.elapsed());
+            }
+            if connected > most {
+                most = connected;
+                most_at = Instant::now();
+            }
+            if connected == self.devices || most_at.elapsed() > STALL {
+                break;
+            }
+            sleep(Duration::from_secs(1)).await;
         }
-        if open > most.0 {
-            most = (open, Instant::now());
-        }
-        if open >= devices as f64 || most.1.elapsed() > STALL {
-            break;
-        }
-        sleep(Duration::from_secs(1)).await;
+        (most, most_at)
     }
-    (most.0, (most.1 - started).as_secs_f64())
 }
 
-/// Runs a generator, until its input ends. `arguments` are those that [`start_generator`] passes.
+/// One of the times that a [`Delivery`] records.
+type Latency = fn(&Delivery) -> Option<Duration>;
+
+/// Writes once per pair, and waits for each write before the next.
+async fn write_in_turn(pairs: &mut [Pair]) -> Vec<Delivery> {
+    let mut deliveries = Vec::new();
+    for pair in pairs {
+        let delivery = pair.write();
+        let is_done =
+            || delivery.arrived_at().is_some() && delivery.time_to_acknowledge().is_some();
+        let is_in_time = until(TIMEOUT, is_done).await;
+        assert!(is_in_time, "a write was not acknowledged and delivered");
+        deliveries.push(delivery);
+    }
+    deliveries
+}
+
+fn latency_ms(deliveries: &[Delivery], latency: Latency, percentile: usize) -> f64 {
+    let mut latencies: Vec<_> = deliveries.iter().filter_map(latency).collect();
+    latencies.sort_unstable();
+    latencies[(latencies.len() - 1) * percentile / 100].as_secs_f64() * 1e3
+}
+
+/// A child process that runs [`generate`].
+struct Generator {
+    process: Child,
+    output: BufReader<ChildStdout>,
+}
+
+impl Generator {
+    /// Returns the generator of the tenants `from..to`, and their rows.
+    async fn start([from, to]: [usize; 2], front: SocketAddr) -> (Generator, String) {
+        let mut process = Command::new(std::env::current_exe().unwrap())
+            .arg(format!("--generate={from} {to} {front}"))
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .kill_on_drop(true)
+            .spawn()
+            .unwrap();
+        let mut output = BufReader::new(process.stdout.take().unwrap());
+        let mut rows = String::new();
+        for _ in from..to {
+            assert!(output.read_line(&mut rows).await.unwrap() > 0);
+        }
+        (Generator { process, output }, rows)
+    }
+
+    async fn send(&mut self, command: &str) {
+        let input = self.process.stdin.as_mut().unwrap();
+        let line = format!("{command}\n");
+        input.write_all(line.as_bytes()).await.unwrap();
+    }
+
+    async fn connected(&mut self) -> usize {
+        self.send("count").await;
+        let mut line = String::new();
+        self.output.read_line(&mut line).await.unwrap();
+        line.trim().parse().expect("a generator has stopped")
+    }
+}
+
+/// Runs a generator. `arguments` are those that [`Generator::start`] passes. It prints its tenants' rows,
+/// and then follows one command per line until its input ends:
+///
+/// - `connect` starts the devices.
+/// - `count` prints the number of devices that have received a matching hello since the last `reset`.
+/// - `reset` starts that count again.
 pub(crate) async fn generate(arguments: &str) {
     let [from, to, front] = arguments.split(' ').collect::<Vec<_>>()[..] else {
         panic!("expected two numbers and an address");
     };
-    let tenants: Vec<_> = (from.parse().unwrap()..to.parse().unwrap())
+    let front: SocketAddr = front.parse().unwrap();
+    let mut tenants: Vec<_> = (from.parse().unwrap()..to.parse().unwrap())
         .map(Tenant::new)
         .collect();
     print!("{}", tenants.iter().map(row).collect::<String>());
-    let next_line = || spawn_blocking(|| std::io::stdin().read_line(&mut String::new()).unwrap());
-    next_line().await.unwrap();
-    let first_dials = Arc::new(Semaphore::new(CONCURRENCY));
-    for tenant in tenants {
-        tokio::spawn(stay_connected(
-            tenant,
-            front.parse().unwrap(),
-            Arc::clone(&first_dials),
-        ));
-    }
-    next_line().await.unwrap();
-}
-
-/// Behaves like an idle reference client. Only its first dial waits for a turn.
-async fn stay_connected(tenant: Tenant, front: SocketAddr, first_dials: Arc<Semaphore>) {
-    let mut turn = first_dials.acquire().await.ok();
-    let mut failures = 0;
-    let hello = tenant.hello();
-    loop {
-        let dialled = Box::pin(tenant.dial(front)).await;
-        drop(turn.take());
-        if let Ok(mut socket) = dialled {
-            failures = 0;
-            while socket.send_bytes(&hello.frame).await.is_ok()
-                && socket.recv_close(HELLO_INTERVAL).await.is_none()
-            {}
+    let mut fleet = Fleet::new(Arrival::Paced);
+    let mut reset_at = Instant::now();
+    let next_line = || spawn_blocking(|| std::io::stdin().lines().next());
+    while let Some(command) = next_line().await.unwrap() {
+        fleet.assert_healthy();
+        match command.unwrap().as_str() {
+            "connect" => {
+                for tenant in std::mem::take(&mut tenants) {
+                    fleet.add(tenant, front);
+                }
+            }
+            "count" => println!("{}", fleet.connected_since(reset_at)),
+            "reset" => reset_at = Instant::now(),
+            unknown => panic!("unknown command {unknown}"),
         }
-        sleep(redial_delay(failures)).await;
-        failures += 1;
     }
 }

@@ -30,7 +30,8 @@ const RECORD_OWNERS: &str = "
     CREATE TRIGGER record_owner AFTER UPDATE ON leases FOR EACH ROW
         WHEN (OLD.holder IS DISTINCT FROM NEW.holder) EXECUTE FUNCTION record_owner()";
 
-pub(crate) async fn cluster(run: Run, report: &mut Report) {
+/// How long a shard has no owner, in a planned handover and after a crash.
+pub(crate) async fn handover(run: Run, report: &mut Report) {
     assert!(run.backend == Backend::Postgres, "a cluster needs Postgres");
     let rate = scaled(400, run.scale) as u32;
     let mut report = |measure, value, target| report.add(measure, value, AtMost(target));
@@ -43,6 +44,13 @@ pub(crate) async fn cluster(run: Run, report: &mut Report) {
     );
     let target = f64::from(LEASE_SECONDS + 2) * 1e3;
     report("longest unowned time after a crash, ms", crash, target);
+}
+
+/// How evenly four workers share the load, and their CPU time per write relative to one worker.
+pub(crate) async fn balance(run: Run, report: &mut Report) {
+    assert!(run.backend == Backend::Postgres, "a cluster needs Postgres");
+    let rate = scaled(400, run.scale) as u32;
+    let mut report = |measure, value, target| report.add(measure, value, AtMost(target));
 
     let one = Box::pin(cost(1, rate)).await;
     let four = Box::pin(cost(4, rate)).await;

@@ -113,24 +113,22 @@ impl Storage {
     /// Restarts Postgres, if there is one, with these `name = value` settings.
     pub(crate) fn configure(&mut self, settings: &[&str]) {
         if let Some(server) = &mut self.postgres {
-            for setting in settings {
-                query(server, &format!("ALTER SYSTEM SET {setting}"));
-            }
-            server.stop();
-            server.start_again();
+            configure(server, settings);
         }
     }
 
     /// Restarts Postgres so that [`Storage::statements`] works.
     pub(crate) fn count_statements(&mut self) {
-        self.configure(&["shared_preload_libraries = pg_stat_statements"]);
-        query(self.server(), "CREATE EXTENSION pg_stat_statements");
+        count_statements(
+            self.postgres
+                .as_mut()
+                .expect("this scenario needs Postgres"),
+        );
     }
 
     /// The number of statements so far, including `BEGIN` and `COMMIT`.
     pub(crate) fn statements(&self) -> f64 {
-        let sql = "SELECT coalesce(sum(calls), 0) FROM pg_stat_statements";
-        query(self.server(), sql).parse().unwrap()
+        statements(self.server())
     }
 
     pub(crate) fn vacuum(&self) {
@@ -185,6 +183,27 @@ impl Storage {
             admin: AdminClient::new(self.folder()),
         }
     }
+}
+
+/// Restarts Postgres with these `name = value` settings.
+fn configure(server: &mut Server, settings: &[&str]) {
+    for setting in settings {
+        query(server, &format!("ALTER SYSTEM SET {setting}"));
+    }
+    server.stop();
+    server.start_again();
+}
+
+/// Restarts Postgres so that [`statements`] works.
+pub(crate) fn count_statements(server: &mut Server) {
+    configure(server, &["shared_preload_libraries = pg_stat_statements"]);
+    query(server, "CREATE EXTENSION pg_stat_statements");
+}
+
+/// The number of statements so far, including `BEGIN` and `COMMIT`.
+pub(crate) fn statements(server: &Server) -> f64 {
+    let sql = "SELECT coalesce(sum(calls), 0) FROM pg_stat_statements";
+    query(server, sql).parse().unwrap()
 }
 
 /// Runs SQL and returns the output.

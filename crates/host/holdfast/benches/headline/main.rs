@@ -9,18 +9,25 @@
     reason = "a benchmark"
 )]
 
+mod admission;
 mod capacity;
 mod client;
 mod cluster;
 mod cost;
+mod cpu_limit;
+mod deployment;
+mod disconnects;
 mod file;
+mod fleet;
 mod host;
 mod large;
 mod nostr;
 mod quiet;
 mod reads;
+mod replica;
 mod report;
 mod restore;
+mod scaling;
 mod soak;
 mod sockets;
 mod tenant;
@@ -50,6 +57,17 @@ macro_rules! scenario {
     };
 }
 
+/// A part of the scenario `cluster`, which can also run on its own.
+macro_rules! cluster_part {
+    ($module:ident::$name:ident) => {
+        (
+            concat!("cluster.", stringify!($name)),
+            &[Postgres],
+            |run, report| Box::pin($module::$name(run, report)),
+        )
+    };
+}
+
 const HEADLINE: &[Scenario] = &[
     scenario!(writes::tenants, Sqlite, Postgres),
     scenario!(writes::hellos, Postgres),
@@ -68,7 +86,16 @@ const HEADLINE: &[Scenario] = &[
 const EXTENDED: &[Scenario] = &[
     scenario!(capacity::capacity, Postgres),
     scenario!(large::large, Sqlite, Postgres),
-    scenario!(cluster::cluster, Postgres),
+    cluster_part!(cluster::handover),
+    cluster_part!(cluster::balance),
+    cluster_part!(scaling::scaling),
+    cluster_part!(disconnects::restart),
+    cluster_part!(disconnects::crash),
+    cluster_part!(disconnects::growth),
+    cluster_part!(admission::crowd),
+    cluster_part!(admission::opens),
+    cluster_part!(admission::distant),
+    cluster_part!(admission::readers),
     scenario!(cluster::failover, Postgres),
     scenario!(cluster::rollback, Postgres),
     scenario!(nostr::nostr, Sqlite, Postgres),
@@ -103,7 +130,9 @@ fn scenario_help() -> String {
         let names: Vec<_> = scenarios.iter().map(|scenario| scenario.0).collect();
         names.join(", ")
     });
-    format!("Run by default: {headline}\nRun if named: {extended}")
+    format!(
+        "Run by default: {headline}\nRun if named: {extended}\nThe name `cluster` selects all of its parts."
+    )
 }
 
 /// The parameters of one scenario.
@@ -117,11 +146,13 @@ fn scaled(count: usize, scale: f64) -> usize {
     (count as f64 * scale).ceil() as usize
 }
 
-/// Resolves a name such as `tenants` or `tenants-sqlite`.
+/// Resolves a name such as `tenants`, `tenants-sqlite`, `cluster` or `cluster.crash`.
 fn select(argument: &str) -> Vec<(&'static Scenario, Backend)> {
     let (name, suffix) = argument.split_once('-').unwrap_or((argument, ""));
+    let part_prefix = format!("{name}.");
     let scenarios = HEADLINE.iter().chain(EXTENDED);
-    let scenarios = scenarios.filter(|scenario| scenario.0 == name);
+    let scenarios =
+        scenarios.filter(|scenario| scenario.0 == name || scenario.0.starts_with(&part_prefix));
     let runs = scenarios.flat_map(|scenario| [(scenario, Sqlite), (scenario, Postgres)]);
     let runs = runs.filter(|(scenario, backend)| match suffix {
         "" => scenario.1.contains(backend),

@@ -2,6 +2,7 @@
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::num::NonZero;
+use std::time::Duration;
 
 use clock::UnixTime;
 use futures::{StreamExt, stream};
@@ -27,6 +28,8 @@ use crate::host::{Host, Storage};
 pub(crate) const COLLECTION: &str = "app.note";
 /// The number of tenants that are set up concurrently.
 pub(crate) const CONCURRENCY: usize = 32;
+/// A timeout that no scenario reaches.
+const NO_TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);
 
 #[derive(Clone)]
 pub(crate) struct Tenant {
@@ -43,13 +46,28 @@ pub(crate) struct Tenant {
 
 impl Tenant {
     pub(crate) fn new(number: usize) -> Tenant {
+        Tenant::with_visibility(number, Visibility::Private)
+    }
+
+    pub(crate) fn with_visibility(number: usize, visibility: Visibility) -> Tenant {
         let random = &mut SystemRandomness;
         let account = Account::new(random).unwrap();
         let founder = account.did().to_string();
         let now = UnixTime::now();
+        let space = Space::found("Bench", visibility, &founder, now, random).unwrap();
+        Tenant::in_space(number, &account, space)
+    }
+
+    /// A device of another account, which is not a member of this tenant's space.
+    pub(crate) fn stranger(&self, number: usize) -> Tenant {
+        let account = Account::new(&mut SystemRandomness).unwrap();
+        Tenant::in_space(number, &account, self.space.clone())
+    }
+
+    fn in_space(number: usize, account: &Account, space: Space) -> Tenant {
         Tenant {
-            space: Space::found("Bench", Visibility::Private, &founder, now, random).unwrap(),
-            device: new_device(&account),
+            space,
+            device: new_device(account),
             source: Ipv4Addr::from_bits(0x7f01_0001 + number as u32),
             log: LogPosition { n: 0, prev: None },
             sum: Sum::default(),
@@ -68,13 +86,22 @@ impl Tenant {
 
     /// Signs a new record or, one time in four, an edit of an earlier one.
     pub(crate) fn write(&mut self) -> Version {
-        let (key, position) = if !self.records.is_empty() && rand::random_ratio(1, 4) {
-            self.records
-                .swap_remove(rand::random_range(..self.records.len()))
+        if !self.records.is_empty() && rand::random_ratio(1, 4) {
+            let index = rand::random_range(..self.records.len());
+            let (key, position) = self.records.swap_remove(index);
+            self.write_record(key, position)
         } else {
-            let key = new_record_key(&self.device.account().did(), &mut SystemRandomness);
-            (key.unwrap(), Position::FIRST)
-        };
+            self.write_new_record()
+        }
+    }
+
+    /// Signs the first version of a new record.
+    pub(crate) fn write_new_record(&mut self) -> Version {
+        let key = new_record_key(&self.device.account().did(), &mut SystemRandomness);
+        self.write_record(key.unwrap(), Position::FIRST)
+    }
+
+    fn write_record(&mut self, key: String, position: Position) -> Version {
         let body = Object::from([("text", random_text())]).into();
         let body = self
             .space
@@ -173,18 +200,35 @@ impl Tenant {
         host: SocketAddr,
         change: impl FnOnce(UpgradeRequest) -> UpgradeRequest,
     ) -> Result<RawSocket, String> {
+        self.dial_within(TIMEOUT, host, change).await
+    }
+
+    /// Like [`Tenant::dial`], but waits for the host indefinitely, as the reference client does.
+    pub(crate) async fn dial_without_timeout(&self, host: SocketAddr) -> Result<RawSocket, String> {
+        self.dial_within(NO_TIMEOUT, host, |upgrade| upgrade).await
+    }
+
+    async fn dial_within(
+        &self,
+        timeout: Duration,
+        host: SocketAddr,
+        change: impl FnOnce(UpgradeRequest) -> UpgradeRequest,
+    ) -> Result<RawSocket, String> {
         let space = self.space.id().to_string();
         let tcp = TcpSocket::new_v4().unwrap();
         tcp.bind((self.source, 0).into()).unwrap();
         let stream = tcp.connect(host).await.map_err(|e| e.to_string())?;
         let upgrade = change(UpgradeRequest::for_space(&space));
-        let opened = RawSocket::open_on(stream, &upgrade, TIMEOUT).await;
+        let opened = RawSocket::open_on(stream, &upgrade, timeout).await;
         let mut socket = opened.map_err(|e| e.to_string())?;
         let key = self.device.key();
         let nonce = Nonce(rand::random());
-        let handshake = socket.handshake(TIMEOUT, |challenge| {
-            RawHello::new(&space, &challenge.node, &challenge.nonce, key, &nonce)
-                .with_read_key(self.space.read_key().unwrap())
+        let handshake = socket.handshake(timeout, |challenge| {
+            let hello = RawHello::new(&space, &challenge.node, &challenge.nonce, key, &nonce);
+            match self.space.read_key() {
+                Some(read_key) => hello.with_read_key(read_key),
+                None => hello,
+            }
         });
         handshake.await.map_err(|end| format!("{end:?}"))?;
         let mut device = self.device.clone();
