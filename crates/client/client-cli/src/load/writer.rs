@@ -1,16 +1,16 @@
-//! One simulated device: it sends its script on schedule, redials, and resends unacknowledged
-//! messages.
+//! One simulated device: it sends its script on schedule, and redials. It resends unacknowledged
+//! messages after a redial and after a hello from the host, when a real client would reconcile.
 //!
 //! It never reconciles, so it cannot hide a lost version by uploading it again.
 
 use std::collections::HashMap;
 use std::time::Duration;
 
-use minca_client::client::push_only::{Pusher, ResponseReader};
+use minca_client::client::push_only::{Feedback, Pusher, ResponseReader};
 use minca_client::client::{ConnectError, ConnectionError};
 use minca_record::content_id::ContentId;
 use parking_lot::Mutex;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 
@@ -85,9 +85,10 @@ impl Writer {
         let writing = async {
             loop {
                 let (pusher, responses) = socket;
+                let announced = Notify::new();
                 let error = tokio::select! {
-                    error = send(pusher, &script, &progress, run) => error,
-                    error = receive(responses, &script, &progress, run) => error,
+                    error = send(pusher, &script, &progress, &announced, run) => error,
+                    error = receive(responses, &script, &progress, &announced, run) => error,
                 };
                 run.stats.lock().record_disconnect(&error);
                 socket = redial(&mut dialer, run).await;
@@ -130,19 +131,41 @@ async fn redial(dialer: &mut Dialer, run: &RunState) -> (Pusher, ResponseReader)
     }
 }
 
-/// Resends unacknowledged messages, then follows the schedule. Returns only if the socket fails.
+/// Sends the script, and starts again after each announcement. Returns only if the socket fails.
 async fn send(
     mut pusher: Pusher,
     script: &Script,
     progress: &watch::Sender<Progress>,
+    announced: &Notify,
     run: &RunState,
 ) -> ConnectionError {
+    loop {
+        let sent = send_until_announced(&mut pusher, script, progress, announced, run).await;
+        if let Err(error) = sent {
+            return error;
+        }
+    }
+}
+
+/// Resends unacknowledged messages, then follows the schedule until the host's next announcement.
+async fn send_until_announced(
+    pusher: &mut Pusher,
+    script: &Script,
+    progress: &watch::Sender<Progress>,
+    announced: &Notify,
+    run: &RunState,
+) -> Result<(), ConnectionError> {
     let already_sent = progress.borrow().sent;
     let is_in_flight = |id: &ContentId| progress.borrow().unacknowledged.contains_key(id);
     for (index, signed) in script.messages.iter().enumerate() {
         if index >= already_sent {
             let due = run.start + signed.due;
-            sleep_until(due).await;
+            tokio::select! {
+                // A writer that is behind its schedule catches up before it resends anything.
+                biased;
+                () = sleep_until(due) => {}
+                () = announced.notified() => return Ok(()),
+            }
             if run.drain.is_cancelled() {
                 break;
             }
@@ -160,25 +183,29 @@ async fn send(
                     .extend(signed.ids.iter().map(|id| (*id, signed.due)));
             });
         }
-        if signed.ids.iter().any(is_in_flight)
-            && let Err(error) = pusher.send(signed.message.clone()).await
-        {
-            return error;
+        if signed.ids.iter().any(is_in_flight) {
+            pusher.send(signed.message.clone()).await?;
         }
     }
-    std::future::pending().await
+    announced.notified().await;
+    Ok(())
 }
 
-/// Records acknowledgements until the socket fails.
+/// Records acknowledgements and signals announcements until the socket fails.
 async fn receive(
     mut responses: ResponseReader,
     script: &Script,
     progress: &watch::Sender<Progress>,
+    announced: &Notify,
     run: &RunState,
 ) -> ConnectionError {
     loop {
-        let ids = match responses.next_stored().await {
-            Ok(ids) => ids,
+        let ids = match responses.next_feedback().await {
+            Ok(Feedback::Stored(ids)) => ids,
+            Ok(Feedback::Announcement) => {
+                announced.notify_one();
+                continue;
+            }
             Err(error) => return error,
         };
         let at = run.start.elapsed();

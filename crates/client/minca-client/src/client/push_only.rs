@@ -59,6 +59,16 @@ impl Pusher {
     }
 }
 
+/// A message from the host that concerns the versions in flight.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Feedback {
+    /// The host has stored the versions with these ids.
+    Stored(Vec<ContentId>),
+    /// The host invites the device to compare sums (05 §6.2). It sends this hello periodically, and
+    /// after a change of worker, which may have lost versions or their acknowledgements.
+    Announcement,
+}
+
 /// The receiving half of a push-only connection. Pings are answered only while it is being read.
 pub struct ResponseReader {
     stream: SplitStream<Socket>,
@@ -71,6 +81,20 @@ impl ResponseReader {
     /// [`ConnectionError::Closed`] or [`ConnectionError::WebSocket`].
     pub async fn next_stored(&mut self) -> Result<Vec<ContentId>, ConnectionError> {
         self.next_matching(parse_stored).await
+    }
+
+    /// Returns the next `stored` message, or the next hello that is not a reply. Other messages are
+    /// skipped.
+    ///
+    /// # Errors
+    /// [`ConnectionError::Closed`] or [`ConnectionError::WebSocket`].
+    pub async fn next_feedback(&mut self) -> Result<Feedback, ConnectionError> {
+        self.next_matching(|bytes| match parse_sync_message(bytes)? {
+            SyncMessage::Stored(stored) => Some(Feedback::Stored(stored.ids)),
+            SyncMessage::Hello(hello) if !hello.reply => Some(Feedback::Announcement),
+            _ => None,
+        })
+        .await
     }
 
     /// Returns the versions in the next response to a [`want`]. Other messages are skipped.
