@@ -127,6 +127,12 @@ impl Load {
     }
 }
 
+/// The number of disconnects from which the devices of a run have recovered.
+pub fn disconnects(total: &RunReport) -> u64 {
+    let connections = &total.connections;
+    connections.redials - connections.refused_handshakes - connections.failed_connects
+}
+
 /// Asserts that the host returns every acknowledged version.
 pub async fn assert_readable(receipts: &mut [Receipt]) {
     let result = read_back(receipts, TIMEOUT).await;

@@ -5,6 +5,7 @@ mod audit;
 mod database_faults;
 mod device;
 mod load;
+mod members;
 mod nemesis;
 mod processes;
 mod staging;

@@ -167,6 +167,11 @@ impl Team {
         self.removed.len()
     }
 
+    /// The number of times that the host closed a socket of the founder's devices.
+    pub fn disconnects(&self) -> usize {
+        self.laptop.disconnects().len() + self.phone.disconnects().len()
+    }
+
     /// Asserts that both devices end up with the same versions, and completes pending uploads.
     pub async fn assert_converges(&mut self) {
         assert!(self.cycles() > 0);

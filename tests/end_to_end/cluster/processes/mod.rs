@@ -9,6 +9,7 @@ mod copies;
 mod noisy_neighbours;
 mod one_host;
 mod prometheus;
+mod reattachment;
 mod self_healing;
 mod smoke;
 mod upgrade;
@@ -29,7 +30,7 @@ use tokio::task::JoinSet;
 use super::audit::Audit;
 use super::database_faults::DatabaseFault;
 use super::device::Device;
-use super::load::{Load, SPACES, assert_readable};
+use super::load::{Load, SPACES, assert_readable, disconnects};
 use super::nemesis::{FAULTS_PER_ROUND, MIN_FAULTS, Nemesis};
 use super::staging::Staging;
 use super::team::{Team, subscribe};
@@ -40,6 +41,22 @@ const TEAMS: usize = 4;
 
 /// The load generator runs for at most 45 minutes, so a long test starts it again on new spaces.
 const ROUNDS_PER_LOAD: usize = 15;
+
+const DETACHED: &str = "minca_host_sockets_detached";
+
+/// The number of re-attachments with `result` that `fronts` have counted since they started.
+async fn reattachments(cluster: &Cluster, fronts: &[NodeId], result: &str) -> usize {
+    let series = format!(r#"minca_host_reattachments_total{{result="{result}"}}"#);
+    sum_metric(cluster, fronts, &series).await
+}
+
+async fn sum_metric(cluster: &Cluster, nodes: &[NodeId], name: &str) -> usize {
+    let mut sum = 0;
+    for &node in nodes {
+        sum += cluster[node].metric(name).await as usize;
+    }
+    sum
+}
 
 fn variable(name: &str, default: u64) -> u64 {
     std::env::var(name).map_or(default, |value| value.parse().expect(name))
@@ -74,7 +91,7 @@ async fn random_faults_break_no_invariant() {
     let staging = Staging::start(&mut cluster);
     let mut nemesis = Nemesis::new(seed, fronts, workers);
     let mut receipts = Vec::new();
-    let mut redials = 0;
+    let mut load_disconnects = 0;
     let mut loads = 0;
     let all_rounds: Vec<_> = (0..faults.div_ceil(FAULTS_PER_ROUND)).collect();
     for batch in all_rounds.chunks(ROUNDS_PER_LOAD) {
@@ -86,7 +103,8 @@ async fn random_faults_break_no_invariant() {
         }
         let (total, written) = load.finish().await;
         receipts.extend(written);
-        (redials, loads) = (redials + total.connections.redials, loads + 1);
+        load_disconnects += disconnects(&total);
+        loads += 1;
     }
     nemesis.assert_coverage(faults);
     drop(rounds);
@@ -128,9 +146,15 @@ async fn random_faults_break_no_invariant() {
     log(format_args!(
         "{terms} terms with writes; {cycles} removals, key changes and files"
     ));
+    let team_disconnects: usize = teams.iter().map(|team| team.disconnects()).sum();
+    log(format_args!(
+        "{load_disconnects} disconnects of load devices, and {team_disconnects} of team devices"
+    ));
     assert_eq!(written, SPACES * loads);
     assert!(terms > 2 * i64::from(SHARDS));
-    assert!(redials > SPACES as u64);
+    // A killed front-end disconnects its devices, but a change of worker keeps the quiet ones.
+    assert!(load_disconnects >= SPACES as u64 / 2);
+    assert!(reattachments(&cluster, &fronts, "attached").await > 0);
 
     // SIGKILL, so that the restore depends on the flush above and not on a clean shutdown.
     for node in fronts.into_iter().chain(workers) {
@@ -278,8 +302,27 @@ async fn write_during_takeover(cluster: &Cluster, node: NodeId, audit: &Audit) {
 
     let host = connection.node();
     let is_stored = |replica: &Replica| replica.store().is_stored_by(&version.id(), &host);
-    let outcome = connection.drive(&mut device, TIMEOUT, is_stored).await;
-    assert!(!matches!(outcome, Err(ConnectionError::TimedOut { .. })));
+    // If the fence stops the commit, the socket waits for the rival, which never serves it.
+    let detached = until("the commit ends", async || {
+        cluster[node].metric(DETACHED).await > 0.0
+    });
+    tokio::select! {
+        outcome = connection.drive(&mut device, TIMEOUT, is_stored) => {
+            assert!(!matches!(outcome, Err(ConnectionError::TimedOut { .. })));
+        }
+        () = detached => {}
+    }
+}
+
+/// Restarts one node at a time with the selected binary, and waits for acknowledged writes after each.
+async fn restart_in_turn(cluster: &mut Cluster, load: &mut Load, nodes: &[NodeId]) {
+    for &node in nodes {
+        log(format_args!("restarting {}", cluster[node].process_name()));
+        cluster.stop(node).await;
+        cluster.start(node).await;
+        cluster.until_balanced().await;
+        load.until_progress(SPACES).await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -288,21 +331,26 @@ async fn a_rolling_restart_refuses_no_handshake_and_loses_no_write() {
     let mut cluster = Cluster::new(BINARY, &["--lease-ttl=120s"]);
     let audit = Audit::install(&mut cluster);
     let (fronts, workers) = start(&mut cluster).await;
-    let mut load = Load::start(&cluster, &fronts, 150).await;
-    for &node in fronts.iter().chain(&workers[..3]) {
-        load.until_progress(SPACES).await;
-        log(format_args!("restarting {}", cluster[node].process_name()));
-        cluster.stop(node).await;
-        cluster.start(node).await;
-    }
-    cluster.until_balanced().await;
+    let mut load = Load::start(&cluster, &fronts, 200).await;
     load.until_progress(SPACES).await;
+
+    let closes = "minca_host_socket_closes_total";
+    let closes_before = sum_metric(&cluster, &fronts, closes).await;
+    restart_in_turn(&mut cluster, &mut load, &workers[..3]).await;
+    let closed = sum_metric(&cluster, &fronts, closes).await - closes_before;
+    assert!(
+        closed <= SPACES / 50,
+        "the workers' restart closed {closed} sockets"
+    );
+    assert!(reattachments(&cluster, &fronts, "attached").await >= SPACES - closed);
+
+    restart_in_turn(&mut cluster, &mut load, &fronts).await;
 
     let (total, _) = load.finish().await;
     assert_eq!(total.connections.refused_handshakes, 0, "{total}");
     assert_eq!(total.connections.failed_connects, 0, "{total}");
-    // Each device lost its front-end and its worker.
-    assert!(total.connections.redials >= 2 * SPACES as u64, "{total}");
+    // Each device lost its front-end.
+    assert!(disconnects(&total) >= SPACES as u64, "{total}");
     audit.check_terms().await.unwrap();
     cluster.assert_healthy();
 }

@@ -1,35 +1,39 @@
-//! A cluster under load moves to another release and back. `tests/upgrade/build-next-release` builds it.
+//! A cluster under load moves to another release and back. The scripts in `tests/upgrade` build the
+//! other releases.
 
 use std::path::{Path, PathBuf};
 
-use testkit::cluster::{Cluster, NodeId};
+use testkit::cluster::Cluster;
 
-use super::start;
-use crate::cluster::load::{Load, SPACES};
+use super::{reattachments, restart_in_turn, start};
+use crate::cluster::audit::Audit;
+use crate::cluster::device::{Device, idle_during, settle};
+use crate::cluster::load::{Load, SPACES, disconnects};
 use crate::cluster::log;
+use crate::cluster::members::{add_member, assert_cut_off, remove_member};
+use crate::cluster::team::{Team, subscribe};
 use crate::support::BINARY;
 
-/// The version of the other release.
+/// The version of the stand-in for the next release.
 const NEXT_VERSION: &str = "99.0.0";
 
-fn next_release() -> PathBuf {
+/// The binary at `path` in Cargo's target folder, which `script` builds.
+fn built_binary(path: &str, script: &str) -> PathBuf {
     let target = Path::new(BINARY).ancestors().nth(2).unwrap();
-    let binary = target.join("next-release/debug/holdfast");
-    assert!(
-        binary.is_file(),
-        "run tests/upgrade/build-next-release first"
-    );
+    let binary = target.join(path);
+    assert!(binary.is_file(), "run tests/upgrade/{script} first");
     binary
 }
 
-/// Restarts one node at a time, and waits for acknowledged writes in each mixture of releases.
-async fn replace(cluster: &mut Cluster, load: &mut Load, nodes: &[NodeId]) {
-    for &node in nodes {
-        log(format_args!("replacing {}", cluster[node].process_name()));
-        cluster.stop(node).await;
-        cluster.start(node).await;
-        cluster.until_balanced().await;
-        load.until_progress(SPACES).await;
+fn next_release() -> PathBuf {
+    built_binary("next-release/debug/holdfast", "build-next-release")
+}
+
+/// Release 0.1.0, whose link has only version 1.
+fn first_release() -> PathBuf {
+    match std::env::var_os("FIRST_RELEASE_BINARY") {
+        Some(path) => PathBuf::from(path),
+        None => built_binary("first-release/holdfast", "build-first-release"),
     }
 }
 
@@ -49,19 +53,90 @@ async fn a_rolling_upgrade_and_its_rollback_refuse_no_handshake_and_lose_no_writ
     cluster.set_binary(next_release());
     log(cluster.run(workers[0], "migrate").await);
     load.until_progress(SPACES).await;
-    replace(&mut cluster, &mut load, &nodes).await;
+    restart_in_turn(&mut cluster, &mut load, &nodes).await;
     assert!(upgraded(&cluster).await >= 3);
     cluster.run_sql("DO $$ BEGIN ASSERT (SELECT sum(commits) FROM spaces) > 0; END $$");
 
     // In the same order, so that old workers also serve new front-ends.
     cluster.set_binary(BINARY);
     log(cluster.run(workers[0], "migrate").await);
-    replace(&mut cluster, &mut load, &nodes).await;
+    restart_in_turn(&mut cluster, &mut load, &nodes).await;
     assert_eq!(upgraded(&cluster).await, 0);
 
     let (total, _) = load.finish().await;
     assert_eq!(total.connections.refused_handshakes, 0, "{total}");
     assert_eq!(total.connections.failed_connects, 0, "{total}");
     cluster.run(workers[0], "verify").await;
+    cluster.assert_healthy();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn release_0_1_0_is_upgraded_in_either_order_and_rolled_back() {
+    Box::pin(mix_with_first_release()).await;
+}
+
+async fn mix_with_first_release() {
+    // No lease can expire during the test, so every shard must be handed over.
+    let mut cluster = Cluster::new(first_release(), &["--lease-ttl=120s"]);
+    let audit = Audit::install(&mut cluster);
+    let (fronts, workers) = start(&mut cluster).await;
+    let workers = &workers[..3];
+    let mut team = Team::create(&cluster, fronts).await;
+    let mut load = Load::start(&cluster, &fronts, 600).await;
+    load.until_progress(SPACES).await;
+
+    log("upgrade: the workers first, so that new workers serve old front-ends");
+    cluster.set_binary(BINARY);
+    log(cluster.run(workers[0], "migrate").await);
+    restart_in_turn(&mut cluster, &mut load, workers).await;
+    Box::pin(team.cycle()).await;
+    restart_in_turn(&mut cluster, &mut load, &fronts).await;
+
+    log("rollback: the workers first, so that sockets with tickets meet old workers");
+    let (account, space) = Box::pin(subscribe(&cluster[fronts[0]])).await;
+    let urls = fronts.map(|front| cluster[front].url());
+    let mut founder = Box::new(Device::new(&account, &space, &urls, 0));
+    let mut members = Vec::new();
+    for _ in 0..2 {
+        members.push(Box::pin(add_member(&mut founder, &urls)).await);
+    }
+    Box::pin(settle(&mut members)).await;
+    cluster.set_binary(first_release());
+    for worker in workers.chunks(1) {
+        let restart = Box::pin(restart_in_turn(&mut cluster, &mut load, worker));
+        idle_during(&mut members, restart).await;
+    }
+    assert!(reattachments(&cluster, &fronts, "unsupported").await > 0);
+
+    // An old worker ignores tickets. If it had taken these sockets over, it would treat both members
+    // as anonymous holders of the key, and a removal would not affect them.
+    Box::pin(settle(&mut members)).await;
+    for member in &members {
+        assert!(!member.disconnects().is_empty());
+    }
+    let mut leaver = Box::new(members.pop().unwrap());
+    let secret = Box::pin(remove_member(&mut founder, &leaver)).await;
+    members[0]
+        .idle_until("the remaining member has the note", |member| {
+            member.has(&secret)
+        })
+        .await;
+    assert_cut_off(&mut leaver, secret).await;
+    restart_in_turn(&mut cluster, &mut load, &fronts).await;
+
+    log("upgrade: the front-ends first, so that old workers serve new front-ends");
+    cluster.set_binary(BINARY);
+    restart_in_turn(&mut cluster, &mut load, &fronts).await;
+    Box::pin(team.cycle()).await;
+    restart_in_turn(&mut cluster, &mut load, workers).await;
+
+    let (total, _) = load.finish().await;
+    log(format_args!("{} disconnects", disconnects(&total)));
+    assert_eq!(total.connections.refused_handshakes, 0, "{total}");
+    assert_eq!(total.connections.failed_connects, 0, "{total}");
+    audit.assert_durable(team.acknowledged()).await;
+    Box::pin(team.assert_converges()).await;
+    Box::pin(team.assert_served()).await;
+    audit.check_terms().await.unwrap();
     cluster.assert_healthy();
 }

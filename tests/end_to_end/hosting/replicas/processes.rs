@@ -1,6 +1,7 @@
 //! Two processes serve subscriptions like a single host, and either can continue alone.
 
 use minca_client::client::{Connection, Options};
+use minca_client::replica::Replica;
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::derive::identity_key;
 
@@ -175,7 +176,7 @@ async fn the_survivor_of_a_kill_takes_over_subscription_jobs_and_all_spaces() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_process_paused_during_a_takeover_cannot_write_afterwards() {
+async fn a_process_paused_during_a_takeover_loses_no_write_and_undoes_no_change() {
     let deployment = Deployment::prepare().await;
     let [mut first, second] = deployment.start_two().await;
     let mut subscriber = deployment
@@ -205,10 +206,20 @@ async fn a_process_paused_during_a_takeover_cannot_write_afterwards() {
     let stored = deployment.stored_subscription(&newcomer.id).await;
 
     first.resume();
-    let ended = connection.drive(&mut member, WAIT, |_| false).await;
-    let ended = ended.unwrap_err().to_string();
-    assert!(ended.contains("1001") || ended.contains("1013"), "{ended}");
-    assert!(!member.store().is_stored_by(&late.id(), &host_did(&second)));
+    // The resumed front-end passes the write to the new owner. It closes the socket instead if a
+    // shard moves during an exchange.
+    let host = host_did(&second);
+    let is_stored = |member: &Replica| member.store().is_stored_by(&late.id(), &host);
+    match connection.drive(&mut member, WAIT, is_stored).await {
+        Ok(()) => {
+            let synced = sync_new_device(&second, &account, &space).await;
+            assert_eq!(texts(&synced), ["before", "late", "takeover"]);
+        }
+        Err(error) => {
+            let ended = error.to_string();
+            assert!(ended.contains("1001") || ended.contains("1013"), "{ended}");
+        }
+    }
     until("the resumed process owns a shard again", async || {
         super::metric(&second, "minca_host_shards_owned").await == 1
     })

@@ -62,7 +62,7 @@ impl Dialer {
 
 /// The reference client's delay after `failures` failed dials in a row: `min(2^n, 30)` s ± 25 %,
 /// whatever the close code.
-pub(super) fn redial_delay(failures: u32) -> Duration {
+pub fn redial_delay(failures: u32) -> Duration {
     let [jitter] = random_bytes(&mut SystemRandomness).unwrap_or([128]);
     let delay = Duration::from_secs(2u64.saturating_pow(failures).min(30));
     delay.mul_f64(0.75 + f64::from(jitter) / 512.0)

@@ -19,6 +19,7 @@ use futures::future::poll_fn;
 use futures::{SinkExt, StreamExt};
 use minca_record::did::Did;
 use minca_record::files::FileId;
+use minca_record::json::Value;
 use minca_record::signing::SigningKey;
 use minca_record::url::NodeUrl;
 use minca_record::version::Version;
@@ -60,6 +61,8 @@ pub struct Options {
     pub extra_roots: Vec<CertificateDer<'static>>,
     /// The read keys to prove instead of the space's own, newest first. For tests.
     pub read_keys: Option<Vec<SigningKey>>,
+    /// The note to send in `who` instead of the device's own. For tests.
+    pub note: Option<Value>,
     /// A callback for every event on the connection.
     pub observer: Option<Observer>,
 }
@@ -115,7 +118,10 @@ impl Connection {
         options: Options,
     ) -> Result<Connection, ConnectError> {
         let nonce = Nonce(random_bytes(replica.randomness())?);
-        let note = replica.note(UnixTime::now())?;
+        let note = match options.note {
+            Some(note) => Some(note),
+            None => replica.note(UnixTime::now())?,
+        };
         let space = replica.space().id().to_string();
         let params = DialParams {
             space: &space,
