@@ -1,6 +1,7 @@
 //! Shared fixtures: a worker on SQLite and a folder bucket, and a scripted front-end.
 
 pub mod file_source;
+pub mod socket;
 pub mod store;
 
 use std::collections::BTreeMap;
@@ -162,6 +163,13 @@ impl TestWorker {
         let flushed = timeout(TIMEOUT, self.worker.stop()).await.expect("stops");
         (flushed, self.store, self.folder)
     }
+}
+
+/// Moves tokio's clock forward. The test must use the single-threaded runtime.
+pub async fn skip_time(duration: Duration) {
+    tokio::time::pause();
+    tokio::time::advance(duration).await;
+    tokio::time::resume();
 }
 
 /// Acquires the lease of a database that no worker has open.

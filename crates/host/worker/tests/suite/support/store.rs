@@ -30,6 +30,10 @@ pub struct Faults {
     pub max_lookups: AtomicUsize,
     /// Reads of the row of a stored or lost file, which only a check makes.
     pub file_checks: AtomicUsize,
+    /// Statements that have begun to read the stamps of parked spaces.
+    pub stamp_reads: AtomicUsize,
+    /// Those statements wait while this is set.
+    pub delays_stamp_reads: AtomicBool,
     pub hangs_at_open: AtomicBool,
     pub panics_at_open: AtomicBool,
     pub panics_at_commit: AtomicBool,
@@ -73,6 +77,8 @@ impl Faults {
             lookups: AtomicUsize::new(0),
             max_lookups: AtomicUsize::new(0),
             file_checks: AtomicUsize::new(0),
+            stamp_reads: AtomicUsize::new(0),
+            delays_stamp_reads: AtomicBool::new(false),
             hangs_at_open: AtomicBool::new(false),
             panics_at_open: AtomicBool::new(false),
             panics_at_commit: AtomicBool::new(false),
@@ -189,6 +195,10 @@ impl Middleware for Faults {
                 return std::future::pending().await;
             }
             "next_kept_file" => _ = self.file_checks.fetch_add(1, Ordering::SeqCst),
+            "space_summaries" => {
+                self.stamp_reads.fetch_add(1, Ordering::SeqCst);
+                eventually!(!is_set(&self.delays_stamp_reads));
+            }
             "set_damaged" => eventually!(!is_set(&self.delays_repairs)),
             "versions" => {
                 let waiting = &self.bulk_reads_waiting;

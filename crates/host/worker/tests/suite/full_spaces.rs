@@ -1,0 +1,108 @@
+//! A full space refuses the readers that it has evicted, but never a peer that may be a member.
+
+use link::ToFront;
+use minca_record::constitution::Constitution;
+use minca_record::did::Did;
+use minca_sync::close::Close;
+use testkit::signer::{VersionSigner, key, note, space};
+use worker::WorkerConfig;
+
+use crate::support::socket::Socket;
+use crate::support::{Front, TestWorker};
+
+/// A public space with room for two peers, one of which is its founder.
+struct Fixture {
+    host: TestWorker,
+    space: Constitution,
+    founder: Socket,
+}
+
+impl Fixture {
+    async fn start() -> Fixture {
+        let config = WorkerConfig {
+            verify_threads: 1,
+            peers_per_space: 2,
+            ..WorkerConfig::default()
+        };
+        let mut host = TestWorker::start(config).await;
+        let space = space(&[&key(1)], &[]);
+        host.host_space(&space).await;
+        let mut founder = Socket::join(&mut host.front, &space, key(1).did()).await;
+        founder.identify(&mut host.front, None).await;
+        Fixture {
+            host,
+            space,
+            founder,
+        }
+    }
+}
+
+/// Admits a new socket of `session`, and asserts that the worker closes `evicted` for it.
+async fn evict(
+    front: &mut Front,
+    space: &Constitution,
+    session: Did,
+    evicted: &mut Socket,
+) -> Socket {
+    let socket = Socket::join(front, space, session).await;
+    assert_eq!(evicted.next_code(front).await, Close::TryAgainLater.code());
+    evicted.leave(front).await;
+    socket
+}
+
+/// Asserts that a redial is refused before the welcome, so that the device keeps backing off.
+async fn assert_refused(front: &mut Front, space: &Constitution, session: Did) {
+    let mut socket = Socket::new(space, session);
+    socket.request_admission(front).await;
+    let connection = socket.connection();
+    assert_eq!(socket.next(front).await, ToFront::Limited { connection });
+    socket.leave(front).await;
+}
+
+#[tokio::test]
+async fn an_evicted_reader_is_refused_and_a_members_new_device_is_admitted() {
+    let mut fixture = Fixture::start().await;
+    let front = &mut fixture.host.front;
+    let space = &fixture.space;
+    let mut first = Socket::join(front, space, key(21).did()).await;
+    first.identify(front, None).await;
+    let mut second = evict(front, space, key(22).did(), &mut first).await;
+    second.identify(front, None).await;
+    assert_refused(front, space, key(21).did()).await;
+
+    let session = key(23).did();
+    let mut member = evict(front, space, session, &mut second).await;
+    member
+        .identify(front, Some(&note(&key(1), &session, "/")))
+        .await;
+    assert_refused(front, space, key(24).did()).await;
+}
+
+#[tokio::test]
+async fn a_peer_that_was_evicted_before_its_who_is_admitted_again() {
+    let mut fixture = Fixture::start().await;
+    let front = &mut fixture.host.front;
+    let space = &fixture.space;
+    let mut unidentified = Socket::join(front, space, key(21).did()).await;
+    let mut reader = evict(front, space, key(22).did(), &mut unidentified).await;
+    evict(front, space, key(21).did(), &mut reader).await;
+}
+
+#[tokio::test]
+async fn an_evicted_reader_is_admitted_once_it_has_become_a_member() {
+    let mut fixture = Fixture::start().await;
+    let front = &mut fixture.host.front;
+    let space = &fixture.space;
+    let account = key(5);
+    let session = key(21).did();
+    let mut applicant = Socket::join(front, space, session).await;
+    applicant
+        .identify(front, Some(&note(&account, &session, "/")))
+        .await;
+    let mut reader = evict(front, space, key(22).did(), &mut applicant).await;
+    assert_refused(front, space, session).await;
+
+    let assignment = VersionSigner::new(key(1), space).assign(&account.did(), "guest", true, &[]);
+    fixture.founder.write(front, &assignment).await;
+    evict(front, space, session, &mut reader).await;
+}
