@@ -25,7 +25,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::{POLL_INTERVAL, TIMEOUT};
-use crate::support::{new_device, now, replica};
+use crate::support::{body, new_device, now, replica};
 
 /// Divides the reference client's redial delays, so that more dials coincide with a takeover.
 const REDIAL_SPEEDUP: u32 = 4;
@@ -336,6 +336,24 @@ pub async fn settle(devices: &mut [Device]) {
             .await;
     }
     idle_during(devices, tokio::time::sleep(SETTLE_TIME)).await;
+}
+
+/// Pushes a new note on the device's open connection, and returns its id.
+pub async fn push_note(device: &mut Device) -> ContentId {
+    let note = device
+        .replica
+        .create("app.note", body("text"), now())
+        .unwrap();
+    device.push(&note).await;
+    note.id()
+}
+
+/// Lets all `devices` idle until each has the version `id`.
+pub async fn until_received(devices: &mut [Device], id: ContentId) {
+    let waiting = devices
+        .iter_mut()
+        .map(|device| device.idle_until("a write arrives", move |device| device.has(&id)));
+    join_all(waiting).await;
 }
 
 /// Asserts that the host has never closed a socket of `devices`.

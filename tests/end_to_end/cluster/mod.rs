@@ -7,6 +7,7 @@ mod device;
 mod load;
 mod members;
 mod nemesis;
+mod parking;
 mod processes;
 mod staging;
 mod team;

@@ -154,6 +154,47 @@ async fn a_guests_sync_and_one_open_socket_each_keep_a_free_account() {
 }
 
 #[tokio::test]
+async fn a_parked_socket_keeps_a_free_account_active_on_later_days() {
+    let machine = Machine::new(&[
+        "--billing-price-per-gb=5000",
+        "--free-tier-enabled=true",
+        "--space-idle-timeout=1s",
+    ]);
+    let host = machine.serve(0);
+    sign_up(&machine, "owner");
+    // The guest has no account at the host, so it signs no hosting request.
+    let card = machine.path("card").display().to_string();
+    machine.member("owner", &["card", &card]).unwrap();
+    machine.member("guest", &["join", &card]).unwrap();
+    machine.member("guest", &["sync"]).unwrap();
+    let mut watch = machine.member_command("guest", &["sync", "--watch"]);
+    watch.stdout(Stdio::piped());
+    let mut watch = tokio::process::Command::from(watch)
+        .kill_on_drop(true)
+        .spawn()
+        .unwrap();
+    let metrics = async || scrape_metrics(host.metrics_address).await;
+    eventually!(metrics().await.contains("\nminca_host_sockets_parked 1\n"));
+    eventually!(metrics().await.contains("\nminca_host_open_spaces 0\n"));
+    let opens = async || {
+        let series = r#"minca_host_space_opens_total{result="ok"}"#;
+        let text = metrics().await;
+        let line = text.lines().find(|line| line.starts_with(series));
+        line.unwrap().to_owned()
+    };
+    let opens_before = opens().await;
+
+    machine.set_clock(100);
+    let postponed = format!(
+        "SELECT count(*) FROM subscriptions WHERE idle_at > {}",
+        days_from_now(279)
+    );
+    eventually!(machine.query(&postponed).await == 1);
+    assert_eq!(opens().await, opens_before);
+    watch.kill().await.unwrap();
+}
+
+#[tokio::test]
 async fn a_removed_member_stops_paying_and_so_does_a_viewer_until_it_has_the_new_key() {
     let machine = Machine::new(FREE_TIER);
     let _host = machine.serve(0);

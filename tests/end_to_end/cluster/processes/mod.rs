@@ -8,6 +8,7 @@ mod console;
 mod copies;
 mod noisy_neighbours;
 mod one_host;
+mod parking;
 mod prometheus;
 mod reattachment;
 mod self_healing;

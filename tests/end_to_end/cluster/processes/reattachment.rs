@@ -15,10 +15,12 @@ use tokio::time::Instant;
 
 use super::{DETACHED, reattachments, sum_metric};
 use crate::cluster::audit::Audit;
-use crate::cluster::device::{Device, assert_never_disconnected, idle_during, settle};
+use crate::cluster::device::{
+    Device, assert_never_disconnected, idle_during, push_note, settle, until_received,
+};
 use crate::cluster::members::{add_member, assert_cut_off, change_key, remove_member};
 use crate::cluster::{log, until};
-use crate::support::{BINARY, add_space, body, new_account_with_space, now};
+use crate::support::{BINARY, add_space, new_account_with_space};
 
 /// Spaces of each visibility. With this many, two workers almost certainly both own some.
 const SPACES_PER_VISIBILITY: usize = 4;
@@ -31,37 +33,28 @@ const WANT_FILE_TIMEOUT: Duration = Duration::from_secs(5);
 
 const OPEN: &str = r#"minca_host_sockets{state="open"}"#;
 
-fn host_new_space(cluster: &Cluster, front: NodeId, visibility: Visibility) -> (Account, Space) {
+pub(super) fn host_new_space(
+    cluster: &Cluster,
+    front: NodeId,
+    visibility: Visibility,
+) -> (Account, Space) {
     let (account, space) = new_account_with_space(visibility);
     add_space(cluster.command(front, "carry add").into_std(), &space);
     (account, space)
 }
 
 /// Lets `devices` idle until `front` reports exactly `count` detached sockets.
-async fn until_detached(cluster: &Cluster, front: NodeId, devices: &mut [Device], count: usize) {
+pub(super) async fn until_detached(
+    cluster: &Cluster,
+    front: NodeId,
+    devices: &mut [Device],
+    count: usize,
+) {
     let description = format!("{count} sockets are detached");
     let detached = until(&description, async || {
         sum_metric(cluster, &[front], DETACHED).await == count
     });
     idle_during(devices, detached).await;
-}
-
-/// Pushes a new note on the device's open connection, and returns its id.
-async fn push_note(device: &mut Device) -> ContentId {
-    let note = device
-        .replica
-        .create("app.note", body("text"), now())
-        .unwrap();
-    device.push(&note).await;
-    note.id()
-}
-
-/// Lets all `devices` idle until each has the version `id`.
-async fn until_received(devices: &mut [Device], id: ContentId) {
-    let waiting = devices
-        .iter_mut()
-        .map(|device| device.idle_until("a write arrives", move |device| device.has(&id)));
-    join_all(waiting).await;
 }
 
 /// A writer and a reader in each of several spaces, all connected to one front-end.
