@@ -81,6 +81,12 @@ impl WorkerConfig {
         (self.space_memory.max(32 << 20) / 2).saturating_mul(3)
     }
 
+    /// Whether sockets may be parked. A space polls the bucket for other writers' segments only while it is
+    /// open, so a worker that polls keeps its sockets attached.
+    pub(crate) fn allows_parking(&self) -> bool {
+        self.pull_interval.is_none()
+    }
+
     pub(crate) fn flush_policy(&self) -> FlushPolicy {
         FlushPolicy {
             max_age: self.flush_after,

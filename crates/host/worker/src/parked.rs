@@ -25,6 +25,7 @@ use rows::IngestMode;
 use store::{Bounded, Shard, SpaceSummary, Store, StoreError, StoreResult};
 use tokio_util::task::AbortOnDropHandle;
 
+use crate::config::WorkerConfig;
 use crate::database::GroupedReader;
 use crate::hosting::UserRecorder;
 use crate::shards::{LeaseWatch, ShardGuard};
@@ -39,6 +40,7 @@ const SPACES_PER_STATEMENT: usize = 1_000;
 
 /// Registers parked sockets, and wakes them when their spaces change.
 pub(crate) struct ParkedSockets {
+    allows_parking: bool,
     state: Mutex<State>,
     summaries: GroupedReader<ContentId, Option<SpaceSummary>>,
     leases: LeaseWatch,
@@ -66,12 +68,14 @@ struct ParkedSpace {
 
 impl ParkedSockets {
     pub(crate) fn new(
+        config: &WorkerConfig,
         store: &Arc<Store>,
         leases: LeaseWatch,
         to_front: LinkSender<ToFront>,
         users: Option<Arc<UserRecorder>>,
     ) -> Arc<ParkedSockets> {
         Arc::new(ParkedSockets {
+            allows_parking: config.allows_parking(),
             state: Mutex::default(),
             summaries: GroupedReader::start(store, Store::space_summaries, SPACES_PER_STATEMENT),
             leases,
@@ -107,6 +111,10 @@ impl ParkedSockets {
         stamp: Stamp,
         payer: u64,
     ) {
+        // A previous owner with other settings may have parked the socket.
+        if !self.allows_parking {
+            return self.send(ToFront::Wake { connection });
+        }
         if !self.register(connection, space, stamp) {
             return self.send(ToFront::NotOwner { connection });
         }

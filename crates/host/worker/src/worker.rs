@@ -190,8 +190,13 @@ impl Worker {
 
             // Create the components that open spaces and route connections to them.
             let (to_front, from_front) = end.split();
-            let parked =
-                ParkedSockets::new(&store, leases.clone(), to_front.clone(), users.clone());
+            let parked = ParkedSockets::new(
+                &config,
+                &store,
+                leases.clone(),
+                to_front.clone(),
+                users.clone(),
+            );
             let cache = Arc::new(FileCache::new(config.file_cache_bytes));
             let services = EffectServices {
                 storage: Arc::new(SpaceStorage::new(

@@ -192,8 +192,7 @@ impl SpaceOpener {
         if may_be_limited {
             engine.expect_discards();
         }
-        // A space that polls the bucket for other writers' segments must stay open.
-        if config.pull_interval.is_none() {
+        if config.allows_parking() {
             engine
                 .allow_parking(u64::try_from(config.idle_timeout.as_millis()).unwrap_or(u64::MAX));
         }

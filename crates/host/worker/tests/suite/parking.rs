@@ -482,6 +482,15 @@ async fn a_space_that_polls_the_bucket_stays_open() {
     socket.assert_not_offered(front, NO_OFFER_WAIT).await;
 }
 
+#[tokio::test]
+async fn a_new_owner_that_polls_the_bucket_wakes_parked_sockets() {
+    let mut fixture = Fixture::start(config()).await;
+    let mut socket = fixture.park().await;
+    let mut host = replace_worker(fixture.host, polling_config()).await;
+    socket.request_watch(&mut host.front).await;
+    socket.assert_woken(&mut host.front).await;
+}
+
 async fn start_with_free_tier(folder: tempfile::TempDir) -> HostingFixture {
     let free_tier = FreeTier {
         account_bytes: 1 << 20,
