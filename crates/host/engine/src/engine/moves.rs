@@ -27,6 +27,11 @@ impl Engine {
         self.quiet = QuietTimer::new(period);
     }
 
+    /// Starts the quiet period again. Call this when a peer asks to join, even if it is then refused.
+    pub fn postpone_parking(&mut self, now: Millis) {
+        self.quiet.restart(now);
+    }
+
     /// Like [`Engine::joining_rank`], for a peer that presents a ticket.
     pub fn reattaching_rank(
         &mut self,

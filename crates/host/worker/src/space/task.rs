@@ -380,6 +380,8 @@ impl SpaceTask {
             return None;
         }
         let now = self.activity.clock().now();
+        // Every request to join wakes the parked sockets, so parking is useless while requests arrive.
+        self.engine.postpone_parking(now);
         let Some(tickets) = read_tickets(&authenticated) else {
             self.peers.refuse(connection, Close::ShuttingDown).await;
             return None;

@@ -1,5 +1,7 @@
 //! A full space refuses the readers that it has evicted, but never a peer that may be a member.
 
+use std::time::Duration;
+
 use link::ToFront;
 use minca_record::constitution::Constitution;
 use minca_record::did::Did;
@@ -8,7 +10,7 @@ use testkit::signer::{VersionSigner, key, note, space};
 use worker::WorkerConfig;
 
 use crate::support::socket::Socket;
-use crate::support::{Front, TestWorker};
+use crate::support::{Front, TestWorker, skip_time};
 
 /// A public space with room for two peers, one of which is its founder.
 struct Fixture {
@@ -22,6 +24,8 @@ impl Fixture {
         let config = WorkerConfig {
             verify_threads: 1,
             peers_per_space: 2,
+            // The lease outlasts the time that a test skips.
+            lease: Duration::from_secs(86_400),
             ..WorkerConfig::default()
         };
         let mut host = TestWorker::start(config).await;
@@ -105,4 +109,26 @@ async fn an_evicted_reader_is_admitted_once_it_has_become_a_member() {
     let assignment = VersionSigner::new(key(1), space).assign(&account.did(), "guest", true, &[]);
     fixture.founder.write(front, &assignment).await;
     evict(front, space, session, &mut reader).await;
+}
+
+/// If the space parked its peers, the next redial would wake them all and take one of their places.
+#[tokio::test]
+async fn a_full_space_parks_only_after_its_evicted_readers_stop_redialling() {
+    let idle_timeout = WorkerConfig::default().idle_timeout;
+    let mut fixture = Fixture::start().await;
+    let front = &mut fixture.host.front;
+    let space = &fixture.space;
+    let mut evicted = Socket::join(front, space, key(21).did()).await;
+    evicted.identify(front, None).await;
+    let mut reader = evict(front, space, key(22).did(), &mut evicted).await;
+    reader.identify(front, None).await;
+    for _ in 0..4 {
+        skip_time(idle_timeout / 2).await;
+        assert_refused(front, space, key(21).did()).await;
+    }
+    let wait = Duration::from_millis(50);
+    reader.assert_not_offered(front, wait).await;
+
+    skip_time(idle_timeout).await;
+    reader.until_offered(front).await;
 }
