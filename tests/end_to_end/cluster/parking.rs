@@ -224,7 +224,9 @@ async fn parked_sockets_count_in_limits_metrics_and_the_console() {
     let reported = until("the worker reports its parked sockets", async || {
         let cluster: Value = admin.get("/admin/cluster").await.unwrap();
         let worker = &cluster["workers"][0];
-        worker["open_spaces"] == 0 && worker["connections"] == 2
+        let top: Value = admin.get("/admin/top").await.unwrap();
+        let has_open_space = worker["open_spaces"] != 0 || !top["memory"][0].is_null();
+        !has_open_space && worker["connections"] == 2 && top["sockets"][0]["amount"] == 2
     });
     idle_during(&mut devices, Box::pin(reported)).await;
     assert_never_disconnected(&devices);

@@ -63,7 +63,23 @@ struct State {
 struct ParkedSpace {
     shard: Shard,
     /// The sockets that have not been woken.
-    sockets: Vec<(ConnectionId, Stamp)>,
+    sockets: Vec<ParkedSocket>,
+}
+
+#[derive(Clone, Copy)]
+struct ParkedSocket {
+    connection: ConnectionId,
+    stamp: Stamp,
+    /// The payer's share of sockets that this socket counts against.
+    share: u64,
+}
+
+/// The parked sockets that count against one of a payer's shares.
+#[derive(Clone, Copy)]
+pub(crate) struct ParkedShare {
+    pub(crate) sockets: u64,
+    /// The space of one of these sockets, from which the payer can be found.
+    pub(crate) space: ContentId,
 }
 
 impl ParkedSockets {
@@ -103,6 +119,22 @@ impl ParkedSockets {
         self.state.lock().connections.len()
     }
 
+    /// Counts the parked sockets of each share.
+    pub(crate) fn count_by_share(&self) -> HashMap<u64, ParkedShare> {
+        let mut shares = HashMap::new();
+        let state = self.state.lock();
+        for (space, parked) in &state.spaces {
+            for socket in &parked.sockets {
+                let share = shares.entry(socket.share).or_insert(ParkedShare {
+                    sockets: 0,
+                    space: *space,
+                });
+                share.sockets += 1;
+            }
+        }
+        shares
+    }
+
     /// Handles a [`link::ToWorker::Watch`], and answers it from a new task.
     pub(crate) fn watch(
         self: &Arc<Self>,
@@ -115,7 +147,12 @@ impl ParkedSockets {
         if !self.allows_parking {
             return self.send(ToFront::Wake { connection });
         }
-        if !self.register(connection, space, stamp) {
+        let socket = ParkedSocket {
+            connection,
+            stamp,
+            share: payer,
+        };
+        if !self.register(space, socket) {
             return self.send(ToFront::NotOwner { connection });
         }
         let parked = Arc::clone(self);
@@ -138,12 +175,7 @@ impl ParkedSockets {
     }
 
     /// Adds a socket. Returns false if the space's shard admits no peers.
-    fn register(
-        self: &Arc<Self>,
-        connection: ConnectionId,
-        space: ContentId,
-        stamp: Stamp,
-    ) -> bool {
+    fn register(self: &Arc<Self>, space: ContentId, socket: ParkedSocket) -> bool {
         // The guard is taken under the lock, so that the shard's task cannot miss this socket.
         let mut state = self.state.lock();
         let Some(guard) = self.leases.guard(&space) else {
@@ -156,12 +188,12 @@ impl ParkedSockets {
                 guard,
             )))
         });
-        state.connections.insert(connection, space);
+        state.connections.insert(socket.connection, space);
         let parked = state.spaces.entry(space).or_insert_with(|| ParkedSpace {
             shard,
             sockets: Vec::with_capacity(1),
         });
-        parked.sockets.push((connection, stamp));
+        parked.sockets.push(socket);
         true
     }
 
@@ -172,7 +204,7 @@ impl ParkedSockets {
             && let Entry::Occupied(mut entry) = state.spaces.entry(space)
         {
             let sockets = &mut entry.get_mut().sockets;
-            sockets.retain(|(other, _)| *other != connection);
+            sockets.retain(|socket| socket.connection != connection);
             if sockets.is_empty() {
                 entry.remove();
             }
@@ -182,7 +214,8 @@ impl ParkedSockets {
     /// Wakes the parked sockets of a space that has changed, or is about to.
     pub(crate) fn wake(&self, space: &ContentId) {
         let parked = self.state.lock().spaces.remove(space);
-        for (connection, _) in parked.into_iter().flat_map(|parked| parked.sockets) {
+        for socket in parked.into_iter().flat_map(|parked| parked.sockets) {
+            let connection = socket.connection;
             self.send(ToFront::Wake { connection });
         }
     }
@@ -217,7 +250,7 @@ impl ParkedSockets {
             .get(space)
             .into_iter()
             .flat_map(|parked| &parked.sockets);
-        sockets.any(|(_, stamp)| Some(*stamp) != current)
+        sockets.any(|socket| Some(socket.stamp) != current)
     }
 
     /// Reads a space's stamp from the database. `None` if the space must have no parked sockets.
@@ -242,7 +275,8 @@ impl ParkedSockets {
         let mut state = parked.state.lock();
         state.shards.remove(&shard);
         let spaces = state.spaces.extract_if(|_, space| space.shard == shard);
-        for (connection, _) in spaces.flat_map(|(_, space)| space.sockets) {
+        for socket in spaces.flat_map(|(_, space)| space.sockets) {
+            let connection = socket.connection;
             parked.send(if has_timed_out {
                 ToFront::Close {
                     connection,

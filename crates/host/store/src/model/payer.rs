@@ -83,6 +83,6 @@ pub struct PayerLoad {
     pub payer: SubscriptionId,
     /// The memory that the payer's open spaces use, in bytes.
     pub memory: u64,
-    /// The number of sockets that are connected to the payer's open spaces.
+    /// The number of sockets that are connected to the payer's spaces, including parked ones.
     pub sockets: u64,
 }

@@ -15,6 +15,7 @@ mod space;
 mod uploads;
 mod usage;
 
+use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,6 +31,7 @@ use store::{Bounded, Holder, PayerLoad, SpacePayer, Store, StoreError};
 use crate::config::WorkerConfig;
 use crate::database::GroupedReader;
 use crate::metrics::WorkerMetrics;
+use crate::parked::{ParkedShare, ParkedSockets};
 use crate::scheduling::{FairSemaphore, PayerId, PayerIndex, Submitter};
 use cpu::CpuMeter;
 use memory::SpaceMemory;
@@ -67,6 +69,9 @@ pub(crate) struct Accounts {
     flush_after: Duration,
     segment_bytes: u64,
     reported: Mutex<Vec<PayerLoad>>,
+    /// The payers of the shares that had the most parked sockets at the last report. `None` if the share's
+    /// payer no longer hosts the space.
+    parked_payers: Mutex<HashMap<u64, Option<SubscriptionId>>>,
 }
 
 /// Whether the peer that causes some work is a member of the space.
@@ -146,6 +151,7 @@ impl Accounts {
             flush_after: config.flush_after,
             segment_bytes: config.segment_bytes.max(1) as u64,
             reported: Mutex::default(),
+            parked_payers: Mutex::default(),
         }
     }
 
@@ -210,14 +216,19 @@ impl Accounts {
 
     /// Starts the periodic job that writes usage to the database and reports the payers that put the
     /// most load on this worker.
-    pub(crate) fn spawn(self: &Arc<Self>, runner: &Runner, worker: Holder) {
+    pub(crate) fn spawn(
+        self: &Arc<Self>,
+        runner: &Runner,
+        worker: Holder,
+        parked: Arc<ParkedSockets>,
+    ) {
         runner.spawn_periodic(
             Job::new("payer_usage"),
             RECORD_INTERVAL,
-            Arc::clone(self),
-            move |accounts| async move {
+            (Arc::clone(self), parked),
+            move |(accounts, parked)| async move {
                 accounts.record_usage(UsageThreshold::Significant).await?;
-                Ok(accounts.report_loads(worker).await?)
+                Ok(accounts.report_loads(worker, &parked).await?)
             },
         );
     }
@@ -253,15 +264,77 @@ impl Accounts {
         Ok(())
     }
 
-    async fn report_loads(&self, worker: Holder) -> Result<(), StoreError> {
+    /// Returns the payers of the shares with the most parked sockets. A parked socket carries only a hash
+    /// of its payer, so a payer that is new to the list is looked up among those of the socket's space.
+    async fn find_parked_payers(
+        &self,
+        parked: &HashMap<u64, ParkedShare>,
+    ) -> Result<Vec<SubscriptionId>, StoreError> {
+        let mut largest: Vec<(u64, ParkedShare)> = parked
+            .iter()
+            .map(|(share, counted)| (*share, *counted))
+            .collect();
+        if largest.len() > REPORTED_PAYERS {
+            largest.select_nth_unstable_by_key(REPORTED_PAYERS, |(share, counted)| {
+                (Reverse(counted.sockets), *share)
+            });
+            largest.truncate(REPORTED_PAYERS);
+        }
+        let known = self.parked_payers.lock().clone();
+        let mut payers = HashMap::new();
+        for (share, counted) in largest {
+            let payer = match known.get(&share) {
+                Some(payer) => *payer,
+                None => self.find_payer(counted.space, share).await?,
+            };
+            payers.insert(share, payer);
+        }
+        let found = payers.values().flatten().copied().collect();
+        *self.parked_payers.lock() = payers;
+        Ok(found)
+    }
+
+    /// Returns the payer of `space` to which `share` belongs.
+    async fn find_payer(
+        &self,
+        space: ContentId,
+        share: u64,
+    ) -> Result<Option<SubscriptionId>, StoreError> {
+        let mut candidates = vec![SubscriptionId::Space(space)];
+        if self.policy.is_some() {
+            let listed = self.read_payers(space).await?;
+            candidates.extend(listed.iter().map(|payer| payer.found.subscription.id));
+        }
+        let has_share = |id: &SubscriptionId| PayerId::of(id).shares().contains(&share);
+        Ok(candidates.into_iter().find(has_share))
+    }
+
+    async fn report_loads(&self, worker: Holder, parked: &ParkedSockets) -> Result<(), StoreError> {
+        let parked = parked.count_by_share();
+        let parked_payers = self.find_parked_payers(&parked).await?;
         let memory: HashMap<PayerId, usize> = self.memory.by_payer();
-        let load = |usage: &Arc<PayerUsage>| PayerLoad {
-            payer: usage.id(),
-            memory: memory.get(&usage.payer()).map_or(0, |bytes| *bytes as u64),
-            sockets: usage.sockets() as u64,
+        let load = |id: SubscriptionId, payer: PayerId, attached: usize| {
+            let shares = payer.shares().into_iter();
+            let counted = shares.filter_map(|share| parked.get(&share));
+            let parked_sockets: u64 = counted.map(|counted| counted.sockets).sum();
+            PayerLoad {
+                payer: id,
+                memory: memory.get(&payer).map_or(0, |bytes| *bytes as u64),
+                sockets: attached as u64 + parked_sockets,
+            }
         };
-        let mut loads: Vec<_> = self.usage.lock().values().map(load).collect();
-        loads.retain(|load| load.memory > 0);
+        let mut loads: Vec<PayerLoad> = self
+            .usage
+            .lock()
+            .values()
+            .map(|usage| load(usage.id(), usage.payer(), usage.sockets()))
+            .collect();
+        for id in parked_payers {
+            if loads.iter().all(|listed| listed.payer != id) {
+                loads.push(load(id, PayerId::of(&id), 0));
+            }
+        }
+        loads.retain(|load| load.memory > 0 || load.sockets > 0);
         loads.sort_unstable_by_key(|load| (load.memory, load.payer));
         let mut heaviest = loads.split_off(loads.len().saturating_sub(REPORTED_PAYERS));
         loads.sort_unstable_by_key(|load| (load.sockets, load.payer));

@@ -189,7 +189,7 @@ impl Jobs {
         queues.metadata.spawn(&backup, &leases, Arc::new(metadata));
 
         let maintenance = Runner::new(metrics.jobs.clone());
-        accounts.spawn(&maintenance, worker);
+        accounts.spawn(&maintenance, worker, parked.clone());
         parked.spawn(&maintenance, config.idle_timeout);
         outbox.spawn(&maintenance, &queues.outbox);
         let requests = MaintenanceRequests {

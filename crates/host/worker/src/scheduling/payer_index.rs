@@ -20,6 +20,21 @@ impl PayerId {
         };
         PayerId(u64::from_le_bytes(*digest.first_chunk().unwrap_or(&[0; 8])))
     }
+
+    /// The share of a front-end's sockets that the payer's peers use, apart from anonymous readers.
+    pub(crate) fn main_share(self) -> u64 {
+        self.0
+    }
+
+    /// The share of a front-end's sockets that the anonymous readers of the payer's public spaces use.
+    pub(crate) fn anonymous_share(self) -> u64 {
+        self.0 ^ 1
+    }
+
+    /// Both of the payer's shares.
+    pub(crate) fn shares(self) -> [u64; 2] {
+        [self.main_share(), self.anonymous_share()]
+    }
 }
 
 /// Maps each open space to its payer, together with the number of [`IndexEntry`] guards that keep the

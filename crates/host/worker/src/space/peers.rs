@@ -177,8 +177,11 @@ impl Peers {
     /// The front-end divides its limit on sockets into shares. Each payer has two: one for the anonymous
     /// readers of its public spaces, and one for all its other peers.
     fn share_of(&self, membership: Membership) -> u64 {
-        let is_anonymous = membership == Membership::NonMember && self.is_public();
-        self.payer.0 ^ u64::from(is_anonymous)
+        if membership == Membership::NonMember && self.is_public() {
+            self.payer.anonymous_share()
+        } else {
+            self.payer.main_share()
+        }
     }
 
     pub(super) fn is_public(&self) -> bool {

@@ -12,7 +12,7 @@ use minca_sync::close::Close;
 use minca_sync::message::Message;
 use sqlx::sqlite::SqliteConnectOptions;
 use sqlx::{ConnectOptions, Connection};
-use store::{NewSpace, Scope, SuspensionTarget};
+use store::{NewSpace, Resource, Scope, SuspensionTarget};
 use testkit::poll::TIMEOUT;
 use testkit::signer::{Draft, VersionSigner, key, note, private_space, space, version_id};
 use testkit::{eventually, eventually_eq};
@@ -534,5 +534,23 @@ async fn a_watch_counts_as_activity_of_a_free_account() {
     socket.request_watch(&mut fixture.host.front).await;
     socket.assert_admitted(&mut fixture.host.front).await;
     eventually!(fixture.store.idle_deadline(&id).await.unwrap() > Some(5));
+    assert_eq!(opens(&fixture.host), 0);
+}
+
+#[tokio::test]
+async fn a_new_owner_lists_a_parked_socket_under_its_payer() {
+    let account = Account::new(1);
+    let (mut fixture, mut socket) = park_and_replace_worker(&account).await;
+    socket.request_watch(&mut fixture.host.front).await;
+    socket.assert_admitted(&mut fixture.host.front).await;
+
+    // The worker reports its payers at this interval.
+    skip_time(Duration::from_secs(5)).await;
+    let top = async || {
+        let payers = fixture.store.heaviest_payers(Resource::Sockets, 1).await;
+        payers.unwrap().pop()
+    };
+    let id = SubscriptionId::Account(account.did());
+    eventually_eq!(top().await, Some((id, 1)));
     assert_eq!(opens(&fixture.host), 0);
 }
