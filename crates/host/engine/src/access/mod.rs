@@ -248,8 +248,12 @@ impl Membership for Members<'_> {
         self.read_key
     }
 
+    /// The judge may already know the key change that follows a removal. The change is still due
+    /// until it is committed, because the removed member has the committed key.
     fn key_due(&mut self) -> bool {
         self.judge.key_is_due()
+            || (self.judge.has_uncommitted()
+                && self.judge.read_key(&self.read_key) != self.read_key)
     }
 
     fn is_reader(&mut self, account: &Did) -> bool {

@@ -186,6 +186,24 @@ fn a_removed_member_is_sent_nothing_more_and_disconnected() {
 }
 
 #[test]
+fn a_removal_takes_effect_while_the_following_key_change_is_uncommitted() {
+    let mut fixture = Fixture::new();
+    let removal = fixture.founder.remove(&key(CAROL).did(), &[]);
+    let seen = [version_id(&removal)];
+    let change = fixture.founder.change_key(&key(51).did(), &seen);
+    // The key change is judged while the removal's commit is in flight.
+    for version in [removal, change] {
+        fixture.host.receive_versions(1, &[version]);
+        let is_commit = |effect: &Effect| matches!(effect, Effect::Commit { .. });
+        fixture.host.run_except(is_commit);
+    }
+    while fixture.host.step() {}
+    assert_eq!(fixture.host.commits, 2);
+    assert!(fixture.host.take_sent(CAROL).is_empty());
+    assert_eq!(pushed(&fixture.host.take_sent(BOB)).len(), 2);
+}
+
+#[test]
 fn a_silent_peers_push_is_judged_but_not_acknowledged() {
     let mut fixture = Fixture::new();
     let mut carol = VersionSigner::new(key(CAROL), &fixture.space);
