@@ -131,10 +131,12 @@ impl Presence {
         self.is_on_probation
     }
 
-    /// Whether the peer's next message must wait for the result of a `who`. On probation, that
-    /// includes the access check that follows.
+    /// Whether the peer's next message must wait for the result of a `who`. For a peer that is held
+    /// or on probation, that includes the access check that follows: a re-attached peer's requests
+    /// would otherwise be dropped before its first check.
     pub(crate) fn is_blocked(&self) -> bool {
-        self.is_checking_who || (self.is_on_probation && self.who != Who::Awaited)
+        let needs_check = self.is_on_probation || self.state == State::Held;
+        self.is_checking_who || (needs_check && self.who != Who::Awaited)
     }
 
     /// Whether sync messages are dropped, because they would be queued ahead of the `who` that
@@ -221,7 +223,7 @@ impl Presence {
     ) -> Option<peer_state::Peer> {
         let who = match (barred_as, self.who) {
             (Some(account), _) => Some(PeerIdentity::Account(account)),
-            (None, Who::Awaited | Who::Overdue) => None,
+            (None, Who::Awaited) => None,
             // A note for other spaces cannot end a probation, but still identifies a former member.
             (
                 None,
@@ -232,7 +234,9 @@ impl Presence {
             ) if applies_to_space || !self.is_on_probation || judge.is_former_member(&account) => {
                 Some(PeerIdentity::Account(account))
             }
-            (None, Who::Account { .. } | Who::Anonymous) => Some(PeerIdentity::Anonymous),
+            (None, Who::Account { .. } | Who::Anonymous | Who::Overdue) => {
+                Some(PeerIdentity::Anonymous)
+            }
         };
         // A `who` that has arrived does not time out during its verification.
         let is_timeout_suspended = self.who == Who::Awaited && self.is_checking_who;

@@ -155,6 +155,8 @@ impl Engine {
             peer.downloads.cancel(&mut self.out);
             peer.sync.cancel_transfers();
             self.fetcher.remove_source(id);
+            // The peer's pushes may have waited for this check.
+            self.out.wake(id);
             if state == PeerState::Gone {
                 let code = Close::NotAReader.code();
                 self.out.push(Effect::Close { peer: id, code });

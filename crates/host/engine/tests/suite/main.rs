@@ -26,6 +26,7 @@ mod initiating;
 mod judged;
 mod limits;
 mod memory;
+mod moves;
 mod presence;
 mod reconciling;
 mod rejected;

@@ -66,6 +66,14 @@ impl Client {
     pub fn connect(host: &mut Host, peer: u64, initiates: bool) -> Client {
         host.join(peer, did_after(host.node, !initiates));
         Client {
+            peer,
+            ..Client::new(initiates)
+        }
+    }
+
+    /// A client without a [`Host`], whose caller carries its messages and runs its timers.
+    pub fn new(initiates: bool) -> Client {
+        Client {
             holds: Holds::All,
             step_millis: 10,
             depth: Depth::Full,
@@ -75,7 +83,7 @@ impl Client {
             versions_received: 0,
             versions_unrequested: 0,
             messages_received: 0,
-            peer,
+            peer: 0,
             initiates,
             versions: BTreeMap::new(),
             sessions: HashMap::new(),
@@ -155,14 +163,9 @@ impl Client {
             host.event(Event::Tick);
         }
         if host.now.is_multiple_of(HEARTBEAT) {
-            self.sessions.clear();
-            self.wants.clear();
-            self.send_wants();
+            self.abandon_requests();
         }
-        if self.hello_at <= host.now {
-            self.hello_at = host.now + HEARTBEAT;
-            self.send_hello(false);
-        }
+        self.send_due_hello(host.now);
         for message in host.take_sent(self.peer) {
             if let PeerMessage::Sync(message) = message {
                 self.messages_received += 1;
@@ -179,7 +182,40 @@ impl Client {
         );
     }
 
-    fn receive(&mut self, message: Message, now: Millis) {
+    /// Forgets the state of the previous socket, and schedules an immediate hello.
+    pub fn reset_socket(&mut self) {
+        self.sessions.clear();
+        self.wants.clear();
+        self.want_queue.clear();
+        self.outbox.clear();
+        self.hello_at = 0;
+    }
+
+    /// Gives up on the requests in flight.
+    pub fn abandon_requests(&mut self) {
+        self.sessions.clear();
+        self.wants.clear();
+        self.send_wants();
+    }
+
+    /// When [`Client::send_due_hello`] next sends a hello.
+    pub fn next_hello(&self) -> Millis {
+        self.hello_at
+    }
+
+    pub fn send_due_hello(&mut self, now: Millis) {
+        if self.hello_at <= now {
+            self.hello_at = now + HEARTBEAT;
+            self.send_hello(false);
+        }
+    }
+
+    /// Takes the next message for the host.
+    pub fn next_message(&mut self) -> Option<Message> {
+        self.outbox.pop_front()
+    }
+
+    pub fn receive(&mut self, message: Message, now: Millis) {
         match message {
             Message::Hello(hello) => self.receive_hello(&hello),
             Message::Reconcile(round) => {

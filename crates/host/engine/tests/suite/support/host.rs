@@ -2,6 +2,7 @@
 //! random reordering of effects.
 
 mod faults;
+mod moves;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,6 +23,8 @@ use minca_sync::who::verify_who_note;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use rows::IngestPolicy;
+
+pub use moves::Output;
 
 use super::files::FakeFileStore;
 use super::rows::Rows;
@@ -85,6 +88,8 @@ pub struct Host {
     pub in_doubt: bool,
     /// What fits under the ceiling.
     pub room: StorageGrant,
+    /// What the front-end of each peer that uses tickets has been sent, in order.
+    outputs: BTreeMap<PeerId, Vec<Output>>,
     rng: Option<StdRng>,
     validator: Validator,
 }
@@ -134,6 +139,7 @@ impl Host {
             conflicting: None,
             in_doubt: false,
             room: StorageGrant::All,
+            outputs: BTreeMap::new(),
             rng: None,
             validator: Validator::default(),
         }
@@ -152,6 +158,7 @@ impl Host {
             .filter(|effect| matches!(effect, Effect::Metric(Metric::Judged(_))));
         self.max_judged = self.max_judged.max(judged.count());
         for effect in effects {
+            self.record_output(&effect);
             match effect {
                 Effect::Send { peer, message } => {
                     self.check_sent(&message);
@@ -178,7 +185,7 @@ impl Host {
                 }
                 Effect::Close { peer, code } => self.closed.push((peer, code)),
                 Effect::Metric(metric) => self.metrics.push(metric),
-                Effect::ReportMissingRows => {}
+                Effect::ReportMissingRows | Effect::Ticket { .. } | Effect::Park { .. } => {}
                 Effect::Abandon => self.abandoned = true,
                 Effect::ReadKeyChanged(read_key) => {
                     assert_eq!(
@@ -330,48 +337,6 @@ impl Host {
                 let note = note.map(Box::new);
                 Event::WhoChecked { peer, note }
             }
-            Effect::ReadRows { job, query } => {
-                self.max_bodies_read = self.max_bodies_read.max(query.bodies.len());
-                Event::RowsRead {
-                    job,
-                    rows: Ok(self.rows.read(&query)),
-                }
-            }
-            Effect::ReadRuns {
-                job,
-                collections,
-                depth,
-            } => {
-                self.runs_read += collections.len();
-                let runs = collections.iter().map(|name| self.rows.runs(name, depth));
-                Event::RunsRead {
-                    job,
-                    runs: Ok(runs.collect()),
-                }
-            }
-            Effect::ReadItems {
-                job,
-                collection,
-                depth,
-                spans,
-            } => {
-                let items = spans
-                    .iter()
-                    .map(|span| self.rows.items(&collection, depth, span));
-                Event::ItemsRead {
-                    job,
-                    items: Ok(items.collect()),
-                }
-            }
-            Effect::ReadVersions {
-                job,
-                ids,
-                max_bytes,
-                ..
-            } => Event::VersionsRead {
-                job,
-                versions: Ok(self.rows.versions(&ids, max_bytes)),
-            },
             Effect::Commit { job, batch } => self.commit(job, &batch),
             Effect::File(FileEffect::ReadWithheld {
                 job,
@@ -384,7 +349,16 @@ impl Host {
                 Event::File(FileEvent::WithheldRead { job, versions })
             }
             Effect::File(effect) => Event::File(self.files.execute(&self.node, effect)),
-            other => panic!("unexpected pending effect: {other:?}"),
+            read => {
+                match &read {
+                    Effect::ReadRows { query, .. } => {
+                        self.max_bodies_read = self.max_bodies_read.max(query.bodies.len());
+                    }
+                    Effect::ReadRuns { collections, .. } => self.runs_read += collections.len(),
+                    _ => {}
+                }
+                self.rows.execute_read(read)
+            }
         }
     }
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use engine::{Engine, EngineConfig, Judge};
+use engine::{Effect, Engine, EngineConfig, Event, Judge};
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
@@ -123,6 +123,51 @@ impl Rows {
             return Err("sets a read key without a stored key change".to_owned());
         }
         Ok(())
+    }
+
+    /// Executes a read effect and returns its result. Panics for any other effect.
+    pub fn execute_read(&self, effect: Effect) -> Event {
+        match effect {
+            Effect::ReadRows { job, query } => Event::RowsRead {
+                job,
+                rows: Ok(self.read(&query)),
+            },
+            Effect::ReadRuns {
+                job,
+                collections,
+                depth,
+            } => {
+                let runs = collections.iter().map(|name| self.runs(name, depth));
+                Event::RunsRead {
+                    job,
+                    runs: Ok(runs.collect()),
+                }
+            }
+            Effect::ReadItems {
+                job,
+                collection,
+                depth,
+                spans,
+            } => {
+                let items = spans
+                    .iter()
+                    .map(|span| self.items(&collection, depth, span));
+                Event::ItemsRead {
+                    job,
+                    items: Ok(items.collect()),
+                }
+            }
+            Effect::ReadVersions {
+                job,
+                ids,
+                max_bytes,
+                ..
+            } => Event::VersionsRead {
+                job,
+                versions: Ok(self.versions(&ids, max_bytes)),
+            },
+            other => panic!("not a read: {other:?}"),
+        }
     }
 
     pub fn read(&self, query: &RowQuery) -> RowSet {
