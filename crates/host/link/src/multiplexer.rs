@@ -23,7 +23,7 @@ use crate::{ConnectionId, End, LINK_QUEUE, LinkSender, SocketId, ToFront, ToWork
 /// with the most bytes has its largest connection closed with 1013.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// Open connections.
+    /// Open connections. Those of one socket count as one.
     pub connections: usize,
     /// Open connections of one client address, as the maximum of a [`Share`].
     pub connections_per_address: usize,
@@ -64,13 +64,54 @@ struct State {
     last_id: u64,
     /// The sum of `inbound_bytes` over all connections.
     inbound_bytes: usize,
-    connections_by_address: HashMap<u64, usize>,
-    /// The newest connection of each socket that can be re-attached.
-    sockets: HashMap<SocketId, u64>,
+    sockets: SocketCounts,
     ranking: SocketRanking<Account>,
     limits: Limits,
     has_worker: bool,
     runtime: Handle,
+}
+
+/// The sockets that count against the connection limits. A socket has several connections while it is
+/// being parked or woken, and counts once until the last of them ends.
+#[derive(Default)]
+struct SocketCounts {
+    total: usize,
+    by_address: HashMap<u64, usize>,
+    /// The number of connections of each socket that can be re-attached.
+    connections: HashMap<SocketId, usize>,
+}
+
+impl SocketCounts {
+    fn contains(&self, socket: Option<SocketId>) -> bool {
+        socket.is_some_and(|socket| self.connections.contains_key(&socket))
+    }
+
+    fn of_address(&self, address: u64) -> usize {
+        self.by_address.get(&address).map_or(0, |count| *count)
+    }
+
+    fn add_connection(&mut self, address: u64, socket: Option<SocketId>) {
+        if !self.contains(socket) {
+            self.total += 1;
+            *self.by_address.entry(address).or_default() += 1;
+        }
+        if let Some(socket) = socket {
+            *self.connections.entry(socket).or_default() += 1;
+        }
+    }
+
+    fn remove_connection(&mut self, address: u64, socket: Option<SocketId>) {
+        if let Some(socket) = socket
+            && let Some(count @ 2..) = self.connections.remove(&socket)
+        {
+            self.connections.insert(socket, count - 1);
+            return;
+        }
+        self.total -= 1;
+        if let Some(count @ 2..) = self.by_address.remove(&address) {
+            self.by_address.insert(address, count - 1);
+        }
+    }
 }
 
 /// A connection counts against its address until the worker names its payer.
@@ -128,8 +169,7 @@ impl Multiplexer {
             lookups: HashMap::new(),
             last_id: 0,
             inbound_bytes: 0,
-            connections_by_address: HashMap::new(),
-            sockets: HashMap::new(),
+            sockets: SocketCounts::default(),
             ranking: SocketRanking::default(),
             limits,
             has_worker: true,
@@ -316,7 +356,7 @@ impl State {
     fn connect(&mut self, origin: Origin, address: u64, socket: Option<SocketId>) -> Option<u64> {
         // A socket that is being parked or woken keeps its place. The front-end ends the socket's
         // previous connection once this one is answered.
-        let is_new = socket.is_none_or(|socket| !self.sockets.contains_key(&socket));
+        let is_new = !self.sockets.contains(socket);
         if is_new && let Some(refusal) = self.check_limits(ConnectionId(origin.id), address) {
             self.enqueue(origin, refusal);
             return None;
@@ -327,8 +367,7 @@ impl State {
             .get_mut(&origin.session)?
             .ids
             .insert(origin.id, id);
-        *self.connections_by_address.entry(address).or_default() += 1;
-        self.sockets.extend(socket.map(|socket| (socket, id)));
+        self.sockets.add_connection(address, socket);
         let connection = Connection {
             origin,
             address,
@@ -354,7 +393,7 @@ impl State {
         } else {
             0
         };
-        if self.connections.len() >= self.limits.connections + headroom {
+        if self.sockets.total >= self.limits.connections + headroom {
             let code = Close::TryAgainLater.code();
             return Some(ToFront::Refused { connection, code });
         }
@@ -362,11 +401,8 @@ impl State {
             capacity: self.limits.connections,
             max: self.limits.connections_per_address,
         };
-        let own = self
-            .connections_by_address
-            .get(&address)
-            .map_or(0, |count| *count);
-        let others = (self.connections.len() - own).saturating_sub(preemptible);
+        let own = self.sockets.of_address(address);
+        let others = self.sockets.total.saturating_sub(own + preemptible);
         (!share.allows(own, others)).then_some(ToFront::Limited { connection })
     }
 
@@ -405,7 +441,7 @@ impl State {
     /// displaces one of a heavier payer. `None` if there is none, and the connection was refused.
     fn assign(&mut self, id: u64, payer: Option<Account>) -> Option<()> {
         let is_new = std::mem::take(&mut self.connections.get_mut(&id)?.is_new);
-        if is_new && self.connections.len() > self.limits.connections {
+        if is_new && self.sockets.total > self.limits.connections {
             self.ranking.remove(id);
             let victim = self.ranking.evict_for(payer, self.limits.connections);
             self.evict(victim.unwrap_or(id), "the worker has too many connections");
@@ -476,16 +512,9 @@ impl State {
     fn remove(&mut self, id: u64) -> Option<Origin> {
         let connection = self.connections.remove(&id)?;
         self.ranking.remove(id);
-        if let Some(socket) = connection.socket
-            && self.sockets.get(&socket) == Some(&id)
-        {
-            self.sockets.remove(&socket);
-        }
+        self.sockets
+            .remove_connection(connection.address, connection.socket);
         self.inbound_bytes -= connection.inbound_bytes;
-        if let Some(count @ 2..) = self.connections_by_address.remove(&connection.address) {
-            self.connections_by_address
-                .insert(connection.address, count - 1);
-        }
         Some(connection.origin)
     }
 

@@ -535,18 +535,32 @@ async fn a_socket_that_is_being_parked_keeps_its_place_in_a_full_worker() {
         address: socket,
         payer: 0,
     };
-    // The fifth connection belongs to the first socket.
-    for (number, socket) in (1..).zip([1, 2, 3, 4, 1]) {
+    // The worker has room for four sockets. A second connection of a socket takes none of it.
+    for (number, socket) in (1..).zip([1, 1, 2, 3, 4, 2, 2]) {
         front.send(watch(number, socket)).await.unwrap();
-        let Some(ToWorker::Watch { connection, .. }) = worker.end.recv().await else {
+        let Some(ToWorker::Watch {
+            connection: worker_connection,
+            ..
+        }) = worker.end.recv().await
+        else {
             panic!("expected a watch");
         };
-        send(&worker.end, [ToFront::Admitted { connection }]);
+        send(
+            &worker.end,
+            [ToFront::Admitted {
+                connection: worker_connection,
+            }],
+        );
         let connection = ConnectionId(number);
         expect(&mut front, [ToFront::Admitted { connection }]).await;
+        // The socket keeps its place although the front-end abandons its newest connection.
+        if number == 6 {
+            front.send(closed(connection)).await.unwrap();
+            expect(&mut worker.end, [closed(worker_connection)]).await;
+        }
     }
-    front.send(watch(6, 6)).await.unwrap();
-    let connection = ConnectionId(6);
+    front.send(watch(8, 8)).await.unwrap();
+    let connection = ConnectionId(8);
     let code = 1013;
     expect(&mut front, [ToFront::Refused { connection, code }]).await;
 }
