@@ -259,13 +259,18 @@ impl Attachment {
     /// After the socket has closed, delivers the input that arrived while it had no worker. A device
     /// counts a write as kept once it is sent, and may then exit (05 §9).
     ///
-    /// Gives up when a live socket would be closed. `socket_inbox` is the closed socket's inbox.
-    pub(super) async fn deliver_held_writes(&mut self, socket_inbox: &Inbox, shared: &Shared) {
+    /// Gives up when a live socket would be closed. Cancel-safe.
+    pub(super) async fn deliver_held_writes<S>(&mut self, peer: &mut Peer<S>)
+    where
+        S: AsyncRead + AsyncWrite + Unpin,
+    {
+        let shared = Arc::clone(&peer.shared);
         // The socket's inbox may hold a close command, which would hide the next worker's.
         let inbox = Arc::new(Inbox::default());
-        self.stop_receiving(socket_inbox);
+        self.stop_receiving(&peer.permit.inbox);
         while self.relay.leave(0, Instant::now().into_std()).is_ok() {
-            let caller = reattaching(&self.applicant, shared, Urgency::Urgent);
+            report_held_input(peer, &self.relay, &inbox);
+            let caller = reattaching(&self.applicant, &shared, Urgency::Urgent);
             let answer =
                 shared
                     .router
@@ -274,7 +279,7 @@ impl Attachment {
                 return;
             };
             self.relay.on_admitted();
-            let delivery = send_input(&mut self.relay, &route, &inbox);
+            let delivery = send_input(peer, &mut self.relay, &route, &inbox);
             let is_over = timeout(shared.timeouts.reattach, delivery).await.is_err();
             if is_over || self.relay.is_drained() || inbox.close_command().is_some() {
                 return;
@@ -286,10 +291,14 @@ impl Attachment {
 }
 
 /// Sends a closed socket's input until the worker has handled all of it, or the connection ends.
-async fn send_input(relay: &mut Relay, route: &Route, inbox: &Inbox) {
+async fn send_input<S>(peer: &mut Peer<S>, relay: &mut Relay, route: &Route, inbox: &Inbox)
+where
+    S: AsyncRead + AsyncWrite + Unpin,
+{
     loop {
         inbox.discard_outgoing();
         apply_signals(inbox, relay);
+        report_held_input(peer, relay, inbox);
         let now = Instant::now();
         if relay.is_drained()
             || relay.should_leave(now.into_std())
@@ -308,6 +317,17 @@ async fn send_input(relay: &mut Relay, route: &Route, inbox: &Inbox) {
             }
         }
     }
+}
+
+/// Reports a closed socket's input to the memory budget. `inbox` is that of its current connection.
+/// As with an open socket, input that the peer's own rate limit delays can be evicted.
+fn report_held_input<S>(peer: &mut Peer<S>, relay: &Relay, inbox: &Inbox)
+where
+    S: AsyncRead + AsyncWrite + Unpin,
+{
+    peer.permit.inbox.set_throttled(inbox.is_throttled());
+    peer.held_input = relay.buffered_bytes();
+    peer.report_closing_memory();
 }
 
 /// The caller for a socket that has just lost its connection. Its deadline is up to a quarter later

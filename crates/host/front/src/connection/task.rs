@@ -50,8 +50,14 @@ where
     close(peer, end).await;
     if peer.held_input > 0 {
         let _gauge = peer.shared.metrics.socket_in("closing");
-        peer.report_closing_memory();
-        Box::pin(attachment.deliver_held_writes(&peer.permit.inbox, &peer.shared)).await;
+        let inbox = Arc::clone(&peer.permit.inbox);
+        inbox.discard_outgoing();
+        // The socket still counts against the limits, and the memory budget evicts no other socket
+        // until an evicted one has ended.
+        tokio::select! {
+            () = Box::pin(attachment.deliver_held_writes(peer)) => {}
+            () = inbox.dropped() => {}
+        }
     }
 }
 

@@ -168,6 +168,51 @@ async fn a_write_is_delivered_although_its_device_left_while_detached() {
 }
 
 #[tokio::test]
+async fn a_closed_sockets_throttled_input_is_evicted_when_memory_is_short() {
+    let Fixture {
+        cluster,
+        mut client,
+        a,
+        ..
+    } = Fixture::start(|config| {
+        config.limits.message_memory = 1 << 20;
+        config.limits.message_memory_per_address = 100_000;
+        config.timeouts.reattach = Duration::from_secs(3_600);
+    })
+    .await;
+    a.kill();
+    eventually_eq!(cluster.metrics.detached_sockets.get(), 1);
+    client.send(FIN | BINARY, &vec![b'x'; 40_000]).await;
+    drop(client);
+    eventually_eq!(results(&cluster, "abandoned"), 1);
+
+    let behavior = Behavior {
+        returns_credit: false,
+        ..Behavior::default()
+    };
+    let mut b = cluster.worker("b", behavior);
+    cluster.assign(public_space(), Some("b"));
+    let connection = next_reattachment(&mut b).await;
+    b.message().await;
+    let throttled = ToFront::Throttled {
+        connection,
+        is_throttled: true,
+    };
+    b.link.send(throttled).await.unwrap();
+
+    // The third message of another socket exhausts the address's budget.
+    let mut neighbour = cluster.join(public_space()).await;
+    b.next_admit().await;
+    let message = vec![b'x'; 21_000];
+    for _ in 0..2 {
+        neighbour.send(FIN | BINARY, &message).await;
+        b.message().await;
+    }
+    neighbour.send(FIN | BINARY, &message).await;
+    while b.recv().await != (ToWorker::Closed { connection }) {}
+}
+
+#[tokio::test]
 async fn a_socket_closes_if_the_new_owner_refuses_it_or_has_no_tickets_or_never_comes() {
     for (result, code) in [("refused", 4003), ("unsupported", 1001), ("expired", 1013)] {
         let mut fixture = Fixture::start(|config| {
