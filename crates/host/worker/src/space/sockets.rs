@@ -204,6 +204,10 @@ impl Sockets {
         if let Some(did) = self.dids.remove(&connection) {
             self.by_did.remove(&did);
         }
+        // Evictions matter only in a full space, and only its peers are charged for memory.
+        if self.by_did.len() < self.max_peers / 2 && self.evicted.weight() > 0 {
+            self.evicted = Cache::new(self.max_peers.saturating_mul(EVICTIONS_PER_PEER));
+        }
     }
 
     /// Removes and returns all connections, with the ids of the sockets that can be re-attached.
@@ -293,6 +297,18 @@ mod tests {
             Some(did(2))
         );
         assert_eq!(sockets.evicted_identity(&did(1), now + 5 * MINUTE), None);
+    }
+
+    #[test]
+    fn evictions_are_forgotten_once_the_space_is_less_than_half_full() {
+        let mut sockets = Sockets::new(4, 10);
+        let now = Instant::now();
+        admit_all(&mut sockets, 1..5, Reader);
+        sockets.remember_eviction(did(8), did(9), now);
+        for (number, expected) in [(1, Some(did(9))), (2, Some(did(9))), (3, None)] {
+            sockets.remove(ConnectionId(number));
+            assert_eq!(sockets.evicted_identity(&did(8), now), expected);
+        }
     }
 
     fn no_members(_: ConnectionId) -> PeerRank {
