@@ -18,8 +18,7 @@ use tokio::time::Instant;
 /// Enough requests for the worker to share its statements between them, even with a distant database.
 const PLACES: usize = 128;
 
-/// The most unanswered requests of one address, including those that have lost their place. The
-/// remaining places are always free for other addresses.
+/// The most places that one address may hold. The remaining places are always free for other addresses.
 const PLACES_PER_ADDRESS: usize = 96;
 
 /// An unanswered request loses its place after this long, so that slow spaces cannot block the queue.
@@ -47,7 +46,7 @@ struct State {
     ordinary: RoundRobin,
     sent: HashMap<u64, Sent>,
     used_places: usize,
-    sent_by_address: Counts<u64>,
+    places_by_address: Counts<u64>,
     /// The unanswered requests that open each space.
     opening: Counts<ContentId>,
     last_answer_at: Option<Instant>,
@@ -118,8 +117,11 @@ impl AdmissionQueue {
         let now = Instant::now();
         self.update(|state| {
             for sent in state.sent.values_mut() {
-                if sent.place_until.take_if(|until| *until <= now).is_some() {
+                if sent.place_until.take_if(|until| *until <= now).is_some()
+                    && let Some(address) = sent.address
+                {
                     state.used_places -= 1;
+                    state.places_by_address.decrement(&address);
                 }
             }
         });
@@ -144,7 +146,7 @@ impl AdmissionQueue {
 impl State {
     fn send_next(&mut self) -> Option<()> {
         self.clock += 1;
-        let has_room = |address| self.sent_by_address.get(&address) < PLACES_PER_ADDRESS;
+        let has_room = |address| self.places_by_address.get(&address) < PLACES_PER_ADDRESS;
         let urgent = self.urgent.pop(has_room, self.clock);
         let id = urgent.or_else(|| self.ordinary.pop(has_room, self.clock))?;
         let Queued {
@@ -158,7 +160,7 @@ impl State {
         }
         if needs_place {
             self.used_places += 1;
-            self.sent_by_address.increment(address);
+            self.places_by_address.increment(address);
         }
         let sent = Sent {
             address: needs_place.then_some(address),
@@ -178,9 +180,11 @@ impl State {
             self.ordinary.remove(queued.address, id);
         }
         if let Some(sent) = self.sent.remove(&id) {
-            self.used_places -= usize::from(sent.place_until.is_some());
-            if let Some(address) = sent.address {
-                self.sent_by_address.decrement(&address);
+            if sent.place_until.is_some()
+                && let Some(address) = sent.address
+            {
+                self.used_places -= 1;
+                self.places_by_address.decrement(&address);
             }
             if let Some(space) = sent.opens {
                 self.opening.decrement(&space);
@@ -378,11 +382,26 @@ mod tests {
     async fn one_address_never_takes_all_places() {
         let queue = queue();
         let flood: Vec<_> = (0..1_000).map(|space| open(&queue, 1, space)).collect();
-        assert!(enter(&queue, 2, Urgency::Ordinary).is_sent());
+        for round in 1..=3 {
+            let sent = flood.iter().filter(|waiter| waiter.is_sent()).count();
+            assert_eq!(sent, round * PLACES_PER_ADDRESS);
+            assert!(enter(&queue, 2, Urgency::Ordinary).is_sent());
+            advance(PLACE_TIMEOUT).await;
+            queue.free_overdue_places();
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn slow_spaces_do_not_block_other_devices_behind_the_same_address() {
+        let queue = queue();
+        let _slow: Vec<_> = (0..PLACES_PER_ADDRESS)
+            .map(|space| open(&queue, 1, space))
+            .collect();
+        let neighbour = enter(&queue, 1, Urgency::Ordinary);
+        assert!(!neighbour.is_sent());
         advance(PLACE_TIMEOUT).await;
         queue.free_overdue_places();
-        let sent = flood.iter().filter(|waiter| waiter.is_sent()).count();
-        assert_eq!(sent, PLACES_PER_ADDRESS);
+        assert!(neighbour.is_sent());
     }
 
     #[tokio::test(start_paused = true)]
