@@ -76,10 +76,15 @@ pub(super) enum Purpose {
 }
 
 /// The messages that no worker has been sent yet, in order.
+///
+/// The queue can hold thousands of messages, so the queries that follow each one do not scan it.
 #[derive(Debug, Default)]
 pub(super) struct Unsent {
     messages: VecDeque<(Bytes, Purpose)>,
     bytes: usize,
+    hellos: usize,
+    /// The time of each [`Purpose::WantFile`], in order.
+    want_files: VecDeque<Instant>,
 }
 
 impl Unsent {
@@ -96,6 +101,15 @@ impl Unsent {
         self.messages.iter().map(|(_, purpose)| *purpose)
     }
 
+    pub(super) fn has_only_hellos(&self) -> bool {
+        self.hellos == self.messages.len()
+    }
+
+    /// When the front-end must answer the oldest `want-file`.
+    pub(super) fn next_want_file(&self) -> Option<Instant> {
+        self.want_files.front().copied()
+    }
+
     pub(super) fn first(&self) -> Option<&Bytes> {
         self.messages.front().map(|(message, _)| message)
     }
@@ -103,15 +117,28 @@ impl Unsent {
     pub(super) fn push(&mut self, message: Bytes, purpose: Purpose) {
         self.bytes += message.len() + MESSAGE_OVERHEAD;
         self.messages.push_back((message, purpose));
+        match purpose {
+            Purpose::Hello { .. } => self.hellos += 1,
+            Purpose::WantFile(at) => self.want_files.push_back(at),
+            Purpose::Unparsed | Purpose::Worker => {}
+        }
     }
 
-    /// Removes the first message whose purpose satisfies `matches`.
+    /// Removes the first message whose purpose satisfies `matches`, which must accept either every
+    /// `want-file` or none.
     pub(super) fn take(&mut self, matches: impl Fn(Purpose) -> bool) -> Option<(Bytes, Purpose)> {
         let index = self.purposes().position(matches)?;
         let (message, purpose) = self.messages.remove(index)?;
         self.bytes -= message.len() + MESSAGE_OVERHEAD;
+        match purpose {
+            Purpose::Hello { .. } => self.hellos -= 1,
+            Purpose::WantFile(_) => {
+                self.want_files.pop_front();
+            }
+            Purpose::Unparsed | Purpose::Worker => {}
+        }
         if self.messages.is_empty() && self.messages.capacity() > 4 {
-            self.messages = VecDeque::new();
+            *self = Unsent::default();
         }
         Some((message, purpose))
     }

@@ -335,8 +335,11 @@ impl Relay {
                 }
             },
             (Connection::None, _) => {
-                let is_due = |purpose| matches!(purpose, Purpose::WantFile(at) if at <= now);
-                let (message, _) = self.unsent.take(is_due)?;
+                if self.unsent.next_want_file()? > now {
+                    return None;
+                }
+                let is_want_file = |purpose| matches!(purpose, Purpose::WantFile(_));
+                let (message, _) = self.unsent.take(is_want_file)?;
                 let Meaning::WantFile(want) = Meaning::of(&message) else {
                     return None;
                 };
@@ -357,10 +360,7 @@ impl Relay {
     pub fn next_wake(&self) -> Option<Instant> {
         match self.connection {
             Connection::Moved(deadline) => Some(deadline),
-            Connection::None => self.unsent.purposes().find_map(|purpose| match purpose {
-                Purpose::WantFile(at) => Some(at),
-                _ => None,
-            }),
+            Connection::None => self.unsent.next_want_file(),
             _ => None,
         }
     }
@@ -422,8 +422,7 @@ impl Relay {
 
     /// The urgency of [`Relay::request`]. Hellos do not count, because every device sends them.
     pub fn urgency(&self) -> Urgency {
-        let is_work = |purpose| !matches!(purpose, Purpose::Hello { .. });
-        if self.is_woken || self.unsent.purposes().any(is_work) {
+        if self.is_woken || !self.unsent.has_only_hellos() {
             Urgency::Urgent
         } else {
             Urgency::Ordinary
