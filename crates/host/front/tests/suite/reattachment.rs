@@ -351,7 +351,8 @@ async fn a_crowd_waits_in_the_front_end_and_outlasts_its_deadline_while_the_queu
             .with_label_values(&[state])
             .get()
     };
-    eventually_eq!((requests("sent"), requests("queued")), (96, 24));
+    // How many have been sent depends on how many have lost their places by now.
+    eventually_eq!(requests("sent") + requests("queued"), CROWD as i64);
 
     for answered in 0..CROWD {
         // Together, these pauses take twice as long as a handshake may wait.
