@@ -23,7 +23,7 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 
 /// How long a full listener leaves a proxy's connections in the backlog before it rejects them.
@@ -90,6 +90,18 @@ impl FrontHandle {
     /// a worker in this process can deliver its last acknowledgements.
     pub fn announce_shutdown(&self) {
         self.shared.is_stopping.store(true, Relaxed);
+    }
+
+    /// Waits until the workers have handled the writes that arrived on parked or detached sockets, for at
+    /// most [`Timeouts::grace`](crate::Timeouts::grace).
+    ///
+    /// Call this before a worker in this process stops admitting peers. The devices may have left, and
+    /// count those writes as kept (05 §9).
+    pub async fn wait_for_held_writes(&self) {
+        let held_writes = &self.shared.held_writes;
+        // A closed tracker still issues tokens. Closing only lets `wait` return.
+        held_writes.close();
+        let _ = timeout(self.shared.timeouts.grace, held_writes.wait()).await;
     }
 
     /// Begins the shutdown, and closes the sockets gradually (04 §7.4). Each socket is served until

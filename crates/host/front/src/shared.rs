@@ -13,6 +13,7 @@ use instrumentation::gauge_value;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::{Semaphore, watch};
+use tokio_util::task::TaskTracker;
 
 /// A front-end's lifecycle phase.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -46,6 +47,9 @@ pub(crate) struct Shared {
     pub(crate) phase: watch::Sender<Phase>,
     /// Set by [`FrontHandle::announce_shutdown`](crate::FrontHandle::announce_shutdown).
     pub(crate) is_stopping: AtomicBool,
+    /// Has a token for each socket with a write that arrived while the socket had no worker, until a worker
+    /// has handled that write.
+    pub(crate) held_writes: TaskTracker,
     pub(crate) address_hasher: AddressHasher,
 }
 
@@ -93,6 +97,7 @@ impl Shared {
             http_connections: Arc::new(HttpConnections::new(&limits)),
             phase: watch::Sender::new(Phase::Serving),
             is_stopping: AtomicBool::new(false),
+            held_writes: TaskTracker::new(),
             metrics,
         }
     }

@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{Instant, sleep_until, timeout};
+use tokio_util::task::task_tracker::TaskTrackerToken;
 
 /// A socket counts as detached once it has been without a worker for this long.
 const DETACHED_THRESHOLD: Duration = Duration::from_secs(1);
@@ -29,6 +30,8 @@ pub(super) struct Attachment {
     /// Set once the socket cannot get another worker.
     has_failed: bool,
     parked: Option<GaugeGuard>,
+    /// A token of [`Shared::held_writes`].
+    held_writes: Option<TaskTrackerToken>,
 }
 
 /// Why a socket gets no new connection.
@@ -46,6 +49,7 @@ impl Attachment {
             route: Some(route),
             has_failed: false,
             parked: None,
+            held_writes: None,
         }
     }
 
@@ -115,6 +119,12 @@ impl Attachment {
         self.relay.on_written(std::mem::take(&mut peer.written));
         while let Some(reply) = self.relay.next_for_device(Instant::now().into_std()) {
             peer.permit.inbox.send(reply, false);
+        }
+        if self.relay.has_held_writes() {
+            self.held_writes
+                .get_or_insert_with(|| peer.shared.held_writes.token());
+        } else if self.relay.is_drained() {
+            self.held_writes = None;
         }
         let metrics = &peer.shared.metrics;
         if self.relay.is_parked() {

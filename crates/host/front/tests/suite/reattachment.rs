@@ -4,9 +4,11 @@ use crate::support::cluster::Cluster;
 use crate::support::*;
 use bytes::Bytes;
 use front::FrontConfig;
+use futures::FutureExt;
 use link::{ConnectionId, Parking, Resumption, ToFront, ToWorker, interests_digest};
 use minca_sync::message::Holds;
 use minca_sync::shallow::Depth;
+use std::pin::pin;
 use std::time::Duration;
 use testkit::eventually_eq;
 
@@ -283,6 +285,28 @@ async fn a_parked_devices_write_is_delivered_although_it_leaves_at_once() {
     ];
     fixture.client.send_raw(&frames.concat()).await;
     assert_eq!(fixture.a.message().await, WRITE);
+}
+
+#[tokio::test]
+async fn a_stopping_process_waits_until_its_worker_has_handled_a_parked_devices_write() {
+    let mut fixture =
+        Fixture::start(|config| config.timeouts.grace = Duration::from_secs(600)).await;
+    fixture.park().await;
+    let handle = &fixture.cluster.handle;
+    assert_eq!(handle.wait_for_held_writes().now_or_never(), Some(()));
+
+    fixture.client.send(FIN | BINARY, WRITE.as_bytes()).await;
+    let connection = next_reattachment(&mut fixture.a).await;
+    assert_eq!(fixture.a.message().await, WRITE);
+    let mut waiting = pin!(handle.wait_for_held_writes());
+    assert_eq!(waiting.as_mut().now_or_never(), None);
+
+    let bytes = u32::try_from(WRITE.len()).unwrap();
+    let credit = ToFront::Credit { connection, bytes };
+    fixture.a.link.send(credit).await.unwrap();
+    tokio::time::timeout(Duration::from_secs(30), waiting)
+        .await
+        .unwrap();
 }
 
 #[tokio::test]

@@ -109,6 +109,10 @@ impl FrontRole {
         self.front.announce_shutdown();
     }
 
+    pub(super) async fn wait_for_held_writes(&self) {
+        self.front.wait_for_held_writes().await;
+    }
+
     pub(super) async fn drain(&self) {
         self.front.drain().await;
     }

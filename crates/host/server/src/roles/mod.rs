@@ -300,6 +300,9 @@ impl Host {
             if let Some(front) = self.front.take_if(|_| is_stale) {
                 front.stop().await;
             }
+            if let (Some(front), Some(_)) = (&self.front, &self.worker) {
+                front.wait_for_held_writes().await;
+            }
             let is_complete = match &self.worker {
                 Some(worker) => worker.hand_over().await,
                 None => true,
