@@ -14,11 +14,14 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
 /// A socket counts as detached once it has been without a worker for this long.
 const DETACHED_THRESHOLD: Duration = Duration::from_secs(1);
+
+/// The pause before a closed socket's writes are offered again to a worker that was too busy for them.
+const BUSY_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// An admitted socket's state, and its connection to a worker.
 pub(super) struct Attachment {
@@ -280,12 +283,7 @@ impl Attachment {
         self.stop_receiving(&peer.permit.inbox);
         while self.relay.leave(0, Instant::now().into_std()).is_ok() {
             report_held_input(peer, &self.relay, &inbox);
-            let caller = reattaching(&self.applicant, &shared, Urgency::Urgent);
-            let answer =
-                shared
-                    .router
-                    .attach(&self.applicant, self.relay.request(), &inbox, &caller);
-            let Ok(route) = answer.await else {
+            let Ok(route) = self.attach_closed_socket(&inbox, &shared).await else {
                 return;
             };
             self.relay.on_admitted();
@@ -296,6 +294,30 @@ impl Attachment {
             }
             self.route = Some(route);
             self.stop_receiving(&inbox);
+        }
+    }
+
+    /// Gets a connection for a socket that has closed. If the worker says to try again later, a live
+    /// socket's device redials. Here the device has left, so the front-end repeats the request itself.
+    async fn attach_closed_socket(
+        &self,
+        inbox: &Arc<Inbox>,
+        shared: &Shared,
+    ) -> Result<Route, Refusal> {
+        let caller = reattaching(&self.applicant, shared, Urgency::Urgent);
+        let deadline = Instant::now() + shared.timeouts.reattach;
+        let busy = Refusal::Code(Close::TryAgainLater.code());
+        let router = &shared.router;
+        loop {
+            let request = self.relay.request();
+            match router
+                .attach(&self.applicant, request, inbox, &caller)
+                .await
+            {
+                Err(refusal) if refusal == busy && Instant::now() < deadline => {}
+                answer => return answer,
+            }
+            sleep(BUSY_RETRY_DELAY).await;
         }
     }
 }

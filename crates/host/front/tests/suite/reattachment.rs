@@ -215,6 +215,36 @@ async fn a_closed_sockets_throttled_input_is_evicted_when_memory_is_short() {
 }
 
 #[tokio::test]
+async fn a_departed_devices_write_is_offered_again_if_the_worker_is_busy() {
+    let Fixture {
+        cluster,
+        mut client,
+        a,
+        ..
+    } = Fixture::start(|_| {}).await;
+    a.kill();
+    eventually_eq!(cluster.metrics.detached_sockets.get(), 1);
+    client.send(FIN | BINARY, WRITE.as_bytes()).await;
+    drop(client);
+    eventually_eq!(results(&cluster, "abandoned"), 1);
+
+    let behavior = Behavior {
+        admit_reply: AdmitReply::NoReply,
+        ..Behavior::default()
+    };
+    let mut b = cluster.worker("b", behavior);
+    cluster.assign(public_space(), Some("b"));
+    let refusal = ToFront::Refused {
+        connection: b.next_admit().await,
+        code: 1013,
+    };
+    b.link.send(refusal).await.unwrap();
+    let connection = b.next_admit().await;
+    b.link.send(ToFront::Admitted { connection }).await.unwrap();
+    assert_eq!(b.message().await, WRITE);
+}
+
+#[tokio::test]
 async fn a_socket_closes_if_the_new_owner_refuses_it_or_has_no_tickets_or_never_comes() {
     for (result, code) in [("refused", 4003), ("unsupported", 1001), ("expired", 1013)] {
         let mut fixture = Fixture::start(|config| {
