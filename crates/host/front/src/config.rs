@@ -109,7 +109,7 @@ pub struct Timeouts {
     /// `1013`. Must exceed the lease TTL, to outlast a failover.
     pub handshake_wait: Duration,
     /// Time that an admitted socket may wait for a new worker without progress, before it is closed
-    /// with `1013`. Up to a quarter is added at random.
+    /// with `1001`. Up to a quarter is added at random.
     pub reattach: Duration,
     /// Time allowed for work in flight. Applies to the previous owner's output after a shard moves, and
     /// to accepted handshakes at shutdown.

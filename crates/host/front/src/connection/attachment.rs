@@ -177,6 +177,11 @@ impl Attachment {
                     count(Reattachment::Abandoned);
                     return Err(end);
                 }
+                // After `1013`, Holdfast's client would wait 30 s. After this code it redials at
+                // once, and its handshake completes as soon as the shard has an owner.
+                Err(Failure::Refused(Refusal::Expired)) => {
+                    (Reattachment::Expired, Close::ShuttingDown.code())
+                }
                 Err(Failure::Refused(refusal)) => (classify(refusal), refusal.code()),
             }
         };
@@ -283,8 +288,15 @@ impl Attachment {
         self.stop_receiving(&peer.permit.inbox);
         while self.relay.leave(0, Instant::now().into_std()).is_ok() {
             report_held_input(peer, &self.relay, &inbox);
-            let Ok(route) = self.attach_closed_socket(&inbox, &shared).await else {
-                return;
+            let route = match self.attach_closed_socket(&inbox, &shared).await {
+                Ok(route) => route,
+                Err(Refusal::Expired) => {
+                    tracing::warn!(
+                        "discarded a closed socket's input, because no worker took it in time; the device sends any writes again at its next sync"
+                    );
+                    return;
+                }
+                Err(_) => return,
             };
             self.relay.on_admitted();
             let delivery = send_input(peer, &mut self.relay, &route, &inbox);

@@ -29,7 +29,13 @@ where
     }
     tokio::select! {
         () = run(&mut peer, request.target) => {}
-        () = shared.reached(Phase::Stopped) => {}
+        () = shared.reached(Phase::Stopped) => {
+            if peer.held_input > 0 {
+                tracing::warn!(
+                    "discarded a closed socket's input, because the front-end stopped before a worker took it; the device sends any writes again at its next sync"
+                );
+            }
+        }
     }
 }
 

@@ -246,7 +246,7 @@ async fn a_departed_devices_write_is_offered_again_if_the_worker_is_busy() {
 
 #[tokio::test]
 async fn a_socket_closes_if_the_new_owner_refuses_it_or_has_no_tickets_or_never_comes() {
-    for (result, code) in [("refused", 4003), ("unsupported", 1001), ("expired", 1013)] {
+    for (result, code) in [("refused", 4003), ("unsupported", 1001), ("expired", 1001)] {
         let mut fixture = Fixture::start(|config| {
             if result == "expired" {
                 config.timeouts.reattach = Duration::from_millis(50);

@@ -10,9 +10,16 @@ use minca_sync::message::{Hello, Message, WantFile};
 
 use crate::{INBOUND_WINDOW, Window};
 
-/// The most bytes of sent messages that are kept for resending. It is also the size of the largest
-/// message that a front-end parses.
-const MAX_KEPT_BYTES: usize = 64 << 10;
+/// The most bytes of sent messages that are kept for resending. A hung worker is replaced only after
+/// a lease TTL, and a device may send it a whole window meanwhile.
+const MAX_KEPT_BYTES: usize = INBOUND_WINDOW;
+
+/// The most bytes that may be credited while the sent messages are kept. A writer that always has a
+/// message in flight would otherwise keep a whole window of messages that were handled long ago.
+const MAX_CREDITED_BYTES: usize = 64 << 10;
+
+/// The size of the largest message that a front-end parses.
+const MAX_PARSED_BYTES: usize = 64 << 10;
 
 /// The memory that a queued message uses in addition to its bytes.
 const MESSAGE_OVERHEAD: usize = 128;
@@ -50,7 +57,7 @@ impl Meaning {
 }
 
 fn parse_envelope(message: &[u8]) -> Option<Envelope> {
-    if message.len() > MAX_KEPT_BYTES {
+    if message.len() > MAX_PARSED_BYTES {
         return None;
     }
     Envelope::parse(Frame::Binary(message)).ok()?
@@ -83,6 +90,8 @@ pub(super) struct Unsent {
     messages: VecDeque<(Bytes, Purpose)>,
     bytes: usize,
     hellos: usize,
+    /// The number of messages with [`Purpose::Worker`].
+    for_worker: usize,
     /// The time of each [`Purpose::WantFile`], in order.
     want_files: VecDeque<Instant>,
 }
@@ -97,8 +106,12 @@ impl Unsent {
         self.bytes
     }
 
-    pub(super) fn purposes(&self) -> impl Iterator<Item = Purpose> {
+    fn purposes(&self) -> impl Iterator<Item = Purpose> {
         self.messages.iter().map(|(_, purpose)| *purpose)
+    }
+
+    pub(super) fn may_have_writes(&self) -> bool {
+        self.for_worker > 0
     }
 
     pub(super) fn has_only_hellos(&self) -> bool {
@@ -120,7 +133,8 @@ impl Unsent {
         match purpose {
             Purpose::Hello { .. } => self.hellos += 1,
             Purpose::WantFile(at) => self.want_files.push_back(at),
-            Purpose::Unparsed | Purpose::Worker => {}
+            Purpose::Worker => self.for_worker += 1,
+            Purpose::Unparsed => {}
         }
     }
 
@@ -135,7 +149,8 @@ impl Unsent {
             Purpose::WantFile(_) => {
                 self.want_files.pop_front();
             }
-            Purpose::Unparsed | Purpose::Worker => {}
+            Purpose::Worker => self.for_worker -= 1,
+            Purpose::Unparsed => {}
         }
         if self.messages.is_empty() && self.messages.capacity() > 4 {
             *self = Unsent::default();
@@ -155,10 +170,12 @@ impl Unsent {
 #[derive(Debug)]
 pub(super) struct Uncredited {
     window: Window,
-    /// The messages since nothing was last outstanding. Empty once they exceed [`MAX_KEPT_BYTES`].
+    /// The messages since nothing was last outstanding. Empty once they exceed a limit.
     messages: Vec<Bytes>,
     /// The memory of those messages, including any that were not kept.
     bytes: usize,
+    /// The credit that those messages have received.
+    credited: usize,
 }
 
 impl Default for Uncredited {
@@ -167,6 +184,7 @@ impl Default for Uncredited {
             window: Window::new(INBOUND_WINDOW),
             messages: Vec::new(),
             bytes: 0,
+            credited: 0,
         }
     }
 }
@@ -197,7 +215,7 @@ impl Uncredited {
         }
         self.window.record_sent(message.len());
         self.bytes = self.bytes.saturating_add(message.len() + MESSAGE_OVERHEAD);
-        if self.bytes <= MAX_KEPT_BYTES {
+        if self.is_complete() {
             self.messages.push(message.clone());
         } else {
             self.messages = Vec::new();
@@ -210,7 +228,18 @@ impl Uncredited {
             self.messages.clear();
             self.messages.shrink_to(4);
             self.bytes = 0;
+            self.credited = 0;
+            return;
         }
+        self.credited = self.credited.saturating_add(bytes);
+        if !self.is_complete() {
+            self.messages = Vec::new();
+        }
+    }
+
+    /// Whether `messages` has every message since nothing was last outstanding.
+    fn is_complete(&self) -> bool {
+        self.bytes <= MAX_KEPT_BYTES && self.credited <= MAX_CREDITED_BYTES
     }
 
     /// The messages to send to the next worker. `None` if some were not kept, or if it is unsafe to
@@ -221,7 +250,6 @@ impl Uncredited {
             Meaning::Hello(_) | Meaning::Write | Meaning::Ignored => true,
             Meaning::WantFile(_) | Meaning::Other => false,
         };
-        let is_complete = self.bytes <= MAX_KEPT_BYTES;
-        (is_complete && self.messages.iter().all(is_repeatable)).then_some(self.messages)
+        (self.is_complete() && self.messages.iter().all(is_repeatable)).then_some(self.messages)
     }
 }

@@ -139,7 +139,7 @@ pub struct Relay {
     is_woken: bool,
     unsent: Unsent,
     uncredited: Uncredited,
-    /// Whether a write is being sent for the second time. A write that makes its worker fail must
+    /// Whether a write is being resent after a worker's failure. A write that makes its worker fail must
     /// not be offered to every other worker without the device's backoff.
     is_resending: bool,
     /// Bytes written to the socket for which the worker has not been sent credit.
@@ -196,7 +196,7 @@ impl Relay {
     /// Whether a write may have arrived while the socket had no worker, and has not been sent. The
     /// device counts such a write as kept (05 §9), so the driver delivers it even after a close.
     pub fn has_held_writes(&self) -> bool {
-        (self.unsent.purposes()).any(|purpose| purpose == Purpose::Worker)
+        self.unsent.may_have_writes()
     }
 
     /// Whether a worker has handled every message from the device.
@@ -384,6 +384,7 @@ impl Relay {
     /// handled a message that cannot be sent again. The relay must then be dropped.
     pub fn leave(&mut self, unwritten: usize, now: Instant) -> Result<(), Close> {
         let mut close = Close::ShuttingDown;
+        let is_planned = matches!(self.connection, Connection::Lost(Close::ShuttingDown));
         match std::mem::replace(&mut self.connection, Connection::None) {
             Connection::Offered(parking) => self.parking = Some(parking),
             Connection::Lost(reason) => close = reason,
@@ -395,7 +396,10 @@ impl Relay {
         let uncredited = std::mem::take(&mut self.uncredited);
         let repeated = uncredited.into_repeatable().ok_or(close)?;
         let is_write = |message: &Bytes| matches!(Meaning::of(message), Meaning::Write);
-        if repeated.iter().any(is_write) && std::mem::replace(&mut self.is_resending, true) {
+        if !is_planned
+            && repeated.iter().any(is_write)
+            && std::mem::replace(&mut self.is_resending, true)
+        {
             return Err(close);
         }
         let unsent = std::mem::take(&mut self.unsent);

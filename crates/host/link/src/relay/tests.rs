@@ -111,6 +111,19 @@ fn uncredited_writes_and_hellos_precede_later_input_at_the_next_worker() {
 }
 
 #[test]
+fn a_steady_writer_survives_a_hung_worker() {
+    let now = Instant::now();
+    let mut relay = attached();
+    let writes = vec![write(8_000); 60];
+    for message in &writes {
+        send(&mut relay, message, now);
+    }
+    crash(&mut relay, now).unwrap();
+    relay.on_admitted();
+    assert_eq!(forwarded(&mut relay), writes);
+}
+
+#[test]
 fn a_write_is_resent_only_once() {
     let now = Instant::now();
     let mut relay = attached();
@@ -284,4 +297,31 @@ fn a_parked_socket_that_sends_many_messages_is_woken() {
     }
     relay.on_input(hello('a', ""), start + MINUTE);
     assert!(!relay.is_parked());
+}
+
+#[test]
+fn planned_handovers_may_resend_a_write_repeatedly() {
+    let now = Instant::now();
+    let mut relay = attached();
+    send(&mut relay, &write(1), now);
+    for _ in 0..3 {
+        relay.on_signal(Signal::Detach);
+        relay.leave(0, now).unwrap();
+        relay.on_admitted();
+        assert_eq!(forwarded(&mut relay), [write(1)]);
+    }
+}
+
+#[test]
+fn a_writer_that_is_never_fully_credited_keeps_little_handled_input() {
+    let now = Instant::now();
+    let mut relay = attached();
+    let message = write(10_000);
+    send(&mut relay, &message, now);
+    for _ in 0..50 {
+        send(&mut relay, &message, now);
+        relay.on_signal(Signal::Credit(message.len()));
+        assert!(relay.buffered_bytes() < 100_000);
+    }
+    assert!(crash(&mut relay, now).is_err());
 }
