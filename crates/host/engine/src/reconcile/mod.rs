@@ -154,7 +154,10 @@ impl PeerSync {
 
     /// Forgets the discarded versions, which the next reconciliation finds again.
     pub(crate) fn on_quota_freed(&mut self, now: Millis) {
-        self.unconfirmed = Unconfirmed::default();
+        // The open requests of any other peer can still be completed.
+        if self.unconfirmed.has_discarded() {
+            self.unconfirmed = Unconfirmed::default();
+        }
         self.hello_by(now + self.config.hello_after_skip);
     }
 
