@@ -8,6 +8,7 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use log::LevelFilter;
 use minca_sync::run::MAX_RUN_ITEMS;
 use sqlx::migrate::Migrator;
 use sqlx::sqlite::{
@@ -116,9 +117,11 @@ impl SqliteBackend {
             .busy_timeout(BUSY_TIMEOUT)
             .statement_cache_capacity(PREPARED_STATEMENTS)
             .row_buffer_size(ROWS_READ_AHEAD)
-            // Do not log slow statements. A WAL checkpoint on a busy disk is slow but harmless, and the
+            // The cost test counts these events. They contain the SQL text but no parameter values.
+            .log_statements(LevelFilter::Trace)
+            // Do not warn of slow statements. A WAL checkpoint on a busy disk is slow but harmless, and the
             // metrics already time every operation.
-            .disable_statement_logging()
+            .log_slow_statements(LevelFilter::Off, Duration::MAX)
             .pragma("wal_autocheckpoint", WAL_CHECKPOINT_PAGES)
             .pragma("journal_size_limit", WAL_SIZE_LIMIT)
             // Keep temporary data in memory, because a container may have no writable temporary directory.
