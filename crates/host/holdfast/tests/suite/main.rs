@@ -8,6 +8,7 @@
 
 mod bucket;
 mod config;
+mod costs;
 mod explain_bundles;
 mod host_key;
 mod metrics_server;
