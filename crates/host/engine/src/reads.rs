@@ -108,7 +108,11 @@ impl StoreReads {
                 query.waiting.clone_from(ids);
                 Effect::ReadRows { job, query }
             }
-            Lookup::Dependencies(ids) | Lookup::Grouping(_, ids) => {
+            Lookup::Grouping(_, ids) => {
+                query.chains.clone_from(ids);
+                Effect::ReadRows { job, query }
+            }
+            Lookup::Dependencies(ids) => {
                 query.versions.clone_from(ids);
                 Effect::ReadRows { job, query }
             }
@@ -116,11 +120,6 @@ impl StoreReads {
             Lookup::Offer(peer, ids) => versions(peer, ids, self.offer_bytes),
         });
         self.in_flight.insert(job, Read::Lookup(lookup));
-    }
-
-    /// The read that `job` identifies.
-    pub(crate) fn get(&self, job: JobId) -> Option<&Read> {
-        self.in_flight.get(&job)
     }
 
     /// Takes the read that `job` identifies.

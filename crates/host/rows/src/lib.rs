@@ -184,6 +184,8 @@ pub struct RowQuery {
     pub records: Vec<String>,
     /// Versions whose bodies are needed.
     pub bodies: Vec<ContentId>,
+    /// Versions for which only the id of the chain's first version is needed.
+    pub chains: Vec<ContentId>,
     /// Waiting versions to read.
     pub waiting: Vec<ContentId>,
 }
@@ -194,6 +196,7 @@ impl RowQuery {
         self.versions.is_empty()
             && self.records.is_empty()
             && self.bodies.is_empty()
+            && self.chains.is_empty()
             && self.waiting.is_empty()
     }
 }
@@ -207,6 +210,9 @@ pub struct RowSet {
     pub records: HashMap<String, RecordRow>,
     /// JSON of the requested bodies.
     pub bodies: HashMap<ContentId, Vec<u8>>,
+    /// The first version of the chain of each version in [`RowQuery::chains`]. A first version maps
+    /// to itself. The values are not checked for damage, so use them only to order versions.
+    pub chains: HashMap<ContentId, ContentId>,
     /// JSON of the requested waiting versions.
     pub waiting: HashMap<ContentId, Vec<u8>>,
     /// Versions whose rows are damaged. The other fields omit the damaged values, so an absent row

@@ -37,14 +37,10 @@ impl Engine {
     }
 
     pub(super) fn on_rows_read(&mut self, job: JobId, rows: StoreResult<RowSet>, now: Millis) {
-        // An offer can leave out a damaged version. Ingest must wait for the repair: it would misjudge
-        // new versions, or acknowledge a duplicate of a version that the host has lost.
-        let is_for_offer = matches!(
-            self.reads.get(job),
-            Some(Read::Lookup(Lookup::Grouping(..)))
-        );
+        // Ingest must wait for the repair of a damaged row: it would misjudge new versions, or
+        // acknowledge a duplicate of a version that the host has lost.
         let rows = match rows {
-            Ok(rows) if !is_for_offer && !rows.damaged.is_empty() => Err(StoreFailure::Unavailable),
+            Ok(rows) if !rows.damaged.is_empty() => Err(StoreFailure::Unavailable),
             rows => rows,
         };
         match self.finish_read(job, rows, now) {
@@ -57,10 +53,7 @@ impl Engine {
             }
             Some((Read::Lookup(Lookup::Grouping(id, ids)), Some(rows))) => {
                 // The ids come from the items, which may have been cached before the rows were lost.
-                if ids
-                    .iter()
-                    .any(|id| !rows.versions.contains_key(id) && !rows.damaged.contains(id))
-                {
+                if ids.iter().any(|id| !rows.chains.contains_key(id)) {
                     self.out.push(Effect::ReportMissingRows);
                     return self.out.push(Effect::Abandon);
                 }

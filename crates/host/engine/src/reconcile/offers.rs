@@ -151,20 +151,17 @@ impl PeerSync {
     ) {
         let offers = &mut self.offers;
         let mut grouped: Vec<Vec<ContentId>> = Vec::new();
-        let mut positions: HashMap<&str, usize> = HashMap::new();
+        let mut positions: HashMap<ContentId, usize> = HashMap::new();
         for id in ids {
-            let Some(version) = rows.versions.get(&id) else {
-                offers.ids.remove(&id);
-                continue;
-            };
-            let position = *positions.entry(&version.key).or_insert_with(|| {
+            let first = rows.chains.get(&id).copied().unwrap_or(id);
+            let position = *positions.entry(first).or_insert_with(|| {
                 grouped.push(Vec::new());
                 grouped.len() - 1
             });
             grouped[position].push(id);
         }
         offers.finish_read().grouped.extend(grouped);
-        io.charge(self.config.costs.serving(rows.versions.len(), 0));
+        io.charge(self.config.costs.serving(rows.chains.len(), 0));
         io.wake();
     }
 

@@ -107,12 +107,13 @@ fn an_offer_leaves_out_only_the_damaged_versions() {
         host.settle();
         let ids: Vec<ContentId> = versions.iter().map(version_id).collect();
         host.rows.damaged_contents.insert(ids[0]);
+        // An offer does not read the metadata, so this version is still sent.
         host.rows.damaged_metadata.insert(ids[1]);
         let mut peer = SlowPeer::join(&mut host);
         peer.hello_and_read(&mut host);
         while peer.read_next(&mut host) {}
         let sent: BTreeSet<_> = peer.sent.keys().collect();
-        assert_eq!(sent, ids[2..].iter().collect());
+        assert_eq!(sent, ids[1..].iter().collect());
         assert!(!host.abandoned);
     }
 }

@@ -189,6 +189,7 @@ async fn statements_read_only_the_requested_rows() {
         versions::BODIES,
         versions::BYTES_USED,
         versions::CARRY_SPACE_STATES,
+        versions::CHAINS,
         versions::WAITING_SINCE,
         versions::WAITING_VERSIONS,
     ];

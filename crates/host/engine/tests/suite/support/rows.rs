@@ -191,6 +191,9 @@ impl Rows {
                 rows.waiting.insert(*id, version.clone());
             }
         }
+        for row in query.chains.iter().filter_map(|id| self.versions.get(id)) {
+            rows.chains.insert(row.id, row.genesis.unwrap_or(row.id));
+        }
         for id in &query.bodies {
             if let Some(body) = self.versions.get(id).and_then(|row| row.body.clone()) {
                 rows.bodies.insert(*id, body);

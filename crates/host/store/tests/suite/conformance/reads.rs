@@ -15,6 +15,7 @@ pub(crate) async fn missing_data_reads_as_empty(store: &Store) {
         versions: vec![version(1).id],
         records: vec![version(1).key],
         bodies: vec![version(1).id],
+        chains: vec![version(1).id],
         ..RowQuery::default()
     };
     for queried in [space_id, space(2)] {
@@ -78,6 +79,14 @@ pub(crate) async fn reading_a_record_also_returns_its_current_version(store: &St
     assert_eq!(found.versions.len(), 2);
     assert_eq!(found.versions[&edit.id], edit.meta());
     assert_eq!(found.versions[&version(3).id], version(3).meta());
+
+    let chains = RowQuery {
+        chains: vec![edit.id, version(9).id, first.id],
+        ..RowQuery::default()
+    };
+    let found = store.read(&space_id, &chains).await.unwrap();
+    let expected = [(edit.id, first.id), (first.id, first.id)];
+    assert_eq!(found.chains, expected.into());
 
     let only_first = RowQuery {
         versions: vec![first.id],

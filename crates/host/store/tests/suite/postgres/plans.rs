@@ -49,6 +49,7 @@ async fn exercise_spaces(store: &Store, space_id: ContentId, lease: &Lease, from
         versions: ids.clone(),
         records: keys,
         bodies: ids.clone(),
+        chains: ids.clone(),
         ..RowQuery::default()
     };
     // Read first, as a host does, so that the first plans are made for empty tables.

@@ -291,6 +291,19 @@ pub(crate) const BODIES: &str = "WITH ids AS MATERIALIZED (
     SELECT v.id, v.body FROM ids INNER JOIN versions v ON v.space = ids.space AND same_id(v.id, ids.id)
     WHERE v.body IS NOT NULL";
 
+/// Selects a single value that has 64 bytes for each of the versions `$2` in the space `$1`: its id, and
+/// the id of its chain's first version. Fetching a row for each version would cost several times more.
+pub(crate) const CHAINS: &str = "WITH ids AS MATERIALIZED (
+        SELECT s.space, requested.id
+        FROM spaces s CROSS JOIN unnest($2::bytea[]) AS requested (id) WHERE s.id = $1
+    )
+    SELECT /*postgres*/ string_agg(
+            v.id || CASE WHEN length(v.genesis) = 32 THEN v.genesis ELSE v.id END, ''::bytea
+        ) /*sqlite CAST(group_concat(
+            v.id || CASE WHEN length(v.genesis) = 32 THEN v.genesis ELSE v.id END, ''
+        ) AS BLOB)*/
+    FROM ids INNER JOIN versions v ON v.space = ids.space AND same_id(v.id, ids.id)";
+
 pub(crate) const WAITING_VERSIONS: &str = "WITH ids AS MATERIALIZED (
         SELECT s.space, requested.id
         FROM spaces s CROSS JOIN unnest($2::bytea[]) AS requested (id) WHERE s.id = $1
@@ -312,6 +325,24 @@ impl Store {
         }
         let rows: Vec<(ContentId, Vec<u8>)> = self.read_all(sql, &[space, &ids]).await?;
         Ok(rows.into_iter().collect())
+    }
+
+    /// Returns the first version of the chain of each of the versions `ids`.
+    async fn read_chains(
+        &self,
+        space: &ContentId,
+        ids: &[ContentId],
+    ) -> StoreResult<HashMap<ContentId, ContentId>> {
+        if ids.is_empty() {
+            return Ok(HashMap::new());
+        }
+        let row: Row = self.read_one(CHAINS, &[space, &ids]).await?;
+        let bytes = row.get::<Option<&[u8]>>(0)?.unwrap_or_default();
+        let pairs = bytes.as_chunks::<32>().0.as_chunks::<2>().0;
+        let pairs = pairs
+            .iter()
+            .map(|[id, first]| (ContentId::from_digest(*id), ContentId::from_digest(*first)));
+        Ok(pairs.collect())
     }
 }
 
@@ -545,6 +576,7 @@ impl Store {
                         None => found.damaged.push(id),
                     }
                 }
+                found.chains = self.read_chains(space, &query.chains).await?;
                 found.waiting = self
                     .read_by_id(WAITING_VERSIONS, space, &query.waiting)
                     .await?;
