@@ -440,6 +440,12 @@ impl StoredVersion {
         }
     }
 
+    /// Whether it may follow another version of its record, judged without parsing the envelope.
+    /// This is true for every such version, and for a first version with a nested `genesis` member.
+    pub fn may_have_predecessor(&self) -> bool {
+        std::str::from_utf8(&self.envelope).is_ok_and(|json| json.contains(r#""genesis":""#))
+    }
+
     /// Whether it is the placeholder for a damaged row.
     pub fn is_damaged(&self) -> bool {
         self.envelope.is_empty()

@@ -2,6 +2,10 @@
 //!
 //! Collections go in order of [`Priority`], and their versions newest first. The versions of one
 //! record share a message, so the receiver never has to wait for a first version.
+//!
+//! Versions are read in that order and sent as they are, until a read contains an edit whose earlier
+//! versions may be in a later message. Only then does the host look up the records of the remaining
+//! ids, to group them.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 
@@ -42,6 +46,8 @@ struct Queue {
     ungrouped: VecDeque<ContentId>,
     /// Ids in sending order, one list per record.
     grouped: VecDeque<Vec<ContentId>>,
+    /// Whether ids must be grouped by record before their versions are read.
+    needs_grouping: bool,
 }
 
 impl Offers {
@@ -102,9 +108,10 @@ impl Offers {
         let Some((priority, queue)) = self.queues.iter_mut().next() else {
             return;
         };
-        let lookup = if queue.grouped.is_empty() {
-            let count = queue.ungrouped.len().min(IDS_PER_GROUPING);
-            Lookup::Grouping(io.id(), queue.ungrouped.drain(..count).collect())
+        let lookup = if !queue.needs_grouping {
+            Lookup::Offer(io.id(), queue.take_ungrouped(config.ids_per_request))
+        } else if queue.grouped.is_empty() {
+            Lookup::Grouping(io.id(), queue.take_ungrouped(IDS_PER_GROUPING))
         } else {
             Lookup::Offer(io.id(), queue.next_message(config.ids_per_request))
         };
@@ -122,6 +129,39 @@ impl Offers {
 impl Queue {
     fn is_empty(&self) -> bool {
         self.grouped.is_empty() && self.ungrouped.is_empty()
+    }
+
+    fn take_ungrouped(&mut self, max: usize) -> Vec<ContentId> {
+        let count = self.ungrouped.len().min(max);
+        self.ungrouped.drain(..count).collect()
+    }
+
+    /// Returns ids whose versions were not sent to the front of the queue.
+    fn put_back(&mut self, ids: Vec<ContentId>) {
+        if self.needs_grouping {
+            self.grouped.push_front(ids);
+        } else {
+            self.put_back_ungrouped(ids);
+        }
+    }
+
+    fn put_back_ungrouped(&mut self, ids: Vec<ContentId>) {
+        for id in ids.into_iter().rev() {
+            self.ungrouped.push_front(id);
+        }
+    }
+
+    /// Whether the `versions` that were read for the ungrouped `ids` can be sent as one message.
+    ///
+    /// They cannot if a version is absent. A read also returns nothing if the peer is leaving, so
+    /// the record lookup must decide whether rows were lost.
+    fn can_send_ungrouped(&self, ids: &[ContentId], versions: &[StoredVersion]) -> bool {
+        let mut pairs = ids.iter().zip(versions);
+        if versions.is_empty() || pairs.any(|(id, version)| *id != version.id) {
+            return false;
+        }
+        let is_last_message = self.ungrouped.is_empty() && versions.len() == ids.len();
+        is_last_message || !versions.iter().any(StoredVersion::may_have_predecessor)
     }
 
     /// Takes up to `max` ids. A record is split only if it has more than `max` versions.
@@ -175,13 +215,19 @@ impl PeerSync {
         let offers = &mut self.offers;
         let queue = offers.finish_read();
         io.wake();
+        if !queue.needs_grouping && !queue.can_send_ungrouped(&ids, versions) {
+            queue.needs_grouping = true;
+            queue.put_back_ungrouped(ids);
+            let bytes = versions.iter().map(StoredVersion::stored_bytes).sum();
+            return io.charge(self.config.costs.serving(versions.len(), bytes));
+        }
         if let Some(last) = versions.last() {
             let sent = ids
                 .iter()
                 .position(|id| *id == last.id)
                 .map_or(0, |at| at + 1);
             if sent < ids.len() {
-                queue.grouped.push_front(ids.split_off(sent));
+                queue.put_back(ids.split_off(sent));
             }
             let intact = versions.iter().filter(|version| !version.is_damaged());
             let encoded: Vec<_> = intact.map(StoredVersion::encode).collect();

@@ -283,10 +283,11 @@ fn drain_offers(host: &mut Host) -> usize {
 
 #[test]
 fn versions_offered_after_a_session_are_charged_and_throttled() {
-    for (micros_per_version, burst) in [(100, 5), (1, 20)] {
+    for (micros_per_version, burst) in [(190, 5), (1, 20)] {
         let (mut host, mut signer) = host_and_signer(EngineConfig {
-            // In the first case, the session's only round uses 1,600 of this budget.
-            cpu_micros_per_minute: 4_000,
+            // In the first case, the session's only round uses 3,040 of this budget, and a
+            // message of five versions uses 950.
+            cpu_micros_per_minute: 3_600,
             costs: costs(SERVE, micros_per_version),
             ids_per_request: 5,
             ..EngineConfig::default()
@@ -297,7 +298,6 @@ fn versions_offered_after_a_session_are_charged_and_throttled() {
         store_and_refill(&mut host, &versions);
         host.join(2, did_after(host.node, true));
         host.receive_sync(2, hello(&[("app.note", Some([7; 16]))], false));
-        // Looking up their records costs as much as reading them.
         let mut sent = drain_offers(&mut host);
         assert_eq!(sent, burst);
         let is_throttled = host.metrics.contains(&Metric::Limited("cpu"));

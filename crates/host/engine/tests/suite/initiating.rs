@@ -119,6 +119,48 @@ fn an_offer_leaves_out_only_the_damaged_versions() {
 }
 
 #[test]
+fn an_offer_reads_each_version_once_unless_an_edit_could_be_separated_from_its_record() {
+    // In the second case, the host reads 4 versions, looks up all 11, and then reads all 11.
+    for (ids_per_request, edits, ids_read) in [(4, 0, 10), (4, 1, 26), (20, 1, 11)] {
+        let (mut host, mut signer) = host_and_signer(EngineConfig {
+            ids_per_request,
+            ..EngineConfig::default()
+        });
+        let mut versions = records(&mut signer, "r", 10);
+        for index in 0..edits {
+            let edit = signer.write(&Draft {
+                second: 1_000,
+                ..Draft::after(&versions[index], Some("two"))
+            });
+            versions.push(edit);
+        }
+        host.receive_versions(1, &versions);
+        host.settle();
+        let mut peer = SlowPeer::join(&mut host);
+        peer.hello_and_read(&mut host);
+        while peer.read_next(&mut host) {}
+        assert_eq!(peer.sent.len(), versions.len());
+        assert_eq!(host.ids_read, ids_read);
+    }
+}
+
+#[test]
+fn an_offer_detects_a_row_that_was_lost_after_the_items_were_read() {
+    let (mut host, mut signer) = host_and_signer(EngineConfig::default());
+    let versions = records(&mut signer, "r", 10);
+    host.receive_versions(1, &versions);
+    host.settle();
+    let mut peer = SlowPeer::join(&mut host);
+    host.receive_sync(2, hello(&[("app.note", DIFFERS)], false));
+    while host.step() {}
+    assert_eq!(pending_reconciles(&host), ["app.note".into()]);
+    host.rows.versions.remove(&version_id(&versions[4]));
+    while !host.abandoned {
+        assert!(peer.read_next(&mut host), "the loss was not detected");
+    }
+}
+
+#[test]
 fn live_pushes_do_not_starve_a_slow_peers_missing_versions() {
     let (mut host, mut signer) = host_and_signer(EngineConfig {
         offer_bytes: 10,

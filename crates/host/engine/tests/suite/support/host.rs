@@ -62,6 +62,8 @@ pub struct Host {
     pub reads: usize,
     /// Number of times a collection's runs were read.
     pub runs_read: usize,
+    /// The ids that were read to send versions, including the lookups of their records.
+    pub ids_read: usize,
     pub commits: usize,
     /// Versions inserted by the largest commit.
     pub largest_commit: usize,
@@ -125,6 +127,7 @@ impl Host {
             resumes: 0,
             reads: 0,
             runs_read: 0,
+            ids_read: 0,
             commits: 0,
             largest_commit: 0,
             lanes: Vec::new(),
@@ -353,7 +356,9 @@ impl Host {
                 match &read {
                     Effect::ReadRows { query, .. } => {
                         self.max_bodies_read = self.max_bodies_read.max(query.bodies.len());
+                        self.ids_read += query.chains.len();
                     }
+                    Effect::ReadVersions { ids, .. } => self.ids_read += ids.len(),
                     Effect::ReadRuns { collections, .. } => self.runs_read += collections.len(),
                     _ => {}
                 }
