@@ -112,17 +112,15 @@ impl Engine {
             Some((Read::Lookup(Lookup::Want(id, want)), Some(mut versions))) => {
                 versions.retain(|version| !version.is_damaged());
                 // The read is charged even if the peer has left.
-                let encoded: Vec<_> = versions.iter().map(StoredVersion::encode).collect();
-                let bytes = encoded.iter().map(Vec::len).sum();
-                let micros = self.config.costs.serving(encoded.len(), bytes);
+                let bytes = versions.iter().map(StoredVersion::stored_bytes).sum();
+                let micros = self.config.costs.serving(versions.len(), bytes);
                 self.peers.charge(id, micros, &self.judge, &mut self.cpu);
                 if let Some(peer) = self.peers.get_mut(id) {
                     let io =
                         &mut peer
                             .connection
                             .io(&self.judge, &mut self.cpu, &mut self.out, now);
-                    peer.sync
-                        .on_want_read(&want, &versions, &encoded, io, &self.ingest);
+                    peer.sync.on_want_read(&want, &versions, io, &self.ingest);
                 }
             }
             Some((Read::Lookup(Lookup::Offer(id, ids)), Some(versions))) => {

@@ -35,6 +35,7 @@ mod offers;
 mod priority;
 mod responder;
 mod session;
+mod versions_message;
 mod wants;
 
 use std::sync::Arc;

@@ -10,11 +10,10 @@
 use std::collections::{BTreeMap, HashMap, VecDeque};
 
 use minca_record::content_id::ContentId;
-use minca_sync::message::write_versions;
 
-use super::PeerSync;
 use super::id_set::IdSet;
 use super::priority::Priority;
+use super::{PeerSync, versions_message};
 use crate::config::EngineConfig;
 use crate::connection::PeerIo;
 use crate::event::Millis;
@@ -214,12 +213,12 @@ impl PeerSync {
     ) {
         let offers = &mut self.offers;
         let queue = offers.finish_read();
+        let bytes = versions.iter().map(StoredVersion::stored_bytes).sum();
+        io.charge(self.config.costs.serving(versions.len(), bytes));
         io.wake();
         if !queue.needs_grouping && !queue.can_send_ungrouped(&ids, versions) {
             queue.needs_grouping = true;
-            queue.put_back_ungrouped(ids);
-            let bytes = versions.iter().map(StoredVersion::stored_bytes).sum();
-            return io.charge(self.config.costs.serving(versions.len(), bytes));
+            return queue.put_back_ungrouped(ids);
         }
         if let Some(last) = versions.last() {
             let sent = ids
@@ -229,11 +228,7 @@ impl PeerSync {
             if sent < ids.len() {
                 queue.put_back(ids.split_off(sent));
             }
-            let intact = versions.iter().filter(|version| !version.is_damaged());
-            let encoded: Vec<_> = intact.map(StoredVersion::encode).collect();
-            let bytes = encoded.iter().map(Vec::len).sum();
-            io.charge(self.config.costs.serving(encoded.len(), bytes));
-            io.send(|buffer| write_versions(buffer, None, encoded.iter().map(Vec::as_slice)));
+            io.send(|buffer| versions_message::write(buffer, None, versions));
             offers.backlog = io.backlog();
         }
         for id in &ids {

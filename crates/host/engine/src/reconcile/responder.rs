@@ -13,7 +13,7 @@ use minca_sync::negentropy::{FrameLimit, Responder, ResponderStep};
 use super::confirmation::Request;
 use super::first_downloads::Round;
 use super::item_cache::SetKey;
-use super::{ItemSets, MessageSizes, PeerSync};
+use super::{ItemSets, MessageSizes, PeerSync, versions_message};
 use crate::connection::PeerIo;
 use crate::event::Millis;
 use crate::ingest::Ingest;
@@ -125,12 +125,11 @@ impl PeerSync {
         reads.start(Lookup::Want(io.id(), want), io.principal(), io.out());
     }
 
-    /// Sends the result of a [`Lookup::Want`]: the `versions`, and the same in wire format.
+    /// Sends the result of a [`Lookup::Want`].
     pub(crate) fn on_want_read(
         &mut self,
         want: &Want,
         versions: &[StoredVersion],
-        encoded: &[Vec<u8>],
         io: &mut PeerIo<'_>,
         ingest: &Ingest,
     ) {
@@ -142,7 +141,7 @@ impl PeerSync {
         let is_expired = arrived_at.is_some_and(|at| at + REQUEST_LIFETIME <= io.now());
         let is_open = is_expired || self.defer_want(want.id, versions, io, ingest);
         let request = (!is_open).then_some(want.id);
-        io.send(|buffer| write_versions(buffer, request, encoded.iter().map(Vec::as_slice)));
+        io.send(|buffer| versions_message::write(buffer, request, versions));
         if let Some(first) = versions.first() {
             // The peer requests the rest of a partial answer only if the answer names its request.
             let count = if is_open {

@@ -16,7 +16,7 @@ mod shape;
 mod verify;
 
 pub use chain::{Chain, ChainEntry, ChainError, ChainStatus, check_chain_links};
-pub use parts::{VersionParts, join};
+pub use parts::{VersionParts, join, write_joined};
 pub use shape::{MAX_DEPTH, MAX_SEEN, MAX_VERSION_BYTES, ShapeError};
 pub use verify::{
     VerifiedVersion, VersionError, author_key, check, check_body, check_id, check_note,

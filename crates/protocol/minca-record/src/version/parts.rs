@@ -51,9 +51,15 @@ impl std::fmt::Debug for VersionParts {
 /// The parts are spliced without parsing. The result has exactly the version's members, but not in
 /// canonical order.
 pub fn join(envelope: &[u8], proof: Option<&[u8]>, body: Option<&[u8]>) -> Vec<u8> {
-    let members = envelope.strip_prefix(b"{").unwrap_or(envelope);
     let parts_size = proof.map_or(0, <[u8]>::len) + body.map_or(0, <[u8]>::len);
     let mut out = Vec::with_capacity(envelope.len() + parts_size + b"\"body\":,\"proof\":,".len());
+    write_joined(&mut out, envelope, proof, body);
+    out
+}
+
+/// Like [`join`], but appends the result to `out`.
+pub fn write_joined(out: &mut Vec<u8>, envelope: &[u8], proof: Option<&[u8]>, body: Option<&[u8]>) {
+    let members = envelope.strip_prefix(b"{").unwrap_or(envelope);
     out.push(b'{');
     for (name, value) in [(&b"\"body\":"[..], body), (&b"\"proof\":"[..], proof)] {
         let Some(value) = value else {
@@ -65,5 +71,4 @@ pub fn join(envelope: &[u8], proof: Option<&[u8]>, body: Option<&[u8]>) -> Vec<u
         out.push(b',');
     }
     out.extend_from_slice(members);
-    out
 }

@@ -124,12 +124,22 @@ pub fn write_versions<'a>(
     id: Option<RequestId>,
     versions: impl IntoIterator<Item = &'a [u8]>,
 ) {
+    write_versions_with(out, id, versions, Vec::extend_from_slice);
+}
+
+/// Like [`write_versions`], but `write` appends the JSON of each version.
+pub fn write_versions_with<T>(
+    out: &mut Vec<u8>,
+    id: Option<RequestId>,
+    versions: impl IntoIterator<Item = T>,
+    write: impl FnMut(&mut Vec<u8>, T),
+) {
     begin_message(out, "versions");
     if let Some(id) = id {
         write_id(out, id);
     }
     out.extend_from_slice(b",\"versions\":");
-    write_array(out, versions, Vec::extend_from_slice);
+    write_array(out, versions, write);
     out.push(b'}');
 }
 
