@@ -239,6 +239,8 @@ async fn statements_read_only_the_requested_rows() {
             "{sql:?}"
         );
     }
+    let steps = unbounded_steps(&backend.writer, read::ALL_VERSIONS_IF_SMALL).await;
+    assert_eq!(steps, [""; 0]);
     // The one scan in `VERSIONS` is allowed, because it reads only the requested versions to add up their
     // sizes.
     let mut steps = unbounded_steps(&backend.writer, read::VERSIONS).await;

@@ -52,18 +52,47 @@ pub(super) const ITEMS: &str =
     CROSS JOIN requested
     WHERE s.id = ?1";
 
+/// Selects the versions `v` that `$source` yields, as a single row. Each column after the first concatenates
+/// one field of all those versions. The first column says how to split the other columns, with
+/// [`LAYOUT_FIELDS`] numbers for each version: its `$position` in the request, its `body_bytes`, and its
+/// length in each other column (-1 for NULL).
+macro_rules! select_versions {
+    ($position:literal, $source:literal, $condition:literal) => {
+        concat!(
+            "SELECT group_concat(concat_ws(',', ",
+            $position,
+            ", v.body_bytes,
+                ifnull(octet_length(c.name), -1), length(v.key), length(v.envelope),
+                ifnull(length(n.bytes), -1), ifnull(length(v.body), -1))),
+            CAST(group_concat(c.name, '') AS BLOB), CAST(group_concat(v.key, '') AS BLOB),
+            CAST(group_concat(v.envelope, '') AS BLOB), CAST(group_concat(n.bytes, '') AS BLOB),
+            CAST(group_concat(v.body, '') AS BLOB) FROM ",
+            $source,
+            " LEFT JOIN collections c ON c.space = v.space AND c.collection = v.collection
+            LEFT JOIN notes n ON n.space = v.space AND n.note = v.note WHERE ",
+            $condition
+        )
+    };
+}
+
+/// Selects all requested versions if they fit into `?3` bytes together, and otherwise none. This is the
+/// usual case, and it avoids the costly running total of [`VERSIONS`].
+pub(super) const ALL_VERSIONS_IF_SMALL: &str = select_versions!(
+    "requested.rowid",
+    "json_each(?2) AS requested
+    CROSS JOIN spaces s ON s.id = ?1
+    CROSS JOIN versions v ON v.space = s.space AND v.id = unhex(requested.value)",
+    "(
+        SELECT total(v.stub_bytes + v.body_bytes) FROM json_each(?2) AS requested
+        CROSS JOIN spaces s ON s.id = ?1
+        CROSS JOIN versions v ON v.space = s.space AND v.id = unhex(requested.value)
+    ) <= ?3"
+);
+
 /// Selects the requested versions that fit into `?3` bytes, and the first version even if it does not fit.
-/// The result is a single row. Each column after the first concatenates one field of all those versions.
-/// The first column says how to split the other columns, with [`LAYOUT_FIELDS`] numbers for each version:
-/// its position in the request, its `body_bytes`, and its length in each other column (-1 for NULL).
-pub(super) const VERSIONS: &str =
-    "SELECT group_concat(concat_ws(',', measured.position, v.body_bytes,
-            ifnull(octet_length(c.name), -1), length(v.key), length(v.envelope),
-            ifnull(length(n.bytes), -1), ifnull(length(v.body), -1))),
-        CAST(group_concat(c.name, '') AS BLOB), CAST(group_concat(v.key, '') AS BLOB),
-        CAST(group_concat(v.envelope, '') AS BLOB), CAST(group_concat(n.bytes, '') AS BLOB),
-        CAST(group_concat(v.body, '') AS BLOB)
-    FROM (
+pub(super) const VERSIONS: &str = select_versions!(
+    "measured.position",
+    "(
         SELECT v.no, requested.rowid AS position, count(*) OVER list AS nth,
             total(v.stub_bytes + v.body_bytes) OVER list AS bytes
         FROM json_each(?2) AS requested
@@ -71,10 +100,9 @@ pub(super) const VERSIONS: &str =
         CROSS JOIN versions v ON v.space = s.space AND v.id = unhex(requested.value)
         WINDOW list AS (ORDER BY requested.rowid ROWS UNBOUNDED PRECEDING)
     ) AS measured
-    CROSS JOIN versions v ON v.no = measured.no
-    LEFT JOIN collections c ON c.space = v.space AND c.collection = v.collection
-    LEFT JOIN notes n ON n.space = v.space AND n.note = v.note
-    WHERE measured.bytes <= ?3 OR measured.nth = 1";
+    CROSS JOIN versions v ON v.no = measured.no",
+    "measured.bytes <= ?3 OR measured.nth = 1"
+);
 
 const LAYOUT_FIELDS: usize = 7;
 
@@ -177,11 +205,18 @@ pub(super) async fn versions(
     ids: &[ContentId],
     max_bytes: usize,
 ) -> StoreResult<Vec<StoredVersion>> {
-    let query = sqlx::query(VERSIONS)
-        .bind(space.digest().as_slice())
-        .bind(ids_json(ids))
-        .bind(to_limit(max_bytes));
-    let row = Row::Sqlite(query.fetch_one(readers).await.map_err(store_error)?);
+    let query = |sql: &'static str| {
+        sqlx::query(sql)
+            .bind(space.digest().as_slice())
+            .bind(ids_json(ids))
+            .bind(to_limit(max_bytes))
+    };
+    let all = query(ALL_VERSIONS_IF_SMALL).fetch_one(readers).await;
+    let mut row = Row::Sqlite(all.map_err(store_error)?);
+    if row.is_null(0)? {
+        let prefix = query(VERSIONS).fetch_one(readers).await;
+        row = Row::Sqlite(prefix.map_err(store_error)?);
+    }
     let layout = row.get::<Option<&str>>(0)?.into_iter();
     let layout = layout.flat_map(|list| list.split(',').map(parse_integer));
     let layout = layout.collect::<StoreResult<Vec<_>>>()?;
