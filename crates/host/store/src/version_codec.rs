@@ -50,15 +50,16 @@ fn strip_checksum<'a>(column: &'a [u8], covered: &[&[u8]]) -> Option<&'a [u8]> {
 /// Calls `convert` with an envelope's packing context, and with the other values that the envelope's
 /// checksum covers.
 fn with_envelope_context<T>(
-    ids: [&ContentId; 2],
+    id: &ContentId,
+    space: &str,
     collection: &str,
     key: &str,
     note: Option<&[u8]>,
     convert: impl FnOnce(Context<'_>, &[&[u8]]) -> T,
 ) -> T {
-    let [id, space] = ids.map(ToString::to_string);
-    let [a, b, c, d] = [&id, &space, collection, key].map(str::as_bytes);
-    let context = Context::of_envelope(&id, &space, collection, key, note);
+    let id = id.to_string();
+    let [a, b, c, d] = [id.as_str(), space, collection, key].map(str::as_bytes);
+    let context = Context::of_envelope(&id, space, collection, key, note);
     convert(context, &[a, b, c, d, note.unwrap_or_default()])
 }
 
@@ -101,11 +102,16 @@ impl EncodedBatch {
 
 /// The value of `versions.envelope`.
 fn encode_envelope(space: &ContentId, row: &VersionRow) -> Vec<u8> {
-    let ids = [&row.id, space];
+    let space = space.to_string();
     let note = row.proof.as_deref();
-    with_envelope_context(ids, &row.collection, &row.key, note, |context, covered| {
-        append_checksum(pack(&row.envelope, context), covered)
-    })
+    with_envelope_context(
+        &row.id,
+        &space,
+        &row.collection,
+        &row.key,
+        note,
+        |context, covered| append_checksum(pack(&row.envelope, context), covered),
+    )
 }
 
 /// The value of `versions.body`.
@@ -182,7 +188,7 @@ pub(crate) fn decode_version(space: &ContentId, row: &Row, first: usize) -> Stor
             body_bytes: row.get(first + 6).ok()?,
         })
     };
-    let version = columns().and_then(|columns| decode_intact(space, columns));
+    let version = columns().and_then(|columns| VersionDecoder::new(space).decode(columns));
     version.unwrap_or_else(|| StoredVersion::damaged(id_of_damaged(row, first)))
 }
 
@@ -197,39 +203,67 @@ pub(crate) struct VersionColumns<'a> {
     pub(crate) body_bytes: u64,
 }
 
-/// Unpacks a version. Returns `None` if a checksum does not match, or if the body is missing although
-/// `body_bytes` says that the version has one.
-pub(crate) fn decode_intact(
-    space: &ContentId,
-    columns: VersionColumns<'_>,
-) -> Option<StoredVersion> {
-    let VersionColumns {
-        id,
-        collection,
-        envelope,
-        body_bytes,
-        ..
-    } = columns;
-    let key = unpack_key(columns.key);
-    let proof = columns.note.map(decode_note);
-    let decode = |context: Context<'_>, covered: &[&[u8]]| {
-        Some(unpack(strip_checksum(envelope, covered)?, context))
-    };
-    let envelope =
-        with_envelope_context([&id, space], &collection, &key, proof.as_deref(), decode)?;
-    let body = match columns.body {
-        Some(body) => Some(decode_body(&id, body)?),
-        None => None,
-    };
-    // Without this check, a version whose body was lost would pass for a stub.
-    (body.is_some() || body_bytes == 0).then_some(StoredVersion {
-        id,
-        collection,
-        key,
-        envelope,
-        proof,
-        body,
-    })
+/// Unpacks the versions of one read. It encodes the space's id once, and unpacks a note once for all
+/// consecutive versions that share it.
+pub(crate) struct VersionDecoder<'a> {
+    space: String,
+    /// The latest note, packed and unpacked.
+    note: Option<(&'a [u8], Vec<u8>)>,
+}
+
+impl<'a> VersionDecoder<'a> {
+    pub(crate) fn new(space: &ContentId) -> VersionDecoder<'a> {
+        VersionDecoder {
+            space: space.to_string(),
+            note: None,
+        }
+    }
+
+    fn decode_note(&mut self, column: &'a [u8]) -> Vec<u8> {
+        self.note.take_if(|(packed, _)| *packed != column);
+        let (_, note) = self
+            .note
+            .get_or_insert_with(|| (column, decode_note(column)));
+        note.clone()
+    }
+
+    /// Unpacks a version. Returns `None` if a checksum does not match, or if the body is missing although
+    /// `body_bytes` says that the version has one.
+    pub(crate) fn decode(&mut self, columns: VersionColumns<'a>) -> Option<StoredVersion> {
+        let VersionColumns {
+            id,
+            collection,
+            envelope,
+            body_bytes,
+            ..
+        } = columns;
+        let key = unpack_key(columns.key);
+        let proof = columns.note.map(|note| self.decode_note(note));
+        let decode = |context: Context<'_>, covered: &[&[u8]]| {
+            Some(unpack(strip_checksum(envelope, covered)?, context))
+        };
+        let envelope = with_envelope_context(
+            &id,
+            &self.space,
+            &collection,
+            &key,
+            proof.as_deref(),
+            decode,
+        )?;
+        let body = match columns.body {
+            Some(body) => Some(decode_body(&id, body)?),
+            None => None,
+        };
+        // Without this check, a version whose body was lost would pass for a stub.
+        (body.is_some() || body_bytes == 0).then_some(StoredVersion {
+            id,
+            collection,
+            key,
+            envelope,
+            proof,
+            body,
+        })
+    }
 }
 
 #[cfg(test)]

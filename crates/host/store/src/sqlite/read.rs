@@ -19,7 +19,7 @@ use crate::codec::{decode_item_key, item, sums, to_limit};
 use crate::error::{StoreError, StoreResult, corrupt};
 use crate::sql::collection_name::{escape, unescape};
 use crate::sql::row::{Row, group_by_position};
-use crate::version_codec::{VersionColumns, decode_intact, decode_version};
+use crate::version_codec::{VersionColumns, VersionDecoder, decode_version};
 
 pub(super) const RUNS: &str = "SELECT requested.key, (
         SELECT group_concat(hex(r.first) || hex(r.sum) || hex(r.shallow) || r.items) FROM runs r
@@ -225,6 +225,7 @@ pub(super) async fn versions(
         *column = row.get::<Option<&[u8]>>(index)?.unwrap_or_default();
     }
     let mut versions = Vec::with_capacity(layout.len() / LAYOUT_FIELDS);
+    let mut decoder = VersionDecoder::new(space);
     for &[position, body_bytes, ref lengths @ ..] in layout.as_chunks::<LAYOUT_FIELDS>().0 {
         let id = usize::try_from(position)
             .ok()
@@ -233,7 +234,7 @@ pub(super) async fn versions(
         let [name, key, envelope, note, body] = std::array::from_fn(|index| {
             columns[index].split_off(..usize::try_from(lengths[index]).ok()?)
         });
-        let decode = || {
+        let mut decode = || {
             let columns = VersionColumns {
                 id,
                 collection: unescape(&String::from_utf8_lossy(name?)),
@@ -243,7 +244,7 @@ pub(super) async fn versions(
                 body,
                 body_bytes: body_bytes.try_into().ok()?,
             };
-            decode_intact(space, columns)
+            decoder.decode(columns)
         };
         versions.push((
             position,
