@@ -73,7 +73,7 @@ pub(super) struct Executor {
     parked: Arc<ParkedSockets>,
     account: Arc<SpaceAccount>,
     files: FileEffects,
-    in_flight: FuturesUnordered<BoxFuture<'static, Event>>,
+    in_flight: InFlight,
     /// The peers that ask the host about each file before they count the file as kept. The host may store
     /// such a peer's versions even if it has no room for the files that they reference.
     file_checkers: HashSet<PeerId>,
@@ -119,7 +119,7 @@ impl Executor {
                 services.uploader.for_space(space, lease),
                 Arc::clone(&services.upload_budget),
             ),
-            in_flight: FuturesUnordered::new(),
+            in_flight: InFlight::new(),
             file_checkers: HashSet::new(),
             passes: if stored.policy.is_carry_space {
                 PassCommitState::Unchanged
@@ -178,9 +178,7 @@ impl Executor {
 
     /// The result of the next effect to finish. Pending while none is in flight. Cancel-safe.
     pub(super) async fn next(&mut self) -> Event {
-        let Some(event) = self.in_flight.next().await else {
-            return std::future::pending().await;
-        };
+        let event = self.in_flight.next().await;
         if let Event::Committed { .. } = event {
             // This includes a failed commit, which may have succeeded nevertheless.
             self.parked.wake(&self.space);
@@ -363,7 +361,7 @@ impl Executor {
     /// Adds `work` to the effects in flight. Always returns `None`, so that [`Executor::execute`] can
     /// return the result directly.
     fn start(&mut self, work: impl Future<Output = Event> + Send + 'static) -> Option<Action> {
-        self.in_flight.push(Box::pin(work));
+        self.in_flight.push(work);
         None
     }
 
@@ -380,10 +378,75 @@ impl Executor {
     }
 }
 
+/// The futures of the effects that have not finished yet.
+struct InFlight(FuturesUnordered<BoxFuture<'static, Event>>);
+
+impl InFlight {
+    fn new() -> InFlight {
+        // `FuturesUnordered` wakes its own task whenever it has polled all of its futures in one call. A
+        // space usually has one effect in flight, so each effect would cause an extra run of the task. A
+        // future that is never woken prevents that, and also keeps the stream from ending.
+        let futures = FuturesUnordered::new();
+        futures.push(std::future::pending::<Event>().boxed());
+        InFlight(futures)
+    }
+
+    fn push(&mut self, work: impl Future<Output = Event> + Send + 'static) {
+        self.0.push(work.boxed());
+    }
+
+    /// The result of the next future to finish. Pending while there is none. Cancel-safe.
+    async fn next(&mut self) -> Event {
+        self.0.select_next_some().await
+    }
+}
+
 fn cost_of<'a>(mut collections: impl Iterator<Item = &'a String>) -> Cost {
     if collections.any(|name| name.len() > MAX_EXPRESS_NAME_BYTES) {
         Cost::Unbounded
     } else {
         Cost::Bounded
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+    use std::task::{Context, Poll, Wake, Waker};
+
+    use tokio::sync::oneshot;
+
+    use super::*;
+
+    #[derive(Default)]
+    struct WakeCount(AtomicUsize);
+
+    impl Wake for WakeCount {
+        fn wake(self: Arc<Self>) {
+            self.0.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    #[test]
+    fn an_effect_wakes_its_task_only_when_it_finishes() {
+        let wakes = Arc::new(WakeCount::default());
+        let waker = Waker::from(Arc::clone(&wakes));
+        let poll = |in_flight: &mut InFlight| {
+            let next = std::pin::pin!(in_flight.next());
+            next.poll(&mut Context::from_waker(&waker))
+        };
+        let mut in_flight = InFlight::new();
+        assert!(poll(&mut in_flight).is_pending());
+        wakes.0.store(0, Ordering::Relaxed);
+
+        let (finish, finished) = oneshot::channel::<()>();
+        in_flight.push(finished.map(|_| Event::Tick));
+        assert!(poll(&mut in_flight).is_pending());
+        assert_eq!(wakes.0.load(Ordering::Relaxed), 0);
+
+        finish.send(()).unwrap();
+        assert_eq!(wakes.0.load(Ordering::Relaxed), 1);
+        assert!(matches!(poll(&mut in_flight), Poll::Ready(Event::Tick)));
+        assert!(poll(&mut in_flight).is_pending());
     }
 }
