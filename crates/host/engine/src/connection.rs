@@ -3,6 +3,8 @@
 //! Every message to a peer passes through here. That makes this the one place that tracks the send
 //! backlog and withholds a space's data from peers without read access.
 
+use std::fmt::Display;
+
 use bytes::Bytes;
 use minca_record::did::Did;
 use minca_sync::close::Close;
@@ -17,8 +19,8 @@ use crate::outbox::Outbox;
 /// Replaces `max_backlog_bytes` for a slowed peer, whose messages the driver may hold in memory.
 const MAX_SLOWED_BACKLOG_BYTES: usize = 64 << 10;
 
-/// Encodes a sync message from `host` in its envelope (04 §9).
-pub(crate) fn encode(host: &Did, write: impl FnOnce(&mut Vec<u8>)) -> Bytes {
+/// Encodes a sync message in its envelope (04 §9). `host` is the host's DID or its string.
+pub(crate) fn encode(host: &impl Display, write: impl FnOnce(&mut Vec<u8>)) -> Bytes {
     Bytes::from(write_sync(host, write))
 }
 
@@ -32,6 +34,8 @@ pub(crate) trait Connections {
 pub(crate) struct Connection {
     id: PeerId,
     host: Did,
+    /// The string of `host`, which every message contains.
+    host_text: String,
     /// Opaque id of the client address.
     address: u64,
     presence: Presence,
@@ -46,6 +50,7 @@ impl Connection {
         Connection {
             id,
             host,
+            host_text: host.to_string(),
             address,
             presence,
             backlog: 0,
@@ -134,7 +139,7 @@ impl Connection {
     /// Sends a sync message if the peer has read access.
     pub(crate) fn send(&mut self, write: impl FnOnce(&mut Vec<u8>), out: &mut Outbox) {
         if self.is_open() {
-            self.send_unchecked(encode(&self.host, write), out);
+            self.send_unchecked(encode(&self.host_text, write), out);
         }
     }
 
@@ -205,7 +210,7 @@ impl PeerIo<'_> {
     }
 
     pub(crate) fn encode(&self, write: impl FnOnce(&mut Vec<u8>)) -> Bytes {
-        encode(&self.connection.host, write)
+        encode(&self.connection.host_text, write)
     }
 
     /// Like [`PeerIo::send`], but ahead of the ordinary messages queued for the socket.

@@ -1,6 +1,8 @@
 //! Parsing and serialization of the `{type, from, payload}` envelope around every data message (04
 //! §9).
 
+use std::fmt::Display;
+
 use minca_record::{
     did::Did,
     json::{JsonError, MAX_MESSAGE_DEPTH, Text, Value, from_slice},
@@ -82,7 +84,10 @@ impl Kind {
 
 /// Serializes a `sync` message. `payload` appends the payload, normally with a `write_*` function
 /// from [`message`](crate::message).
-pub fn write_sync(from: &Did, payload: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
+///
+/// `from` is the sender's [`Did`], or its string if the sender keeps one to avoid encoding the DID for
+/// each message. It is written without escaping.
+pub fn write_sync(from: &impl Display, payload: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
     write("sync", from, payload)
 }
 
@@ -103,7 +108,7 @@ pub fn write_live(from: &Did, payload: &Value) -> Vec<u8> {
     write("live", from, |out| payload.write_canonical(out))
 }
 
-fn write(kind: &str, from: &Did, payload: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
+fn write(kind: &str, from: &impl Display, payload: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
     let mut out = format!("{{\"type\":\"{kind}\",\"from\":\"{from}\",\"payload\":").into_bytes();
     payload(&mut out);
     out.push(b'}');

@@ -83,7 +83,8 @@ impl Peer {
 #[derive(Debug)]
 pub(crate) struct Peers {
     config: Arc<EngineConfig>,
-    host: Did,
+    /// The string of the host's DID, which every message contains.
+    host: String,
     /// Boxed, because a B-tree node has eleven slots and most spaces have one peer.
     peers: BTreeMap<PeerId, Box<Peer>>,
 }
@@ -93,7 +94,7 @@ impl Peers {
         let peers = BTreeMap::new();
         Peers {
             config,
-            host,
+            host: host.to_string(),
             peers,
         }
     }
