@@ -163,7 +163,7 @@ impl Validator {
         check_body(&version)?;
         let author = key.did();
         let root = self.check_note(&version, &author, space, is_carry_space)?;
-        check_owner(&version, &root)?;
+        check_owner(&version)?;
         Ok(VerifiedVersion {
             version,
             author,

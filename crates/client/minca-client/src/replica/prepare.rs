@@ -204,7 +204,7 @@ impl Replica {
     fn check_allowed(&self, version: &Version) -> Result<(), WriteError> {
         let gatekeeper = self.gatekeeper();
         let account = self.device.account().did();
-        check_owner(version, &account).map_err(WriteError::Key)?;
+        check_owner(version).map_err(WriteError::Key)?;
         let verified = VerifiedVersion {
             version: version.clone(),
             author: self.device.did(),

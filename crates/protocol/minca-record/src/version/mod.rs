@@ -89,6 +89,17 @@ impl Version {
         &self.author
     }
 
+    /// The DID string of the account that the version claims to act for: the note's issuer, or the
+    /// author if there is no note. After [`check_note`] has passed, it is the string of the root that
+    /// the check returned. `None` if the author or the note is malformed.
+    pub fn claimed_root(&self) -> Option<&str> {
+        let Some(proof) = self.proof() else {
+            return self.author.as_str();
+        };
+        let payload = proof.as_object()?.get("payload")?.as_object()?;
+        payload.str_member("iss")
+    }
+
     /// The record's collection.
     pub fn collection(&self) -> &str {
         &self.collection

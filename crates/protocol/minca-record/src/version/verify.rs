@@ -28,13 +28,7 @@ impl VerifiedVersion {
     /// malformed.
     pub fn from_stored(version: Version, dids: &mut DidCache) -> Option<VerifiedVersion> {
         let author = dids.parse(version.author().as_str()?).ok()?;
-        let root = match version.proof() {
-            None => author,
-            Some(proof) => {
-                let payload = proof.as_object()?.get("payload")?.as_object()?;
-                dids.parse(payload.str_member("iss")?).ok()?
-            }
-        };
+        let root = dids.parse(version.claimed_root()?).ok()?;
         Some(VerifiedVersion {
             version,
             author,
@@ -129,7 +123,7 @@ pub fn check(value: Value, space: ContentId) -> Result<VerifiedVersion, VersionE
     check_body(&version)?;
     let author = key.did();
     let root = check_note(&version, &author, space)?;
-    check_owner(&version, &root)?;
+    check_owner(&version)?;
     Ok(VerifiedVersion {
         version,
         author,
@@ -247,12 +241,13 @@ pub fn check_scope_in_own_space(version: &Version, note: &Note) -> Result<(), Ve
     Err(VersionError::NotForAccount)
 }
 
-/// Step 6: a first version's record key must be a shared key or be owned by `root`. In `sys.*`
-/// collections, neither form is allowed (02 §4.1).
+/// Step 6: a first version's record key must be a shared key or be owned by the version's account.
+/// In `sys.*` collections, neither form is allowed (02 §4.1). The account is the
+/// [claimed root](Version::claimed_root), so a received version must pass [`check_note`] first.
 ///
 /// # Errors
 /// [`VersionError::KeyOwner`].
-pub fn check_owner(version: &Version, root: &Did) -> Result<(), VersionError> {
+pub fn check_owner(version: &Version) -> Result<(), VersionError> {
     if version.seq() > 0 {
         return Ok(());
     }
@@ -261,7 +256,8 @@ pub fn check_owner(version: &Version, root: &Did) -> Result<(), VersionError> {
     let is_allowed = if version.collection().starts_with("sys.") {
         !is_shared && owner.is_none()
     } else {
-        is_shared || owner == Some(&derive_owner_part(&root.to_string()))
+        let is_owner = |root: &str| owner == Some(&derive_owner_part(root));
+        is_shared || version.claimed_root().is_some_and(is_owner)
     };
     is_allowed.then_some(()).ok_or(VersionError::KeyOwner)
 }

@@ -70,13 +70,13 @@ pub fn check_definition(
     if needs_first && first.is_none() {
         return Err(DefinitionError::NeedsFirstVersion);
     }
-    let root = checked.root.to_string();
+    let root = version.claimed_root().unwrap_or_default();
     let first = first.unwrap_or_default();
     Ok(check_rules(
         body_access,
         Some(definition),
         version,
-        &root,
+        root,
         first,
     )?)
 }
