@@ -13,7 +13,7 @@ use std::collections::{HashMap, HashSet};
 
 use crc_fast::{CrcAlgorithm, Digest};
 use minca_record::content_id::ContentId;
-use minca_record::did::DidCache;
+use minca_record::did::Did;
 use minca_record::hash::sha256;
 use rows::{Batch, StoredVersion, VersionMeta, VersionRow};
 
@@ -137,8 +137,8 @@ pub(crate) fn decode_note(column: &[u8]) -> Vec<u8> {
 }
 
 /// Computes the value of `versions.checksum`. The checksum omits `meta.whole`, so that it stays valid when
-/// the version's body is added or dropped.
-pub(crate) fn meta_checksum(meta: &VersionMeta) -> i32 {
+/// the version's body is added or dropped. `root` is the string of `meta.root`.
+pub(crate) fn meta_checksum(meta: &VersionMeta, root: &str) -> i32 {
     let genesis = meta.genesis.as_ref().map(|id| &id.digest()[..]);
     i32::from_le_bytes(checksum([
         &meta.id.digest()[..],
@@ -146,26 +146,28 @@ pub(crate) fn meta_checksum(meta: &VersionMeta) -> i32 {
         meta.key.as_bytes(),
         &meta.seq.to_le_bytes(),
         genesis.unwrap_or_default(),
-        meta.root.to_string().as_bytes(),
+        root.as_bytes(),
         &[meta.retain.into(), meta.deleted.into()],
     ]))
 }
 
 /// Decodes a version's id, collection, key, seq, genesis, account, `retain`, `deleted`, `whole` and
 /// checksum, starting at column `first`. Returns `None` if the row is damaged.
-pub(crate) fn decode_meta(row: &Row, first: usize, dids: &mut DidCache) -> Option<VersionMeta> {
+pub(crate) fn decode_meta(row: &Row, first: usize) -> Option<VersionMeta> {
+    let root: &str = row.get(first + 5).ok()?;
     let meta = VersionMeta {
         id: row.get(first).ok()?,
         collection: row.collection_name(first + 1).ok()?,
         key: unpack_key(row.get(first + 2).ok()?),
         seq: row.get(first + 3).ok()?,
         genesis: row.get(first + 4).ok()?,
-        root: dids.parse(row.get(first + 5).ok()?).ok()?,
+        // The checksum below shows that this is the DID that was validated when it was stored.
+        root: Did::parse_trusted(root).ok()?,
         retain: row.get(first + 6).ok()?,
         deleted: row.get(first + 7).ok()?,
         whole: row.get(first + 8).ok()?,
     };
-    (row.get::<i32>(first + 9).ok()? == meta_checksum(&meta)).then_some(meta)
+    (row.get::<i32>(first + 9).ok()? == meta_checksum(&meta, root)).then_some(meta)
 }
 
 /// The id by which a damaged row is reported. It is all zeros if the id itself cannot be decoded.

@@ -65,6 +65,19 @@ impl Did {
         Ok(PublicKey::parse_author(text)?.did())
     }
 
+    /// Parses a version's author or root that was validated before it was stored. The caller must
+    /// have verified that `text` is intact, for example with a checksum. This skips the modular square
+    /// root with which [`Did::parse_author`] checks that a compressed point is on the curve.
+    ///
+    /// # Errors
+    /// Returns [`DidError`] unless the input has the form of a DID, compressed or uncompressed.
+    pub fn parse_trusted(text: &str) -> Result<Did, DidError> {
+        match Did::parse_uncompressed(text) {
+            Some(did) => Ok(did),
+            None => Did::parse_unchecked(text),
+        }
+    }
+
     /// Whether the DID's string holds the compressed point. Only author DIDs can be uncompressed.
     pub fn is_compressed(&self) -> bool {
         self.is_compressed

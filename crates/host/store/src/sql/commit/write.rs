@@ -171,7 +171,9 @@ impl Writes<'_> {
                         .saturating_add(length(version.row.proof.as_deref()))
                 })
                 .with("body_bytes", |version| length(version.row.body.as_deref()))
-                .with("checksum", |version| meta_checksum(&version.row.meta()))
+                .with("checksum", |version| {
+                    meta_checksum(&version.row.meta(), &version.row.root.to_string())
+                })
                 .with("envelope", |version| version.envelope)
                 .with("body", |version| version.body)
                 .insert_into("versions"),

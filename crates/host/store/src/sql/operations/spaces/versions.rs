@@ -552,10 +552,9 @@ impl Store {
             }
             let mut found = vec![RowSet::default(); queries.len()];
             if !keys.is_empty() {
-                let mut dids = DidCache::default();
                 for row in self.backend.fetch_list(&read_statement(&keys)).await? {
                     let found = &mut found[row.position(queries.len())?];
-                    if add_row(found, &row, &mut dids).is_none() {
+                    if add_row(found, &row).is_none() {
                         found.damaged.push(id_of_damaged(&row, 1));
                     }
                 }
@@ -736,8 +735,8 @@ fn decode_opened_space(space: &ContentId, rows: Vec<Row>) -> StoreResult<Option<
 
 /// Decodes one result row of [`READ`] and adds it to `found`. Returns `None` if the stored version or the
 /// stored record is damaged.
-fn add_row(found: &mut RowSet, row: &Row, dids: &mut DidCache) -> Option<()> {
-    let version = decode_meta(row, 1, dids)?;
+fn add_row(found: &mut RowSet, row: &Row) -> Option<()> {
+    let version = decode_meta(row, 1)?;
     if row.get(11).ok()? {
         row.get::<bool>(12).ok()?.then_some(())?;
         let head = RecordRow {
