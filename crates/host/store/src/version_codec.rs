@@ -9,7 +9,8 @@
 //!
 //! **This is a storage format.**
 
-use std::collections::{HashMap, HashSet};
+use std::collections::BTreeMap;
+use std::sync::OnceLock;
 
 use crc_fast::{CrcAlgorithm, Digest};
 use minca_record::content_id::ContentId;
@@ -21,6 +22,11 @@ use crate::packing::{Context, pack, unpack, unpack_key};
 use crate::sql::row::Row;
 
 type Checksum = [u8; 4];
+
+/// A batch's note is usually stored already, so the commit packs it only if it must be written. If a
+/// batch's notes total more than this many bytes, they are packed in advance instead, so that packing them
+/// cannot delay the other spaces in the transaction.
+const MAX_DEFERRED_NOTE_BYTES: usize = 1 << 10;
 
 /// Computes the CRC-32C of `parts`. Each part's length is included, so that bytes cannot move between
 /// parts unnoticed.
@@ -63,39 +69,88 @@ fn with_envelope_context<T>(
     convert(context, &[a, b, c, d, note.unwrap_or_default()])
 }
 
-/// The envelopes, bodies and notes of a batch, encoded as they are stored in the database.
+/// The versions, accounts and notes of a batch, encoded as they are stored in the database.
 #[derive(Debug)]
 pub(crate) struct EncodedBatch {
-    /// The envelope and the body of each insert, in order.
-    pub(crate) inserts: Vec<(Vec<u8>, Option<Vec<u8>>)>,
+    /// The encoded columns of each insert, in order.
+    pub(crate) inserts: Vec<EncodedVersion>,
     /// The encoded bodies that the batch adds to stored stubs, in the order of `Batch::add_bodies`.
     pub(crate) bodies: Vec<Vec<u8>>,
-    /// The notes of the inserts, by their hashes.
-    pub(crate) notes: HashMap<[u8; 32], Vec<u8>>,
+    /// The distinct accounts of the inserts, with their strings.
+    pub(crate) accounts: BTreeMap<Did, String>,
+    /// The distinct notes of the inserts.
+    pub(crate) notes: Vec<EncodedNote>,
+}
+
+/// The columns of an inserted version that need encoding.
+#[derive(Debug)]
+pub(crate) struct EncodedVersion {
+    pub(crate) envelope: Vec<u8>,
+    pub(crate) body: Option<Vec<u8>>,
+    pub(crate) checksum: i32,
+    /// The index of the version's note in [`EncodedBatch::notes`].
+    pub(crate) note: Option<usize>,
+}
+
+/// A note's SHA-256, and its stored form once that is needed.
+#[derive(Debug)]
+pub(crate) struct EncodedNote {
+    pub(crate) hash: [u8; 32],
+    packed: OnceLock<Vec<u8>>,
+}
+
+impl EncodedNote {
+    fn new(note: &[u8]) -> EncodedNote {
+        EncodedNote {
+            hash: sha256(note),
+            packed: OnceLock::new(),
+        }
+    }
+
+    /// The value of `notes.bytes`. `note` must be the note whose hash this is.
+    pub(crate) fn packed(&self, note: &[u8]) -> &[u8] {
+        self.packed.get_or_init(|| encode_note(note))
+    }
 }
 
 impl EncodedBatch {
     pub(crate) fn new(space: &ContentId, batch: &Batch) -> EncodedBatch {
-        let encode = |row: &VersionRow| {
-            let body = row.body.as_ref().map(|body| encode_body(&row.id, body));
-            (encode_envelope(space, row), body)
-        };
-        let notes: HashSet<_> = batch
-            .inserts
-            .iter()
-            .filter_map(|row| row.proof.as_deref())
-            .collect();
+        let mut inserts = Vec::with_capacity(batch.inserts.len());
+        let mut accounts: BTreeMap<Did, String> = BTreeMap::new();
+        let mut notes: Vec<EncodedNote> = Vec::new();
+        let mut note_indexes: BTreeMap<&[u8], usize> = BTreeMap::new();
+        for row in &batch.inserts {
+            let root = accounts
+                .entry(row.root)
+                .or_insert_with(|| row.root.to_string());
+            let note = row.proof.as_deref().map(|note| {
+                *note_indexes.entry(note).or_insert_with(|| {
+                    notes.push(EncodedNote::new(note));
+                    notes.len() - 1
+                })
+            });
+            inserts.push(EncodedVersion {
+                envelope: encode_envelope(space, row),
+                body: row.body.as_ref().map(|body| encode_body(&row.id, body)),
+                checksum: meta_checksum(&row.meta(), root),
+                note,
+            });
+        }
+        let note_bytes: usize = note_indexes.keys().map(|note| note.len()).sum();
+        if note_bytes > MAX_DEFERRED_NOTE_BYTES {
+            for (note, index) in note_indexes {
+                notes[index].packed(note);
+            }
+        }
         EncodedBatch {
-            inserts: batch.inserts.iter().map(encode).collect(),
+            inserts,
             bodies: batch
                 .add_bodies
                 .iter()
                 .map(|(id, body)| encode_body(id, body))
                 .collect(),
-            notes: notes
-                .into_iter()
-                .map(|note| (sha256(note), encode_note(note)))
-                .collect(),
+            accounts,
+            notes,
         }
     }
 }
@@ -138,7 +193,7 @@ pub(crate) fn decode_note(column: &[u8]) -> Vec<u8> {
 
 /// Computes the value of `versions.checksum`. The checksum omits `meta.whole`, so that it stays valid when
 /// the version's body is added or dropped. `root` is the string of `meta.root`.
-pub(crate) fn meta_checksum(meta: &VersionMeta, root: &str) -> i32 {
+fn meta_checksum(meta: &VersionMeta, root: &str) -> i32 {
     let genesis = meta.genesis.as_ref().map(|id| &id.digest()[..]);
     i32::from_le_bytes(checksum([
         &meta.id.digest()[..],

@@ -4,7 +4,6 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
-use minca_record::hash::sha256;
 use minca_sync::item::Item;
 use minca_sync::shallow::Sums;
 use rows::{Batch, VersionFiles};
@@ -13,6 +12,7 @@ use super::files::TouchedFile;
 use super::runs::{CollectionNumber, StoredRun};
 use crate::codec::item;
 use crate::error::StoreResult;
+use crate::model::SpaceBatch;
 use crate::packing::unpack_key;
 use crate::sql::collection_name::escape;
 use crate::sql::list::{List, ListStatement};
@@ -29,7 +29,8 @@ pub(super) type NoteHash = [u8; 32];
 struct Keys<'a> {
     space: i64,
     collection: Option<&'a str>,
-    account: Option<Did>,
+    /// The account's DID and its string.
+    account: Option<(Did, &'a str)>,
     note: Option<NoteHash>,
     version: Option<ContentId>,
 }
@@ -91,7 +92,8 @@ const LOOKUP: &str = "SELECT requested.position, a.account, n.note,
 impl<'a> Lookup<'a> {
     /// Adds the collections, accounts, notes and stored versions that a batch refers to. The versions that
     /// the batch inserts are not looked up, because a unique constraint rejects any that already exist.
-    pub(super) fn add(&mut self, space: i64, batch: &'a Batch) {
+    pub(super) fn add(&mut self, space: i64, entry: &'a SpaceBatch) {
+        let SpaceBatch { batch, encoded, .. } = entry;
         let inserts = || batch.inserts.iter();
         let inserted: HashSet<ContentId> = inserts().map(|row| row.id).collect();
         let heads = batch.records.iter();
@@ -103,8 +105,11 @@ impl<'a> Lookup<'a> {
             .chain(batch.released.iter().map(|refs| refs.version));
         let mut versions = distinct(versions);
         let mut collections = distinct(inserts().map(|row| row.collection.as_str()));
-        let mut accounts = distinct(inserts().map(|row| row.root));
-        let mut notes = distinct(inserts().filter_map(|row| row.proof.as_deref())).map(sha256);
+        let mut accounts = encoded
+            .accounts
+            .iter()
+            .map(|(did, text)| (*did, text.as_str()));
+        let mut notes = encoded.notes.iter().map(|note| note.hash);
         let count = versions
             .len()
             .max(collections.len())
@@ -124,7 +129,7 @@ impl<'a> Lookup<'a> {
             .with_position()
             .with("space", |keys| keys.space)
             .with("name", |keys| keys.collection.map(escape))
-            .with("did", |keys| keys.account)
+            .with("did", |keys| keys.account.map(|(_, text)| text))
             .with("sha256", |keys| keys.note)
             .with("id", |keys| keys.version)
             .statement(LOOKUP)
@@ -147,7 +152,7 @@ impl StoredState {
     /// Adds a row of [`LOOKUP`].
     fn add(&mut self, keys: &Keys<'_>, row: &Row) -> StoreResult<()> {
         let space = keys.space;
-        if let Some((did, number)) = keys.account.zip(row.get(1)?) {
+        if let Some(((did, _), number)) = keys.account.zip(row.get(1)?) {
             self.accounts.insert((space, did), number);
         }
         if let Some((hash, number)) = keys.note.zip(row.get(2)?) {

@@ -173,17 +173,17 @@ async fn write_wave(
     let valid = batches.iter().zip(&results);
     let valid: Vec<_> = valid
         .filter(|(_, result)| result.is_ok())
-        .filter_map(|(entry, _)| Some((locked.get(&entry.space)?, &*entry.batch)))
+        .filter_map(|(entry, _)| Some((locked.get(&entry.space)?, entry)))
         .collect();
 
     let mut lookup = lookup::Lookup::default();
-    for (space, batch) in &valid {
-        lookup.add(space.space, batch);
+    for (space, entry) in &valid {
+        lookup.add(space.space, entry);
     }
     let mut stored = lookup.fetch(tx).await?;
     let mut file_lookup = file_refs::FileLookup::default();
-    for (space, batch) in &valid {
-        file_lookup.add(space, batch, &stored);
+    for (space, entry) in &valid {
+        file_lookup.add(space, &entry.batch, &stored);
     }
     stored.files = file_lookup.fetch(tx).await?;
 

@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use minca_hosting::constants::PASSES;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
-use minca_record::hash::sha256;
 use minca_sync::shallow::Sums;
 use rows::{Batch, RecordRow, UnbilledBytes, VersionRow, WaitingRow};
 
@@ -79,6 +78,7 @@ pub(super) struct VersionWrite<'a> {
     /// The envelope in its stored form: packed, and with a checksum. `body` is in its stored form too.
     pub(super) envelope: &'a [u8],
     pub(super) body: Option<&'a [u8]>,
+    pub(super) checksum: i32,
     pub(super) in_bucket: bool,
 }
 
@@ -371,8 +371,8 @@ fn insert_versions<'a>(
         }
     }
     let mut accounts: HashMap<Did, i32> = HashMap::new();
-    let mut notes: HashMap<&[u8], i32> = HashMap::new();
-    for (row, (envelope, body)) in batch.inserts.iter().zip(&encoded.inserts) {
+    let mut notes: HashMap<usize, i32> = HashMap::new();
+    for (row, columns) in batch.inserts.iter().zip(&encoded.inserts) {
         let account = *accounts.entry(row.root).or_insert_with(|| {
             match stored.accounts.get(&(space.space, row.root)) {
                 Some(number) => *number,
@@ -383,19 +383,21 @@ fn insert_versions<'a>(
                 }
             }
         });
-        let note = row.proof.as_deref().map(|note| {
-            *notes.entry(note).or_insert_with(|| {
-                let hash = sha256(note);
-                let packed = encoded.notes.get(&hash).map_or(note, Vec::as_slice);
+        let note = row.proof.as_deref().zip(columns.note).map(|(note, index)| {
+            *notes.entry(index).or_insert_with(|| {
+                let encoded_note = &encoded.notes[index];
+                let hash = encoded_note.hash;
                 match stored.notes.get(&(space.space, hash)) {
                     Some((number, stored_note)) => {
                         if stored_note != note {
+                            let packed = encoded_note.packed(note);
                             writes.repaired_notes.push((space.space, hash, packed));
                         }
                         *number
                     }
                     None => {
                         let number = allocate_number(&mut space.last_note);
+                        let packed = encoded_note.packed(note);
                         writes.notes.push((space.space, number, hash, packed));
                         number
                     }
@@ -414,8 +416,9 @@ fn insert_versions<'a>(
             account,
             note,
             row,
-            envelope,
-            body: body.as_deref(),
+            envelope: &columns.envelope,
+            body: columns.body.as_deref(),
+            checksum: columns.checksum,
             in_bucket: batch.in_bucket.contains(&row.id),
         });
     }

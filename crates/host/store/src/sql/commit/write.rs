@@ -9,7 +9,6 @@ use crate::packing::pack_key;
 use crate::sql::collection_name::escape;
 use crate::sql::dialect::Sql;
 use crate::sql::list::{List, ListStatement, version_list};
-use crate::version_codec::meta_checksum;
 
 const UPDATE_COLLECTIONS: &str = "UPDATE collections AS c
     SET items = requested.items, sum = requested.sum, shallow = requested.shallow
@@ -171,9 +170,7 @@ impl Writes<'_> {
                         .saturating_add(length(version.row.proof.as_deref()))
                 })
                 .with("body_bytes", |version| length(version.row.body.as_deref()))
-                .with("checksum", |version| {
-                    meta_checksum(&version.row.meta(), &version.row.root.to_string())
-                })
+                .with("checksum", |version| version.checksum)
                 .with("envelope", |version| version.envelope)
                 .with("body", |version| version.body)
                 .insert_into("versions"),
