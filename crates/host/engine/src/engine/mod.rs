@@ -141,8 +141,8 @@ impl Engine {
         self.dispatch(event, now);
         self.make_progress(now);
         self.cpu.report(&mut self.out);
-        // Every peer returns credit after each push. If that caused nothing, the tickets and timers are
-        // unchanged and the scans over all peers can be skipped.
+        // All readers return credit at about the same time. If a credit caused nothing, the tickets and
+        // timers are unchanged and the scans over all peers can be skipped.
         if self.out.is_active() || !is_credit {
             self.update_tickets();
             self.offer_parking(now);

@@ -19,8 +19,8 @@
 //!
 //! - A socket leaves its worker only with a valid ticket. The worker withdraws the ticket while
 //!   either side waits for a reply, so no request is lost.
-//! - Every message from the device reaches a worker in order, or the socket closes. A later reply
-//!   therefore never confirms a write that was lost.
+//! - Every message that a worker would act on reaches one in order, or the socket closes. A later
+//!   reply therefore never confirms a write that was lost.
 //! - The front-end answers a hello only while the shard's owner watches the socket's stamp.
 
 mod input;
@@ -33,7 +33,7 @@ use bytes::Bytes;
 use minca_record::did::Did;
 use minca_sync::close::Close;
 use minca_sync::envelope::write_sync;
-use minca_sync::message::write_file_slowed;
+use minca_sync::message::{is_plain_stored, write_file_slowed};
 
 pub(crate) use input::parse_sync;
 use input::{Meaning, Purpose, Uncredited, Unsent};
@@ -207,7 +207,11 @@ impl Relay {
     /// Accepts a binary message from the device.
     pub fn on_input(&mut self, message: Bytes, now: Instant) {
         if self.is_attached() {
-            self.unsent.push(message, Purpose::Unparsed);
+            // Every reader acknowledges every push, and a host has no use for that (05 §4). The
+            // worker drops the acknowledgements that this check does not recognise.
+            if !is_plain_stored(&message) {
+                self.unsent.push(message, Purpose::Unparsed);
+            }
             return;
         }
         if self.is_parked() {

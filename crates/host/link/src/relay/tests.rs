@@ -1,6 +1,7 @@
 //! Tests of the relay's decisions. The engine's `moves` simulation runs it against real engines.
 
-use minca_sync::message::{Holds, Message};
+use minca_record::content_id::ContentId;
+use minca_sync::message::{Holds, Message, write_stored};
 use minca_sync::shallow::Depth;
 
 use super::*;
@@ -234,6 +235,22 @@ fn an_offer_to_park_is_declined_while_anything_is_in_flight() {
     relay.on_signal(Signal::Park(parking()));
     relay.on_signal(Signal::Ticket(2, None));
     assert!(!relay.should_leave(now));
+}
+
+#[test]
+fn a_plain_acknowledgement_is_neither_forwarded_nor_kept() {
+    let now = Instant::now();
+    let mut relay = attached();
+    let sender = Did::parse(HOST).unwrap();
+    let id = ContentId::of(b"version");
+    let plain = write_sync(&sender, |out| write_stored(out, [&id]));
+    relay.on_input(plain.into(), now);
+    assert!(relay.is_drained() && relay.wants_input());
+    assert!(!relay.has_message_for_worker());
+
+    let reordered = sync(r#""ids":[],"type":"stored""#);
+    relay.on_input(reordered.clone(), now);
+    assert_eq!(forwarded(&mut relay), [reordered]);
 }
 
 #[test]

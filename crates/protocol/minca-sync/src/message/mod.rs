@@ -21,7 +21,7 @@ pub use file::{
 pub use hello::{Hello, Holds, MAX_HELLO_COLLECTIONS, is_system};
 pub use id::RequestId;
 pub use reconcile::{MAX_NEGENTROPY_BYTES, Reconcile, ReconcileReply, Reconciled};
-pub use stored::{MAX_STORED_IDS, Stored};
+pub use stored::{MAX_STORED_IDS, Stored, is_plain_stored};
 pub use versions::{PushUpdate, Versions, prepare_batch};
 pub use want::{MAX_IDS, Want};
 pub use write::{

@@ -12,6 +12,7 @@ mod negentropy_differential;
 mod negentropy_vectors;
 mod network_properties;
 mod network_vectors;
+mod plain_stored;
 mod relay;
 mod shallow;
 mod stored_items;
