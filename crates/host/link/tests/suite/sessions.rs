@@ -559,6 +559,12 @@ async fn a_socket_that_is_being_parked_keeps_its_place_in_a_full_worker() {
             expect(&mut worker.end, [closed(worker_connection)]).await;
         }
     }
+    // The front-end ends the previous connections of the first two sockets.
+    for number in [1, 3] {
+        front.send(closed(ConnectionId(number))).await.unwrap();
+        let received = worker.end.recv().await;
+        assert!(matches!(received, Some(ToWorker::Closed { .. })));
+    }
     front.send(watch(8, 8)).await.unwrap();
     let connection = ConnectionId(8);
     let code = 1013;
