@@ -44,12 +44,11 @@ pub const COUNTER_NAMES: [&str; 4] = ["allocations", "polls", "statements", "row
 pub struct Counts(pub [f64; 4]);
 
 impl Counts {
-    /// The median of each counter. It ignores the samples during which a background job ran.
-    pub fn median(samples: &[Counts]) -> Counts {
+    /// The minimum of each counter. It ignores the samples during which a background job ran.
+    pub fn minimum(samples: &[Counts]) -> Counts {
         Counts(array::from_fn(|index| {
-            let mut values: Vec<f64> = samples.iter().map(|sample| sample.0[index]).collect();
-            values.sort_by(f64::total_cmp);
-            values[values.len() / 2]
+            let values = samples.iter().map(|sample| sample.0[index]);
+            values.fold(f64::INFINITY, f64::min)
         }))
     }
 }

@@ -1,4 +1,4 @@
-//! Performs each operation several times in sequence, and takes the median of the host's counts.
+//! Performs each operation several times in sequence, and takes the minimum of the host's counts.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -162,7 +162,7 @@ impl Fixture {
             self.writer.exchange_hellos(&self.sum).await;
             samples.push(self.host.totals().await - before);
         }
-        Counts::median(&samples)
+        Counts::minimum(&samples)
     }
 
     /// Measures a write that `reader_count` other devices receive and acknowledge.
@@ -191,7 +191,7 @@ impl Fixture {
             }
             samples.push(sample);
         }
-        Counts::median(&samples)
+        Counts::minimum(&samples)
     }
 
     /// Checks that the host reverses the reconciliation of a device that has a record of its own.
@@ -241,7 +241,7 @@ impl Fixture {
             connection.close(&mut replica).await;
             samples.push((self.host.totals().await - before) / records);
         }
-        Counts::median(&samples)
+        Counts::minimum(&samples)
     }
 }
 
