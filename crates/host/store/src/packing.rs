@@ -363,18 +363,23 @@ impl Alphabet {
     /// Unpacks `bytes` and appends the characters to `text`: eight characters for every `BITS` bytes.
     /// `BITS` is a constant so that the compiler can unroll the loop.
     fn unpack_words<const BITS: usize>(&self, bytes: &[u8], text: &mut Vec<u8>) {
+        let (chunks, rest) = bytes.as_chunks::<BITS>();
+        let mut last = [0; BITS];
+        last[..rest.len()].copy_from_slice(rest);
         let characters = &self.characters[..1 << BITS];
         let mask = (1 << BITS) - 1;
-        let mut append = |chunk: &[u8]| {
+        text.reserve((chunks.len() + 1) * 8);
+        for chunk in chunks.iter().chain([&last]) {
             let mut word = [0; 8];
-            word[..chunk.len()].copy_from_slice(chunk);
+            word[..BITS].copy_from_slice(chunk);
             let word = u64::from_le_bytes(word);
-            let value = |nth: usize| usize::from((word >> (nth * BITS)).to_le_bytes()[0]) & mask;
-            text.extend(std::array::from_fn::<_, 8, _>(|nth| characters[value(nth)]));
-        };
-        let (chunks, rest) = bytes.as_chunks::<BITS>();
-        chunks.iter().for_each(|chunk| append(chunk));
-        append(rest);
+            let mut unpacked = [0; 8];
+            for (nth, character) in unpacked.iter_mut().enumerate() {
+                let value = usize::from((word >> (nth * BITS)).to_le_bytes()[0]) & mask;
+                *character = characters[value];
+            }
+            text.extend_from_slice(&unpacked);
+        }
     }
 }
 
