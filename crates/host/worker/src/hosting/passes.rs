@@ -59,6 +59,7 @@ type ReaderCache = Mutex<Cache<ContentId, (Arc<[Carry]>, Readers)>>;
 pub(crate) fn may_change_passes(batch: &Batch) -> bool {
     let is_relevant = |row: &VersionRow| {
         row.collection == PASSES
+            || row.key.starts_with(PASS_KEY_PREFIX)
             || row.key.starts_with(LINK_KEY_PREFIX)
             || is_access_collection(&row.collection.as_str().into())
     };

@@ -1,6 +1,6 @@
 //! The statements that write the rows which `plan` has computed for a group of batches.
 
-use minca_hosting::constants::{LINK_KEY_PREFIX, PASSES};
+use minca_hosting::constants::{LINK_KEY_PREFIX, PASS_KEY_PREFIX, PASSES};
 
 use super::plan::{CollectionWrite, Writes};
 use super::runs::with_sums;
@@ -69,7 +69,8 @@ const UPDATE_SPACES: &str = "UPDATE spaces AS s SET
     FROM $rows WHERE s.space = requested.space";
 
 /// Adds the current version of each listed record of a carry space to `changed_passes`. A record is added
-/// only if it is a pass, was a pass before, or has the record key of a hosted link.
+/// only if that version is in the collection of passes, or if the record has the key of a pass or a hosted
+/// link. The key suffices because any writer can take it with a version in another collection.
 const QUEUE_PASSES: Sql = Sql::PerDatabase {
     postgres:
         "INSERT INTO changed_passes AS queued (shard, carry_space, key, version)
@@ -78,8 +79,7 @@ const QUEUE_PASSES: Sql = Sql::PerDatabase {
         JOIN spaces s ON s.space = r.space
         JOIN versions v ON v.space = r.space AND v.no = r.current
         JOIN collections c ON c.space = v.space AND c.collection = v.collection
-        WHERE c.name = requested.passes OR requested.is_link
-            OR (SELECT true FROM passes p WHERE p.carry_space = s.id AND p.key = requested.name) IS NOT NULL
+        WHERE c.name = requested.passes OR requested.is_reserved
         ON CONFLICT (carry_space, key)
         DO UPDATE SET is_requeued = (queued.version = excluded.version), version = excluded.version",
     sqlite: "INSERT INTO changed_passes (carry_space, key, version)
@@ -88,8 +88,7 @@ const QUEUE_PASSES: Sql = Sql::PerDatabase {
         CROSS JOIN spaces s ON s.space = r.space
         CROSS JOIN versions v ON v.no = r.current
         CROSS JOIN collections c ON c.space = v.space AND c.collection = v.collection
-        WHERE c.name = requested.passes OR requested.is_link
-            OR EXISTS (SELECT 1 FROM passes p WHERE p.carry_space = s.id AND p.key = requested.name)
+        WHERE c.name = requested.passes OR requested.is_reserved
         ON CONFLICT (carry_space, key)
         DO UPDATE SET is_requeued = (version = excluded.version), version = excluded.version",
 };
@@ -114,7 +113,9 @@ impl Writes<'_> {
             .with("key", |(_, key)| pack_key(key))
             .with("name", |(_, key)| key)
             .with("passes", |_| PASSES)
-            .with("is_link", |(_, key)| key.starts_with(LINK_KEY_PREFIX));
+            .with("is_reserved", |(_, key)| {
+                key.starts_with(PASS_KEY_PREFIX) || key.starts_with(LINK_KEY_PREFIX)
+            });
         [self.files.update_spaces(), passes.statement(QUEUE_PASSES)]
     }
 

@@ -128,6 +128,40 @@ pub(crate) async fn a_version_that_is_not_current_is_listed_and_queues_its_pass(
     assert!(page.unwrap().is_empty());
 }
 
+pub(crate) async fn a_pass_whose_key_another_collection_took_is_queued(store: &Store) {
+    let lease = attach_and_lease(store, 1, 2).await;
+    let usurper = VersionRow {
+        collection: "sys.other".to_owned(),
+        seq: 2,
+        ..pass_version(7, 4)
+    };
+    // As in a restore, the pass has no row, and its versions arrive already superseded.
+    let mut batch = insert_batch(vec![usurper]);
+    batch
+        .inserts
+        .extend([pass_version(7, 1), pass_version(7, 2)]);
+    commit(store, &lease, space(2), batch).await;
+    commit(
+        store,
+        &lease,
+        space(2),
+        insert_batch(vec![pass_version(8, 3)]),
+    )
+    .await;
+    let expected = [changed_pass(2, 7, 4), changed_pass(2, 8, 3)];
+    assert_eq!(queued_passes(store, &lease).await, expected);
+
+    detach(store, 1, DEFAULT_DELETE_AT).await;
+    assert_eq!(queued_passes(store, &lease).await, []);
+    attach_and_lease(store, 2, 2).await;
+    assert_eq!(queued_passes(store, &lease).await, expected);
+    // The record is queued once, although it has two versions in the collection of passes.
+    for changed in &expected {
+        apply_pass(store, &lease, changed, None).await;
+    }
+    assert_eq!(queued_passes(store, &lease).await, []);
+}
+
 pub(crate) async fn passes_are_queued_again_when_access_changes(store: &Store) {
     let (carry_space, lease) = host_space(store, 2).await;
     // The queue is ordered by timestamp, not by insertion.

@@ -26,33 +26,47 @@ use crate::sql::param::{Params, column};
 use crate::sql::row::{FromRow, Row, impl_from_row, in_request_order};
 use crate::sql::transaction::Transaction;
 
-/// Queues all records in the collection `$2` of the carry spaces `$1` for processing, oldest first. On
-/// SQLite, `$1` is a single carry space. The `LIMIT` keeps Postgres from scanning all spaces. Record keys
-/// that are stored in compressed form (first byte `ff`) are skipped, because no pass or short link has such
-/// a key.
+/// Queues the current version of each record that has a version in the collection `$2` of the carry spaces
+/// `$1`, oldest first. On SQLite, `$1` is a single carry space.
+///
+/// The current version can be in another collection, because any writer can take a record key. Such a
+/// record is ordered by its oldest version in `$2`.
+///
+/// The `LIMIT`s keep Postgres from scanning all spaces or versions. Record keys that are stored in
+/// compressed form (first byte `ff`) are skipped, because no pass or short link has such a key.
 pub(crate) const QUEUE_ALL: Sql = Sql::PerDatabase {
     postgres:
         "INSERT INTO changed_passes AS queued (shard, carry_space, key, version)
-        SELECT s.shard, s.id, encode(r.key, 'escape'), v.id
-        FROM unnest($1::bytea[]) AS requested (id)
-        CROSS JOIN LATERAL (
-            SELECT space, id, shard, deleting_since FROM spaces WHERE id = requested.id LIMIT 1
-        ) s
-        JOIN collections c ON c.space = s.space AND sha256(c.name::bytea) = sha256($2::text::bytea)
-        JOIN versions v ON v.space = c.space AND v.collection = c.collection
-        JOIN records r ON r.space = v.space AND r.key = v.key AND r.current = v.no
-        WHERE s.deleting_since IS NULL AND substr(v.key, 1, 1) <> decode('ff', 'hex')
-        ORDER BY v.timestamp, v.id
+        SELECT shard, carry_space, encode(key, 'escape'), version FROM (
+            SELECT DISTINCT ON (s.id, v.key)
+                s.shard, s.id AS carry_space, v.key, head.id AS version, v.timestamp, v.id
+            FROM unnest($1::bytea[]) AS requested (id)
+            CROSS JOIN LATERAL (
+                SELECT space, id, shard, deleting_since FROM spaces WHERE id = requested.id LIMIT 1
+            ) s
+            JOIN collections c ON c.space = s.space AND sha256(c.name::bytea) = sha256($2::text::bytea)
+            JOIN versions v ON v.space = c.space AND v.collection = c.collection
+            JOIN records r ON r.space = v.space AND r.key = v.key
+            CROSS JOIN LATERAL (
+                SELECT id, collection FROM versions WHERE space = r.space AND no = r.current LIMIT 1
+            ) head
+            WHERE s.deleting_since IS NULL AND substr(v.key, 1, 1) <> decode('ff', 'hex')
+                AND (r.current = v.no OR head.collection <> v.collection)
+            ORDER BY s.id, v.key, v.timestamp, v.id
+        ) found
+        ORDER BY found.timestamp, found.id
         ON CONFLICT (carry_space, key)
         DO UPDATE SET is_requeued = (queued.version = excluded.version), version = excluded.version",
     sqlite: "INSERT INTO changed_passes (carry_space, key, version)
-        SELECT s.id, CAST(r.key AS TEXT), v.id
+        SELECT DISTINCT s.id, CAST(r.key AS TEXT), head.id
         FROM spaces s
         CROSS JOIN collections c ON c.space = s.space AND c.name = $2
         CROSS JOIN versions v INDEXED BY versions_by_item
             ON v.space = c.space AND v.collection = c.collection
-        CROSS JOIN records r ON r.space = v.space AND r.key = v.key AND r.current = v.no
+        CROSS JOIN records r ON r.space = v.space AND r.key = v.key
+        CROSS JOIN versions head ON head.no = r.current
         WHERE s.id = $1 AND s.deleting_since IS NULL AND substr(v.key, 1, 1) <> x'ff'
+            AND (r.current = v.no OR head.collection <> v.collection)
         ORDER BY v.timestamp, v.id
         ON CONFLICT (carry_space, key)
         DO UPDATE SET is_requeued = (version = excluded.version), version = excluded.version",
