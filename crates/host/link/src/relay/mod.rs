@@ -47,7 +47,12 @@ const WANT_FILE_WAIT: Duration = Duration::from_secs(2);
 
 /// The most messages per minute that the front-end handles for a parked socket. A device that sends
 /// more is woken, so that the worker's rate limits and traffic meters apply to it.
-const MAX_PARKED_MESSAGES: u32 = 10;
+const MAX_PARKED_MESSAGES: usize = 10;
+
+/// The most bytes per minute that a parked socket's messages may draw as replies, which no traffic
+/// allowance counts. An idle device sends a hello every 30 s, so up to three can fall within one
+/// minute, and a reply has at most 4 KiB.
+const MAX_PARKED_REPLY_BYTES: usize = 3 * (4 << 10);
 const MINUTE: Duration = Duration::from_secs(60);
 
 /// An event of the socket's current connection.
@@ -134,7 +139,7 @@ pub struct Relay {
     /// Set while the socket is parked or unwatched.
     parking: Option<Box<Parking>>,
     /// The start of the current minute of a parked socket, and the messages received in it.
-    parked_messages: Option<(Instant, u32)>,
+    parked_messages: Option<(Instant, usize)>,
     /// Whether the socket was woken since it last had a worker.
     is_woken: bool,
     unsent: Unsent,
@@ -214,12 +219,13 @@ impl Relay {
             }
             return;
         }
-        if self.is_parked() {
+        if let Some(parking) = &self.parking {
             self.parked_messages
                 .take_if(|(since, _)| *since + MINUTE <= now);
             let (_, count) = self.parked_messages.get_or_insert((now, 0));
             *count += 1;
-            if *count > MAX_PARKED_MESSAGES {
+            let reply_bytes = *count * parking.reply.len();
+            if *count > MAX_PARKED_MESSAGES || reply_bytes > MAX_PARKED_REPLY_BYTES {
                 self.wake();
             }
         }

@@ -55,8 +55,12 @@ fn attached() -> Relay {
 }
 
 fn parked(now: Instant) -> Relay {
+    parked_with(parking(), now)
+}
+
+fn parked_with(parking: Box<Parking>, now: Instant) -> Relay {
     let mut relay = attached();
-    relay.on_signal(Signal::Park(parking()));
+    relay.on_signal(Signal::Park(parking));
     assert!(relay.should_leave(now));
     relay.leave(0, now).unwrap();
     assert!(matches!(relay.request(), Some(Request::Watch { .. })));
@@ -313,6 +317,24 @@ fn a_parked_socket_that_sends_many_messages_is_woken() {
         }
     }
     relay.on_input(hello('a', ""), start + MINUTE);
+    assert!(!relay.is_parked());
+}
+
+#[test]
+fn a_parked_socket_draws_large_replies_only_as_often_as_an_idle_device() {
+    let mut large = parking();
+    let padding = " ".repeat((4 << 10) - large.reply.len());
+    large.reply = hello('a', &format!(r#","reply":true{padding}"#));
+    let mut now = Instant::now();
+    let mut relay = parked_with(large, now);
+    // The device's timer runs slightly fast, so each minute has three hellos.
+    for _ in 0..30 {
+        now += Duration::from_secs(29);
+        relay.on_input(hello('a', ""), now);
+        assert!(relay.next_for_device(now).is_some());
+    }
+    relay.on_input(hello('a', ""), now);
+    assert_eq!(relay.next_for_device(now), None);
     assert!(!relay.is_parked());
 }
 
