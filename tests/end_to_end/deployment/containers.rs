@@ -93,9 +93,10 @@ fn a_restricted_pod_stores_batches_changes_uid_and_reads_a_mounted_key_as_root()
     );
     for (mode, status) in [(400, "fail"), (440, "ok  "), (640, "ok  "), (644, "warn")] {
         run(&format!("chmod {mode} secret/host.key"));
+        // The host is stopped, so its own check always fails.
         let text = run_command(
             &mut pod(root, 54322, "doctor --host-key secret/host.key"),
-            status != "fail",
+            false,
         );
         assert!(text.contains(&format!("{status}  key")), "{text}");
     }

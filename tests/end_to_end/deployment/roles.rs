@@ -215,12 +215,8 @@ async fn a_cluster_worker_takes_no_shards_until_its_advertised_address_works() {
 async fn readiness_and_diagnostics_follow_the_role_in_a_cluster() {
     let mut cluster = Cluster::new(BINARY, &[]);
     let front = cluster.add(Role::Front).await;
-    assert!(
-        cluster
-            .run(front, "doctor --role=front")
-            .await
-            .contains("no worker is running")
-    );
+    let text = expect_failure(cluster.command(front, "doctor --role=front").as_std_mut());
+    assert!(text.contains("no worker is running"), "{text}");
     let worker = cluster.add(Role::Worker).await;
     assert!(std::net::TcpStream::connect(cluster[worker].address()).is_err());
 

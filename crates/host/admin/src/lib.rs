@@ -23,6 +23,7 @@ mod payers;
 mod search;
 mod space_state;
 mod spaces;
+mod status;
 mod subscription_views;
 mod subscriptions;
 mod suspensions;
@@ -58,6 +59,7 @@ pub use payers::{PayerView, Ranking, SignUpsView, TopView};
 pub use search::SearchView;
 pub use space_state::{ReferenceView, SharedSpaceView, SpaceDataView, SpaceView, StalledView};
 pub use spaces::{CarriedView, CarryRequest};
+pub use status::{CheckStatus, HostStatus};
 pub use subscription_views::{
     AllowanceView, LimitsView, NoticeView, QuotaNoticeView, QuotaState, SpaceUsageView,
     SubscriptionDetails, SubscriptionView, UsageView,
@@ -85,6 +87,8 @@ pub struct AdminContext {
     pub records: Arc<SubscriptionService>,
     /// Opens a reader on the database, for an export.
     pub open_reader: OpenReader,
+    /// Checks whether devices can use this process.
+    pub check_status: CheckStatus,
     /// The limits that the workers apply to each space.
     pub space_limits: SpaceLimits,
     /// Returns the current time, in seconds since 1970.

@@ -15,6 +15,8 @@ pub const TOKEN_FILE: &str = "admin.token";
 /// The file in the data folder that contains the admin API's address. A killed host leaves it
 /// behind.
 pub const ADDRESS_FILE: &str = "admin.address";
+/// Like [`ADDRESS_FILE`], for the metrics port.
+pub const METRICS_ADDRESS_FILE: &str = "metrics.address";
 
 const MIN_TOKEN_LENGTH: usize = 16;
 
@@ -54,32 +56,40 @@ pub fn read_token(file: &Path) -> Result<String, TokenError> {
     Ok(token.to_owned())
 }
 
-/// Removes the address file when dropped.
+/// Removes the address files from the data folder when dropped.
 pub(crate) struct AdminFiles(PathBuf);
 
 impl AdminFiles {
-    /// Writes the token and the address to the data folder, if there is one.
+    /// Writes the token and the addresses to the data folder, if there is one.
     pub(crate) fn write(
         config: &Config,
         token: &str,
-        bound: SocketAddr,
+        admin: SocketAddr,
+        metrics: SocketAddr,
     ) -> Result<Option<AdminFiles>, TokenError> {
         if config.is_stateless() {
             return Ok(None);
         }
-        let address = local_address(bound).to_string();
-        for (name, text) in [(TOKEN_FILE, token), (ADDRESS_FILE, &address)] {
+        let admin = local_address(admin).to_string();
+        let metrics = local_address(metrics).to_string();
+        for (name, text) in [
+            (TOKEN_FILE, token),
+            (ADDRESS_FILE, &admin),
+            (METRICS_ADDRESS_FILE, &metrics),
+        ] {
             let path = config.data.join(name);
             write_private(&path, text.as_bytes()).map_err(|error| TokenError::File(path, error))?;
         }
-        Ok(Some(AdminFiles(config.data.join(ADDRESS_FILE))))
+        Ok(Some(AdminFiles(config.data.clone())))
     }
 }
 
 impl Drop for AdminFiles {
     fn drop(&mut self) {
         // Commands tolerate a stale file.
-        let _ = std::fs::remove_file(&self.0);
+        for name in [ADDRESS_FILE, METRICS_ADDRESS_FILE] {
+            let _ = std::fs::remove_file(self.0.join(name));
+        }
     }
 }
 

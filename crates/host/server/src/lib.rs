@@ -4,6 +4,7 @@
 //! - [`storage`]: opens the database, the bucket and the host key, and checks that they match.
 //! - [`certificate`]: keeps the public port's certificate current.
 //! - [`telemetry`]: logs, traces and the metrics port.
+//! - [`status`]: checks whether devices can use this process.
 //! - [`admin_access`]: the token and address of the admin API.
 //! - `mail_store`: the mailbox's storage in the database.
 //! - [`roles`]: starts and stops the front-end and the worker.
@@ -15,5 +16,6 @@ mod mail_store;
 pub mod random;
 pub mod roles;
 pub mod shared_settings;
+pub mod status;
 pub mod storage;
 pub mod telemetry;

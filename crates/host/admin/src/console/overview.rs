@@ -14,7 +14,7 @@ use store::{BackupLag, RecordKey, RecordKind, Shard, Totals};
 use tokio::time::timeout;
 
 use super::{Admin, AdminError, Layout};
-use crate::ClusterView;
+use crate::{ClusterView, HostStatus};
 
 const TOTALS_TTL_SECONDS: u64 = 60;
 
@@ -32,6 +32,7 @@ struct OverviewPage {
     /// The host's totals, and when they were counted, in seconds since 1970. `None` until the first count
     /// has finished.
     totals: Option<(Totals, u64)>,
+    status: HostStatus,
     cluster: ClusterView,
     lag: BackupLag,
     is_backup_late: bool,
@@ -59,6 +60,7 @@ pub(super) async fn show(
     let overview = OverviewPage {
         layout,
         has_subscriptions: admin.service.is_some(),
+        status: (admin.check_status)().await,
         cluster,
         lag,
         is_backup_late: lag.flush > admin.max_backup_lag,

@@ -96,6 +96,7 @@ async fn admin_context(
             let data = data.clone();
             Box::pin(async move { Ok(Box::new(store::SqliteReader::open(&data).await?) as _) })
         }),
+        check_status: Box::new(|| Box::pin(async { admin::HostStatus::default() })),
         space_limits: SpaceLimits {
             memory: usize::MAX,
             files: None,

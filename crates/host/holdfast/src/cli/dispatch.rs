@@ -45,7 +45,7 @@ fn run(matches: &ArgMatches) -> Result<bool> {
             runtime.shutdown_background();
             return Ok(is_healthy?);
         }
-        Command::Health(args) => print(&runtime.block_on(health::run(&args))?)?,
+        Command::Health(args) => print(&runtime.block_on(health::run(&args, matches))?)?,
         Command::Config(ConfigCommand::Check(_)) => crate::commands::config::check(matches)?,
         Command::Admin(args) => runtime.block_on(admin::run(&args, &config()?))?,
         Command::Carry(command) => runtime.block_on(carry::run(command, &config()?))?,

@@ -89,6 +89,7 @@ fn command() -> clap::Command {
             "admin" | "carry" | "try" => &["data", "admin-url", "admin-token-file"],
             "key" | "admin-token" => &["data", "host-key"],
             "migrate" => &["store.url", "store.url-file"],
+            "health" => &["data", "metrics-listen"],
             "config" => &[],
             _ => &["data", "store.url", "bucket.url"],
         };
@@ -125,9 +126,9 @@ pub(crate) enum Command {
     /// Uses the running host, or starts a temporary one if none is running.
     #[cfg(feature = "client")]
     Try(crate::commands::try_out::TryArgs),
-    /// Check the settings, host key, database, bucket, clock and limits
+    /// Check the running host, settings, host key, database, bucket, clock and limits
     Doctor(ConfigArgs),
-    /// Request a health endpoint and fail unless it reports success
+    /// Print the running host's status, and fail if devices cannot use it
     Health(health::HealthArgs),
     /// Inspect the configuration
     #[command(subcommand)]

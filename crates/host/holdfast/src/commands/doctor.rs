@@ -1,4 +1,4 @@
-//! `holdfast doctor`: runs the start-up checks without starting a host, one line each.
+//! `holdfast doctor`: reports the status of the running host, and runs the start-up checks, one line each.
 //!
 //! It takes no lock or lease. Its only writes are probes of the bucket, which delete their objects.
 
@@ -11,15 +11,15 @@ use anyhow::{Result, anyhow, bail, ensure};
 use clap::ArgMatches;
 use tokio::runtime::Handle;
 
+use super::local_host::LocalHost;
 use super::output::format_error;
 use super::storage_checks::check_sqlite_file;
-use crate::admin_client::AdminClient;
 use control_plane::payments::PaymentProvider;
-use server::admin_access;
 use server::certificate::CertificateSource;
 use server::config::{Config, Environment, LimitReport, LoadedConfig, Resources};
 use server::roles::{HostError, check_settings, connect_to_worker, link_credentials, listen};
 use server::shared_settings::SharedSettings;
+use server::status::{UrlError, check_url, cluster_outages, public_url};
 use server::storage::bucket::CommandBucket;
 use server::storage::database::Database;
 use server::storage::ownership::{self, OpenMode, Ownership};
@@ -98,11 +98,15 @@ pub async fn run(matches: &ArgMatches, out: &mut dyn Write) -> io::Result<bool> 
             let settings = loaded.clone();
             let checked = with_timeout(async move { check_configuration(&settings) });
             report.line("configuration", checked.await)?;
-            report.line("ports", check_ports(&loaded.config).await)?;
+            let config = loaded.config.clone();
+            let found = with_timeout(async move { Ok(LocalHost::find(&config).await) }).await;
+            let host = found.unwrap_or_else(|error| LocalHost::Absent(error.to_string()));
+            report.line("host", check_host(&loaded.config, &host).await)?;
+            report.line("ports", check_ports(&loaded.config, &host))?;
             if let Ok(Some(source)) = loaded.config.certificate_source() {
                 report.line(
                     "certificate",
-                    check_certificate(&source, &loaded.config).await,
+                    check_certificate(&source, &loaded.config, &host),
                 )?;
             }
             check_storage(&mut report, Arc::new(loaded.config.clone())).await?;
@@ -114,6 +118,7 @@ pub async fn run(matches: &ArgMatches, out: &mut dyn Write) -> io::Result<bool> 
         Err(error) => {
             report.line("configuration", Err(error))?;
             for name in [
+                "host",
                 "ports",
                 "data folder",
                 "database",
@@ -206,7 +211,55 @@ fn check_configuration(loaded: &LoadedConfig) -> Result<Finding> {
     })
 }
 
-async fn check_certificate(source: &CertificateSource, config: &Config) -> Result<Finding> {
+/// Fails while devices cannot connect, unless the host has never been started.
+async fn check_host(config: &Config, host: &LocalHost) -> Result<Finding> {
+    let text = host.describe(config);
+    match host {
+        LocalHost::Running(status) => {
+            ensure!(status.faults.is_empty() && status.outages.is_empty(), text);
+            if status.url_warning.is_some() {
+                // A cluster's network often forbids requests to its own public address.
+                ensure!(config.is_stateless(), text);
+                return Ok(Finding::Warn(text));
+            }
+            if status.url.as_deref() != public_url(config) {
+                return Ok(Finding::Warn(format!(
+                    "{text}. It runs with another public address than these settings have: restart it \
+                     to apply them"
+                )));
+            }
+            Ok(Finding::Ok(text))
+        }
+        LocalHost::Absent(_) if config.is_stateless() => check_remote_host(config).await,
+        LocalHost::Absent(_) if !config.data.join(store::LOCK_FILE).exists() => {
+            Ok(Finding::Warn(format!(
+                "no host has been started with the data folder {}, so devices cannot connect yet",
+                config.data.display()
+            )))
+        }
+        _ => bail!(text),
+    }
+}
+
+/// The processes of a cluster may run on other machines. The check `cluster` reports their state.
+async fn check_remote_host(config: &Config) -> Result<Finding> {
+    let did = host_key::read_did(&config.host_key_file())?;
+    let text = format!("no process of host {did} runs on this machine");
+    let Some(url) = public_url(config) else {
+        return Ok(Finding::Warn(format!("{text}; see the check `cluster`")));
+    };
+    match check_url(url, &did).await {
+        Ok(()) => Ok(Finding::Ok(format!("host {did} answers at {url}"))),
+        Err(error @ UrlError::OtherHost { .. }) => Err(error.into()),
+        Err(error) => Ok(Finding::Warn(format!("{text}, and {error}"))),
+    }
+}
+
+fn check_certificate(
+    source: &CertificateSource,
+    config: &Config,
+    host: &LocalHost,
+) -> Result<Finding> {
     let remedy = match source {
         CertificateSource::Files { .. } => "renew it and replace its files",
         CertificateSource::Acme(acme) => {
@@ -215,8 +268,11 @@ async fn check_certificate(source: &CertificateSource, config: &Config) -> Resul
         }
     };
     let Some(certificate) = source.read()? else {
-        ensure!(!is_running(config).await, "there is none yet: {remedy}");
-        return Ok(Finding::Ok("the first start obtains one".to_owned()));
+        ensure!(
+            !matches!(host, LocalHost::Running(_)),
+            "there is none yet: {remedy}"
+        );
+        return Ok(Finding::Ok("the next start obtains one".to_owned()));
     };
     let Range { start, end } = certificate.validity();
     let now = clock::unix_seconds();
@@ -255,55 +311,42 @@ async fn check_mail(smtp: control_plane::smtp::SmtpClient) -> Result<Finding> {
     ))
 }
 
-async fn check_ports(config: &Config) -> Result<Finding> {
-    let mut bound = Vec::new();
+fn check_ports(config: &Config, host: &LocalHost) -> Result<Finding> {
+    let own_ports = match host {
+        LocalHost::Running(status) => status.ports.as_slice(),
+        _ => &[],
+    };
+    let mut finding = Finding::Ok(if own_ports.is_empty() {
+        "available".to_owned()
+    } else {
+        "in use or available, as expected while the host runs".to_owned()
+    });
     for address in config.listen_addresses() {
+        if own_ports.contains(&address.port()) {
+            continue;
+        }
         match listen(address) {
-            Ok(listener) => bound.push(listener),
+            Ok(_) => {}
             Err(HostError::Listen { source, .. }) if source.kind() == ErrorKind::AddrInUse => {
-                drop(bound);
-                return Ok(if is_running(config).await {
-                    Finding::Ok("in use, as expected while the host runs".to_owned())
-                } else {
-                    Finding::Warn(format!(
-                        "{address} is in use: free it before the host starts, or choose another port"
-                    ))
-                });
+                ensure!(
+                    matches!(host, LocalHost::Unresponsive(_)),
+                    "another program uses {address}, so the host cannot start with these settings: stop \
+                     that program (`ss -ltnp` names it), or choose another port"
+                );
+                finding = Finding::Warn(format!("{address} is in use, possibly by the host"));
             }
             Err(HostError::Listen { source, .. })
                 if source.kind() == ErrorKind::PermissionDenied =>
             {
-                return Ok(Finding::Warn(format!(
+                finding = Finding::Warn(format!(
                     "{address} needs the capability CAP_NET_BIND_SERVICE, which the packaged service \
                      has and this command lacks"
-                )));
+                ));
             }
             Err(error) => bail!("{error}; choose an address of this machine"),
         }
     }
-    Ok(Finding::Ok("available".to_owned()))
-}
-
-async fn is_running(config: &Config) -> bool {
-    let client = AdminClient::from_config(config);
-    let call = client.send(hyper::Method::GET, "/admin/cluster", Vec::new());
-    matches!(tokio::time::timeout(TIMEOUT, call).await, Ok(Ok(_))) || serves_metrics(config).await
-}
-
-/// Unlike the admin API, the metrics port also answers while the database is down.
-async fn serves_metrics(config: &Config) -> bool {
-    let url = format!(
-        "http://{}/metrics",
-        admin_access::local_address(config.metrics_listen)
-    );
-    let client = reqwest::Client::builder()
-        .tls_certs_only([])
-        .no_proxy()
-        .timeout(TIMEOUT)
-        .build();
-    let text = async { client.ok()?.get(url).send().await.ok()?.text().await.ok() };
-    text.await
-        .is_some_and(|text| text.contains("minca_host_ready"))
+    Ok(finding)
 }
 
 async fn check_data_folder(config: Arc<Config>) -> Result<Finding> {
@@ -531,13 +574,14 @@ impl Storage {
         };
         let snapshot = database.store().cluster_snapshot().await?;
         let workers = &snapshot.workers;
-        if workers.is_empty() && !self.config.role.has_worker() {
-            return Ok(Finding::Warn(
-                "no worker is running: start one, or devices cannot sync".to_owned(),
-            ));
+        if workers.is_empty() {
+            let text = "no worker is running: start one, or devices cannot sync";
+            // The first start of any process writes a checkpoint.
+            ensure!(database.store().watermark().await?.checkpoint == 0, text);
+            return Ok(Finding::Warn(text.to_owned()));
         }
         let mut text = format!("running workers: {}", workers.len());
-        if self.config.role.has_front() && !workers.is_empty() {
+        if self.config.role.has_front() {
             let credentials = link_credentials(&self.config)?;
             let links = workers
                 .iter()
@@ -545,6 +589,12 @@ impl Storage {
             futures::future::try_join_all(links).await?;
             text += ", all reachable from here";
         }
+        let outages = cluster_outages(database.store()).await;
+        ensure!(
+            outages.is_empty(),
+            "{} See `holdfast admin cluster`",
+            outages.join(" ")
+        );
         let running = SharedSettings::of_running(database.store()).await?;
         let differing: Vec<_> = SharedSettings::new(&self.config)
             .differences(&running)

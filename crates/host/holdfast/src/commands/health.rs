@@ -1,10 +1,14 @@
-//! `holdfast health`: an HTTP health check for images that have no other HTTP client.
+//! `holdfast health`: the status of the local host, or an HTTP health check for images that have no other
+//! HTTP client.
 
 use std::time::Duration;
 
-use anyhow::{Result, anyhow, ensure};
-use clap::Args;
+use anyhow::{Result, anyhow, bail, ensure};
+use clap::{ArgMatches, Args};
 use reqwest::Url;
+use server::config::{Config, ConfigArgs, Environment, LoadedConfig};
+
+use super::local_host::LocalHost;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_BODY_BYTES: usize = 4096;
@@ -12,20 +16,43 @@ const MAX_BODY_BYTES: usize = 4096;
 /// Arguments of `holdfast health`.
 #[derive(Args, Debug)]
 pub struct HealthArgs {
-    /// URL of /ready or /live on the metrics port, or of /health on the public port
-    #[arg(default_value = "http://127.0.0.1:4441/ready")]
-    url: Url,
+    /// URL to request instead of checking the local host: /ready or /live on a metrics port, or /health on
+    /// a public port
+    url: Option<Url>,
     /// Do not verify the server's TLS certificate
     #[arg(long)]
     insecure: bool,
+    #[command(flatten)]
+    config: ConfigArgs,
 }
 
-/// Requests the URL and returns a line that reports its success.
+/// Checks the URL, or else the host that runs with the settings in `matches`. Returns a line that names
+/// what was checked.
 ///
 /// # Errors
-/// The request failed or timed out, or the status is not 2xx.
-pub async fn run(args: &HealthArgs) -> Result<String> {
-    let url = &args.url;
+/// The request failed or its status is not 2xx; or the host is not running, or has a fault. A problem that
+/// may lie outside the process is only printed, because container engines act on the exit code.
+pub async fn run(args: &HealthArgs, matches: &ArgMatches) -> Result<String> {
+    if let Some(url) = &args.url {
+        return request(url, args).await;
+    }
+    let config = LoadedConfig::load(matches, &Environment::from_process())?.config;
+    let status = match LocalHost::find(&config).await {
+        LocalHost::Running(status) => status,
+        // A container's health check does not see the flags of `serve`.
+        LocalHost::Other(status) if !names_a_host(&config) => status,
+        found => bail!(found.describe(&config)),
+    };
+    ensure!(status.faults.is_empty(), status.summary());
+    Ok(status.summary() + "\n")
+}
+
+/// Whether the settings select a particular host.
+fn names_a_host(config: &Config) -> bool {
+    config.host_key_file().exists() || config.data != Config::default().data
+}
+
+async fn request(url: &Url, args: &HealthArgs) -> Result<String> {
     let client = if args.insecure {
         reqwest::Client::builder().tls_danger_accept_invalid_certs(true)
     } else {
@@ -47,6 +74,8 @@ pub async fn run(args: &HealthArgs) -> Result<String> {
 mod tests {
     use axum::{Router, http::StatusCode, routing::get};
 
+    use clap::FromArgMatches;
+
     use super::*;
 
     #[tokio::test]
@@ -58,13 +87,16 @@ mod tests {
             .route("/live", get("ok"))
             .route("/ready", get(unready));
         tokio::spawn(axum::serve(listener, routes).into_future());
-        for insecure in [false, true] {
-            let args = |path| HealthArgs {
-                url: format!("http://{address}/{path}").parse().unwrap(),
-                insecure,
+        for flags in [&[][..], &["--insecure"]] {
+            let check = async |path: &str| {
+                let url = format!("http://{address}/{path}");
+                let command = HealthArgs::augment_args(clap::Command::new("health"));
+                let matches =
+                    command.get_matches_from([&["health", url.as_str()][..], flags].concat());
+                run(&HealthArgs::from_arg_matches(&matches).unwrap(), &matches).await
             };
-            assert!(run(&args("live")).await.unwrap().contains("200 OK"));
-            let error = run(&args("ready")).await.unwrap_err().to_string();
+            assert!(check("live").await.unwrap().contains("200 OK"));
+            let error = check("ready").await.unwrap_err().to_string();
             assert!(error.ends_with("503 Service Unavailable: shutting down"));
         }
     }

@@ -13,12 +13,14 @@ pub mod export;
 pub mod health;
 pub mod import;
 pub mod key;
+mod local_host;
 pub mod migrate;
 mod offline;
 pub mod output;
 pub mod restore;
 pub mod serve;
 mod storage_checks;
+mod systemd;
 #[cfg(feature = "client")]
 pub mod try_out;
 pub mod verify;

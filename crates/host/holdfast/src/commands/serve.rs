@@ -6,12 +6,14 @@ use anyhow::Result;
 use clap::{ArgMatches, Args};
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::output::print;
+use super::output::{format_error, print};
+use super::systemd::{self, Notifier};
 use server::admin_access::local_address;
 use server::config::{
     Config, ConfigArgs, Environment, LimitReport, LoadedConfig, LogFormat, Resources,
 };
 use server::roles::{Failure, Host, LinkKind};
+use server::status::StatusMonitor;
 use server::telemetry;
 
 /// Arguments of `holdfast serve`.
@@ -30,13 +32,15 @@ pub struct ServeArgs {
 /// # Errors
 /// The settings are invalid, or the host cannot start.
 pub async fn run(args: &ServeArgs, matches: &ArgMatches) -> Result<bool> {
-    let loaded = LoadedConfig::load(matches, &Environment::from_process())?;
+    let report = |error: &anyhow::Error| systemd::report_failure(&format_error(error));
+    let loaded = LoadedConfig::load(matches, &Environment::from_process());
+    let loaded = loaded.map_err(anyhow::Error::from).inspect_err(report)?;
     let _telemetry = telemetry::init(&loaded.config.log, &loaded.config.tracing)?;
     let is_json = matches!(loaded.config.log.format, LogFormat::Json);
     if is_json {
         std::panic::set_hook(Box::new(|panic| tracing::error!("{panic}")));
     }
-    match serve(args, loaded).await {
+    match serve(args, loaded).await.inspect_err(report) {
         Err(error) if is_json => {
             tracing::error!(error = format!("{error:#}"), "the host cannot run");
             Ok(false)
@@ -57,12 +61,15 @@ async fn serve(args: &ServeArgs, mut loaded: LoadedConfig) -> Result<bool> {
     }
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
+    let status = StatusMonitor::new(&loaded.config);
+    let mut notifier = Notifier::start(status.clone());
     let mut host = tokio::select! {
-        started = Host::start(&loaded.config, args.local_link) => started?,
+        started = Host::start_monitored(&loaded.config, args.local_link, status) => started?,
         // Start-up waits for the database without a limit.
         _ = terminate.recv() => return Ok(true),
         _ = interrupt.recv() => return Ok(true),
     };
+    notifier.set_started().await;
     print(&banner(&host, &loaded.config))?;
     for report in limits {
         match report {
@@ -94,6 +101,7 @@ async fn serve(args: &ServeArgs, mut loaded: LoadedConfig) -> Result<bool> {
         };
     }
     tracing::info!("stopping");
+    notifier.set_stopping().await;
     if host.fatal_error().is_none() {
         // A second signal or a failure ends the drain, and `stop` closes the remaining sockets.
         tokio::select! {

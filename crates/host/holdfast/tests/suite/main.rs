@@ -14,4 +14,5 @@ mod host_key;
 mod metrics_server;
 #[cfg(feature = "client")]
 mod smoke;
+mod status;
 mod telemetry;

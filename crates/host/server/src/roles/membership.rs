@@ -22,7 +22,7 @@ use crate::shared_settings::SharedSettings;
 pub(super) const LEAVE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The machine's host name, which in Kubernetes is the pod's name.
-pub(super) fn host_name() -> String {
+pub(crate) fn host_name() -> String {
     sysinfo::System::host_name().unwrap_or_default()
 }
 

@@ -35,6 +35,7 @@ use worker::Worker;
 use crate::admin_access::{self, AdminFiles};
 use crate::certificate::{CertificateSource, CertificateUpdater};
 use crate::config::{Config, TlsConfigError};
+use crate::status::{Serving, StatusMonitor};
 use crate::storage::StorageError;
 use crate::storage::host_key::KeyOrigin;
 use front_role::FrontRole;
@@ -46,6 +47,7 @@ use transport::{Connector, LinkPort};
 use worker_role::WorkerRole;
 
 pub use error::HostError;
+pub(crate) use membership::host_name;
 pub use repair_worker::RepairWorker;
 pub use rollback::Failure;
 pub use transport::LinkKind;
@@ -70,11 +72,20 @@ impl Host {
     /// Starts the configured role. On Postgres, waits out an outage of the database, or of a bucket
     /// that the host cannot start without. Never waits for shards.
     pub fn start(config: &Config, link: LinkKind) -> BoxFuture<'_, Result<Host, HostError>> {
+        Host::start_monitored(config, link, StatusMonitor::new(config))
+    }
+
+    /// Like [`Host::start`], and keeps `status` current during the start and all restarts.
+    pub fn start_monitored(
+        config: &Config,
+        link: LinkKind,
+        status: StatusMonitor,
+    ) -> BoxFuture<'_, Result<Host, HostError>> {
         Box::pin(async move {
             check_settings(config)?;
             let should_retry = |error: &HostError| config.uses_postgres() && error.is_outage();
             // Bind this port first, so that health probes are answered however long start-up takes.
-            let port = MetricsPort::bind(config).await?;
+            let port = MetricsPort::bind(config, status).await?;
             Host::start_with_retry(config, ProcessState::new(link)?, port, should_retry).await
         })
     }
@@ -109,7 +120,8 @@ impl Host {
             .when(should_retry)
             .notify(|error, _| {
                 tracing::error!(%error, "start-up failed and will be retried");
-                port.set_unready(&format!("retrying the start-up: {error}"));
+                port.status()
+                    .set_retrying(&format!("retrying the start-up: {error}"));
             })
             .await
     }
@@ -149,7 +161,12 @@ impl Host {
         ))
         .await?;
         let token = admin_access::token(config)?;
-        let admin_files = AdminFiles::write(config, &token, operator.admin_address())?;
+        let admin_files = AdminFiles::write(
+            config,
+            &token,
+            operator.admin_address(),
+            operator.metrics_address(),
+        )?;
         let credentials = link_credentials(config)?;
         let front = FrontConfig {
             tls: tls.as_ref().map(|(_, tls)| tls.clone()),
@@ -183,6 +200,7 @@ impl Host {
             }
             None => None,
         };
+        let served_tls = tls.as_ref().map(|(_, tls)| tls.clone());
         let certificate = tls.zip(metrics.certificate_expiry);
         let certificate = certificate
             .map(|((source, tls), expiry)| CertificateUpdater::start(source, tls, &expiry));
@@ -192,10 +210,19 @@ impl Host {
                 .map(|worker| worker.readiness(front.is_some())),
             front.as_ref().map(FrontRole::readiness),
         ];
-        operator.set_started(
-            services.admin_routes(config, AdminToken::new(&token)),
-            Arc::new(move || checks.iter().flatten().try_for_each(|check| check())),
-        );
+        let serving = Serving {
+            did: services.key.did(),
+            readiness: Arc::new(move || checks.iter().flatten().try_for_each(|check| check())),
+            tls: served_tls,
+            store: Arc::clone(services.database.store()),
+        };
+        let mut bound = config.clone();
+        bound.listen = address;
+        bound.metrics_listen = operator.metrics_address();
+        bound.admin_listen = operator.admin_address();
+        let admin_routes =
+            services.admin_routes(config, AdminToken::new(&token), operator.status().clone());
+        operator.set_started(admin_routes, &bound, serving);
         tracing::debug!("host started");
         Ok(Host {
             address,

@@ -4,7 +4,9 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use axum::Router;
+use axum::routing::get;
+use axum::{Json, Router};
+use futures::FutureExt;
 use instrumentation::Registry;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -13,7 +15,8 @@ use tokio_util::task::AbortOnDropHandle;
 use super::admin_server::{DeferredRoutes, serve_until};
 use super::{HostError, listen};
 use crate::config::Config;
-use crate::telemetry::metrics_server::{MetricsServer, NotReady, ReadyCheck};
+use crate::status::{STATUS_PATH, Serving, StatusMonitor};
+use crate::telemetry::metrics_server::MetricsServer;
 
 pub(super) struct OperatorPorts {
     registry: Registry,
@@ -26,7 +29,7 @@ pub(super) struct OperatorPorts {
 /// answered.
 pub(super) struct MetricsPort {
     registry: watch::Sender<Registry>,
-    readiness: watch::Sender<ReadyCheck>,
+    status: StatusMonitor,
     server: Server,
 }
 
@@ -64,7 +67,10 @@ impl Drop for Server {
 }
 
 impl MetricsPort {
-    pub(super) async fn bind(config: &Config) -> Result<Arc<MetricsPort>, HostError> {
+    pub(super) async fn bind(
+        config: &Config,
+        status: StatusMonitor,
+    ) -> Result<Arc<MetricsPort>, HostError> {
         let failed = |source| HostError::Listen {
             address: config.metrics_listen,
             source,
@@ -73,20 +79,23 @@ impl MetricsPort {
             .await
             .map_err(failed)?;
         let (registry, exported) = watch::channel(Registry::new());
-        let (readiness, current) = watch::channel(unready("starting"));
-        let check = Arc::new(move || current.borrow()());
+        let monitor = status.clone();
+        let check = Arc::new(move || monitor.readiness());
+        let monitor = status.clone();
+        let show_status = move || monitor.check().map(Json);
+        let metrics = metrics.with_routes(Router::new().route(STATUS_PATH, get(show_status)));
         let server = Server::spawn(metrics.local_address().map_err(failed)?, |shutdown| {
             metrics.serve(exported, check, shutdown.cancelled_owned())
         });
         Ok(Arc::new(MetricsPort {
             registry,
-            readiness,
+            status,
             server,
         }))
     }
 
-    pub(super) fn set_unready(&self, cause: &str) {
-        self.readiness.send_replace(unready(cause));
+    pub(super) fn status(&self) -> &StatusMonitor {
+        &self.status
     }
 }
 
@@ -100,7 +109,7 @@ impl OperatorPorts {
         let registry = Registry::new();
         let admin_routes = DeferredRoutes::default();
         metrics.registry.send_replace(registry.clone());
-        metrics.set_unready("waiting for the database");
+        metrics.status.set_unready("opening the database");
         Ok(OperatorPorts {
             metrics,
             admin: Server::spawn(admin_address, |shutdown| {
@@ -127,13 +136,18 @@ impl OperatorPorts {
         self.admin.address
     }
 
-    pub(super) fn set_unready(&self, cause: &str) {
-        self.metrics.set_unready(cause);
+    pub(super) fn status(&self) -> &StatusMonitor {
+        self.metrics.status()
     }
 
-    pub(super) fn set_started(&self, admin_routes: Router, readiness: ReadyCheck) {
+    pub(super) fn set_unready(&self, cause: &str) {
+        self.status().set_unready(cause);
+    }
+
+    /// `bound` is the configuration with the addresses that were actually bound.
+    pub(super) fn set_started(&self, admin_routes: Router, bound: &Config, serving: Serving) {
         self.admin_routes.set(admin_routes);
-        self.metrics.readiness.send_replace(readiness);
+        self.status().set_serving(bound, serving);
     }
 
     pub(super) fn has_failed(&self) -> bool {
@@ -156,9 +170,4 @@ impl OperatorPorts {
             }
         }
     }
-}
-
-fn unready(cause: &str) -> ReadyCheck {
-    let cause = NotReady(cause.to_owned());
-    Arc::new(move || Err(cause.clone()))
 }

@@ -25,6 +25,7 @@ use super::operator::OperatorPorts;
 use super::process::ProcessState;
 use crate::config::Config;
 use crate::mail_store::DatabaseMailStore;
+use crate::status::StatusMonitor;
 use crate::storage::StorageError;
 use crate::storage::database::{Database, open_reader, wait_for};
 use crate::storage::host_key::{self, KeyOrigin};
@@ -57,7 +58,9 @@ pub(super) async fn open_database(
 ) -> Result<Database, StorageError> {
     let report = |cause: &str| {
         tracing::warn!(cause, "waiting for the database");
-        operator.set_unready(&format!("waiting for the database: {cause}"));
+        operator
+            .status()
+            .set_retrying(&format!("waiting for the database: {cause}"));
     };
     let open = || {
         Box::pin(Database::open_with_pool_metrics(
@@ -156,7 +159,12 @@ impl Services {
         })
     }
 
-    pub(super) fn admin_routes(&self, config: &Config, token: AdminToken) -> Router {
+    pub(super) fn admin_routes(
+        &self,
+        config: &Config,
+        token: AdminToken,
+        status: StatusMonitor,
+    ) -> Router {
         let settings = Arc::new(config.clone());
         let admin = AdminContext {
             records: self.records(),
@@ -164,6 +172,7 @@ impl Services {
                 let settings = Arc::clone(&settings);
                 Box::pin(async move { Ok(open_reader(&settings).await?) })
             }),
+            check_status: Box::new(move || status.check()),
             space_limits: config.space_limits(),
             store: Arc::clone(self.database.store()),
             control: self.control.clone(),

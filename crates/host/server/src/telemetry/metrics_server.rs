@@ -44,6 +44,7 @@ pub type ReadyCheck = Arc<dyn Fn() -> Result<(), NotReady> + Send + Sync>;
 #[derive(Debug)]
 pub struct MetricsServer {
     listener: TcpListener,
+    extra_routes: Router,
 }
 
 #[derive(Clone)]
@@ -57,7 +58,14 @@ impl MetricsServer {
     pub async fn bind(address: SocketAddr) -> io::Result<Self> {
         Ok(Self {
             listener: TcpListener::bind(address).await?,
+            extra_routes: Router::new(),
         })
+    }
+
+    /// Also serves `routes`.
+    pub(crate) fn with_routes(mut self, routes: Router) -> Self {
+        self.extra_routes = routes;
+        self
     }
 
     /// The bound address, including the port that was assigned if 0 was requested.
@@ -76,7 +84,8 @@ impl MetricsServer {
             .route("/metrics", get(metrics))
             .route("/live", get(async || "live\n"))
             .route("/ready", get(readiness))
-            .with_state(ServerState { registry, ready });
+            .with_state(ServerState { registry, ready })
+            .merge(self.extra_routes);
         let mut listener = front::tcp(self.listener);
         let mut connections = VecDeque::<AbortOnDropHandle<_>>::new();
         let mut stop = std::pin::pin!(stop);

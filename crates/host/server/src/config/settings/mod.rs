@@ -60,7 +60,7 @@ table! {
         #[arg(value_name = "ADDRESS", default_value = "127.0.0.1:4440", value_parser = socket_address)]
         pub listen: SocketAddr,
 
-        /// IP address and port for /metrics, /live and /ready. Do not expose it publicly
+        /// IP address and port for /metrics, /live, /ready and /status. Do not expose it publicly
         #[arg(value_name = "ADDRESS", default_value = "127.0.0.1:4441", value_parser = socket_address)]
         pub metrics_listen: SocketAddr,
 

@@ -1,0 +1,252 @@
+//! What systemd, `health` and `doctor` report about the real binary.
+
+use std::net::SocketAddr;
+use std::path::Path;
+use std::process::Stdio;
+
+use axum::Router;
+use testkit::eventually;
+use testkit::host_process::{Process, RunningHost, binary};
+use testkit::poll::TIMEOUT;
+use testkit::port::reserve_port;
+use tokio::net::{TcpListener, UnixDatagram};
+use tokio::process::Command;
+
+/// systemd's end of `NOTIFY_SOCKET`.
+struct Supervisor {
+    socket: UnixDatagram,
+    folder: tempfile::TempDir,
+}
+
+impl Supervisor {
+    fn new() -> Supervisor {
+        let folder = tempfile::tempdir().unwrap();
+        let socket = UnixDatagram::bind(folder.path().join("notify")).unwrap();
+        Supervisor { socket, folder }
+    }
+
+    fn serve(&self, flags: &[&str]) -> Process {
+        let data = self.folder.path().join("data");
+        let mut serve = std::process::Command::new(binary());
+        serve.env("NOTIFY_SOCKET", self.folder.path().join("notify"));
+        serve.args(["serve", "--data"]).arg(&data);
+        Process::spawn(serve, &data, flags)
+    }
+
+    /// Returns all further messages, up to the first that contains `text`.
+    async fn until(&self, text: &str) -> String {
+        let mut messages = String::new();
+        let receive = async {
+            while !messages.contains(text) {
+                let mut buffer = vec![0; 4_096];
+                let length = self.socket.recv(&mut buffer).await.unwrap();
+                messages += str::from_utf8(&buffer[..length]).unwrap();
+            }
+        };
+        let received = tokio::time::timeout(TIMEOUT, receive).await;
+        assert!(received.is_ok(), "no `{text}` in: {messages}");
+        messages
+    }
+}
+
+/// Runs a command on the data folder `data`, and returns whether it succeeded and what it printed.
+async fn run(command: &str, data: &Path, flags: &[&str]) -> (bool, String) {
+    let mut program = Command::new(binary());
+    program.args([command, "--data"]).arg(data).args(flags);
+    // Another host on this machine may have the default ports.
+    program.env("HOLDFAST_LISTEN", "127.0.0.1:0");
+    program.env("HOLDFAST_METRICS_LISTEN", "127.0.0.1:0");
+    let output = program.stdin(Stdio::null()).output().await.unwrap();
+    let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    (output.status.success(), text)
+}
+
+async fn assert_fails(command: &str, data: &Path, flags: &[&str], expected: &str) {
+    let (has_passed, text) = run(command, data, flags).await;
+    assert!(!has_passed && text.contains(expected), "{command}: {text}");
+}
+
+/// Logs in to the console of the host in `data`, and returns its overview page.
+async fn overview(data: &Path) -> String {
+    let read = |name: &str| std::fs::read_to_string(data.join(name)).unwrap();
+    let console = format!("http://{}/console", read("admin.address"));
+    let builder = outbound::client_builder(&[]).unwrap();
+    let client = builder.no_proxy().build().unwrap();
+    let login = client
+        .post(format!("{console}/login"))
+        .header("sec-fetch-site", "same-origin")
+        .form(&[("token", read("admin.token"))]);
+    let login = login.send().await.unwrap();
+    let cookie = login.headers()["set-cookie"].to_str().unwrap();
+    let (cookie, _) = cookie.split_once(';').unwrap();
+    let page = client.get(console).header("cookie", cookie).send().await;
+    page.unwrap().text().await.unwrap()
+}
+
+/// Starts a web server that answers every request with 200.
+async fn other_program() -> SocketAddr {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    let routes: Router = Router::new().fallback(async || "Welcome");
+    tokio::spawn(axum::serve(listener, routes).into_future());
+    address
+}
+
+#[tokio::test]
+async fn systemd_is_told_of_the_start_and_the_stop() {
+    let supervisor = Supervisor::new();
+    let process = supervisor.serve(&[]);
+    let messages = supervisor.until("READY=1").await;
+    assert!(messages.contains("EXTEND_TIMEOUT_USEC="), "{messages}");
+    let host = process.until_serving();
+    let messages = supervisor.until("STATUS=Ready: host did:key:").await;
+    assert!(messages.contains(&host.address.to_string()), "{messages}");
+    testkit::signal::send(host.pid(), "-TERM");
+    supervisor.until("STOPPING=1").await;
+}
+
+#[tokio::test]
+async fn systemd_is_told_why_a_start_failed() {
+    let taken = format!("--listen={}", other_program().await);
+    for (flag, cause) in [
+        (taken.as_str(), "cannot listen on"),
+        ("--config=/missing/holdfast.toml", "holdfast.toml"),
+    ] {
+        let supervisor = Supervisor::new();
+        let _process = supervisor.serve(&[flag]);
+        let messages = supervisor.until("STATUS=Failed: ").await;
+        assert!(messages.contains(cause), "{messages}");
+        assert!(!messages.contains("READY=1"), "{messages}");
+    }
+}
+
+#[tokio::test]
+async fn a_wait_for_the_database_is_reported_and_does_not_extend_the_start() {
+    let closed = reserve_port();
+    let address = closed.local_addr().unwrap();
+    let supervisor = Supervisor::new();
+    let _process = supervisor.serve(&[&format!("--store-url=postgres://user@{address}/db")]);
+    let waiting = "STATUS=Not ready: waiting for the database: ";
+    assert!(!supervisor.until(waiting).await.contains("READY=1"));
+    let next = supervisor.until(waiting).await;
+    assert!(next.starts_with(waiting), "{next}");
+}
+
+#[tokio::test]
+async fn a_host_without_a_certificate_starts_but_is_not_ready() {
+    let closed = reserve_port();
+    let authority = format!("--tls-acme-url=https://{}", closed.local_addr().unwrap());
+    let supervisor = Supervisor::new();
+    let _process = supervisor.serve(&["--tls-domain=host.example", &authority]);
+    supervisor.until("READY=1").await;
+    let cause = "there is no TLS certificate yet";
+    let messages = supervisor.until(cause).await;
+    assert!(!messages.contains("STATUS=Ready"), "{messages}");
+    let data = supervisor.folder.path().join("data");
+    assert_fails("health", &data, &[], cause).await;
+    assert_fails("doctor", &data, &[], cause).await;
+    let page = overview(&data).await;
+    assert!(page.contains(cause) && page.contains(">Outage<"), "{page}");
+    assert!(page.contains("https://host.example"), "{page}");
+}
+
+#[tokio::test]
+async fn a_later_fault_and_its_end_change_only_the_status_text() {
+    let supervisor = Supervisor::new();
+    let file = supervisor.folder.path().join("tls.pem");
+    let write_certificate = |last_year| {
+        let key = rcgen::KeyPair::generate().unwrap();
+        let mut params = rcgen::CertificateParams::new(["localhost".to_owned()]).unwrap();
+        params.not_after = rcgen::date_time_ymd(last_year, 1, 1);
+        let pem = params.self_signed(&key).unwrap().pem() + &key.serialize_pem();
+        std::fs::write(&file, pem).unwrap();
+    };
+    write_certificate(3000);
+    let certificate = format!("--tls-certificate-file={}", file.display());
+    let key = format!("--tls-key-file={}", file.display());
+    let mut host = supervisor.serve(&[&certificate, &key]).until_serving();
+    supervisor.until("STATUS=Ready: ").await;
+    for (last_year, status) in [
+        (2000, "STATUS=Not ready: the TLS certificate expired"),
+        (3000, "STATUS=Ready: "),
+    ] {
+        write_certificate(last_year);
+        testkit::signal::send(host.pid(), "-HUP");
+        let messages = supervisor.until(status).await;
+        assert!(
+            messages.lines().all(|line| line.starts_with("STATUS=")),
+            "{messages}"
+        );
+    }
+    assert!(!host.has_exited());
+}
+
+#[tokio::test]
+async fn commands_pass_only_while_their_own_host_runs() {
+    let root = tempfile::tempdir().unwrap();
+    let data = root.path().join("data");
+    let (has_passed, text) = run("doctor", &data, &[]).await;
+    assert!(has_passed && text.contains("warn  host "), "{text}");
+
+    let taken = other_program().await;
+    let listen = format!("--listen={taken}");
+    let metrics = format!("--metrics-listen={taken}");
+    assert_fails("doctor", &data, &[&listen], "fail  ports ").await;
+    assert_fails("health", &data, &[&metrics], "another program").await;
+
+    let host = RunningHost::start(&data, &[]);
+    eventually!(run("health", &data, &[]).await.1.starts_with("Ready: "));
+    let (_, did) = run("key", &data, &[]).await;
+    let own_port = format!("--listen={}", host.address);
+    let (has_passed, text) = run("doctor", &data, &[&own_port]).await;
+    assert!(has_passed && text.contains(did.trim()), "{text}");
+    // The running host does not excuse a conflict that its next start would meet.
+    assert_fails("doctor", &data, &[&listen], "fail  ports ").await;
+
+    let other_data = root.path().join("other");
+    let metrics = format!("--metrics-listen={}", host.metrics_address);
+    for command in ["health", "doctor"] {
+        assert_fails(command, &other_data, &[&metrics], did.trim()).await;
+    }
+
+    host.kill();
+    for command in ["health", "doctor"] {
+        assert_fails(command, &data, &[], "is not running").await;
+    }
+}
+
+#[tokio::test]
+async fn the_public_address_must_lead_to_this_host() {
+    let root = tempfile::tempdir().unwrap();
+    let start = |name: &str, listen: &str, public: SocketAddr| {
+        let data = root.path().join(name);
+        let listen = format!("--listen={listen}");
+        let url = format!("--hosting-url=http://{public}");
+        let flags = [
+            listen.as_str(),
+            url.as_str(),
+            "--hosting-enabled=true",
+            "--hosting-free=true",
+            "--hosting-approval=true",
+        ];
+        (RunningHost::start(&data, &flags), data)
+    };
+    let reserved = reserve_port();
+    let address = reserved.local_addr().unwrap();
+    let (_host, data) = start("right", &address.to_string(), address);
+    let ready = async || run("health", &data, &[]).await.1;
+    eventually!(ready().await.starts_with("Ready: "));
+    assert!(ready().await.contains(&format!("at http://{address}")));
+
+    let (_host, data) = start("other-host", "127.0.0.1:0", address);
+    let health = async || run("health", &data, &[]).await.1;
+    eventually!(health().await.contains("leads to another host"));
+    assert_fails("health", &data, &[], "leads to another host").await;
+
+    // A proxy may wait for the container's health check before it forwards any request.
+    let (_host, data) = start("other-program", "127.0.0.1:0", other_program().await);
+    eventually!(run("health", &data, &[]).await.0);
+    assert!(run("health", &data, &[]).await.1.starts_with("Degraded: "));
+    assert_fails("doctor", &data, &[], "not a host's description").await;
+    assert!(overview(&data).await.contains(">Address unreachable<"));
+}
