@@ -164,6 +164,11 @@ pub(crate) fn checkpoint(slot: u64) -> String {
     format!("{HOST}/checkpoint/{slot}")
 }
 
+/// The id under which the bucket's health check writes its test objects. No space can have it.
+pub(crate) fn probe_space() -> ContentId {
+    ContentId::of(b"probe")
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::Value;

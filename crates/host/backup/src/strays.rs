@@ -4,6 +4,8 @@
 //! belongs to another program. However, a tool that copied the bucket may have renamed one of the host's
 //! own objects, and a restore would then silently miss that object.
 
+use std::sync::LazyLock;
+
 use bucket::{ListedName, Obstacle, possible_keys};
 use futures::TryStreamExt;
 use minca_hosting::document::SUBSCRIPTIONS_PREFIX;
@@ -187,7 +189,7 @@ fn classify(name: &str, size: u64, obstacle: Option<Obstacle>) -> Class {
     // a copy of a folder.
     let is_readable =
         obstacle.is_none() && !name.split('/').any(|part| part.ends_with(TEMP_SUFFIX));
-    if is_staged_write(name) || is_directory {
+    if is_staged_write(name) || is_probe_object(name) || is_directory {
         Class::Expected
     } else if is_left_by_system(name) {
         Class::Unrelated
@@ -212,6 +214,14 @@ fn is_staged_write(name: &str) -> bool {
     };
     let is_number = |stem: &str| stem.bytes().all(|byte| byte.is_ascii_hexdigit());
     directory.ends_with(TEMP_SUFFIX) && file.strip_suffix(TEMP_SUFFIX).is_some_and(is_number)
+}
+
+/// Whether `name` is a test object of the bucket's health check. Such an object remains if the host stops
+/// during a check, and a copy of a running host's bucket may include one.
+fn is_probe_object(name: &str) -> bool {
+    static FOLDER: LazyLock<String> = LazyLock::new(|| keys::probe_space().to_string());
+    let in_space = below(name, keys::FILES).unwrap_or(name);
+    below(in_space, &FOLDER).is_some()
 }
 
 /// Whether `name` is, or is inside, one of the host's top-level folders: `host`, `files` or the folder of a
@@ -348,7 +358,10 @@ mod tests {
         let writer = "ab".repeat(16);
         let segment = SegmentName::new(1, b"bytes");
         let file = "cd".repeat(32);
+        let probe = keys::probe_space();
         let expected = [
+            format!("files/{probe}/{writer}/8841dd09661d5411"),
+            format!("{probe}/{writer}/000001-8841dd09661d5411.seg"),
             format!("host/revisions/space%3A{id}/5.json"),
             format!("host/revisions/space%253%41{id}/5.deleted"),
             format!("host/subscriptions/space%253%41{id}.json"),

@@ -2,7 +2,6 @@
 //! keys.
 
 use futures::future::try_join_all;
-use minca_record::content_id::ContentId;
 use minca_record::hex;
 
 use super::HostBucket;
@@ -42,7 +41,7 @@ impl BucketProbe {
         // Each run has new keys, because a versioned bucket may limit the writes to one key.
         let nonce =
             getrandom::u64().map_err(|error| BucketError::Unavailable(error.to_string()))?;
-        let space = ContentId::of(b"probe");
+        let space = keys::probe_space();
         let name = hex::encode(&nonce.to_be_bytes());
         let segment = keys::segment(&space, &[0; 16], &format!("000001-{name}.seg"));
         let file = format!("{}/{}/{name}", keys::files(&space), hex::encode(&[0; 16]));
