@@ -46,8 +46,8 @@ pub struct RehearsalReport {
     pub damaged_files: u64,
     /// Files that a version references and the bucket lacks. They were lost, or never uploaded.
     pub absent_files: u64,
-    /// Spaces without any readable version. Either their segments were lost, or nothing was ever written
-    /// to them.
+    /// Spaces without any readable version. Nothing was ever written to them, their first flush is
+    /// still pending, or their segments were lost.
     pub empty_spaces: u64,
     /// The number of spaces that have a writer marker but no metadata backup. Either the space is retained,
     /// or its metadata backup was lost. Such a space is restored when it is hosted again. This report's

@@ -117,6 +117,10 @@ async fn rehearse(config: &Config) -> Result<()> {
         plural(found.ledger_entries, "ledger entry"),
         plural(found.recipients, "recipient"),
     ))?;
+    print_line(
+        "This counts only what is in the bucket. A running host backs up its newest writes within \
+         `bucket.flush-interval`, or at once with `holdfast bucket pause`.",
+    )?;
     for (count, noun, doubt) in [
         (
             found.absent_files,
@@ -126,7 +130,7 @@ async fn rehearse(config: &Config) -> Result<()> {
         (
             found.empty_spaces,
             "space",
-            "without any version: lost, or never written to",
+            "without a version in the bucket: empty, not backed up yet, or lost",
         ),
         (
             found.unlisted_spaces,
@@ -136,14 +140,14 @@ async fn rehearse(config: &Config) -> Result<()> {
     ] {
         if count > 0 {
             print_line(format!(
-                "Warning: {} {doubt}. `holdfast verify` on the live host tells which.",
+                "Warning: {} {doubt}. To find out, run `holdfast verify` with the host's database.",
                 plural(count, noun)
             ))?;
         }
     }
     if found.unreadable_documents + found.unreadable_segments + found.damaged_files > 0 {
         bail!(
-            "a restore could not read {}, {} and {}: run `holdfast verify` on the live host",
+            "a restore could not read {}, {} and {}: run `holdfast verify` with the host's database",
             plural(found.unreadable_documents, "document"),
             plural(found.unreadable_segments, "segment"),
             plural(found.damaged_files, "file"),
