@@ -3,7 +3,10 @@
 use minca_record::constitution::Visibility;
 use testkit::raw_client::http;
 
-use crate::support::{Kit, RunningHost, WAIT, new_account_with_space, output_text, run_holdfast};
+use crate::support::{
+    Kit, RunningHost, Tenant, WAIT, add_space, expect_failure, expect_success, holdfast,
+    new_account_with_space, output_text, run_holdfast, scrape_metrics,
+};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn spaces_are_added_and_removed_while_the_host_is_running_or_stopped() {
@@ -134,6 +137,57 @@ async fn a_bucket_pause_persists_across_restarts() {
     kit.restart().await;
     assert!(paused(&kit).await);
     kit.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_bucket_pause_backs_up_the_newest_writes() {
+    let folder = tempfile::tempdir().unwrap();
+    let folder = folder.path();
+    let host = RunningHost::start(folder, &[]);
+    let tenant = Tenant::add(holdfast(folder, "carry add"));
+    // The second round checks that the command also flushes while a pause is in effect.
+    for (text, expected) in [("first", "with 1 version "), ("second", "with 2 versions")] {
+        tenant.write(&host.url, text).await;
+        expect_success(&mut holdfast(folder, "bucket pause"));
+        let report = expect_success(&mut holdfast(folder, "restore --dry-run"));
+        assert!(report.contains(expected), "{report}");
+        assert!(!report.contains("Warning"), "{report}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_bucket_pause_fails_but_takes_effect_if_its_flush_fails() {
+    let folder = tempfile::tempdir().unwrap();
+    let folder = folder.path();
+    let host = RunningHost::start(folder, &[]);
+    let tenant = Tenant::add(holdfast(folder, "carry add"));
+    // A file in place of the space's folder makes every write of a segment fail.
+    let obstacle = folder.join("bucket").join(tenant.space.id().to_string());
+    std::fs::write(&obstacle, "").unwrap();
+    tenant.write(&host.url, "unflushed").await;
+
+    let error = expect_failure(&mut holdfast(folder, "bucket pause"));
+    assert!(error.contains("would lack recent changes"), "{error}");
+    let metrics = scrape_metrics(host.metrics_address).await;
+    assert!(metrics.contains("\nminca_host_maintenance_paused 1"));
+
+    std::fs::remove_file(&obstacle).unwrap();
+    expect_success(&mut holdfast(folder, "bucket pause"));
+}
+
+#[tokio::test]
+async fn a_bucket_pause_fails_if_a_stopped_host_has_changes_to_back_up() {
+    let folder = tempfile::tempdir().unwrap();
+    let folder = folder.path();
+    let (_, space) = new_account_with_space(Visibility::Public);
+    add_space(holdfast(folder, "carry add"), &space);
+    let error = expect_failure(&mut holdfast(folder, "bucket pause"));
+    assert!(error.contains("start the host"), "{error}");
+
+    let _host = RunningHost::start(folder, &[]);
+    expect_success(&mut holdfast(folder, "bucket pause"));
+    let report = expect_success(&mut holdfast(folder, "restore --dry-run"));
+    assert!(report.contains("bring back 1 space "), "{report}");
 }
 
 #[tokio::test]

@@ -6,9 +6,10 @@ use std::sync::Arc;
 use axum::extract::Query;
 use axum::http::StatusCode;
 use axum::{Extension, Json};
+use control_plane::hosting::SubscriptionService;
 use minca_record::content_id::ContentId;
 use serde::{Deserialize, Serialize};
-use store::ScrubStatus;
+use store::{Control, ControlError, ScrubStatus};
 use utoipa::{IntoParams, ToSchema};
 
 use super::Admin;
@@ -23,25 +24,41 @@ pub(super) async fn flush(
     let control = admin.control.clone();
     let service = Arc::clone(&admin.records);
     let flushed = admin.audited(AuditEvent::new("flush"), async move {
-        control.flush().await?;
-        if !service.flush().await {
-            return Err(AdminError::unavailable(
-                "not all host records could be backed up; this process's log gives the cause",
-            ));
-        }
+        flush_everything(&control, &service).await?;
         Ok(StatusCode::NO_CONTENT)
     });
     flushed.await
 }
 
-/// Pauses compaction, deletion and scrubbing. Backups continue.
+/// Backs up the spaces of all workers, and then the host records.
+async fn flush_everything(
+    control: &Control,
+    service: &SubscriptionService,
+) -> Result<(), AdminError> {
+    control.flush().await?;
+    if !service.flush().await {
+        return Err(AdminError::unavailable(
+            "not all host records could be backed up; this process's log gives the cause",
+        ));
+    }
+    Ok(())
+}
+
+/// Pauses compaction, deletion and scrubbing, and backs up everything committed so far. If that backup
+/// fails, the response is an error and the pause stays in effect.
 #[utoipa::path(post, path = "/admin/bucket/pause", responses((status = NO_CONTENT), AdminError))]
 pub(super) async fn pause_bucket(
     Extension(admin): Extension<Arc<Admin>>,
 ) -> Result<StatusCode, AdminError> {
     let control = admin.control.clone();
+    let service = Arc::clone(&admin.records);
     let paused = admin.audited(AuditEvent::new("bucket pause"), async move {
+        // The pause comes first, because an operator also needs it while the bucket is failing.
         control.pause().await?;
+        let flushed = flush_everything(&control, &service).await;
+        flushed.map_err(|error| {
+            AdminError::unavailable(ControlError::PausedWithoutFlush(error.message))
+        })?;
         Ok(StatusCode::NO_CONTENT)
     });
     paused.await

@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::Store;
 use crate::error::{StoreError, StoreResult};
-use crate::model::{FlushStatus, HostedSpace, NewSpace, Scope, Topic};
+use crate::model::{BackupFilter, FlushStatus, HostedSpace, NewSpace, Scope, Topic};
 
 const APPLY_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -40,6 +40,12 @@ pub enum ControlError {
     /// A worker could not back up a space. It keeps retrying.
     #[error("the flush to the bucket is incomplete; see the workers' logs for the cause")]
     FlushFailed,
+    /// An operator's `bucket pause` is in effect, but its flush failed for the given reason.
+    #[error(
+        "bucket maintenance is paused, but a copy of the bucket would lack recent changes: {0}. \
+         Repeat `holdfast bucket pause` before you copy the bucket, or run `holdfast bucket resume`"
+    )]
+    PausedWithoutFlush(String),
     /// The space is already being restored. That restore may have listed the bucket before the imported
     /// segments arrived, so the import must be repeated later.
     #[error("the space is still being restored from the bucket: try again when that has finished")]
@@ -164,7 +170,8 @@ impl Control {
         self.wait_applied(Scope::Space(space.space)).await
     }
 
-    /// Backs up everything committed before this call, in all shards.
+    /// Backs up everything committed to spaces before this call, in all shards. For host records, see
+    /// [`Control::wait_records_backed_up`].
     ///
     /// # Errors
     /// [`ControlError::FlushFailed`], [`ControlError::Pending`], or [`ControlError::Store`].
@@ -183,6 +190,30 @@ impl Control {
         };
         let is_flushed = self.wait(Topic::Maintenance, BUCKET_TIMEOUT, check).await?;
         is_flushed.then_some(()).ok_or(ControlError::FlushFailed)
+    }
+
+    /// Waits until the leader has backed up all host records, such as subscriptions and ledger entries.
+    /// Does not wait for deletions from the bucket, which an operator's `bucket pause` postpones.
+    ///
+    /// # Errors
+    /// [`ControlError::FlushFailed`] on timeout.
+    pub async fn wait_records_backed_up(&self) -> Result<(), ControlError> {
+        let check = || async { Ok((!self.has_pending_records().await?).then_some(())) };
+        let waited = self.wait(Topic::Subscriptions, BUCKET_TIMEOUT, check).await;
+        waited.map_err(|_| ControlError::FlushFailed)
+    }
+
+    /// Whether no space and no host record is waiting for its backup. Needs no running worker. If a
+    /// space is waiting, this requests a flush, which the next owner of its shard performs.
+    pub async fn is_backed_up(&self) -> StoreResult<bool> {
+        let unflushed_shards = self.store.request_flush().await?;
+        Ok(unflushed_shards.is_empty() && !self.has_pending_records().await?)
+    }
+
+    async fn has_pending_records(&self) -> StoreResult<bool> {
+        let filter = BackupFilter::WithoutDeletions;
+        let pending = self.store.pending_backups(None, 1, filter).await?;
+        Ok(!pending.is_empty())
     }
 
     /// Asks the workers to scrub and repair `spaces` now, or all spaces and host records if `spaces` is

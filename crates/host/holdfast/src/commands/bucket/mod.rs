@@ -23,10 +23,11 @@ pub enum BucketCommand {
         #[command(flatten)]
         config: ConfigArgs,
     },
-    /// Pause compaction, deletion and scrubbing in the bucket
+    /// Back up all changes, and pause compaction, deletion and scrubbing, so that the bucket can be copied
     ///
-    /// New data is still backed up. The pause survives restarts and lasts until `holdfast bucket
-    /// resume`.
+    /// The command fails unless the bucket has everything that was committed before it. New data is
+    /// still backed up. The pause survives restarts and lasts until `holdfast bucket resume`, even if
+    /// the backup failed.
     Pause(ConfigArgs),
     /// Resume compaction, deletion and scrubbing in the bucket
     Resume(ConfigArgs),
@@ -54,6 +55,9 @@ pub async fn run(command: BucketCommand, config: &Config) -> Result<bool> {
         print_line("No host is running. The change takes effect at the next start.")?;
     }
     print_line(format!("Compaction, deletion and scrubbing are {state}."))?;
+    if is_paused {
+        print_line("All changes so far are backed up. You can copy the bucket now.")?;
+    }
     Ok(true)
 }
 
@@ -65,6 +69,7 @@ async fn take_over(config: &Config) -> Result<()> {
     database.close().await;
     result?;
     print_line(
-        "This database now owns the bucket. Start the host, or run `holdfast restore` if the database is empty.",
+        "This database now owns the bucket. If the database is empty or comes from a backup, run \
+         `holdfast restore`. Then start the host.",
     )
 }
