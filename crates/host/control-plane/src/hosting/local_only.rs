@@ -53,7 +53,7 @@ async fn reject_remote(State(warning): State<Arc<Once>>, request: Request, next:
 }
 
 /// Returns the evidence that the request came from another machine, if there is any.
-fn detect_remote_request(request: &Request) -> Option<&'static str> {
+pub(crate) fn detect_remote_request(request: &Request) -> Option<&'static str> {
     let headers = request.headers();
     let is_upgrade = |value: &HeaderValue| value.as_bytes().eq_ignore_ascii_case(b"upgrade");
     if headers.keys().any(is_proxy_header) {

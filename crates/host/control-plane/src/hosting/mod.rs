@@ -26,6 +26,7 @@ use handler::{Handler, PAY_PATH};
 use response::{ApiError, json, with_route};
 
 pub use self::jobs::{LeaderJobs, Period, ReconcileReport, SweepReport};
+pub(crate) use local_only::detect_remote_request;
 pub use local_only::local_only;
 pub use metrics::BillingMetrics;
 pub use reminders::Mailer;

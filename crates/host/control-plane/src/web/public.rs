@@ -8,9 +8,9 @@ use std::sync::Arc;
 
 use askama::Template;
 use axum::Router;
-use axum::extract::{RawQuery, State};
+use axum::extract::{RawQuery, Request, State};
 use axum::http::uri::Authority;
-use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
+use axum::http::{HeaderValue, Method, StatusCode, header};
 use axum::middleware::map_response;
 use axum::response::Response;
 use axum::routing::{any, get};
@@ -18,7 +18,7 @@ use instrumentation::RouteLabel;
 use minca_hosting::policy::Policy;
 
 use super::{FormatNumber, Notice, assets, page};
-use crate::hosting::Settings;
+use crate::hosting::{Settings, detect_remote_request};
 
 /// The facts that the public pages present.
 pub struct Site {
@@ -60,14 +60,17 @@ pub fn public_routes(site: Site) -> Router {
         .with_state(Arc::new(site))
 }
 
-async fn home(State(site): State<Arc<Site>>, method: Method, headers: HeaderMap) -> Response {
-    let accept = headers.get(header::ACCEPT).map(HeaderValue::to_str);
+async fn home(State(site): State<Arc<Site>>, request: Request) -> Response {
+    let accept = request
+        .headers()
+        .get(header::ACCEPT)
+        .map(HeaderValue::to_str);
     let wants_html = matches!(accept, Some(Ok(accept)) if accept.contains("text/html"));
-    let mut response = if wants_html && matches!(method, Method::GET | Method::HEAD) {
+    let mut response = if wants_html && matches!(*request.method(), Method::GET | Method::HEAD) {
         let home = Home {
             host_name: &site.settings.name,
             site: &site,
-            address: site.address(&headers),
+            address: site.address(&request),
         };
         page(StatusCode::OK, &home)
     } else {
@@ -108,14 +111,20 @@ impl Site {
     /// Returns the URL that users enter in an app to add this host: the configured URL, or else one built
     /// from the request's `Host` header. Apps accept plain HTTP only on loopback. Any other host name
     /// therefore gets `https`, even if this process has no TLS, since a proxy may terminate it.
-    fn address(&self, headers: &HeaderMap) -> Option<String> {
+    ///
+    /// Returns `None` if the header is invalid, or if a proxy replaced it with a loopback address.
+    fn address(&self, request: &Request) -> Option<String> {
         if !self.settings.url.is_empty() {
             return Some(self.settings.url.clone());
         }
-        let authority = Authority::try_from(headers.get(header::HOST)?.as_bytes()).ok()?;
+        let host = request.headers().get(header::HOST)?;
+        let authority = Authority::try_from(host.as_bytes()).ok()?;
         let name = authority.host().trim_matches(['[', ']']);
         let is_loopback =
             name == "localhost" || name.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
+        if is_loopback && detect_remote_request(request).is_some() {
+            return None;
+        }
         let scheme = if is_loopback && !self.has_tls {
             "http"
         } else {

@@ -425,6 +425,31 @@ async fn unsigned_stale_or_altered_requests_are_rejected() {
 }
 
 #[tokio::test]
+async fn a_path_that_a_proxy_decoded_is_rejected_with_the_cause() {
+    let host = Host::start(&settings()).await;
+    let subscriber = key("subscription");
+    let decoded = format!("/host/subscriptions/{}", subscriber.did());
+    let request = Request {
+        method: "GET",
+        target: &decoded.replace(':', "%3A"),
+        body: b"",
+    };
+    let authorization = request.authorize(&subscriber, NOW);
+    let send = async |request_body: &[u8]| {
+        let response = host
+            .request("GET", &decoded, Some(&authorization), request_body)
+            .await;
+        assert_error(&response, 401);
+        text(&body(&response)["error"]).to_owned()
+    };
+    // The limit on bad signatures must not replace the explanation.
+    for _ in 0..settings().bad_signatures_per_minute + 2 {
+        assert!(send(b"").await.contains("a proxy decoded"));
+    }
+    assert_eq!(send(b"altered").await, "invalid signature");
+}
+
+#[tokio::test]
 async fn the_body_size_is_limited() {
     let host = Host::start(&settings()).await;
     let subscriber = key("subscription");

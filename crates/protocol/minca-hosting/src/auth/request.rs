@@ -4,6 +4,7 @@ use std::fmt;
 
 use minca_record::base64url;
 use minca_record::did::Did;
+use minca_record::file_name::encode_uri_component;
 use minca_record::hash::{sha256, sha256_of_parts};
 use minca_record::signature::parse_signature;
 use minca_record::signing::SigningKey;
@@ -119,6 +120,25 @@ impl Request<'_> {
             signed_at: header.at,
             replay_key: self.replay_key(subscription, header.at),
         })
+    }
+
+    /// Whether the signature is valid for this request with the DID in its path percent-encoded, which
+    /// means that a proxy decoded the path. This only explains a [`RequestAuthError::BadSignature`]. The
+    /// request is still invalid, because the signature covers the path exactly as sent (08 §5.1).
+    pub fn was_decoded_in_transit(
+        &self,
+        authorization: Option<&str>,
+        subscription: &Did,
+        now: u64,
+    ) -> bool {
+        let did = subscription.to_string();
+        let target = self.target.replacen(&did, &encode_uri_component(&did), 1);
+        let original = Request {
+            method: self.method,
+            target: &target,
+            body: self.body,
+        };
+        target != self.target && original.verify(authorization, subscription, now).is_ok()
     }
 }
 

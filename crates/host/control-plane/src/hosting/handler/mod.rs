@@ -7,7 +7,7 @@ mod payments;
 mod self_funded;
 mod status;
 
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 
 use ::limits::AddressKey;
 use axum::body::{self, Body, Bytes};
@@ -37,6 +37,11 @@ const MAX_BODY_BYTES: usize = 64 << 10;
 /// Bounds the blocking threads used for signing and verification.
 const MAX_CONCURRENT_SIGNATURES: usize = 2;
 
+/// The error for a request whose signature is valid only for the percent-encoded form of its path.
+const DECODED_PATH: &str = "invalid signature: a proxy decoded the request's path, which is signed. The \
+                            host's operator must configure the proxy to forward paths unchanged. In \
+                            nginx, remove the slash after the port in `proxy_pass`";
+
 /// The state behind the hosting routes.
 pub(super) struct Handler {
     service: Arc<SubscriptionService>,
@@ -46,6 +51,7 @@ pub(super) struct Handler {
     /// The host description, as JSON.
     description: String,
     signatures: Semaphore,
+    decoded_path_warning: Once,
 }
 
 impl Handler {
@@ -79,6 +85,7 @@ impl Handler {
             settings: settings.clone(),
             key,
             signatures: Semaphore::new(MAX_CONCURRENT_SIGNATURES),
+            decoded_path_warning: Once::new(),
         }
     }
 
@@ -163,17 +170,23 @@ impl Handler {
         let target = parts.uri.path_and_query().map(ToString::to_string);
         let now = (self.service.clock)();
         let signed_body = body.clone();
-        let verified = self.run_blocking(move |_| {
+        let verified = self.run_blocking(move |handler| {
             let request = request::Request {
                 method: parts.method.as_str(),
                 target: target.as_deref().unwrap_or_default(),
                 body: &signed_body,
             };
-            request.verify(authorization.as_deref(), &subscription, now)
+            let authorization = authorization.as_deref();
+            match request.verify(authorization, &subscription, now) {
+                Err(RequestAuthError::BadSignature)
+                    if request.was_decoded_in_transit(authorization, &subscription, now) =>
+                {
+                    Err(handler.decoded_path())
+                }
+                result => result.map_err(|error| handler.unauthorized(client, error)),
+            }
         });
-        let signed = verified
-            .await?
-            .map_err(|error| self.unauthorized(client, error))?;
+        let signed = verified.await??;
         let id = SubscriptionId::Account(subscription);
         self.service.record_activity(&id).await?;
         match call {
@@ -234,6 +247,15 @@ impl Handler {
             self.limits.record_bad_signature(client);
         }
         ApiError::new(StatusCode::UNAUTHORIZED, error)
+    }
+
+    /// Rejects a request whose path a proxy decoded. The request does not count as a bad signature,
+    /// because a 429 would soon replace the explanation.
+    fn decoded_path(&self) -> ApiError {
+        self.decoded_path_warning.call_once(|| {
+            tracing::warn!("rejected a hosting request (logged once): {DECODED_PATH}");
+        });
+        ApiError::new(StatusCode::UNAUTHORIZED, DECODED_PATH)
     }
 
     /// Runs CPU-bound work on a blocking thread, with bounded concurrency.

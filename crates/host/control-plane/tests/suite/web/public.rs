@@ -100,6 +100,23 @@ async fn the_address_falls_back_to_the_requests_host_and_text_is_escaped() {
 }
 
 #[tokio::test]
+async fn a_loopback_address_from_a_proxy_is_not_presented_as_the_hosts_address() {
+    for (host, expected) in [
+        ("127.0.0.1:4440", "the address of this page"),
+        (
+            "sync.example:8443",
+            "<code>https://sync.example:8443</code>",
+        ),
+    ] {
+        let mut site = site(Policy::paid());
+        site.settings.url.clear();
+        let request = browse(site).await.header("host", host);
+        let home = Reply::to(request.header("x-forwarded-for", "192.0.2.7")).await;
+        home.assert_page(200, &[expected]);
+    }
+}
+
+#[tokio::test]
 async fn other_clients_are_told_to_open_a_websocket() {
     let origin = serve(public_routes(site(priced()))).await;
     let post = client().post(&origin).header("accept", "text/html");
