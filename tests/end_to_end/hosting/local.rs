@@ -105,7 +105,8 @@ async fn the_default_host_rejects_remote_requests_and_serves_a_local_browser() {
         );
     }
     let warnings = kit.finish_with_warnings().await;
-    assert_eq!(warnings.len(), 1, "{warnings:?}");
+    // One warning is about the rejections, and the other about the undeclared proxy.
+    assert_eq!(warnings.len(), 2, "{warnings:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -116,6 +117,8 @@ async fn paid_hosts_and_hosts_for_named_accounts_accept_remote_requests() {
         for rest in REMOTE {
             assert_eq!(send(&kit, DESCRIBE, rest).await.status, 200, "{rest}");
         }
-        kit.finish().await;
+        let warnings = kit.finish_with_warnings().await;
+        assert_eq!(warnings.len(), 1, "{warnings:?}");
+        assert!(warnings[0].contains("`proxy.addresses`"), "{warnings:?}");
     }
 }

@@ -10,8 +10,8 @@ use crate::mailbox::Mailbox;
 use crate::metrics::FrontMetrics;
 use crate::routing::{Directory, Router};
 use instrumentation::gauge_value;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Once};
 use tokio::sync::{Semaphore, watch};
 use tokio_util::task::TaskTracker;
 
@@ -30,6 +30,7 @@ pub(crate) struct Shared {
     pub(crate) limits: Limits,
     pub(crate) timeouts: Timeouts,
     pub(crate) trusted_proxy: Option<TrustedProxy>,
+    pub(crate) undeclared_proxy_warning: Once,
     pub(crate) suspended: SuspendedAddresses,
     pub(crate) hide_read_key: bool,
     /// See [`FrontConfig::is_unverified`].
@@ -69,6 +70,7 @@ impl Shared {
             limits,
             timeouts: config.timeouts,
             trusted_proxy: config.trusted_proxy.clone(),
+            undeclared_proxy_warning: Once::new(),
             suspended: config.suspended.clone(),
             hide_read_key: config.hide_read_key,
             is_unverified: config.is_unverified,

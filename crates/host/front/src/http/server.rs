@@ -1,6 +1,7 @@
 //! Serves HTTP on the public port (04 §3), up to the WebSocket upgrade.
 
 use super::head::{MAX_HEAD, MAX_HEADERS, MAX_TARGET};
+use crate::http::proxy::is_undeclared_proxy;
 use crate::http::upgrade::{is_websocket_request, validate};
 use crate::http::{body, cors};
 use crate::limits::http::HttpPermit;
@@ -218,6 +219,15 @@ impl Connection {
     fn client_address(&self, headers: &HeaderMap) -> AddressKey {
         let peer = self.accepted.from.ip();
         let proxy = self.shared.trusted_proxy.as_ref();
+        if is_undeclared_proxy(proxy, peer, headers) {
+            self.shared.undeclared_proxy_warning.call_once(|| {
+                tracing::warn!(
+                    "a request came from a private address with an X-Forwarded-For header (logged \
+                     once): if a proxy sent it, add the proxy to `proxy.addresses`, or all of its \
+                     clients share one address's rate limits"
+                );
+            });
+        }
         AddressKey::of(proxy.map_or(peer, |proxy| proxy.client_address(peer, headers)))
     }
 
