@@ -15,6 +15,7 @@ use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
 use minca_record::derive::SpaceKey;
 use minca_record::did::Did;
+use minca_record::file_name::encode_uri_component;
 use minca_record::json::{MAX_MESSAGE_DEPTH, Object, from_slice};
 use minca_record::signing::SigningKey;
 use reqwest::{Response, header};
@@ -245,7 +246,11 @@ impl SubscriptionClient<'_> {
 
     async fn send(&self, method: &str, suffix: &str, body: &[u8]) -> Result<Vec<u8>, CallError> {
         let target = match self.id {
-            SubscriptionId::Account(did) => format!("{SUBSCRIPTIONS_PATH}{did}{suffix}"),
+            SubscriptionId::Account(did) => {
+                // Apps encode the DID. Doing the same lets this client reveal a proxy that breaks them.
+                let did = encode_uri_component(&did.to_string());
+                format!("{SUBSCRIPTIONS_PATH}{did}{suffix}")
+            }
             SubscriptionId::Space(space) => format!("{SPACES_PATH}{space}{suffix}"),
         };
         let request = Request {
