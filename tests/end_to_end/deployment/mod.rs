@@ -8,6 +8,7 @@ mod outbound;
 mod postgres;
 mod readiness;
 mod reload;
+mod reverse_proxies;
 mod roles;
 mod tls;
 mod traces;
