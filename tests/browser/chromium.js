@@ -1,13 +1,15 @@
 // Starts headless Chromium, and checks pages at desktop and phone width.
 // Set SCREENSHOTS to a folder to save a picture of every page.
 import assert from 'node:assert/strict';
-import { existsSync } from 'node:fs';
+import { existsSync, mkdirSync } from 'node:fs';
 import path from 'node:path';
 import { chromium } from 'playwright-core';
 
 const screenshots = process.env.SCREENSHOTS;
+if (screenshots) mkdirSync(screenshots, { recursive: true });
 const layouts = [
-  { name: 'phone', width: 360, colorScheme: 'dark' },
+  { name: 'small-phone', width: 360, colorScheme: 'dark' },
+  { name: 'phone', width: 390, colorScheme: 'light' },
   { name: 'desktop', width: 1200, colorScheme: 'light' },
 ];
 
@@ -41,9 +43,24 @@ export async function check(name, text) {
     await page.emulateMedia({ colorScheme });
     const found = await page.evaluate(() => {
       const overflows = (element) => element.scrollWidth > element.clientWidth;
+      // A value is squeezed if its text wraps into three or more lines of fewer than six characters on average.
+      const isSqueezed = (element) => {
+        const texts = document.createTreeWalker(element, NodeFilter.SHOW_TEXT);
+        while (texts.nextNode()) {
+          const range = document.createRange();
+          range.selectNodeContents(texts.currentNode);
+          const lines = new Set([...range.getClientRects()].map((box) => Math.round(box.top))).size;
+          if (lines >= 3 && texts.currentNode.data.trim().length / lines < 6) return true;
+        }
+        return false;
+      };
+      const values = [...document.querySelectorAll('dt, dd, th, td, li, p, label, h1, h2, .brand')];
       const fields = [...document.querySelectorAll('input:not([type=hidden]), select')];
       return Object.entries({
         'horizontal overflow': [...document.querySelectorAll('html, .card')].some(overflows),
+        'a value that overflows its box': values.some(overflows),
+        'a squeezed value': values.some(isSqueezed),
+        'a squeezed field': fields.some((field) => field.type !== 'checkbox' && field.checkVisibility() && field.offsetWidth < 64),
         'no stylesheet': getComputedStyle(document.body).margin !== '0px',
         'a field without a label': fields.some((field) => field.labels.length === 0),
       }).filter(([, isFound]) => isFound);
