@@ -30,13 +30,47 @@ try {
   await page.getByRole('searchbox').fill(account);
   await click('button', 'Search');
   await page.waitForURL(/q=did/);
+  await check('search', '1 space is stalled');
   await page.locator('tbody a').click();
-  await check('subscription', 'Ledger');
+  await check('subscription', 'example.com');
+  const subscriptionUrl = page.url();
+  await page.locator('#spaces tr', { hasText: 'stalled' }).getByRole('link').click();
+  await check('space', 'Subscribers');
+  await page.getByLabel('Reason').fill('ticket 1042, '.repeat(30));
+  await page.getByLabel('Also erase its data').check();
+  await click('button', 'Take down');
+  await check('takedown-confirmation', 'This deletes the space');
+  await page.goto(`${subscriptionUrl}/erasure`);
+  await check('erasure', 'Removes the address');
+
+  await click('link', 'Spaces');
+  await check('spaces', 'Waiting versions');
+  await page.locator('tbody a').last().click();
+  await check('space-taken-down', 'Lift takedown');
+  await click('link', 'Usage');
+  await check('usage', 'Who uses the most');
+  await click('link', 'Approvals');
+  await page.getByText('Edit note').first().click();
+  await check('approvals', 'Dismiss');
+  await click('button', 'Remove');
+  await check('removal-confirmation', 'Deletes its note');
+  await click('link', 'Operators');
+  await page.getByLabel('Name').fill('alexandria-featherstonehaugh-support-eu1');
+  await click('button', 'Issue token');
+  await check('operators', 'New token');
+  await page.goto(`${subscriptionUrl}/ledger`);
+  await check('ledger', 'Storage charge');
+
+  await page.goto(subscriptionUrl);
+  await page.getByLabel('Storage quota').fill('200 GB');
+  await click('button', 'Set quota');
+  await check('quota', 'The quota is set');
 
   await page.getByLabel('Dollars').fill('-2.50');
   await page.getByLabel('Note').fill('x'.repeat(200));
   await click('button', 'Add credit');
   await page.getByRole('cell', { name: '−$2.50' }).waitFor();
+  await page.getByLabel('Reason').fill(`https://tickets.example.com/${'a1b2c3d4'.repeat(20)}`);
   await click('button', 'Suspend subscription');
   await check('suspended', 'The suspension is in effect');
   await click('button', 'Lift suspension');

@@ -27,8 +27,10 @@ try {
   // "Please let me in." The session also works on another process.
   await page.goto(`${otherOrigin}/console/accounts`);
   await check('approvals', 'Dismiss');
+  await page.getByLabel('Note (optional)').first().fill('Nina from accounting');
   await click('button', 'Admit');
   await page.getByText('No account is waiting').waitFor();
+  await check('admitted', 'Nina from accounting');
 
   // "My data isn't syncing."
   await click('link', 'Spaces');
@@ -47,6 +49,8 @@ try {
   await check('search-space', 'This is a space');
   await click('link', 'Open its page');
   await check('space', 'Devices can connect');
+  const [copy] = await Promise.all([page.waitForEvent('download'), click('button', 'Export a copy')]);
+  assert.equal(await copy.failure(), null);
   await page.getByLabel('Reason').fill('ticket 1042');
   await page.getByLabel('Also erase its data').check();
   await click('button', 'Take down');

@@ -432,7 +432,10 @@ async fn a_private_host_admits_by_code_and_remembers_its_accounts_and_operators(
             .contains(&format!("{}  pending", ann.account))
     );
     assert!(host.operator.run(&["allow", &code[1..]]).await.is_err());
-    host.admin(&["allow", code, &as_sam]).await;
+    host.admin(&["allow", code, "--note", "Ann & co", &as_sam])
+        .await;
+    // Admitting the account again keeps its note.
+    host.admin(&["allow", &ann.account, &as_sam]).await;
     member(&ann.folder, &["host", "use", &url]).await;
     assert!(
         host.operator
@@ -443,11 +446,9 @@ async fn a_private_host_admits_by_code_and_remembers_its_accounts_and_operators(
     );
 
     host.restore().await;
-    assert!(
-        host.admin(&["accounts", &as_sam])
-            .await
-            .contains("admitted by sam")
-    );
+    let accounts = host.admin(&["accounts", &as_sam]).await;
+    assert!(accounts.contains("admitted by sam"), "{accounts}");
+    assert!(accounts.contains("(Ann & co)"), "{accounts}");
     back_up(&host.kit).await;
     host.admin(&["operator", "revoke", "sam"]).await;
     host.roll_back().await;

@@ -31,7 +31,7 @@ pub(super) const UNKNOWN_ACTOR: &str = "unknown";
 const FAILED_LOGINS_PER_HOUR: u32 = 20;
 
 /// The routes that change accounts and spaces, and that an operator with the role `support` may call.
-const SUPPORT_PATHS: [&str; 13] = [
+const SUPPORT_PATHS: [&str; 14] = [
     "/admin/accounts/{account}",
     "/admin/spaces/{space}/takedown",
     "/admin/subscriptions/{id}/allowances",
@@ -43,6 +43,7 @@ const SUPPORT_PATHS: [&str; 13] = [
     "/admin/suspensions/{target}",
     "/console/accounts",
     "/console/spaces/{space}",
+    "/console/spaces/{space}/export",
     "/console/subscriptions/{id}",
     "/console/subscriptions/{id}/export",
 ];

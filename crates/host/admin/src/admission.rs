@@ -14,6 +14,7 @@ use utoipa::{IntoParams, ToSchema};
 
 use super::audit_writer::AuditEvent;
 use super::error::AdminError;
+use super::suspensions::parse_line;
 use super::{Admin, PAGE_SIZE};
 
 /// An account that has asked to use a private host, or that an operator has admitted.
@@ -25,6 +26,8 @@ pub struct AccountView {
     pub admitted_by: Option<String>,
     /// When it was admitted, or else when it last asked. In seconds since 1970.
     pub at: u64,
+    /// The note on its admission, such as its user's name. Users do not see it.
+    pub note: Option<String>,
 }
 
 impl AccountView {
@@ -46,6 +49,7 @@ impl AccountView {
             account: account.to_string(),
             admitted_by: Some(decision.by),
             at: decision.at,
+            note: decision.note,
         })
     }
 }
@@ -56,6 +60,14 @@ pub(super) struct ListAccountsQuery {
     /// The last admitted account of the previous page. Only the first page has the pending ones.
     #[serde(default)]
     pub(super) after: Option<String>,
+}
+
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(super) struct AllowQuery {
+    /// One line of up to 500 characters, for other operators. An empty note removes the existing one. Without this parameter, the existing note stays.
+    #[serde(default)]
+    pub(super) note: Option<String>,
 }
 
 /// Lists the pending accounts, newest first, and then up to 500 admitted ones, ordered by DID.
@@ -83,11 +95,13 @@ pub(super) async fn list_accounts(
 #[utoipa::path(
     put,
     path = "/admin/accounts/{account}",
+    params(AllowQuery),
     responses((status = OK, body = AccountView), AdminError)
 )]
 pub(super) async fn allow_account(
     Extension(admin): Extension<Arc<Admin>>,
     Path(text): Path<String>,
+    Query(query): Query<AllowQuery>,
 ) -> Result<Json<AccountView>, AdminError> {
     let account = admin.parse_account(&text).await?;
     let store = &admin.store;
@@ -101,7 +115,12 @@ pub(super) async fn allow_account(
             "this DID is a subscription's: use the account's DID",
         ));
     }
-    admin.set_admission(account, Admission::Allow).await?;
+    let note = match query.note {
+        Some(note) if note.trim().is_empty() => None,
+        Some(note) => Some(parse_line(&note, "note")?),
+        None => admin.admission_note(&account).await?,
+    };
+    admin.set_admission(account, Admission::Allow(note)).await?;
     let found = admin.find_account(&account.to_string()).await?;
     found
         .map(Json)
@@ -134,9 +153,9 @@ pub(super) async fn deny_account(
 }
 
 /// An operator's answer to an account that asks to use a private host.
-#[derive(Clone, Copy, PartialEq, Eq)]
 enum Admission {
-    Allow,
+    /// Admits the account, with a note or without one.
+    Allow(Option<String>),
     Deny,
 }
 
@@ -171,6 +190,13 @@ impl Admin {
         }
     }
 
+    /// Returns the note on the admission of `account`.
+    pub(super) async fn admission_note(&self, account: &Did) -> Result<Option<String>, AdminError> {
+        let id = DecisionKey::admission(account).id();
+        let found = self.store.decision(&id).await?;
+        Ok(found.and_then(|decision| decision.note))
+    }
+
     /// The accounts that await approval, newest first.
     pub(super) async fn pending_accounts(&self) -> Result<Vec<AccountView>, AdminError> {
         let pending = self.store.pending_accounts((self.clock)()).await?;
@@ -178,6 +204,7 @@ impl Admin {
             account: account.to_string(),
             admitted_by: None,
             at,
+            note: None,
         };
         Ok(pending.into_iter().map(view).collect())
     }
@@ -204,16 +231,17 @@ impl Admin {
         account: Did,
         choice: Admission,
     ) -> Result<(), AdminError> {
-        let operation = match choice {
-            Admission::Allow => "allow",
-            Admission::Deny => "deny",
+        let event = match &choice {
+            Admission::Allow(Some(note)) => AuditEvent::new("allow").detail(note),
+            Admission::Allow(None) => AuditEvent::new("allow"),
+            Admission::Deny => AuditEvent::new("deny"),
         };
-        let event = AuditEvent::new(operation).target(account);
+        let event = event.target(account);
         let admin = Arc::clone(self);
         let admission = DecisionContent::Admission(account);
         let update = self.audited(event, async move {
-            if choice == Admission::Allow {
-                admin.decide(&admission).await?;
+            if let Admission::Allow(note) = &choice {
+                admin.decide_with_note(&admission, note.as_deref()).await?;
             } else {
                 admin.withdraw(&admission).await?;
             }

@@ -1,4 +1,4 @@
-//! Streams an account's data as an archive that `holdfast import` reads.
+//! Streams an account's data, or one space, as an archive that `holdfast import` reads.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -32,6 +32,7 @@ use super::Admin;
 use super::audit_writer::AuditEvent;
 use super::error::AdminError;
 use super::membership::Membership;
+use super::spaces::parse_space;
 
 /// Opens a reader on the host's database.
 pub type OpenReader =
@@ -64,18 +65,44 @@ pub(super) async fn export_account(
 ) -> Result<Response, AdminError> {
     let ids = [admin.resolve(&id).await?];
     let (spaces, description) = admin.describe_account(&ids).await?;
+    let event = AuditEvent::new("export").target(ids[0]);
+    stream_archive(admin, event, "account", spaces, description, query)
+}
+
+/// Streams a tar archive of one space, which the console offers before a takedown erases the space.
+pub(super) async fn export_space(
+    Extension(admin): Extension<Arc<Admin>>,
+    Path(space): Path<String>,
+    Query(query): Query<ExportQuery>,
+) -> Result<Response, AdminError> {
+    let space = parse_space(&space)?;
+    let status = admin.store.space_status(&space).await?;
+    let status =
+        status.ok_or_else(|| AdminError::not_found("this host has no data of the space"))?;
+    if status.needs_restore {
+        let message = "the space is being restored: try again when that has finished";
+        return Err(AdminError::unavailable(message));
+    }
+    let event = AuditEvent::new("export space").target(space);
+    let spaces = BTreeSet::from([space]);
+    stream_archive(admin, event, "space", spaces, Vec::new(), query)
+}
+
+/// Starts an export that the audit log records as `event`, and returns the response that streams the
+/// archive. The file's name begins with `name`.
+fn stream_archive(
+    admin: Arc<Admin>,
+    event: AuditEvent,
+    name: &str,
+    spaces: BTreeSet<ContentId>,
+    description: Vec<Value>,
+    query: ExportQuery,
+) -> Result<Response, AdminError> {
     let (sender, receiver) = pipe().map_err(AdminError::unavailable)?;
     let out = File::from(sender.into_blocking_fd().map_err(AdminError::unavailable)?);
     let disposition = format!(
-        "attachment; filename=\"account-{}.tar\"",
+        "attachment; filename=\"{name}-{}.tar\"",
         (admin.clock)().date()
-    );
-    let event = AuditEvent::new("export");
-    let event = event.target(
-        ids.iter()
-            .map(ToString::to_string)
-            .collect::<Vec<_>>()
-            .join(" "),
     );
     let caller = Arc::clone(&admin);
     let (finished, is_finished) = oneshot::channel();

@@ -12,6 +12,7 @@ mod audit_writer;
 mod bucket;
 mod cluster;
 mod console;
+mod diagnosis;
 mod erasure;
 mod error;
 mod export;
@@ -51,6 +52,7 @@ pub use addresses::AddressList;
 pub use admission::AccountView;
 pub use audit::AuditView;
 pub use cluster::{ClusterView, LeaseView, WorkerView};
+pub use diagnosis::{DiagnosisView, FindingView, Severity, SpaceStateView};
 pub use erasure::{ErasureRequest, ErasureView};
 pub use export::OpenReader;
 pub use ledger::{CreditRequest, LedgerEntryView, StatementView};
@@ -119,9 +121,18 @@ impl Deref for Admin {
 impl Admin {
     /// Stores an operator's decision, such as a suspension, and backs it up.
     async fn decide(&self, content: &DecisionContent) -> Result<(), AdminError> {
+        self.decide_with_note(content, None).await
+    }
+
+    /// Like [`Admin::decide`], and stores `note` with the decision.
+    async fn decide_with_note(
+        &self,
+        content: &DecisionContent,
+        note: Option<&str>,
+    ) -> Result<(), AdminError> {
         let by = &self.operator.name;
         let at = (self.clock)();
-        self.store.decide(content, by, at).await?;
+        self.store.decide_with_note(content, note, by, at).await?;
         self.records.back_up_decision(&content.key()).await;
         Ok(())
     }

@@ -258,7 +258,11 @@ impl Admin {
         Ok(stored.overview((self.clock)()).await?.to_text())
     }
 
-    fn stored_space<'a>(&'a self, space: ContentId, policy: Option<&'a Policy>) -> StoredSpace<'a> {
+    pub(super) fn stored_space<'a>(
+        &'a self,
+        space: ContentId,
+        policy: Option<&'a Policy>,
+    ) -> StoredSpace<'a> {
         let store = &*self.store;
         let limits = self.space_limits;
         StoredSpace {
@@ -331,7 +335,7 @@ impl Admin {
 }
 
 /// Returns the name of a space's state, and a sentence that explains the state.
-fn describe_state(
+pub(super) fn describe_state(
     references: &SpaceReferences,
     facts: &SpaceFacts,
 ) -> (&'static str, &'static str) {

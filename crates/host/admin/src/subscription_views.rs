@@ -11,6 +11,8 @@ use serde::{Deserialize, Serialize};
 use store::Usage;
 use utoipa::ToSchema;
 
+use super::DiagnosisView;
+
 /// A subscription's summary.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SubscriptionView {
@@ -103,6 +105,12 @@ pub struct SubscriptionDetails {
     pub usage: Option<UsageView>,
     /// The use of its limits; null if it has none, or is not in service.
     pub limits: Option<LimitsView>,
+    /// What keeps it from syncing. Only the response to a GET of one subscription has it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub diagnosis: Option<DiagnosisView>,
+    /// Its confirmed reminder addresses. Only that response has them, and only for the role `support` or `admin`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reminder_addresses: Option<Vec<String>>,
 }
 
 /// A payer's use of its limits.

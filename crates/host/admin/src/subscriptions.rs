@@ -9,7 +9,9 @@ use minca_hosting::policy::Policy;
 use minca_hosting::subscription::{Subscription, SubscriptionId};
 use minca_record::json::MAX_SAFE_INTEGER;
 use serde::{Deserialize, Serialize};
-use store::{SubscriptionChange, SubscriptionSearch, WriteOutcome, limits_report, quota_usage};
+use store::{
+    Role, SubscriptionChange, SubscriptionSearch, WriteOutcome, limits_report, quota_usage,
+};
 use utoipa::{IntoParams, ToSchema};
 
 use super::audit_writer::AuditEvent;
@@ -66,7 +68,7 @@ pub(super) async fn list_subscriptions(
     admin.search(&search, PAGE_SIZE).await.map(Json)
 }
 
-/// Returns a subscription and its storage usage. `id` is anything that the search resolves to one subscription.
+/// Returns a subscription, its storage usage and what keeps it from syncing. `id` is anything that the search resolves to one subscription.
 #[utoipa::path(
     get,
     path = "/admin/subscriptions/{id}",
@@ -76,7 +78,8 @@ pub(super) async fn get_subscription(
     Extension(admin): Extension<Arc<Admin>>,
     Path(id): Path<String>,
 ) -> Result<Json<SubscriptionDetails>, AdminError> {
-    admin.details(&admin.resolve(&id).await?).await.map(Json)
+    let id = admin.resolve(&id).await?;
+    admin.details_for_support(&id).await.map(Json)
 }
 
 /// Sets a subscription's storage quota.
@@ -251,7 +254,24 @@ impl Admin {
             usage,
             limits: limits.map(|report| LimitsView::new(&report, &found)),
             subscription: SubscriptionView::new(&found, policy, now),
+            diagnosis: None,
+            reminder_addresses: None,
         })
+    }
+
+    /// Returns [`Admin::details`] with the diagnosis and, if the operator's role allows it, the reminder
+    /// addresses. The result quotes operators' reasons, so it must never go into a user's export.
+    pub(super) async fn details_for_support(
+        self: &Arc<Self>,
+        id: &SubscriptionId,
+    ) -> Result<SubscriptionDetails, AdminError> {
+        let mut details = self.details(id).await?;
+        let subscription = self.require_subscription(id).await?;
+        details.diagnosis = Some(self.diagnose(&subscription, &details).await?);
+        if self.operator.role >= Role::Support {
+            details.reminder_addresses = Some(self.service()?.addresses_of(id).await?);
+        }
+        Ok(details)
     }
 
     pub(super) async fn require_subscription(
@@ -284,7 +304,7 @@ impl Admin {
         Ok(Some(view))
     }
 
-    async fn update_quota(
+    pub(super) async fn update_quota(
         self: Arc<Self>,
         id: &str,
         quota: Option<u64>,
@@ -296,7 +316,7 @@ impl Admin {
             .await
     }
 
-    async fn update_allowances(
+    pub(super) async fn update_allowances(
         self: Arc<Self>,
         id: &str,
         basis: Option<u64>,
@@ -363,7 +383,7 @@ pub(super) fn parse_id(text: &str) -> Result<SubscriptionId, AdminError> {
 }
 
 /// Rejects numbers that clients cannot represent exactly (02 §1).
-fn safe_integer(number: u64) -> Result<u64, AdminError> {
+pub(super) fn safe_integer(number: u64) -> Result<u64, AdminError> {
     if number > MAX_SAFE_INTEGER {
         let message = format!("expected a number up to {MAX_SAFE_INTEGER}");
         return Err(AdminError::invalid(message));

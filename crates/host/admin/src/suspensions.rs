@@ -346,10 +346,15 @@ impl Admin {
 }
 
 fn parse_reason(text: &str) -> Result<String, AdminError> {
+    parse_line(text, "reason")
+}
+
+/// Trims and checks a text that an operator writes for other operators. The error calls it `noun`.
+pub(super) fn parse_line(text: &str, noun: &str) -> Result<String, AdminError> {
     let text = text.trim();
     if !(1..=MAX_REASON_LENGTH).contains(&text.chars().count()) || text.contains(char::is_control) {
         let message =
-            format!("expected a reason of one line and 1 to {MAX_REASON_LENGTH} characters");
+            format!("expected a {noun} of one line and 1 to {MAX_REASON_LENGTH} characters");
         return Err(AdminError::invalid(message));
     }
     Ok(text.to_owned())

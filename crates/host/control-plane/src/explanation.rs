@@ -57,18 +57,8 @@ impl StoredSpace<'_> {
     pub async fn exceeded_limit(&self, now: u64) -> Result<Option<String>, ExplainError> {
         let space = &self.space;
         let store = self.store;
-        let max = self.limits.memory;
-        let size = store
-            .load_size(space)
-            .await?
-            .ok_or(ExplainError::NotHosted)?;
-        let needed = engine::memory_to_open(&size);
-        if needed > max {
-            return Ok(Some(format!(
-                "the host refuses to open this space: it needs {} MiB of memory, and a space may have {} MiB; raise `space-memory`",
-                needed >> 20,
-                max >> 20
-            )));
+        if let Some(text) = self.exceeded_memory().await? {
+            return Ok(Some(text));
         }
         let payers = store.payers(space).await?;
         let Some(policy) = self.policy.filter(|_| !payers.is_empty()) else {
@@ -90,6 +80,21 @@ impl StoredSpace<'_> {
             "every payer of this space is at or near a limit; see `holdfast admin subscription`. {}",
             warnings.join(" ")
         )))
+    }
+
+    /// Returns a message for the operator if the space needs more memory than a space may have, so that no
+    /// worker opens it.
+    pub async fn exceeded_memory(&self) -> Result<Option<String>, ExplainError> {
+        let max = self.limits.memory;
+        let size = self.store.load_size(&self.space).await?;
+        let needed = engine::memory_to_open(&size.ok_or(ExplainError::NotHosted)?);
+        Ok((needed > max).then(|| {
+            format!(
+                "the host refuses to open this space: it needs {} MiB of memory, and a space may have {} MiB; raise `space-memory`",
+                needed >> 20,
+                max >> 20
+            )
+        }))
     }
 
     /// Returns a message for the operator if a limit slowed or refused any payer of the space in the last

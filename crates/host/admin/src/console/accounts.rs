@@ -12,7 +12,7 @@ use serde::Deserialize;
 
 use super::{Admin, AdminError, ConfirmationPage, Layout, paginate};
 use crate::AccountView;
-use crate::admission::{self, ListAccountsQuery};
+use crate::admission::{self, AllowQuery, ListAccountsQuery};
 
 const PATH: &str = "/console/accounts";
 
@@ -30,6 +30,8 @@ struct AccountsPage {
 #[serde(rename_all = "lowercase")]
 enum Action {
     Allow,
+    /// Replaces or removes the note of an admitted account.
+    Note,
     Deny,
     /// Shows a page that asks the operator to confirm `Deny` for an admitted account.
     Remove,
@@ -39,6 +41,8 @@ enum Action {
 pub(super) struct ActionForm {
     action: Action,
     account: String,
+    #[serde(default)]
+    note: String,
 }
 
 pub(super) async fn show(
@@ -65,16 +69,38 @@ pub(super) async fn show(
 pub(super) async fn submit(
     admin: Extension<Arc<Admin>>,
     Extension(layout): Extension<Layout>,
-    Form(ActionForm { action, account }): Form<ActionForm>,
+    Form(ActionForm {
+        action,
+        account,
+        note,
+    }): Form<ActionForm>,
 ) -> Result<Response, AdminError> {
     match action {
-        Action::Allow => drop(admission::allow_account(admin, Path(account)).await?),
+        Action::Allow => {
+            // An empty field keeps the note of an account that is already admitted.
+            let note = Some(note).filter(|note| !note.trim().is_empty());
+            drop(admission::allow_account(admin, Path(account), Query(AllowQuery { note })).await?);
+        }
+        Action::Note => {
+            // Saving a note on an outdated page must not admit an account that was removed meanwhile.
+            let found = admin.find_account(&account).await?;
+            if found.is_none_or(|found| found.admitted_by.is_none()) {
+                return Err(AdminError::conflict("the account is no longer admitted"));
+            }
+            let query = AllowQuery { note: Some(note) };
+            drop(admission::allow_account(admin, Path(account), Query(query)).await?);
+        }
         Action::Deny => drop(admission::deny_account(admin, Path(account)).await?),
         Action::Remove => {
+            let mut effects = vec![format!("Ends the admission of {account}.")];
+            let found = admin.find_account(&account).await?;
+            if let Some(note) = found.and_then(|found| found.note) {
+                effects.push(format!("Deletes its note: {note}"));
+            }
             let confirmation = ConfirmationPage {
                 layout,
                 title: "Stop hosting this account?",
-                effects: vec![format!("Ends the admission of {account}.")],
+                effects,
                 warnings: vec![AccountView::DENIAL_WARNING.to_owned()],
                 fields: vec![("action", "deny".to_owned()), ("account", account)],
                 button: "Stop hosting",

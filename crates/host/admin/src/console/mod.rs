@@ -7,6 +7,7 @@
 mod accounts;
 mod audit;
 mod erasure;
+mod ledger;
 mod operators;
 mod overview;
 mod plot;
@@ -29,7 +30,7 @@ use store::Role;
 
 use super::access::Authenticator;
 use super::error::AdminError;
-use super::{Admin, export, usage_export};
+use super::{Admin, Severity, export, usage_export};
 use overview::TotalsCache;
 
 /// Rows per page.
@@ -53,6 +54,17 @@ impl Layout {
     /// changes only if it does.
     fn may_change(&self) -> bool {
         self.role >= Role::Support
+    }
+}
+
+impl Severity {
+    /// The CSS class of an alert or a badge with this severity.
+    fn class(self) -> &'static str {
+        match self {
+            Severity::Blocking => "danger",
+            Severity::Warning => "warning",
+            Severity::Normal => "normal",
+        }
     }
 }
 
@@ -97,6 +109,8 @@ pub(super) fn routes(authenticator: Authenticator) -> Router {
             "/console/subscriptions/{id}/export",
             post(export::export_account),
         )
+        .route("/console/subscriptions/{id}/ledger", get(ledger::show))
+        .route("/console/spaces/{space}/export", post(export::export_space))
         .route("/console/spaces", get(spaces::list))
         .route(
             "/console/spaces/{space}",

@@ -14,7 +14,11 @@ use store::SuspensionTarget;
 
 use super::plot::Plot;
 use super::{Admin, AdminError, Layout, PAGE_ROWS, paginate, random_id};
-use crate::{CreditRequest, LimitsView, QuotaState, StatementView, SubscriptionView, UsageView};
+use crate::subscriptions::safe_integer;
+use crate::{CreditRequest, DiagnosisView, LimitsView, StatementView, SubscriptionView, UsageView};
+
+/// The page lists this many spaces, unless the operator asks for all of them.
+const LISTED_SPACES: usize = 10;
 
 #[derive(Clone, Copy, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -22,6 +26,8 @@ enum Action {
     Credit,
     Suspend,
     Resume,
+    Quota,
+    Allowances,
 }
 
 #[derive(Default, Deserialize)]
@@ -31,6 +37,9 @@ pub(super) struct PageQuery {
     /// The action that has just succeeded. The redirect after a form sets it, so that the page reports
     /// the success.
     done: Option<Action>,
+    /// Whether the page lists every space.
+    #[serde(default)]
+    all_spaces: bool,
 }
 
 #[derive(Deserialize)]
@@ -44,6 +53,8 @@ pub(super) struct ActionForm {
     note: String,
     #[serde(default)]
     reason: String,
+    #[serde(default)]
+    size: String,
 }
 
 #[derive(Template)]
@@ -54,6 +65,13 @@ struct SubscriptionPage {
     subscription: SubscriptionView,
     usage: Option<UsageView>,
     limits: Option<LimitsView>,
+    diagnosis: DiagnosisView,
+    /// The number of spaces that were cut from `diagnosis`.
+    unlisted_spaces: u64,
+    /// `None` if the operator's role may not see them.
+    reminder_addresses: Option<Vec<String>>,
+    /// The note on the admission of the account that the subscription names.
+    admission_note: Option<String>,
     is_suspended: bool,
     /// Whether the subscription itself is suspended, as opposed to its account. For a self-funded space's
     /// subscription, whether the space is suspended.
@@ -79,7 +97,7 @@ pub(super) async fn show(
     Ok(page(StatusCode::OK, &details))
 }
 
-/// Credits, suspends or resumes the subscription, as the form requests. Redirects to the subscription's
+/// Performs the action that the form requests. Redirects to the subscription's
 /// page on success, and otherwise shows that page with the error.
 pub(super) async fn submit(
     Extension(admin): Extension<Arc<Admin>>,
@@ -99,6 +117,11 @@ pub(super) async fn submit(
         Action::Credit => ("credit", admin.credit(id, &credit).await.err()),
         Action::Suspend => ("suspend", admin.suspend(target, reason).await.err()),
         Action::Resume => ("resume", admin.resume(target).await.err()),
+        Action::Quota => ("quota", set_quota(&admin, &id, &form.size).await.err()),
+        Action::Allowances => (
+            "allowances",
+            set_allowances(&admin, &id, &form.size).await.err(),
+        ),
     };
     let Some(error) = error else {
         let target = format!("/console/subscriptions/{id}?done={done}");
@@ -119,6 +142,41 @@ pub(super) async fn submit(
     Ok(page(error.status, &details))
 }
 
+async fn set_quota(admin: &Arc<Admin>, id: &SubscriptionId, size: &str) -> Result<(), AdminError> {
+    let size = parse_size(size)?;
+    let id = id.to_string();
+    Arc::clone(admin).update_quota(&id, size).await.map(drop)
+}
+
+async fn set_allowances(
+    admin: &Arc<Admin>,
+    id: &SubscriptionId,
+    size: &str,
+) -> Result<(), AdminError> {
+    let size = parse_size(size)?;
+    let id = id.to_string();
+    Arc::clone(admin)
+        .update_allowances(&id, size)
+        .await
+        .map(drop)
+}
+
+/// Parses a size in a form, and returns bytes, or `None` for `default`. The unit is required, because an
+/// operator who enters `20` does not mean 20 bytes.
+fn parse_size(text: &str) -> Result<Option<u64>, AdminError> {
+    let text = text.trim();
+    if text.eq_ignore_ascii_case("default") {
+        return Ok(None);
+    }
+    let has_unit = text.ends_with(char::is_alphabetic);
+    let bytes = units::parse_size(text)
+        .filter(|_| has_unit)
+        .ok_or_else(|| {
+            AdminError::invalid("expected a size with its unit, such as 20 GB, or the word default")
+        })?;
+    safe_integer(bytes).map(Some)
+}
+
 /// Returns what the suspend and resume buttons act on: the subscription `id` itself or, if it is a space's
 /// own subscription, the space. The buttons never act on the subscription's account. Other people's
 /// subscriptions may name the same account, and suspending the account would suspend those too.
@@ -131,18 +189,31 @@ fn suspension_target(id: SubscriptionId) -> SuspensionTarget {
 
 impl SubscriptionPage {
     async fn load(
-        admin: &Admin,
+        admin: &Arc<Admin>,
         layout: Layout,
         id: &SubscriptionId,
         query: PageQuery,
     ) -> Result<SubscriptionPage, AdminError> {
-        let details = admin.details(id).await?;
+        let details = admin.details_for_support(id).await?;
+        let mut diagnosis = details.diagnosis.unwrap_or_default();
+        let space_count = diagnosis.spaces.len();
+        if !query.all_spaces {
+            diagnosis.spaces.truncate(LISTED_SPACES);
+        }
         let mut statement = admin.statement(id, query.before, PAGE_ROWS + 1).await?;
         let history = admin.store.usage_history(id).await?;
         let subscription = admin.require_subscription(id).await?;
         let account = subscription.carry.map(|carry| carry.account);
         let suspended_account = account.filter(|_| subscription.lifecycle.is_suspended);
+        let admission_note = match &account {
+            Some(account) => admin.admission_note(account).await?,
+            None => None,
+        };
         Ok(SubscriptionPage {
+            unlisted_spaces: (space_count - diagnosis.spaces.len()) as u64,
+            diagnosis,
+            reminder_addresses: details.reminder_addresses,
+            admission_note,
             has_own_suspension: admin.store.is_suspended(&suspension_target(*id)).await?,
             suspended_account: suspended_account.map(|did| did.to_string()),
             layout,

@@ -9,12 +9,13 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use control_plane::web::{FormatMoney, FormatNumber, page};
 use minca_hosting::subscription;
+use minca_record::did::Did;
 use serde::Deserialize;
-use store::SubscriptionSearch;
+use store::{SubscriptionSearch, SuspensionTarget};
 
 use super::{Admin, AdminError, Layout, PAGE_ROWS, paginate};
-use crate::SearchView;
 use crate::subscriptions::parse_id;
+use crate::{FindingView, SearchView};
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -35,6 +36,8 @@ struct SubscriptionsPage {
     /// The cursor of the next page.
     next: Option<String>,
     found: SearchView,
+    /// Why the one subscription or account that was found does not sync.
+    findings: Vec<FindingView>,
 }
 
 pub(super) async fn show(
@@ -48,6 +51,7 @@ pub(super) async fn show(
         after: query.after.as_deref().map(parse_id).transpose()?,
     };
     let mut found = admin.find(&search, PAGE_ROWS + 1).await?;
+    let findings = diagnose(&admin, search.text, &found).await?;
     let list = SubscriptionsPage {
         layout,
         query,
@@ -57,6 +61,31 @@ pub(super) async fn show(
             .is_some_and(|service| service.policy().pricing.is_some()),
         next: paginate(&mut found.subscriptions).map(|last| last.id.clone()),
         found,
+        findings,
     };
     Ok(page(StatusCode::OK, &list))
+}
+
+/// Diagnoses the result of a search for `text`, if the result is one subscription, or an account that has
+/// none.
+async fn diagnose(
+    admin: &Arc<Admin>,
+    text: &str,
+    found: &SearchView,
+) -> Result<Vec<FindingView>, AdminError> {
+    if text.is_empty() || found.space.is_some() {
+        return Ok(Vec::new());
+    }
+    match (found.subscriptions.as_slice(), Did::parse(text)) {
+        ([only], _) => {
+            let details = admin.details_for_support(&parse_id(&only.id)?).await?;
+            Ok(details.diagnosis.unwrap_or_default().findings)
+        }
+        ([], Ok(account)) => {
+            let target = SuspensionTarget::Account(account);
+            let finding = admin.suspension_finding(&target).await?;
+            Ok(finding.into_iter().collect())
+        }
+        _ => Ok(Vec::new()),
+    }
 }

@@ -19,6 +19,10 @@ pub struct Decision {
     pub at: u64,
     /// What was decided.
     pub content: DecisionContent,
+    /// The operator's note on an admission. It is not part of `content`, because release 0.1.0 ignores an
+    /// unknown field here, but could not read a changed variant of [`DecisionContent`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub note: Option<String>,
 }
 
 /// The kinds of decision.
@@ -226,5 +230,26 @@ mod text {
         from: D,
     ) -> Result<T, D::Error> {
         String::deserialize(from)?.parse().map_err(D::Error::custom)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    /// Release 0.1.0 must read admissions after a rollback, and it ignores only unknown fields of the
+    /// outer object.
+    #[test]
+    fn a_note_adds_one_field_to_the_released_format_of_an_admission() {
+        let account = "did:key:zDnaed8DYZ8Hx21hjLc7fE9TXMkDUV65S3ys8HtLrnPC1piwd";
+        let mut document =
+            json!({ "revision": 1, "by": "sam", "at": 1, "content": { "admission": account } });
+        let mut decision: Decision = serde_json::from_value(document.clone()).unwrap();
+        assert_eq!(serde_json::to_value(&decision).unwrap(), document);
+        decision.note = Some("Ann".to_owned());
+        document["note"] = json!("Ann");
+        assert_eq!(serde_json::to_value(&decision).unwrap(), document);
     }
 }

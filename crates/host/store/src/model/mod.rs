@@ -63,7 +63,9 @@ pub use space::{
     SMALL_CONSTITUTION_BYTES, SpaceBatch, SpaceCounters, SpaceStatus, SpaceSummary, Totals,
 };
 pub use subscription::{AcceptedRequest, DueReview, Milestone, SubscriptionChange, WriteOutcome};
-pub use support::{ErasurePlan, KeepReason, PlannedSpace, SpaceFacts, StalledSpace};
+pub use support::{
+    ErasurePlan, KeepReason, PlannedSpace, SpaceCondition, SpaceFacts, StalledSpace,
+};
 
 pub(crate) use decision::{ErasedRecipient, ErasedSpace, ErasedSubscription};
 pub(crate) use mailbox::MailUsage;

@@ -32,6 +32,19 @@ pub struct SpaceFacts {
     pub has_scrub_findings: bool,
 }
 
+/// A space's facts, and whether the host serves the space.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SpaceCondition {
+    /// The space's id.
+    pub space: ContentId,
+    /// Whether the space is hosted, for any subscriber or for the operator.
+    pub is_hosted: bool,
+    /// Whether the operator suspended the space or took it down.
+    pub is_suspended: bool,
+    /// The space's size, activity and pending work.
+    pub facts: SpaceFacts,
+}
+
 /// A hosted space in which members' versions wait for a dependency.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StalledSpace {

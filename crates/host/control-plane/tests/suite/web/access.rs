@@ -24,7 +24,7 @@ const OPERATIONS: [&str; 3] = [
 
 impl AdminPort {
     /// Adds an operator whose token is valid for two days, and returns the token.
-    async fn add_operator(&self, name: &str, role: &str) -> String {
+    pub(super) async fn add_operator(&self, name: &str, role: &str) -> String {
         let body = json!({ "name": name, "role": role, "days": 2 });
         let reply = Reply::to(self.post("/admin/operators").bearer_auth(TOKEN).json(&body)).await;
         reply.json()["token"].as_str().unwrap().to_owned()
@@ -77,7 +77,8 @@ async fn every_route_of_the_api_needs_its_role() {
 async fn every_route_of_the_console_needs_its_role() {
     let port = AdminPort::start(priced(), || NOW).await;
     let subscription = format!("/subscriptions/{}", port.subscribe(1, NOW).await);
-    let [erasure, export] = ["erasure", "export"].map(|name| format!("{subscription}/{name}"));
+    let [erasure, export, ledger] =
+        ["erasure", "export", "ledger"].map(|name| format!("{subscription}/{name}"));
     for (rank, role) in ROLES.into_iter().enumerate() {
         let session = port.log_in_with(&port.add_operator(role, role).await).await;
         let pages = [
@@ -86,6 +87,7 @@ async fn every_route_of_the_console_needs_its_role() {
             &subscription,
             "/spaces",
             "/spaces/x",
+            &ledger,
             "/usage",
             "/accounts",
             "/audit",
@@ -105,7 +107,14 @@ async fn every_route_of_the_console_needs_its_role() {
         }
         let page = session.get(&format!("/console{subscription}")).await;
         assert_eq!(page.text.contains("Erase subscription"), rank > 0);
-        let forms = [&subscription, &erasure, &export, "/spaces/x", "/accounts"];
+        let forms = [
+            &subscription,
+            &erasure,
+            &export,
+            "/spaces/x",
+            "/spaces/x/export",
+            "/accounts",
+        ];
         for (path, required) in forms
             .map(|path| (path, 1))
             .into_iter()

@@ -1,15 +1,17 @@
 //! Runs `tests/browser/pages.js` against a host with sample data.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use control_plane::hosting::Settings;
 use control_plane::web::{Site, public_routes};
 use minca_hosting::billing::{Event, Money, Posting};
+use minca_hosting::policy::Policy;
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
-use sqlx::Connection;
-use sqlx::sqlite::{SqliteConnectOptions, SqliteConnection};
-use store::{ChangedPass, Holder, PassTarget, WorkerInfo, WorkerLoad};
+use store::{
+    ChangedPass, DecisionContent, Holder, PassTarget, SuspensionTarget, WorkerInfo, WorkerLoad,
+};
 use tokio::process::Command;
 
 use super::{AdminPort, TOKEN, did, new_space, serve, serve_admin, with_free_tier};
@@ -45,7 +47,7 @@ async fn record(
 }
 
 /// Adds spaces of the given sizes to subscription number 1.
-async fn add_spaces(port: &AdminPort, sizes: &[i64]) {
+pub(super) async fn add_spaces(port: &AdminPort, sizes: &[i64]) {
     let store = &port.host.store;
     let carry_space = new_space("carry space 1").space;
     let shards = [store.shard_of(&carry_space)];
@@ -53,14 +55,7 @@ async fn add_spaces(port: &AdminPort, sizes: &[i64]) {
         .acquire_leases(Holder([7; 16]), &shards, HOUR)
         .await
         .unwrap();
-    let file = port
-        .host
-        .folder
-        .path()
-        .join("data")
-        .join(store::DATABASE_FILE);
-    let options = SqliteConnectOptions::new().filename(file);
-    let mut database = SqliteConnection::connect_with(&options).await.unwrap();
+    let mut database = port.database().await;
     for size in sizes {
         let target = PassTarget {
             space: new_space(&size.to_string()),
@@ -134,12 +129,41 @@ async fn seed(port: &AdminPort) {
     heartbeat.await.unwrap();
 }
 
+/// Adds what support staff work with, with values as long as real ones get.
+async fn seed_support_cases(port: &AdminPort) {
+    let store = &port.host.store;
+    let operator = "alexandria-featherstonehaugh-support-eu2";
+    let text = "Reported by the legal department, see \
+        https://tickets.example.com/browse/SUPPORT-1042?focusedCommentId=8c1f0e7a55d94b3f9a6e2d7c41b0f5e3";
+    let admission = DecisionContent::Admission(did(254));
+    let admit = store.decide_with_note(&admission, Some(text), operator, NOW);
+    admit.await.unwrap();
+    let applicant = did(101);
+    store
+        .add_pending_account(&applicant, "a network", NOW)
+        .await
+        .unwrap();
+    let space = SuspensionTarget::Space(new_space("1400000000").space);
+    let takedown = DecisionContent::Suspension(space, Some(text.to_owned()));
+    store.decide(&takedown, operator, NOW).await.unwrap();
+    port.stall(&new_space("9800000000").space).await;
+    let address = "maximiliane.schwarzenberger-oppenheim+minca@research.department.example.com";
+    port.add_reminder_address(SubscriptionId::Account(did(1)), address)
+        .await;
+}
+
 #[tokio::test]
 #[ignore = "needs Chromium"]
 async fn the_pages_work_in_chromium() {
     testkit::services::require("chromium");
-    let port = AdminPort::start(with_free_tier(), || NOW).await;
+    // The allowlist makes the host private, so that the console has every page.
+    let policy = Policy {
+        allowlist: Some(BTreeSet::from([did(254)])),
+        ..with_free_tier()
+    };
+    let port = AdminPort::start(policy, || NOW).await;
     seed(&port).await;
+    seed_support_cases(&port).await;
     let site = Site {
         settings: Settings {
             name: NAME.to_owned(),
@@ -172,7 +196,15 @@ async fn the_pages_work_in_chromium() {
     assert_eq!(
         operations.collect::<Vec<_>>(),
         [
-            "login", "logout", "resume", "suspend", "credit", "login", "login"
+            "login",
+            "logout",
+            "resume",
+            "suspend",
+            "credit",
+            "quota",
+            "operator add",
+            "login",
+            "login"
         ]
     );
 }

@@ -5,6 +5,7 @@ mod billing;
 mod browser;
 mod console;
 mod public;
+mod support;
 
 use std::sync::Arc;
 

@@ -3,8 +3,8 @@
 use std::fmt::Write;
 
 use admin::{
-    AuditView, SpaceUsageView, SpaceView, SubscriptionDetails, SubscriptionView, SuspendedKind,
-    SuspendedView, UsageView,
+    AuditView, QuotaState, Severity, SpaceStateView, SpaceUsageView, SpaceView,
+    SubscriptionDetails, SubscriptionView, SuspendedKind, SuspendedView, UsageView,
 };
 use control_plane::hosting::{ReconcileReport, SweepReport};
 use minca_hosting::subscription::SubscriptionId;
@@ -83,11 +83,25 @@ impl Render for SubscriptionDetails {
         if let Some(space) = &subscription.carry_space {
             let _ = write!(out, "\nCarry space:  {space}");
         }
+        for address in self.reminder_addresses.iter().flatten() {
+            let _ = write!(out, "\nReminders to: {address}");
+        }
+        let diagnosis = self.diagnosis.clone().unwrap_or_default();
+        for finding in &diagnosis.findings {
+            if finding.severity == Severity::Blocking {
+                let _ = write!(out, "\nProblem:      {}", finding.text);
+            }
+        }
         for notice in &subscription.notices {
             let _ = write!(out, "\nNotice:       {}", notice.text);
         }
         match &self.usage {
-            Some(usage) => out += &usage_lines(usage, is_space_subscription(&subscription.id)),
+            Some(usage) => {
+                out += &usage_lines(usage, is_space_subscription(&subscription.id));
+                for space in &usage.spaces {
+                    let _ = write!(out, "\n  {}", space_line(space, &diagnosis.spaces));
+                }
+            }
             None if is_space_subscription(&subscription.id) => {
                 out += "\nThe space's pass has not been submitted."
             }
@@ -152,14 +166,15 @@ fn usage_lines(usage: &UsageView, is_for_space: bool) -> String {
         out +=
             "\nFile uploads are paused, except in spaces that another subscription has quota for.";
     }
-    for space in &usage.spaces {
-        let _ = write!(out, "\n  {}", space_line(space));
-    }
     out
 }
 
-fn space_line(space: &SpaceUsageView) -> String {
-    let state = space.state.describe();
+/// Describes a space. If the quota lets the space be hosted, its state comes from `diagnosed`.
+fn space_line(space: &SpaceUsageView, diagnosed: &[SpaceStateView]) -> String {
+    let state = match diagnosed.iter().find(|found| found.space == space.space) {
+        Some(found) if space.state == QuotaState::Hosted => found.state.as_str(),
+        _ => space.state.describe(),
+    };
     let kept = space
         .keep_until
         .map(|at| format!(", kept until {}", format_time(at)));

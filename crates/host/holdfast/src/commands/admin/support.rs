@@ -78,6 +78,9 @@ pub(super) enum SupportCommand {
     Allow {
         /// The account's DID, or the code that its user's app showed
         account: String,
+        /// Whose account it is, for other operators. Replaces the note of an admitted account
+        #[arg(long, value_name = "TEXT")]
+        note: Option<String>,
         #[command(flatten)]
         config: ConfigArgs,
     },
@@ -178,8 +181,11 @@ pub(super) async fn run(runner: &CommandRunner, command: &SupportCommand) -> Res
                 .await
         }
         SupportCommand::Accounts(_) => list_accounts(runner).await,
-        SupportCommand::Allow { account, .. } => {
-            let path = format!("accounts/{}", url_encode(account));
+        SupportCommand::Allow { account, note, .. } => {
+            let mut path = format!("accounts/{}", url_encode(account));
+            if let Some(note) = note {
+                path = format!("{path}?note={}", url_encode(note));
+            }
             runner.call::<AccountView>(Method::PUT, &path).await
         }
         SupportCommand::Deny { account, yes, .. } => {
@@ -189,8 +195,12 @@ pub(super) async fn run(runner: &CommandRunner, command: &SupportCommand) -> Res
                 .filter(|account| account.admitted_by.is_some())
             {
                 let warning = AccountView::DENIAL_WARNING;
+                let note = note_suffix(&found);
                 confirm(
-                    &format!("This ends the admission of {}. {warning}", found.account),
+                    &format!(
+                        "This ends the admission of {}{note}. {warning}",
+                        found.account
+                    ),
                     *yes,
                 )?;
             }
@@ -365,10 +375,19 @@ impl Render for AccountView {
         let account = &self.account;
         let at = format_time(self.at);
         match &self.admitted_by {
-            Some(operator) => format!("{account}  admitted by {operator} at {at}"),
+            Some(operator) => format!(
+                "{account}  admitted by {operator} at {at}{}",
+                note_suffix(self)
+            ),
             None => format!("{account}  pending since {at}, code {}", self.code()),
         }
     }
+}
+
+/// Returns a space and the account's note in parentheses, or nothing if the account has no note.
+fn note_suffix(account: &AccountView) -> String {
+    let note = account.note.as_ref();
+    note.map(|note| format!(" ({note})")).unwrap_or_default()
 }
 
 impl Render for OperatorView {

@@ -67,17 +67,31 @@ impl Store {
         by: &'a str,
         at: u64,
     ) -> StoreFuture<'a, bool> {
+        self.decide_with_note(content, None, by, at)
+    }
+
+    /// Like [`Store::decide`], and stores `note` with the decision. A decision that is in force with
+    /// another note is replaced.
+    pub fn decide_with_note<'a>(
+        &'a self,
+        content: &'a DecisionContent,
+        note: Option<&'a str>,
+        by: &'a str,
+        at: u64,
+    ) -> StoreFuture<'a, bool> {
         self.run(operation("decide"), async move {
             let mut tx = self.begin(TransactionKind::ChangeAllReferences).await?;
             let current = tx
                 .fetch_optional::<Row>(BY_ID, &[&content.key().id()])
                 .await?;
             let current = current.and_then(|row| Decision::from_row(row).ok());
-            if current.is_some_and(|current| current.content == *content) {
+            if current.is_some_and(|current| {
+                current.content == *content && current.note.as_deref() == note
+            }) {
                 tx.roll_back().await?;
                 return Ok(false);
             }
-            make(&mut tx, content.clone(), by, at).await?;
+            make(&mut tx, content.clone(), note, by, at).await?;
             tx.commit().await?;
             Ok(true)
         })
@@ -259,6 +273,7 @@ impl Store {
 pub(super) async fn make(
     tx: &mut Transaction<'_>,
     content: DecisionContent,
+    note: Option<&str>,
     by: &str,
     at: u64,
 ) -> StoreResult<DecisionKey> {
@@ -274,6 +289,7 @@ pub(super) async fn make(
         by: by.to_owned(),
         at,
         content,
+        note: note.map(str::to_owned),
     };
     records::queue_backup(tx, &record, decision.revision, replaces).await?;
     put_in_force(tx, &decision, at).await?;

@@ -143,7 +143,8 @@ impl Store {
                     proven.push(carry);
                 }
             }
-            let key = decisions::make(&mut tx, DecisionContent::Erasure(erasure), by, at).await?;
+            let key =
+                decisions::make(&mut tx, DecisionContent::Erasure(erasure), None, by, at).await?;
             for carry in proven {
                 let sql = "SELECT EXISTS (SELECT 1 FROM carry_spaces WHERE account = $1)";
                 if !tx.fetch_one::<bool>(sql, &[&carry.account]).await? {
@@ -174,7 +175,7 @@ impl Store {
             let mut key = None;
             if !erasure.spaces.is_empty() {
                 let content = DecisionContent::Erasure(erasure);
-                key = Some(decisions::make(&mut tx, content, by, at).await?);
+                key = Some(decisions::make(&mut tx, content, None, by, at).await?);
             }
             tx.commit().await?;
             Ok(key)

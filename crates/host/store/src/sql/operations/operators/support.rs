@@ -6,19 +6,30 @@ use minca_record::content_id::ContentId;
 use crate::error::{StoreFuture, StoreResult};
 use crate::middleware::Operation;
 use crate::middleware::OperationKind::Read;
-use crate::model::{SpaceFacts, SpaceStatus, StalledSpace};
+use crate::model::{SpaceCondition, SpaceFacts, SpaceStatus, StalledSpace};
 use crate::sql::Store;
 use crate::sql::operations::spaces::lifecycle;
 use crate::sql::row::{FromRow, Row, impl_from_row};
 
-const FACTS: &str =
-    "SELECT s.read_key IS NOT NULL, s.versions, s.bytes + s.file_bytes, s.written_at,
+/// Selects the columns that [`SpaceFacts::from_row`] decodes, from the table `spaces s`.
+macro_rules! select_facts {
+    () => {
+        "SELECT s.read_key IS NOT NULL, s.versions, s.bytes + s.file_bytes, s.written_at,
         (SELECT connected_at FROM last_connections WHERE space = s.space),
         (SELECT count(*) FROM waiting WHERE space = s.space), s.waiting_bytes > 0,
         s.unflushed_since IS NOT NULL, s.files_to_fetch_since IS NOT NULL,
         s.restore_priority IS NOT NULL OR s.is_damaged, s.deleting_since IS NOT NULL,
-        s.scrub_result IS NOT NULL
-    FROM spaces s WHERE s.id = $1";
+        s.scrub_result IS NOT NULL"
+    };
+}
+
+const FACTS: &str = concat!(select_facts!(), " FROM spaces s WHERE s.id = $1");
+
+const CONDITIONS: &str = concat!(
+    select_facts!(),
+    ", s.id, s.is_hosted, EXISTS (SELECT 1 FROM decisions WHERE suspended_space = s.id)
+    FROM unnest($1::bytea[]) AS requested (id) INNER JOIN spaces s ON s.id = requested.id"
+);
 
 /// The `FROM` and `WHERE` clauses for the stalled spaces whose oldest waiting version arrived by the time
 /// `$1`. A space must also have `waiting_bytes` above 0. That column counts only the waiting versions of
@@ -72,6 +83,15 @@ impl Store {
     pub fn space_facts<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, Option<SpaceFacts>> {
         let find = async move { self.read_optional(FACTS, &[space]).await };
         self.run(read("space_facts"), find)
+    }
+
+    /// Returns the condition of each of `spaces` that has a row, in any order and with one statement.
+    pub fn space_conditions<'a>(
+        &'a self,
+        spaces: &'a [ContentId],
+    ) -> StoreFuture<'a, Vec<SpaceCondition>> {
+        let find = async move { self.read_all(CONDITIONS, &[&spaces]).await };
+        self.run(read("space_conditions"), find)
     }
 
     /// Returns at most `limit` stalled spaces, beginning with the one that has waited longest.
@@ -133,6 +153,17 @@ impl FromRow for SpaceFacts {
             is_restoring: row.get(9)?,
             is_deleting: row.get(10)?,
             has_scrub_findings: row.get(11)?,
+        })
+    }
+}
+
+impl FromRow for SpaceCondition {
+    fn from_row(row: Row) -> StoreResult<SpaceCondition> {
+        Ok(SpaceCondition {
+            space: row.get(12)?,
+            is_hosted: row.get(13)?,
+            is_suspended: row.get(14)?,
+            facts: SpaceFacts::from_row(row)?,
         })
     }
 }

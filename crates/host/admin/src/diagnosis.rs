@@ -1,0 +1,423 @@
+//! Finds out why a subscription's spaces do not sync, and says so in sentences for support staff.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use axum::{Extension, Json};
+use control_plane::explanation::ExplainError;
+use control_plane::web::FormatNumber;
+use minca_hosting::retention::{Cause, Ending};
+use minca_hosting::subscription::{Subscription, SubscriptionId};
+use minca_record::content_id::ContentId;
+use serde::{Deserialize, Serialize};
+use store::{DecisionKey, SpaceCondition, SpaceReferences, SuspensionTarget};
+use utoipa::ToSchema;
+
+use super::error::AdminError;
+use super::space_state::describe_state;
+use super::spaces::parse_space;
+use super::{Admin, QuotaState, SpaceUsageView, SubscriptionDetails, SuspendedView, cluster};
+
+/// A subscription gets a warning if none of its spaces has had a connection or a write for this long.
+const INACTIVE_SECONDS: u64 = 7 * 24 * 60 * 60;
+
+/// The number of spaces whose need for memory is measured, beginning with the one that has the most
+/// versions. Each measurement scans a space's access history.
+const MEASURED_SPACES: usize = 10;
+
+/// What keeps a subscription's spaces from syncing.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct DiagnosisView {
+    /// The findings, the most severe first. If there is no problem, the only finding says so.
+    pub findings: Vec<FindingView>,
+    /// The carry space and the spaces named by passes, the most severe first.
+    pub spaces: Vec<SpaceStateView>,
+}
+
+/// One result of a diagnosis.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct FindingView {
+    /// The effect on syncing.
+    pub severity: Severity,
+    /// The cause and, if there is one, the remedy.
+    pub text: String,
+}
+
+/// The effect of a finding on syncing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Severity {
+    /// Some data does not sync now, or a limit slows it.
+    Blocking,
+    /// Syncing may be incomplete, or will stop.
+    Warning,
+    /// Nothing is wrong.
+    Normal,
+}
+
+/// The state of one of a subscription's spaces.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct SpaceStateView {
+    /// The space's id.
+    pub space: String,
+    /// Whether it is the subscription's carry space.
+    pub is_carry_space: bool,
+    /// `hosted`, `stalled`, `restoring`, `too large`, `taken down`, `being deleted` or `not hosted`.
+    pub state: String,
+    /// The reason for that state. Null if this subscription hosts the space and nothing is wrong.
+    pub reason: Option<String>,
+    /// The effect on syncing.
+    pub severity: Severity,
+    /// Bytes stored.
+    pub bytes: u64,
+    /// The deletion date of a space that is retained but not hosted, in seconds since 1970.
+    pub keep_until: Option<u64>,
+    /// When any device last connected to the space or wrote to it, in seconds since 1970. Null if none has since the space was last restored.
+    pub active_at: Option<u64>,
+}
+
+impl FindingView {
+    fn new(severity: Severity, text: impl Into<String>) -> FindingView {
+        let text = text.into();
+        FindingView { severity, text }
+    }
+}
+
+impl Admin {
+    /// Checks the host, the subscription and each of its spaces. `details` describes `subscription`.
+    pub(super) async fn diagnose(
+        self: &Arc<Self>,
+        subscription: &Subscription,
+        details: &SubscriptionDetails,
+    ) -> Result<DiagnosisView, AdminError> {
+        let spaces = self.space_states(subscription, details).await?;
+        let Json(cluster) = cluster::get_cluster(Extension(Arc::clone(self))).await?;
+        let mut findings = self.suspension_findings(subscription).await?;
+        findings.extend(service_finding(subscription, details));
+        findings.extend(space_findings(&spaces));
+        findings.extend(limit_findings(details));
+        findings.extend(activity_finding(&spaces, (self.clock)()));
+        for outage in &cluster.outages {
+            let text = format!("The host has an outage. {outage}");
+            findings.push(FindingView::new(Severity::Blocking, text));
+        }
+        if findings.is_empty() {
+            let text = "No problem was found: the subscription is in service, and the host serves its spaces.";
+            findings.push(FindingView::new(Severity::Normal, text));
+        }
+        findings.sort_by_key(|finding| finding.severity);
+        Ok(DiagnosisView { findings, spaces })
+    }
+
+    /// Describes the suspension of `target`, with its author and reason, if it is suspended.
+    pub(super) async fn suspension_finding(
+        &self,
+        target: &SuspensionTarget,
+    ) -> Result<Option<FindingView>, AdminError> {
+        let id = DecisionKey::suspension(target).id();
+        let Some(suspension) = self.store.decision(&id).await?.and_then(SuspendedView::of) else {
+            return Ok(None);
+        };
+        let subject = match target {
+            SuspensionTarget::Account(_) => "account",
+            SuspensionTarget::Subscription(_) => "subscription",
+            SuspensionTarget::Space(_) => "space",
+            SuspensionTarget::Address(_) => "address",
+        };
+        let text = format!(
+            "The {subject} was suspended by {} on {}. Reason: {}",
+            suspension.by,
+            suspension.at.date(),
+            suspension.reason.as_deref().unwrap_or("none given")
+        );
+        Ok(Some(FindingView::new(Severity::Blocking, text)))
+    }
+
+    async fn suspension_findings(
+        &self,
+        subscription: &Subscription,
+    ) -> Result<Vec<FindingView>, AdminError> {
+        let mut targets = vec![match subscription.id {
+            SubscriptionId::Account(key) => SuspensionTarget::Subscription(key),
+            SubscriptionId::Space(space) => SuspensionTarget::Space(space),
+        }];
+        if let Some(carry) = &subscription.carry {
+            targets.push(SuspensionTarget::Account(carry.account));
+        }
+        let mut findings = Vec::new();
+        for target in &targets {
+            findings.extend(self.suspension_finding(target).await?);
+        }
+        Ok(findings)
+    }
+
+    async fn space_states(
+        &self,
+        subscription: &Subscription,
+        details: &SubscriptionDetails,
+    ) -> Result<Vec<SpaceStateView>, AdminError> {
+        let Some(usage) = &details.usage else {
+            return Ok(Vec::new());
+        };
+        let carry_space = subscription.carry.as_ref().map(|carry| SpaceUsageView {
+            space: carry.space.to_string(),
+            bytes: usage.carry_space_bytes,
+            state: QuotaState::Hosted,
+            keep_until: None,
+        });
+        let listed: Vec<_> = carry_space.iter().chain(&usage.spaces).collect();
+        let mut ids = Vec::new();
+        for space in &listed {
+            ids.push(parse_space(&space.space)?);
+        }
+        let conditions = self.store.space_conditions(&ids).await?;
+        let too_large = self.too_large_spaces(&conditions).await?;
+        let conditions: BTreeMap<_, _> = conditions
+            .into_iter()
+            .map(|condition| (condition.space, condition))
+            .collect();
+        let mut states = Vec::new();
+        for (space, id) in listed.into_iter().zip(&ids) {
+            let mut state = space_state(subscription, space, conditions.get(id));
+            if let Some(message) = too_large.get(id) {
+                "too large".clone_into(&mut state.state);
+                state.reason = Some(format!("Limit: {message}."));
+                state.severity = Severity::Blocking;
+            }
+            states.push(state);
+        }
+        states.sort_by_key(|state| state.severity);
+        Ok(states)
+    }
+
+    /// Returns the hosted spaces that need more memory than a space may have, each with a message.
+    async fn too_large_spaces(
+        &self,
+        conditions: &[SpaceCondition],
+    ) -> Result<BTreeMap<ContentId, String>, AdminError> {
+        let mut hosted: Vec<_> = conditions
+            .iter()
+            .filter(|condition| condition.is_hosted && !condition.is_suspended)
+            .collect();
+        hosted.sort_by_key(|condition| {
+            Reverse(condition.facts.versions + condition.facts.waiting_versions)
+        });
+        hosted.truncate(MEASURED_SPACES);
+        let mut too_large = BTreeMap::new();
+        for condition in hosted {
+            let stored = self.stored_space(condition.space, None);
+            match stored.exceeded_memory().await {
+                Ok(Some(message)) => {
+                    too_large.insert(condition.space, message);
+                }
+                Ok(None) | Err(ExplainError::NotHosted) => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+        Ok(too_large)
+    }
+}
+
+/// Combines the state of a space with the subscription's effect on it. `condition` is `None` if the host
+/// stores nothing of the space.
+fn space_state(
+    subscription: &Subscription,
+    usage: &SpaceUsageView,
+    condition: Option<&SpaceCondition>,
+) -> SpaceStateView {
+    let facts = condition.map(|condition| condition.facts.clone());
+    let facts = facts.unwrap_or_default();
+    let references = SpaceReferences {
+        is_hosted: condition.is_some_and(|condition| condition.is_hosted),
+        is_suspended: usage.state == QuotaState::Suspended
+            || condition.is_some_and(|condition| condition.is_suspended),
+        ..SpaceReferences::default()
+    };
+    let (state, reason) = describe_state(&references, &facts);
+    let obstacle = obstacle(subscription, usage.state);
+    let (severity, reason) = if references.is_suspended || facts.is_deleting {
+        (Severity::Blocking, Some(reason.to_owned()))
+    } else if !references.is_hosted {
+        // A user who deletes a pass does not expect its space to sync.
+        let severity = match usage.state {
+            QuotaState::Retained => Severity::Warning,
+            _ => Severity::Blocking,
+        };
+        let reason = obstacle.unwrap_or("The space's page lists its subscribers.");
+        (severity, Some(reason.to_owned()))
+    } else if facts.is_restoring {
+        (Severity::Warning, Some(reason.to_owned()))
+    } else if facts.is_stalled {
+        let remedy =
+            "The user should open the app on the device that last changed the space's members.";
+        (Severity::Blocking, Some(format!("{reason} {remedy}")))
+    } else {
+        let reason =
+            obstacle.map(|obstacle| format!("{obstacle} The host still serves the space."));
+        (Severity::Normal, reason)
+    };
+    let carry = subscription.carry.as_ref();
+    SpaceStateView {
+        space: usage.space.clone(),
+        is_carry_space: carry.is_some_and(|carry| carry.space.to_string() == usage.space),
+        state: state.to_owned(),
+        reason,
+        severity,
+        bytes: usage.bytes,
+        keep_until: usage.keep_until,
+        active_at: facts.connected_at.max(facts.written_at),
+    }
+}
+
+/// Returns why `subscription` does not host a space that has the state `quota`, if it does not.
+fn obstacle(subscription: &Subscription, quota: QuotaState) -> Option<&'static str> {
+    if subscription.lifecycle.is_on_hold() {
+        return Some("The subscription or its account is suspended.");
+    }
+    if subscription.lifecycle.ending().is_some() {
+        return Some("The subscription's service has ended.");
+    }
+    match quota {
+        QuotaState::Hosted | QuotaState::Suspended => None,
+        QuotaState::Withheld => Some("Withheld, because the account is over its quota."),
+        QuotaState::OverSharedSpaceLimit => {
+            Some("Withheld, because the space is over the shared-space limit.")
+        }
+        QuotaState::Removed => Some("The account was removed from the space."),
+        QuotaState::Unpaid => Some("Withheld, because the space's time offline is not paid for."),
+        QuotaState::Retained => Some("The account deleted the space's pass."),
+        QuotaState::QuotaReached => Some("Waiting, because the storage quota is used up."),
+        QuotaState::SpaceLimitReached => Some("Waiting, because the limit on spaces is reached."),
+    }
+}
+
+/// Says why the subscription is not in service, or is about to lapse.
+fn service_finding(
+    subscription: &Subscription,
+    details: &SubscriptionDetails,
+) -> Option<FindingView> {
+    if let Some(ending) = subscription.lifecycle.ending() {
+        return Some(FindingView::new(
+            Severity::Blocking,
+            describe_ending(ending),
+        ));
+    }
+    let (severity, text) = match (details.subscription.state.as_str(), &details.usage) {
+        ("lapsed", _) => (
+            Severity::Blocking,
+            "The subscription is not paid for. Hosting begins when the user pays.",
+        ),
+        (_, None) => (
+            Severity::Blocking,
+            "No app has added a space to this subscription. The user must add this host in the app.",
+        ),
+        ("grace", _) => (
+            Severity::Warning,
+            "The paid time is used up. Hosting ends after the grace period, unless the user pays.",
+        ),
+        (_, Some(usage)) if usage.spaces.is_empty() => (
+            Severity::Warning,
+            "No app has asked the host to keep a space yet. The user should open the app while online.",
+        ),
+        _ => return None,
+    };
+    Some(FindingView::new(severity, text))
+}
+
+fn describe_ending(ending: Ending) -> String {
+    let date = ending.at.date();
+    match ending.cause {
+        Cause::Lapsed => {
+            format!("The subscription lapsed on {date}. Hosting resumes when the user pays.")
+        }
+        Cause::Left => {
+            format!(
+                "The account left this host on {date}. The user can add the host in the app again."
+            )
+        }
+        Cause::NotAllowed => format!(
+            "The subscriber has not been approved for this private host since {date}. Hosting resumes \
+             when an operator admits the account."
+        ),
+        cause => format!("Hosting ended on {date} (cause: {}).", cause.as_str()),
+    }
+}
+
+/// Returns one finding for each group of spaces that have the same problem.
+fn space_findings(spaces: &[SpaceStateView]) -> Vec<FindingView> {
+    let mut counts = BTreeMap::new();
+    for space in spaces {
+        if space.severity != Severity::Normal {
+            let reason = space.reason.as_deref().unwrap_or_default();
+            let problem = (space.severity, space.state.as_str(), reason);
+            *counts.entry(problem).or_insert(0_u64) += 1;
+        }
+    }
+    let findings = counts
+        .into_iter()
+        .map(|((severity, state, reason), count)| {
+            let verb = if count == 1 { "is" } else { "are" };
+            let text = format!("{} {verb} {state}. {reason}", count.counted("space"));
+            FindingView::new(severity, text)
+        });
+    findings.collect()
+}
+
+/// Returns the findings about the quota, the limits and the notices.
+fn limit_findings(details: &SubscriptionDetails) -> Vec<FindingView> {
+    let mut findings = Vec::new();
+    if let Some(usage) = &details.usage {
+        if usage.files_paused {
+            let text = "The quota is used up, so new files are not stored.";
+            findings.push(FindingView::new(Severity::Blocking, text));
+        } else if usage.is_full && details.subscription.account.is_some() {
+            let text = "The subscription is full, so new spaces are not accepted.";
+            findings.push(FindingView::new(Severity::Warning, text));
+        }
+        if let Some(notice) = usage.notice {
+            let text = format!(
+                "This account exceeded the free quota on {}. From {}, its largest spaces are withheld \
+                 whenever it is on the free plan and over that quota.",
+                notice.since.date(),
+                notice.until.date()
+            );
+            findings.push(FindingView::new(Severity::Warning, text));
+        }
+    }
+    if let Some(limits) = &details.limits {
+        let severity = if limits.is_limited {
+            Severity::Blocking
+        } else {
+            Severity::Warning
+        };
+        for warning in &limits.warnings {
+            findings.push(FindingView::new(severity, warning));
+        }
+    }
+    for notice in &details.subscription.notices {
+        findings.push(FindingView::new(Severity::Warning, &notice.text));
+    }
+    findings
+}
+
+/// Warns if the host serves some of `spaces`, but no device has recently used any of them.
+fn activity_finding(spaces: &[SpaceStateView], now: u64) -> Option<FindingView> {
+    if spaces
+        .iter()
+        .all(|space| space.severity != Severity::Normal)
+    {
+        return None;
+    }
+    let observation = match spaces.iter().filter_map(|space| space.active_at).max() {
+        None => "No device has connected since the spaces were added or restored.".to_owned(),
+        Some(at) if now.saturating_sub(at) >= INACTIVE_SECONDS => {
+            format!("No device has connected or written since {}.", at.date())
+        }
+        Some(_) => return None,
+    };
+    let text = format!(
+        "{observation} Check the host's address in the app, and that the user's IP address is not suspended."
+    );
+    Some(FindingView::new(Severity::Warning, text))
+}

@@ -1,0 +1,191 @@
+//! The console's answers to support requests: diagnoses, reminder addresses, limits and admissions.
+
+use std::collections::BTreeSet;
+
+use backup::Recipient;
+use minca_hosting::policy::Policy;
+use minca_hosting::subscription::SubscriptionId;
+use minca_record::content_id::ContentId;
+use serde_json::json;
+use sqlx::Connection;
+use sqlx::sqlite::{SqliteConnectOptions, SqliteConnection};
+use store::{DecisionContent, RecipientLimits, SuspensionTarget};
+
+use super::browser::add_spaces;
+use super::{AdminPort, HOSTILE, Reply, TOKEN, did, new_space, priced, with_free_tier};
+use crate::NOW;
+
+const ESCAPED: &str = "&#60;script&#62;";
+
+impl AdminPort {
+    /// Connects to the host's database, for states that only a worker could bring about.
+    pub(super) async fn database(&self) -> SqliteConnection {
+        let data = self.host.folder.path().join("data");
+        let options = SqliteConnectOptions::new().filename(data.join(store::DATABASE_FILE));
+        SqliteConnection::connect_with(&options).await.unwrap()
+    }
+
+    /// Runs `sql`, whose parameter is the id of `space`.
+    async fn change_space(&self, sql: &'static str, space: &ContentId) {
+        let mut database = self.database().await;
+        let query = sqlx::query(sql).bind(space.digest().to_vec());
+        let result = query.execute(&mut database).await.unwrap();
+        assert_eq!(result.rows_affected(), 1);
+    }
+
+    /// Makes a member's version wait in `space`.
+    pub(super) async fn stall(&self, space: &ContentId) {
+        for sql in [
+            "INSERT INTO waiting (space, is_behind_refusal, id, metadata)
+             SELECT space, 0, id, x'' FROM spaces WHERE id = ?",
+            "UPDATE spaces SET waiting_bytes = 100 WHERE id = ?",
+        ] {
+            self.change_space(sql, space).await;
+        }
+    }
+
+    pub(super) async fn add_reminder_address(&self, subscription: SubscriptionId, address: &str) {
+        let secret = crate::attach::secret();
+        let id = ContentId::of(address.as_bytes());
+        let address = address.to_owned().try_into().unwrap();
+        let recipient = Recipient::new(subscription, address, "a network".to_owned());
+        let sealed = recipient.seal(&id, &secret).unwrap();
+        let row = recipient.to_row(id, sealed, &secret);
+        let limits = RecipientLimits {
+            total: 1,
+            per_source: 1,
+        };
+        self.host.store.add_recipient(&row, limits).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_subscriptions_page_and_its_search_result_say_why_spaces_do_not_sync() {
+    let port = AdminPort::start(with_free_tier(), || NOW).await;
+    let id = port.subscribe(1, NOW).await;
+    add_spaces(&port, &[1, 2, 3, 4]).await;
+    let stalled = new_space("2").space;
+    port.stall(&stalled).await;
+    let restore = "UPDATE spaces SET restore_priority = 1 WHERE id = ?";
+    port.change_space(restore, &new_space("3").space).await;
+    let store = &port.host.store;
+    let takedown = SuspensionTarget::Space(new_space("4").space);
+    store.set_suspended(&takedown, true).await.unwrap();
+
+    let session = port.log_in_with(TOKEN).await;
+    let path = format!("/console/subscriptions/{id}");
+    let findings = [
+        "1 space is stalled",
+        "1 space is restoring",
+        "1 space is taken down",
+        "No device has connected",
+        "The host has an outage",
+    ];
+    let search = session
+        .get(&format!("/console/subscriptions?q={}", did(254)))
+        .await;
+    search.assert_page(200, &findings);
+    let page = session.get(&path).await;
+    page.assert_page(200, &findings);
+    let listed = page.after("href=\"/console/spaces/");
+    assert!(listed[..2].contains(&stalled.to_string().as_str()));
+    let details = port.api(&format!("subscriptions/{id}")).await.json();
+    let spaces = details["diagnosis"]["spaces"].as_array().unwrap();
+    let mut states: Vec<_> = spaces
+        .iter()
+        .map(|space| space["state"].as_str().unwrap())
+        .collect();
+    // The two blocking states are equally severe.
+    states[..2].sort_unstable();
+    assert_eq!(
+        states,
+        ["stalled", "taken down", "restoring", "hosted", "hosted"]
+    );
+
+    let account = SuspensionTarget::Account(did(254));
+    let suspension = DecisionContent::Suspension(account, Some(HOSTILE.to_owned()));
+    store.decide(&suspension, "sam", NOW).await.unwrap();
+    let reason = format!("Reason: {ESCAPED}");
+    let page = session.get(&path).await;
+    page.assert_page(200, &["The account was suspended by sam", &reason]);
+}
+
+#[tokio::test]
+async fn a_viewer_does_not_see_reminder_addresses() {
+    let port = AdminPort::start(priced(), || NOW).await;
+    let id = port.subscribe(1, NOW).await;
+    port.add_reminder_address(id, "ann@a.example").await;
+    for (role, is_shown) in [("viewer", false), ("support", true)] {
+        let token = port.add_operator(role, role).await;
+        let session = port.log_in_with(&token).await;
+        let page = session.get(&format!("/console/subscriptions/{id}")).await;
+        page.assert_page(200, &["The subscription is not paid for"]);
+        assert_eq!(page.text.contains("ann@a.example"), is_shown, "{role}");
+        let request = port.get(&format!("/admin/subscriptions/{id}"));
+        let details = Reply::to(request.bearer_auth(&token)).await;
+        assert_eq!(details.text.contains("ann@a.example"), is_shown, "{role}");
+    }
+}
+
+#[tokio::test]
+async fn support_sets_and_resets_the_quota_and_the_allowances() {
+    let port = AdminPort::start(with_free_tier(), || NOW).await;
+    let id = port.subscribe(1, NOW).await;
+    let token = port.add_operator("sam", "support").await;
+    let session = port.log_in_with(&token).await;
+    let path = format!("/console/subscriptions/{id}");
+    for action in ["quota", "allowances"] {
+        let refused = session
+            .submit(&path, &[("action", action), ("size", "20")])
+            .await;
+        refused.assert_page(422, &["expected a size with its unit"]);
+        for (size, detail) in [("20 GB", "20000000000"), ("default", "default")] {
+            let done = session
+                .submit(&path, &[("action", action), ("size", size)])
+                .await;
+            assert_eq!(done.status, 303, "{}", done.text);
+            let audit = port.api("audit").await.json();
+            assert_eq!(audit[0]["operation"], action);
+            assert_eq!(audit[0]["detail"], detail);
+        }
+    }
+}
+
+#[tokio::test]
+async fn an_admissions_note_is_shown_kept_edited_and_audited() {
+    let port = AdminPort::start(Policy::free(Some(BTreeSet::new())), || NOW).await;
+    let session = port.log_in_with(TOKEN).await;
+    let account = did(9).to_string();
+    let submit = async |action: &str, note: &str| {
+        let fields = [
+            ("action", action),
+            ("account", account.as_str()),
+            ("note", note),
+        ];
+        session.submit("/console/accounts", &fields).await
+    };
+    let stored_note = async || port.api("accounts").await.json()[0]["note"].clone();
+    submit("note", "Ann")
+        .await
+        .assert_page(409, &["no longer admitted"]);
+    submit("allow", "two\nlines")
+        .await
+        .assert_page(422, &["expected a note of one line"]);
+    assert_eq!(port.api("accounts").await.json(), json!([]));
+
+    submit("allow", HOSTILE).await;
+    assert_eq!(port.api("audit").await.json()[0]["detail"], HOSTILE);
+    let shown = format!("<div>{ESCAPED}");
+    session
+        .get("/console/accounts")
+        .await
+        .assert_page(200, &[&shown]);
+    submit("allow", "").await;
+    assert_eq!(stored_note().await, HOSTILE);
+    submit("note", "Ann").await;
+    submit("remove", "")
+        .await
+        .assert_page(200, &["Deletes its note: Ann"]);
+    submit("note", "").await;
+    assert!(stored_note().await.is_null());
+}
