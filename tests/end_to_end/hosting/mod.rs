@@ -1,6 +1,7 @@
 //! Subscriptions, quotas and expiry (part 08).
 
 mod accounts;
+mod addresses;
 mod discovery;
 mod expiry;
 mod invite_links;

@@ -5,11 +5,16 @@ use anyhow::{Result, anyhow};
 use super::output::{Output, escape_control, format_error, write_hint};
 use super::program::Advice;
 use minca_client::api::{HostNotice, Notice, Subscriber, Warning};
+use minca_client::client::{ConnectError, DialError};
 use minca_client::hosts::api::CallError;
 use minca_client::{Member, MemberError};
 use minca_hosting::retention::Cause;
 
 const CHECK_URL: &str = "Check that the URL is that of a host that accepts subscriptions";
+
+/// The remedy for an address at which nobody, or somebody else, answers.
+const MOVED: &str = "If the host has moved, run `holdfast member host use` with its new address. As a \
+    guest, ask for a new invite instead";
 
 /// The remedy for close code 4003, which has several causes.
 const ADMISSION_DENIED: &str = "The account may have been removed, or its invite predates a key change \
@@ -153,7 +158,8 @@ fn hint(error: &MemberError) -> Option<String> {
             "`holdfast member host status` lists its hosts, and `holdfast member host use {url}` subscribes"
         ),
         MemberError::HostKeyChanged(url) => format!(
-            "If you trust the new key, run `holdfast member host leave {url} --force` and repeat this command"
+            "If the host has moved, run `holdfast member host use` with its new address. If you trust \
+             the new key instead, run `holdfast member host leave {url} --force` and repeat this command"
         ),
         // The page pays one of the subscriptions that hosted the space, so a subscriber is not sent there.
         MemberError::Offline { origin, space, notice, is_subscriber: false } if notice.cause == Cause::Lapsed => format!(
@@ -174,7 +180,22 @@ fn hint(error: &MemberError) -> Option<String> {
         MemberError::DepartureUnconfirmed(cause) if cause.is_admission_denied() => {
             "The account may already have been removed. Use `--force` to leave anyway".to_owned()
         }
-        MemberError::DetachFailed(cause) | MemberError::DepartureUnconfirmed(cause) => {
+        MemberError::NoOtherAddressAnswers(_) => {
+            "To end the subscription, use `--all-addresses`. To remove only this address, use `--force`".to_owned()
+        }
+        MemberError::DetachFailed(cause) => {
+            let retry = hint(cause).unwrap_or_else(|| "Try again later".to_owned());
+            format!(
+                "{retry}. If the host has moved, first run `holdfast member host use` with its new \
+                 address. Use `--force` to leave anyway, although any monthly payment may then continue"
+            )
+        }
+        MemberError::Connect(ConnectError::Dial(
+            DialError::Io(_)
+            | DialError::PinMismatch { .. }
+            | DialError::UpgradeRejected { status: 200..=399 | 404 | 410, .. },
+        )) => MOVED.to_owned(),
+        MemberError::DepartureUnconfirmed(cause) => {
             let retry = hint(cause).unwrap_or_else(|| "Try again later".to_owned());
             format!("{retry}. Use `--force` to leave anyway")
         }

@@ -6,6 +6,7 @@ use std::io::{stderr, stdout};
 use anyhow::{Result, bail};
 use client_cli::member::{self, MemberArgs};
 use minca_client::Member;
+use minca_client::api::Addresses;
 
 use super::folders::{is_folder, sync_records};
 use super::{Session, fail_for};
@@ -43,6 +44,7 @@ pub(super) async fn leave(
     args: MemberArgs,
     location: Option<Location>,
     url: &str,
+    addresses: Addresses,
     departure: Departure,
 ) -> Result<()> {
     let flags = args.folder().clone();
@@ -51,7 +53,11 @@ pub(super) async fn leave(
     let mut member = Member::new(folder);
     // Check the URL first, so that an unknown host fails before any transfer.
     member.host(url)?;
-    match Box::pin(hand_over(session, member, location, url, departure)).await {
+    match Box::pin(hand_over(
+        session, member, location, url, addresses, departure,
+    ))
+    .await
+    {
         // With `--force`, only warn: a damaged folder must not prevent the account from leaving.
         Err(error) if departure == Departure::Forced => {
             let error = error.context("cannot tell what only that host has");
@@ -73,12 +79,13 @@ async fn hand_over(
     mut member: Member,
     location: Option<Location>,
     url: &str,
+    addresses: Addresses,
     departure: Departure,
 ) -> Result<()> {
     let console = &session.console;
     // Sync first, because other devices may have added folders and changes that must be copied too.
     Box::pin(sync_records(&mut member, session)).await?;
-    let (node, mut spaces) = member.carried_spaces(url)?;
+    let (node, mut spaces) = member.carried_spaces(url, addresses)?;
     spaces.retain(is_folder);
     let login = match location {
         Some(location) => {

@@ -56,13 +56,23 @@ pub(super) async fn run(session: &Session<'_>, arguments: &[OsString]) -> Result
         (Some(HostChange::Use { url }), Some(location)) => {
             Box::pin(hosts::add(session, args, location, &url)).await
         }
-        (Some(HostChange::Leave { url, is_forced }), location) => {
+        (
+            Some(HostChange::Leave {
+                url,
+                is_forced,
+                addresses,
+            }),
+            location,
+        ) => {
             let departure = if is_forced {
                 Departure::Forced
             } else {
                 Departure::Safe
             };
-            Box::pin(hosts::leave(session, args, location, &url, departure)).await
+            Box::pin(hosts::leave(
+                session, args, location, &url, addresses, departure,
+            ))
+            .await
         }
         _ => member::run(args, &mut stdout()).await,
     }

@@ -7,6 +7,7 @@ use clock::UnixTime;
 use minca_hosting::constants::{CARRY_CLOSED, PASSES};
 use minca_hosting::pass::pass_key;
 use minca_record::content_id::ContentId;
+use minca_record::did::Did;
 use minca_record::time::parse_date_time;
 
 use super::sync::PassAge;
@@ -28,21 +29,33 @@ impl Member {
         let mut pass_age = PassAge::Established;
         // Reload the list each time: syncing the registry may reveal a host added by another device.
         let mut updated = BTreeSet::new();
-        while let Some(host) = (self.active_hosts()?.into_iter())
-            .find(|host| !updated.contains(&host.subscription_key().did()))
-        {
+        while let Some(host) = self.next_host(&updated)? {
+            // If the sync reveals that another device has replaced the subscription or the carry
+            // space, the replacement gets its own turn.
+            updated.insert(turn(&host));
             match Box::pin(self.update_host(&host, PassAge::Established)).await {
                 Ok(PassAge::New) => pass_age = PassAge::New,
                 Ok(PassAge::Established) => {}
-                Err(MemberError::SubscriptionEnded(url)) if self.has_reported_end(&url) => {}
-                Err(error) => self.notices.push(Notice::Failed(error)),
+                Err(error) => {
+                    let is_refused = error.is_admission_denied()
+                        || matches!(error, MemberError::SubscriptionEnded(_));
+                    let mut active = self.active_hosts()?.into_iter();
+                    let is_replaced = active
+                        .any(|other| other.host == host.host && other.generation > host.generation);
+                    if !(is_refused && (is_replaced || self.has_reported_end(&host.url))) {
+                        self.notices.push(Notice::Failed(error));
+                    }
+                }
             }
-            // Keyed by subscription. If two devices subscribed concurrently, the device whose
-            // subscription was superseded picks up the winning one here.
-            updated.insert(host.subscription_key().did());
         }
         Box::pin(self.close_unused_carry_spaces()).await?;
         Ok(pass_age)
+    }
+
+    /// Returns an active host that has not had its [`turn`].
+    fn next_host(&mut self, updated: &BTreeSet<(Did, u64)>) -> Result<Option<RegisteredHost>> {
+        let mut hosts = self.active_hosts()?.into_iter();
+        Ok(hosts.find(|host| !updated.contains(&turn(host))))
     }
 
     /// Syncs the registry with one host and updates its carry space. Returns
@@ -56,16 +69,22 @@ impl Member {
         let is_fetched = self.fetch_registry(&node).await?;
         let fetched_len = self.open_registry()?.store().len();
         self.follow_registry().await?;
+        // The registry may have shown that the account has left that address for another.
+        let node = self.endpoint(host)?;
         let registry = self.open_registry()?;
 
         let mut entry = self.carry_entry(host, &node)?;
         let mut carry = self.open(&entry)?;
         let ended = || MemberError::SubscriptionEnded(host.url.clone());
-        let connection = match self.pull(&mut entry, &node, &mut carry, pass_age).await {
-            Err(error) if error.is_admission_denied() => return Err(ended()),
-            connection => connection?,
-        };
-        if carry.record(CARRY_CLOSED).is_some() && !is_resumed(host).await {
+        let pulled = self.pull(&mut entry, &node, &mut carry, pass_age).await;
+        let is_denied = pulled.as_ref().is_err_and(MemberError::is_admission_denied);
+        // A denial is not signed, and the address may have changed hands.
+        if is_denied && is_carrying(host).await == Some(false) {
+            return Err(ended());
+        }
+        let connection = pulled?;
+        // A payment overrides a closing that followed a lapse (08 §10.4).
+        if carry.record(CARRY_CLOSED).is_some() && is_carrying(host).await != Some(true) {
             connection.close(&mut carry).await;
             return Err(ended());
         }
@@ -117,11 +136,12 @@ impl Member {
             .unwrap_or(registered))
     }
 
-    /// Returns the hosts that carry the account's spaces, by their last known status.
+    /// Returns the hosts that carry the account's spaces, by their last known status. A subscription
+    /// with several addresses is listed once.
     pub fn active_hosts(&mut self) -> Result<Vec<RegisteredHost>> {
         let mut hosts = self.hosts()?;
-        hosts.retain(|host| host.last_status().is_some_and(|status| status.is_carrying));
-        Ok(hosts)
+        hosts.retain(RegisteredHost::is_carrying);
+        Ok(self.one_per_subscription(hosts))
     }
 
     /// Returns the host's carry space, adding it to the folder if necessary.
@@ -138,15 +158,6 @@ impl Member {
     /// Adds a host of the account to every space except carry spaces.
     pub(super) fn add_node_to_spaces(&self, node: &str) -> Result<()> {
         self.edit_entries(|entry| entry.add_node(node))
-    }
-
-    /// Has every space that syncs with the host of `node` use that address.
-    pub(super) fn prefer_address(&self, node: &str) -> Result<()> {
-        self.edit_entries(|entry| {
-            !entry.nodes.iter().any(|known| known == node)
-                && entry.remove_node(node)
-                && entry.add_node(node)
-        })
     }
 
     /// Removes a former host from every space that does not have its own subscription there.
@@ -225,12 +236,17 @@ impl Member {
     }
 }
 
-/// Returns whether a host serves a carry space although it is closed. A payment overrides a closing
-/// that followed a lapse (08 §10.4).
-async fn is_resumed(host: &RegisteredHost) -> bool {
+/// Identifies the subscription and the carry space, which one sync updates once.
+fn turn(host: &RegisteredHost) -> (Did, u64) {
+    (host.subscription_key().did(), host.generation)
+}
+
+/// Asks a host whether it carries the account's spaces. Returns `None` without a signed answer.
+async fn is_carrying(host: &RegisteredHost) -> Option<bool> {
     let client = HostClient::new(&host.url);
     let subscription = client.subscription(host.host, host.subscription_key());
-    (subscription.status().await).is_ok_and(|response| response.status.is_carrying)
+    let response = subscription.status().await.ok()?;
+    Some(response.status.is_carrying)
 }
 
 /// Returns whether to stop notifying a host that was left at `closed_at` (Unix milliseconds).

@@ -123,8 +123,15 @@ pub enum MemberError {
     /// The host at this origin has a new key, which makes it a different host (08 §2.3).
     #[error("the host at {0} has a different key than the one this account knows")]
     HostKeyChanged(String),
-    /// The host at this origin does not admit the carry space, or the carry space is closed.
-    #[error("another device of this account left the host at {0}, or the subscription has ended")]
+    /// The server at this origin claims the key of a host that the account knows, but cannot sign with it.
+    #[error(
+        "the server at {0} claims the key of a host that this account knows, but cannot prove it. The \
+         address was not added: check it with the host's operator"
+    )]
+    UnprovenKey(String),
+    /// The host at this origin confirms that it does not carry the account's spaces, or the carry space
+    /// is closed.
+    #[error("the subscription at {0} has ended, or this account has left the host")]
     SubscriptionEnded(String),
     /// The host accepted several carry spaces without attaching any.
     #[error("the host accepted the carry space but does not carry it: contact its operator")]
@@ -132,6 +139,15 @@ pub enum MemberError {
     /// Unsubscribing would leave the time until this Unix second unused.
     #[error("the subscription has paid time left, which is not refunded")]
     PaidTimeRemains(u64),
+    /// Leaving an address would leave the subscription only with addresses that do not answer, such as
+    /// this one.
+    #[error(
+        "the host would continue to carry this account's spaces at {0}, but does not answer there"
+    )]
+    NoOtherAddressAnswers(String),
+    /// The answer to a request to end the subscription shows that it continues, or is outdated.
+    #[error("the answer does not confirm that the subscription has ended")]
+    EndUnconfirmed,
     /// The host could not be told to end the subscription.
     #[error("could not notify the host: {0}")]
     DetachFailed(#[source] Box<MemberError>),

@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use minca_record::files::{FileId, FileRef};
 
 use super::sync::{PassAge, close_after_error};
-use super::{Member, Result, nodes_to_dial};
+use super::{Addresses, Member, Result, nodes_to_dial};
 use crate::folder::entry::{SpaceEntry, is_same_node};
 use crate::replica::Replica;
 
@@ -27,10 +27,14 @@ impl Member {
     ///
     /// # Errors
     /// [`MemberError::UnknownHost`](super::MemberError::UnknownHost), or a local failure.
-    pub async fn exclusive_files(&mut self, url: &str) -> Result<Vec<ExclusiveFiles>> {
+    pub async fn exclusive_files(
+        &mut self,
+        url: &str,
+        addresses: Addresses,
+    ) -> Result<Vec<ExclusiveFiles>> {
         // Other devices may have added spaces and hosts.
         self.sync_account().await?;
-        let (leaving, spaces) = self.carried_spaces(url)?;
+        let (leaving, spaces) = self.carried_spaces(url, addresses)?;
         let mut exclusive = Vec::new();
         for mut entry in spaces {
             let mut replica = self.open(&entry)?;

@@ -205,7 +205,8 @@ impl Member {
     /// # Errors
     /// [`MemberError`] if the account's registry cannot be read.
     pub async fn check_subscriptions(&mut self) -> Result<()> {
-        for host in self.hosts()? {
+        let hosts = self.hosts()?;
+        for host in self.one_per_subscription(hosts) {
             let client = HostClient::new(&host.url).with_timeout(TIMEOUT);
             let subscription = client.subscription(host.host, host.subscription_key());
             if let Ok(response) = subscription.status().await {
@@ -244,7 +245,8 @@ impl Member {
     /// If the subscription at `node` [is out of room](Member::is_out_of_room), returns the size in bytes
     /// above which no file fits. A smaller file may be waiting for another reason.
     pub async fn remaining_room(&mut self, node: Did) -> Option<u64> {
-        let mut hosts = self.hosts().unwrap_or_default().into_iter();
+        let hosts = self.hosts().unwrap_or_default();
+        let mut hosts = self.one_per_subscription(hosts).into_iter();
         let host = hosts.find(|host| host.host == node)?;
         let client = HostClient::new(&host.url).with_timeout(TIMEOUT);
         let subscription = client.subscription(node, host.subscription_key());
@@ -378,6 +380,6 @@ async fn space_status(node: &str, space: ContentId) -> Option<(String, Status)> 
 }
 
 /// A host serves its API at the address of its sync endpoint.
-fn origin_of(node: &str) -> Option<String> {
+pub(super) fn origin_of(node: &str) -> Option<String> {
     minca_hosting::device::origin(&format!("http{}", node.strip_prefix("ws")?)).ok()
 }

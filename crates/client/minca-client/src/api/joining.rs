@@ -18,7 +18,7 @@ use super::registry::record_membership;
 use super::sync::close_after_error;
 use super::{DEFAULT_TIMEOUT, Member, MemberError, Notice, Result, parse_node_url};
 use crate::client::{Connection, Options, mailbox};
-use crate::folder::entry::{Purpose, SpaceEntry};
+use crate::folder::entry::{Purpose, SpaceEntry, has_same_pin};
 use crate::identity::Account;
 use crate::identity::randomness::SystemRandomness;
 use crate::replica::{Replica, WriteError, access};
@@ -157,7 +157,8 @@ impl Member {
     }
 
     /// Adds a space, such as the result of [`resolve_invite`], without using the network. If the
-    /// device has the space, its keys, hosts and invite secret are merged. Returns whether it is new.
+    /// device has the space, its keys, hosts and invite secret are merged. For a host that an earlier
+    /// invite also listed, the new invite's address applies. Returns whether the space is new.
     ///
     /// # Errors
     /// [`MemberError::AccountSpace`], [`MemberError::Folder`] or [`MemberError::Write`].
@@ -166,7 +167,15 @@ impl Member {
         if entry.purpose != Purpose::Records {
             return Err(MemberError::AccountSpace);
         }
+        let invited = entry.invited_nodes.clone();
         let is_new = self.add_or_merge(entry)?;
+        if !is_new && !invited.is_empty() {
+            self.folder.update_space(id, |entry| {
+                let is_replaced = |known: &str| invited.iter().any(|new| has_same_pin(new, known));
+                entry.invited_nodes.retain(|known| !is_replaced(known));
+                entry.invited_nodes.extend_from_slice(&invited);
+            })?;
+        }
         // This supersedes the membership's deletion, if the account left the space earlier.
         if let Some(mut registry) = self.registry()? {
             record_membership(&mut registry, &self.folder.space(id)?, None)?;
@@ -191,7 +200,9 @@ impl Member {
             is_changed |= entry.add_node(node);
         }
         for node in incoming.invited_nodes {
-            if !entry.invited_nodes.contains(&node) {
+            // The registry keeps the first invite's address, which a later invite may have replaced.
+            let is_listed = |known: &String| *known == node || has_same_pin(known, &node);
+            if !entry.invited_nodes.iter().any(is_listed) {
                 entry.invited_nodes.push(node);
                 is_changed = true;
             }

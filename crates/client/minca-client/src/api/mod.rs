@@ -13,6 +13,7 @@
 //! `examples/share_notes.rs` shows them together. Every call can be repeated after a failure or a
 //! crash. Drop a space's [`Replica`] before the next call, since calls open their own.
 
+mod addresses;
 mod carry;
 mod error;
 mod exclusive_files;
@@ -24,6 +25,7 @@ mod notice;
 mod registry;
 mod subscription;
 mod sync;
+mod unsubscribe;
 
 pub use error::{MemberError, Subscriber};
 pub use exclusive_files::{ExclusiveFiles, is_guest_at};
@@ -31,8 +33,9 @@ pub use host_notices::{HostNotice, Warning};
 pub use invites::{Closing, CreatedInvite, DEFAULT_LINK_LIFETIME};
 pub use joining::resolve_invite;
 pub use notice::Notice;
-pub use subscription::{HostInfo, Unsubscribe};
+pub use subscription::HostInfo;
 pub use sync::{SyncOutcome, SyncStats, nodes_to_dial};
+pub use unsubscribe::{Addresses, Unsubscribe, Unsubscribed};
 
 use std::collections::HashSet;
 use std::time::{Duration, Instant};

@@ -35,6 +35,7 @@ impl Member {
                 self.notices.push(Notice::Failed(error));
             }
         }
+        self.follow_addresses(&registry)?;
         let mut spaces = self.user_spaces()?;
         for (space, left_at) in memberships::departures(&registry) {
             let has_left = Box::pin(self.follow_departure(space, &left_at)).await;

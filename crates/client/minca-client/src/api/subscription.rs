@@ -1,4 +1,4 @@
-//! Subscribes to hosts, unsubscribes, and recovers an account from one (08 §4).
+//! Subscribes to hosts, and recovers an account from one (08 §4).
 //!
 //! Each step checks the saved state first and saves its result before the next one starts, so a call
 //! can resume after an interruption. A subscription's seed is saved before it is first used.
@@ -8,19 +8,19 @@ use minca_hosting::description::MAX_HOST_NAME_LENGTH;
 use minca_hosting::device::{ParsedDescription, origin, peer_address};
 use minca_hosting::status::Status;
 use minca_record::content_id::ContentId;
+use minca_record::derive::identity_key;
 use minca_record::url::NodeUrl;
 use zeroize::Zeroizing;
 
 use super::host_notices::offline_error;
 use super::sync::PassAge;
-use super::{Member, MemberError, Notice, Result, Subscriber, SyncOutcome, parse_node_url};
+use super::{Member, MemberError, Result, Subscriber, SyncOutcome, parse_node_url};
 use crate::client::{Connection, Options};
-use crate::folder::entry::{SpaceEntry, pinned_url};
+use crate::folder::entry::pinned_url;
 use crate::hosts::api::{CallError, HostClient};
-use crate::hosts::passes::close_carry_space;
 use crate::hosts::registry::{
-    RegisteredHost, carry_generation, find_host, former_seed, keep_seed, list_hosts,
-    remove_carrier, remove_host, save_carrier, save_host,
+    RegisteredHost, carry_generation, find_host, former_seed, list_hosts, remove_carrier,
+    save_carrier, save_host,
 };
 use crate::hosts::{account_spaces, memberships};
 use crate::identity::Account;
@@ -82,6 +82,19 @@ impl HostInfo {
         Ok(())
     }
 
+    /// Checks that the address can answer with the key that its description claims. The host must
+    /// sign the status of a random subscription, so a recorded answer does not pass.
+    async fn prove_key(&self) -> Result<()> {
+        let seed: [u8; 32] = random_bytes(&mut SystemRandomness)?;
+        let client = HostClient::new(&self.origin);
+        let subscription = client.subscription(self.description.did, identity_key(&seed));
+        match subscription.status().await {
+            Ok(_) => Ok(()),
+            Err(CallError::InvalidStatus(_)) => Err(MemberError::UnprovenKey(self.origin.clone())),
+            Err(error) => Err(error.into()),
+        }
+    }
+
     /// Checks that the host still has its registered key (08 §2.3).
     ///
     /// # Errors
@@ -95,30 +108,31 @@ impl HostInfo {
     }
 }
 
-/// Options for [`Member::unsubscribe`].
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Unsubscribe {
-    /// Proceed even if the host is unreachable or refuses. Syncs retry notifying it for 30 days.
-    pub force: bool,
-    /// Proceed even if paid time remains, which the host does not refund.
-    pub give_up_paid_time: bool,
-}
-
 impl Member {
     /// Subscribes to a host, or resumes the account's subscription, and syncs every space.
     ///
+    /// Another address of a host that the account already uses shares that subscription, and this
+    /// device syncs through it from then on. The earlier address stays until the account leaves it.
+    ///
     /// # Errors
-    /// [`MemberError::Call`] if the host refuses, for example until it is paid, or a sync error.
+    /// [`MemberError::Call`] if the host refuses, for example until it is paid,
+    /// [`MemberError::UnprovenKey`], or a sync error.
     pub async fn subscribe(&mut self, info: &HostInfo) -> Result<Vec<SyncOutcome>> {
         match self.host(&info.origin) {
             Err(MemberError::UnknownHost(_)) => {}
             known => info.check_key(&known?)?,
         }
         // Another device may already have subscribed there.
-        self.fetch_registry(&info.node()).await?;
+        let is_fetched = self.fetch_registry(&info.node()).await?;
+        // A completed handshake proves the host's key, but anyone can deny admission.
+        if !is_fetched && self.would_share_subscription(info)? {
+            Box::pin(info.prove_key()).await?;
+        }
         let host = Box::pin(self.attach(info)).await?;
         self.prefer_address(&info.node())?;
         Box::pin(self.update_host(&host, PassAge::New)).await?;
+        // The registry may have added spaces that list an earlier address.
+        self.prefer_address(&info.node())?;
         Box::pin(self.close_unused_carry_spaces()).await?;
         self.sync_spaces(self.user_spaces()?, &[], PassAge::New)
             .await
@@ -139,6 +153,13 @@ impl Member {
         self.prefer_address(&node)?;
         self.add_node_to_spaces(&node)?;
         self.sync_all().await
+    }
+
+    /// Returns whether `info` is a new address for a subscription that the account already has.
+    fn would_share_subscription(&mut self, info: &HostInfo) -> Result<bool> {
+        let registry = self.open_registry()?;
+        Ok(find_host(&registry, &info.origin).is_none()
+            && continued_host(&registry, info).is_some())
     }
 
     /// Registers the host and attaches a carry space to the subscription.
@@ -171,75 +192,6 @@ impl Member {
         Err(MemberError::NotCarried)
     }
 
-    /// Ends the subscription at `url`. The host cancels any monthly payment, and deletes the
-    /// spaces that it carried only for this account on a date that becomes a notice.
-    ///
-    /// # Errors
-    /// [`MemberError::UnknownHost`], [`MemberError::PaidTimeRemains`] or
-    /// [`MemberError::DetachFailed`]. Nothing is changed in these cases.
-    pub async fn unsubscribe(&mut self, url: &str, options: Unsubscribe) -> Result<()> {
-        let host = self.host(url)?;
-        let client = HostClient::new(&host.url);
-        let subscription = client.subscription(host.host, host.subscription_key());
-        if !options.give_up_paid_time
-            && let Ok(response) = subscription.status().await
-            && response.status.paid_until > UnixTime::now().seconds()
-        {
-            return Err(MemberError::PaidTimeRemains(response.status.paid_until));
-        }
-        let detached = subscription.detach().await;
-        if let Ok(response) = &detached {
-            self.report_warnings(&host.url, &response.status);
-        }
-        let failure = detached.err();
-        let is_detached = failure.is_none();
-        if let Some(error) = failure {
-            let error = MemberError::DetachFailed(Box::new(self.call_error(&host, error)));
-            if !options.force {
-                return Err(error);
-            }
-            self.notices.push(Notice::Failed(error));
-        }
-        // Remove the registry entry last, because a retry depends on it. The next sync cleans up a
-        // leftover carry space.
-        let now = UnixTime::now();
-        let account = self.folder.account();
-        let carry = account_spaces::carry_space(account, &host.host, host.generation)?.id();
-        if let Ok(node) = self.endpoint(&host) {
-            close_carry_space(&mut self.open(&self.carry_entry(&host, &node)?)?, now)?;
-            self.remove_node_from_spaces(&node)?;
-        }
-        let mut registry = self.open_registry()?;
-        keep_seed(&mut registry, &carry, &host, now)?;
-        remove_carrier(&mut registry, &carry, now)?;
-        remove_host(&mut registry, &host.url, now)?;
-        drop(registry);
-        if is_detached {
-            // If two devices subscribed concurrently, the carry space may also be attached to a
-            // second subscription.
-            Box::pin(self.close_unused_carry_spaces()).await?;
-        }
-        Ok(())
-    }
-
-    /// Returns the host's node URL, and the spaces that [leaving](Member::unsubscribe) it would stop
-    /// syncing there. A space that has its own subscription at the host is not among them.
-    ///
-    /// # Errors
-    /// [`MemberError::UnknownHost`] or [`MemberError::NoSyncEndpoint`].
-    pub fn carried_spaces(&mut self, url: &str) -> Result<(String, Vec<SpaceEntry>)> {
-        let host = self.host(url)?;
-        let node = self.endpoint(&host)?;
-        let registry = self.open_registry()?;
-        let mut spaces = self.user_spaces()?;
-        spaces.retain(|entry| {
-            let listed = memberships::find(&registry, entry.space.id(), UnixTime::now());
-            entry.is_synced_with(&node)
-                && !listed.is_some_and(|listed| listed.is_synced_with(&node))
-        });
-        Ok((node, spaces))
-    }
-
     /// Has a host store one space under the space's own subscription, independent of any account (08
     /// §19). The next sync uploads the space.
     ///
@@ -256,6 +208,7 @@ impl Member {
             status = submitted.await?.status;
         }
         self.update_entry(&mut entry, |entry| {
+            entry.set_address(&info.node());
             entry.add_node(&info.node());
         })?;
         // List the host even if the account also subscribes there, since that may end.
@@ -308,7 +261,7 @@ impl Member {
         Ok(response.status)
     }
 
-    fn call_error(&self, host: &RegisteredHost, source: CallError) -> MemberError {
+    pub(super) fn call_error(&self, host: &RegisteredHost, source: CallError) -> MemberError {
         let subscriber = Some(Box::new(Subscriber {
             account: self.folder.account().did(),
             subscription: host.subscription_key().did(),
@@ -324,25 +277,45 @@ fn parse_origin(url: &str) -> Result<String> {
     })
 }
 
+/// Returns the record for an address that the account does not use yet. If the account uses or has
+/// used the host's key at another address, the record continues that subscription.
+fn continued_host(registry: &Replica, info: &HostInfo) -> Option<RegisteredHost> {
+    let did = info.description.did;
+    let others = list_hosts(registry).into_iter();
+    let other = others
+        .filter(|other| other.host == did)
+        .max_by_key(|other| (other.is_carrying(), other.last_status().is_some()));
+    match (other, former_seed(registry, &did)) {
+        (Some(other), former) if other.last_status().is_some() || former.is_none() => {
+            Some(RegisteredHost {
+                url: info.origin.clone(),
+                ..other
+            })
+        }
+        (_, former) => former.map(|seed| new_host(registry, info, seed)),
+    }
+}
+
+fn new_host(registry: &Replica, info: &HostInfo, seed: [u8; 32]) -> RegisteredHost {
+    RegisteredHost {
+        url: info.origin.clone(),
+        host: info.description.did,
+        generation: carry_generation(registry, &info.description.did),
+        seed: Zeroizing::new(seed),
+        since: UnixTime::now().to_string(),
+        name: String::new(),
+        peer: None,
+        receipt: None,
+    }
+}
+
 /// Saves the host in the registry, generating a subscription seed if the account never used it.
 fn register_host(registry: &mut Replica, info: &HostInfo) -> Result<RegisteredHost> {
     let now = UnixTime::now();
-    let did = info.description.did;
-    let mut host = match find_host(registry, &info.origin) {
+    let known = find_host(registry, &info.origin).or_else(|| continued_host(registry, info));
+    let mut host = match known {
         Some(host) => host,
-        None => RegisteredHost {
-            url: info.origin.clone(),
-            host: did,
-            generation: carry_generation(registry, &did),
-            seed: Zeroizing::new(match former_seed(registry, &did) {
-                Some(seed) => seed,
-                None => random_bytes(&mut SystemRandomness)?,
-            }),
-            since: now.to_string(),
-            name: String::new(),
-            peer: None,
-            receipt: None,
-        },
+        None => new_host(registry, info, random_bytes(&mut SystemRandomness)?),
     };
     info.check_key(&host)?;
     let name = info.description.name.chars();

@@ -98,6 +98,13 @@ impl SpaceEntry {
         is_new
     }
 
+    /// Replaces the address of a node that the space already syncs with. Returns whether it changed.
+    pub fn set_address(&mut self, node: &str) -> bool {
+        !self.nodes.iter().any(|known| known == node)
+            && self.remove_node(node)
+            && self.add_node(node)
+    }
+
     /// Removes a node. Returns whether it was present.
     pub fn remove_node(&mut self, node: &str) -> bool {
         let before = self.nodes.len();
@@ -145,6 +152,12 @@ pub fn is_same_node(a: &str, b: &str) -> bool {
         return a == b;
     };
     a.address() == b.address() || (a.pin().is_some() && a.pin() == b.pin())
+}
+
+/// Returns whether two URLs are pinned to the same key, whatever their addresses.
+pub(crate) fn has_same_pin(a: &str, b: &str) -> bool {
+    let pin = |node: &str| NodeUrl::parse(node).ok().and_then(|url| url.pin());
+    pin(a).is_some() && pin(a) == pin(b)
 }
 
 pub(super) fn to_json_strings(list: &[String]) -> Vec<Value> {

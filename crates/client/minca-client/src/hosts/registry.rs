@@ -61,6 +61,16 @@ impl RegisteredHost {
         receipt.verify(&self.host, &subscription).ok()
     }
 
+    /// Returns whether the stored receipt says that the host carries the account's spaces.
+    pub fn is_carrying(&self) -> bool {
+        self.last_status().is_some_and(|status| status.is_carrying)
+    }
+
+    /// Returns whether both records name one subscription at one host, at whatever addresses.
+    pub fn has_same_subscription(&self, other: &RegisteredHost) -> bool {
+        self.host == other.host && *self.seed == *other.seed
+    }
+
     /// Stores the receipt if it is the first, or if it is at least as recent and reports a change
     /// (08 §4.3).
     pub fn update_receipt(&mut self, receipt: &SignedStatus, status: &Status) {
@@ -136,6 +146,13 @@ pub fn list_hosts(registry: &Replica) -> Vec<RegisteredHost> {
 pub fn find_host(registry: &Replica, origin: &str) -> Option<RegisteredHost> {
     let record = registry.record(&hosting_key(origin))?;
     RegisteredHost::from_json(registry, record.body.as_object()?).filter(|host| host.url == origin)
+}
+
+/// Returns whether the account had a host at `origin` and has left that address.
+pub(crate) fn has_left(registry: &Replica, origin: &str) -> bool {
+    let key = hosting_key(origin);
+    let mut versions = registry.store().current_versions();
+    versions.any(|version| version.key() == key && version.deleted())
 }
 
 /// Saves a host's record. Returns `None` if it is unchanged.

@@ -13,16 +13,19 @@ use minca_hosting::billing::Money;
 use crate::member::args::SpaceSelector;
 use crate::member::output::Output;
 use minca_client::Member;
+use minca_client::api::Addresses;
 
 /// `holdfast member host`
 #[derive(Clone, Debug, Subcommand)]
 pub(super) enum HostCommand {
     /// Subscribe to a host and sync this account's spaces with it. Repeat the command to resume.
+    /// If a host has moved, give its new address: the subscription stays the same.
     Use(UseArgs),
     /// Show the status of this account's subscriptions.
     Status(StatusArgs),
     /// Stop using a host. It cancels any monthly payment, and later deletes the spaces that it
-    /// carried only for this account.
+    /// carried only for this account. If the account also uses the host at another address, only
+    /// this address is removed, and the subscription continues.
     Leave(LeaveArgs),
     /// Host one space under its own subscription, independent of any account.
     KeepSpace(KeepSpaceArgs),
@@ -46,6 +49,8 @@ pub enum HostChange {
         url: String,
         /// Whether `--force` was given.
         is_forced: bool,
+        /// Which of the host's addresses to leave.
+        addresses: Addresses,
     },
 }
 
@@ -58,6 +63,7 @@ impl HostCommand {
             HostCommand::Leave(args) => Some(HostChange::Leave {
                 url: args.url.clone(),
                 is_forced: args.force,
+                addresses: args.addresses(),
             }),
             _ => None,
         }
@@ -99,6 +105,19 @@ pub(super) struct LeaveArgs {
     /// Leave even if paid time remains. It is not refunded, but stays with the subscription.
     #[arg(long)]
     give_up_paid_time: bool,
+    /// End the subscription even if the account also uses this host at other addresses.
+    #[arg(long)]
+    all_addresses: bool,
+}
+
+impl LeaveArgs {
+    fn addresses(&self) -> Addresses {
+        if self.all_addresses {
+            Addresses::All
+        } else {
+            Addresses::Named
+        }
+    }
 }
 
 /// `holdfast member host keep-space`

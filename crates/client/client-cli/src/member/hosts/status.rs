@@ -13,7 +13,7 @@ use crate::member::hints::{explain, explain_warning};
 use crate::member::output::{Output, escape_control, print_json};
 use crate::member::program::MEMBER;
 use minca_client::Member;
-use minca_client::api::HostNotice;
+use minca_client::api::{Addresses, HostNotice};
 use minca_client::hosts::registry::RegisteredHost;
 use minca_hosting::allowances::Traffic;
 use minca_hosting::limits_report::LimitsReport;
@@ -48,12 +48,37 @@ pub(super) async fn status(member: &mut Member, args: &StatusArgs, out: Output<'
             }
         };
         print_outcome(host, &outcome, args.json, out)?;
+        if !args.json {
+            print_other_addresses(member, host, out)?;
+        }
     }
     ensure!(
         failed == 0,
         "the status request failed for {failed} of {} hosts",
         hosts.len()
     );
+    Ok(())
+}
+
+/// Prints the account's other addresses for the same host.
+pub(super) fn print_other_addresses(
+    member: &mut Member,
+    host: &RegisteredHost,
+    out: Output<'_>,
+) -> Result<()> {
+    for other in member.remaining_addresses(&host.url, Addresses::Named)? {
+        let subscription = if other.has_same_subscription(host) {
+            "the same"
+        } else {
+            "a separate"
+        };
+        writeln!(
+            out,
+            "The account also uses this host at {}, with {subscription} subscription. `{MEMBER} host \
+             leave` removes an address that is outdated.",
+            escape_control(&other.url)
+        )?;
+    }
     Ok(())
 }
 

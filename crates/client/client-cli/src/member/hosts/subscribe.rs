@@ -7,7 +7,9 @@ use clock::UnixTime;
 use minca_hosting::subscription::SubscriptionId;
 use units::describe_size;
 
-use super::status::{StatusOutcome, format_status, print_outcome, print_status};
+use super::status::{
+    StatusOutcome, format_status, print_other_addresses, print_outcome, print_status,
+};
 use super::{KeepSpaceArgs, LeaveArgs, UseArgs};
 use crate::member::hints::print_notices;
 use crate::member::output::{Output, display_name, escape_control};
@@ -34,7 +36,8 @@ pub(super) async fn use_host(member: Member, args: &UseArgs, out: Output<'_>) ->
     if args.json {
         print_outcome(&host, &StatusOutcome::Fresh(status), true, out)?
     } else {
-        print_status(&host, &status, UnixTime::now().seconds(), out)?
+        print_status(&host, &status, UnixTime::now().seconds(), out)?;
+        print_other_addresses(&mut member, &host, out)?;
     }
     synced
 }
@@ -101,10 +104,11 @@ pub(super) async fn leave(member: Member, args: &LeaveArgs, out: Output<'_>) -> 
     let options = Unsubscribe {
         force: args.force,
         give_up_paid_time: args.give_up_paid_time,
+        addresses: args.addresses(),
     };
     // An unknown host fails here, before any transfer.
     member.host(&args.url)?;
-    match Box::pin(print_exclusive_files(&mut member, &args.url, out)).await {
+    match Box::pin(print_exclusive_files(&mut member, args, out)).await {
         Ok(true) if !args.force => bail!(
             "the host was not left, because it may have the only copy of some files. Download them \
              with `{MEMBER} file get`, or give them up with --force. For a hub folder, `hub member \
@@ -118,28 +122,54 @@ pub(super) async fn leave(member: Member, args: &LeaveArgs, out: Output<'_>) -> 
         result => _ = result?,
     }
     let host = member.host(&args.url)?;
-    let fresh = member.host_status(&host).await.ok();
+    let remaining = member.remaining_addresses(&args.url, options.addresses)?;
+    let fresh = if remaining.is_empty() {
+        member.host_status(&host).await.ok()
+    } else {
+        None
+    };
     let renews = fresh
         .or(host.last_status())
         .is_some_and(|status| status.renews);
     let left = Box::pin(member.unsubscribe(&args.url, options)).await;
     print_notices(&mut member, false, out)?;
-    left?;
-    if renews {
+    let left = left?;
+    let url = escape_control(&host.url);
+    match left.continues_at.as_deref().map(escape_control) {
+        Some(other) => writeln!(
+            out,
+            "Removed the address {url}. The account still subscribes to the same host at {other}, and \
+             any payment for that subscription continues. To end it, run `{MEMBER} host leave {other}`."
+        )?,
+        None => {
+            if renews && !left.is_unconfirmed {
+                writeln!(out, "The host cancels the monthly payment.")?;
+            }
+            writeln!(
+                out,
+                "This account's spaces are no longer synced with that host."
+            )?;
+        }
+    }
+    if left.is_unconfirmed {
         writeln!(
             out,
-            "The host cancels the monthly payment when it learns that the account has left."
+            "The host has not confirmed the end of the subscription {}, so any monthly payment may \
+             continue. If the host has moved, run `{MEMBER} host use` and then `host leave` with its \
+             new address. Otherwise ask its operator to cancel the subscription.",
+            host.subscription_key().did()
         )?;
     }
-    Ok(writeln!(
-        out,
-        "This account's spaces are no longer synced with that host."
-    )?)
+    Ok(())
 }
 
-/// Prints the files that only the host at `url` has. Returns whether leaving it would give any up.
-async fn print_exclusive_files(member: &mut Member, url: &str, out: Output<'_>) -> Result<bool> {
-    let spaces = member.exclusive_files(url).await?;
+/// Prints the files that only the host has. Returns whether leaving it would give any up.
+async fn print_exclusive_files(
+    member: &mut Member,
+    args: &LeaveArgs,
+    out: Output<'_>,
+) -> Result<bool> {
+    let spaces = member.exclusive_files(&args.url, args.addresses()).await?;
     for space in &spaces {
         writeln!(
             out,

@@ -6,6 +6,7 @@ use clock::UnixTime;
 use minca_client::replica::Write;
 use minca_record::base64url;
 use serde_json::Value;
+use testkit::tcp_proxy::TcpProxy;
 
 use super::fixture::{Device, Host, failure, holdfast, noise, output, packs, text};
 
@@ -74,6 +75,29 @@ fn a_device_with_partial_packs_moves_the_files_and_the_history_to_another_host()
     for (path, version, size) in [("p1", &first, 100_000), ("draft", &with_draft, 2_000_000)] {
         assert!(output(&mut next.command(&["cat", path, "--at", version])) == noise(path, size));
     }
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_folder_follows_its_host_to_a_new_address() {
+    let host = Host::start(&[]);
+    let proxy = TcpProxy::start(host.address());
+    let alice = host.init_through("alice", proxy.address());
+    write_mostly_deleted_pack(&alice);
+    let laptop = host.recover("laptop", &alice);
+    let batches = batch_count(&laptop);
+    proxy.reset();
+
+    assert_eq!(laptop.run(&["sync", "--host", &host.url()])["synced"], true);
+    // Only the host has the earlier versions, but leaving one of its addresses gives nothing up.
+    let left = laptop.shell(&format!(
+        "hub member host leave http://{} 2>&1",
+        proxy.address()
+    ));
+    assert!(left.contains("Removed the address"), "{left}");
+    assert_synced(&laptop);
+    assert_eq!(batch_count(&laptop), batches);
+    assert_eq!(alice.run(&["sync", "--host", &host.url()])["synced"], true);
 }
 
 #[test]

@@ -336,7 +336,7 @@ async fn no_passes_are_written_to_a_closed_carry_space() {
     close_carry_space(&mut replica, UnixTime::now()).unwrap();
     drop((replica, folder));
     let (synced, _) = run_with_output(&first, &["sync"]).await;
-    assert!(synced.contains("another device"), "{synced}");
+    assert!(synced.contains("left the host"), "{synced}");
     let state = host.state();
     assert!(state.contents(&carry.to_string()).passes.is_empty());
 }

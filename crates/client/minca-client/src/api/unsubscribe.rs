@@ -1,0 +1,255 @@
+//! Leaves a host, or one of its addresses (08 §4).
+//!
+//! The registry's record is removed last, so a call can be repeated after an interruption.
+
+use std::time::Duration;
+
+use clock::UnixTime;
+use minca_hosting::status::Status;
+
+use super::{Member, MemberError, Notice, Result};
+use crate::folder::entry::SpaceEntry;
+use crate::hosts::api::HostClient;
+use crate::hosts::passes::close_carry_space;
+use crate::hosts::registry::{RegisteredHost, keep_seed, remove_carrier, remove_host};
+use crate::hosts::{account_spaces, memberships};
+
+/// Requests are dated in seconds, and a host ignores a request that is identical to an earlier one.
+const REPEAT_DELAY: Duration = Duration::from_secs(1);
+
+/// Which of a host's addresses the account leaves.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Addresses {
+    /// The named address. The subscription ends only if no other address shares it.
+    #[default]
+    Named,
+    /// Every address with the same host key. The subscription ends.
+    All,
+}
+
+/// Options for [`Member::unsubscribe`].
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Unsubscribe {
+    /// Proceed even if the host is unreachable or refuses. Syncs retry notifying it for 30 days.
+    pub force: bool,
+    /// Proceed even if paid time remains, which the host does not refund.
+    pub give_up_paid_time: bool,
+    /// Which of the host's addresses to leave.
+    pub addresses: Addresses,
+}
+
+/// The result of [`Member::unsubscribe`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Unsubscribed {
+    /// The URL at which the host still carries the account's spaces, if only an address was left.
+    pub continues_at: Option<String>,
+    /// Whether a subscription should have ended, but the host has not confirmed that it did. Its
+    /// monthly payment may continue.
+    pub is_unconfirmed: bool,
+}
+
+impl Member {
+    /// Leaves the address `url`. Unless [other addresses remain](Member::remaining_addresses), this ends
+    /// the subscription: the host cancels any monthly payment, and deletes the spaces that it carried
+    /// only for this account on a date that becomes a notice.
+    ///
+    /// Sync first, to learn of the addresses that other devices have added.
+    ///
+    /// # Errors
+    /// [`MemberError::UnknownHost`], [`MemberError::NoOtherAddressAnswers`],
+    /// [`MemberError::PaidTimeRemains`] or [`MemberError::DetachFailed`]. The account keeps its
+    /// addresses in these cases.
+    pub async fn unsubscribe(&mut self, url: &str, options: Unsubscribe) -> Result<Unsubscribed> {
+        let host = self.host(url)?;
+        let remaining = self.remaining_addresses(url, options.addresses)?;
+        let answering = Box::pin(self.first_answering(&remaining)).await;
+        let successor = answering.or(remaining.first());
+        if let Some(successor) = successor
+            && answering.is_none()
+            && !options.force
+        {
+            return Err(MemberError::NoOtherAddressAnswers(successor.url.clone()));
+        }
+        let mut leaving = vec![host.clone()];
+        if options.addresses == Addresses::All {
+            let others = self.hosts()?.into_iter();
+            leaving.extend(others.filter(|other| other.host == host.host && other.url != host.url));
+        }
+        // Apps and earlier releases create a separate subscription for each address. Such a
+        // subscription ends with its address, because nobody could cancel its payment afterwards.
+        let mut ending = self.one_per_subscription(leaving.clone());
+        ending.retain(|left| {
+            !remaining
+                .iter()
+                .any(|kept| kept.has_same_subscription(left))
+        });
+        let client = HostClient::new(&answering.unwrap_or(&host).url);
+        if !options.give_up_paid_time {
+            Box::pin(check_no_paid_time(&client, &ending)).await?;
+        }
+        let mut is_unconfirmed = false;
+        for subscription in &ending {
+            match Box::pin(self.detach(&client, subscription)).await {
+                // The notice about deletion does not apply while another subscription hosts the spaces.
+                Ok(_) if successor.is_some() => {}
+                Ok(status) => self.report_warnings(&host.url, &status),
+                Err(error) => {
+                    let error = MemberError::DetachFailed(Box::new(error));
+                    if !options.force {
+                        return Err(error);
+                    }
+                    self.notices.push(Notice::Failed(error));
+                    is_unconfirmed = true;
+                }
+            }
+        }
+        match successor {
+            Some(successor) => Box::pin(self.leave_address(&host, successor)).await?,
+            None => {
+                self.leave_host(&host, &leaving)?;
+                if !is_unconfirmed {
+                    // If two devices subscribed concurrently, the carry space may also be attached to a
+                    // second subscription.
+                    Box::pin(self.close_unused_carry_spaces()).await?;
+                }
+            }
+        }
+        Ok(Unsubscribed {
+            continues_at: successor.map(|successor| successor.url.clone()),
+            is_unconfirmed,
+        })
+    }
+
+    /// Returns the addresses at which the host at `url` would still carry the account's spaces after
+    /// [leaving](Member::unsubscribe). An address counts only if its record has a status that the host
+    /// signed, because anyone can claim a host's key.
+    ///
+    /// # Errors
+    /// [`MemberError::InvalidHostUrl`] or [`MemberError::UnknownHost`].
+    pub fn remaining_addresses(
+        &mut self,
+        url: &str,
+        addresses: Addresses,
+    ) -> Result<Vec<RegisteredHost>> {
+        let host = self.host(url)?;
+        if addresses == Addresses::All {
+            return Ok(Vec::new());
+        }
+        let mut others = self.hosts()?;
+        others.retain(|other| {
+            let is_shared = other.has_same_subscription(&host) && other.last_status().is_some();
+            other.host == host.host && other.url != host.url && (is_shared || other.is_carrying())
+        });
+        Ok(others)
+    }
+
+    /// Returns the host's node URL, and the spaces that [leaving](Member::unsubscribe) it would stop
+    /// syncing there. A space that has its own subscription at the host is not among them, and there
+    /// are none if another address remains.
+    ///
+    /// # Errors
+    /// [`MemberError::UnknownHost`] or [`MemberError::NoSyncEndpoint`].
+    pub fn carried_spaces(
+        &mut self,
+        url: &str,
+        addresses: Addresses,
+    ) -> Result<(String, Vec<SpaceEntry>)> {
+        let host = self.host(url)?;
+        let node = self.endpoint(&host)?;
+        if !self.remaining_addresses(url, addresses)?.is_empty() {
+            return Ok((node, Vec::new()));
+        }
+        let registry = self.open_registry()?;
+        let mut spaces = self.user_spaces()?;
+        spaces.retain(|entry| {
+            let listed = memberships::find(&registry, entry.space.id(), UnixTime::now());
+            entry.is_synced_with(&node)
+                && !listed.is_some_and(|listed| listed.is_synced_with(&node))
+        });
+        Ok((node, spaces))
+    }
+
+    /// Returns the first of `hosts` whose address answers with a signed status.
+    async fn first_answering<'a>(
+        &mut self,
+        hosts: &'a [RegisteredHost],
+    ) -> Option<&'a RegisteredHost> {
+        for host in hosts {
+            if self.host_status(host).await.is_ok() {
+                return Some(host);
+            }
+        }
+        None
+    }
+
+    /// Ends the subscription of `host` through `client`, and checks that the host confirms it.
+    async fn detach(&mut self, client: &HostClient, host: &RegisteredHost) -> Result<Status> {
+        let subscription = client.subscription(host.host, host.subscription_key());
+        let mut response = subscription.detach().await;
+        if response
+            .as_ref()
+            .is_ok_and(|response| response.status.is_carrying)
+        {
+            tokio::time::sleep(REPEAT_DELAY).await;
+            response = subscription.detach().await;
+        }
+        let status = response
+            .map_err(|error| self.call_error(host, error))?
+            .status;
+        // Whoever forwards requests to the host can answer with a status that it saw earlier.
+        let is_outdated = host.last_status().is_some_and(|known| status.at < known.at);
+        if status.is_carrying || is_outdated {
+            return Err(MemberError::EndUnconfirmed);
+        }
+        Ok(status)
+    }
+
+    /// Removes the address of `host`, and tells the account's other devices through `successor`.
+    async fn leave_address(
+        &mut self,
+        host: &RegisteredHost,
+        successor: &RegisteredHost,
+    ) -> Result<()> {
+        self.prefer_address(&successor.node().ok_or(MemberError::NoSyncEndpoint)?)?;
+        remove_host(&mut self.open_registry()?, &host.url, UnixTime::now())?;
+        self.sync_account().await?;
+        Ok(())
+    }
+
+    /// Closes the carry space of `host` on this device, and removes the records of its `addresses`. The
+    /// next sync cleans up a leftover carry space.
+    fn leave_host(&mut self, host: &RegisteredHost, addresses: &[RegisteredHost]) -> Result<()> {
+        let now = UnixTime::now();
+        let account = self.folder.account();
+        let carry = account_spaces::carry_space(account, &host.host, host.generation)?.id();
+        if let Ok(node) = self.endpoint(host) {
+            if addresses.len() > 1 {
+                // Deliver the closing at the address that the user named.
+                self.prefer_address(host.node().as_ref().unwrap_or(&node))?;
+            }
+            let entry = self.carry_entry(host, &node)?;
+            close_carry_space(&mut self.open(&entry)?, now)?;
+            self.remove_node_from_spaces(&node)?;
+        }
+        let mut registry = self.open_registry()?;
+        keep_seed(&mut registry, &carry, host, now)?;
+        remove_carrier(&mut registry, &carry, now)?;
+        for address in addresses.iter().rev() {
+            remove_host(&mut registry, &address.url, now)?;
+        }
+        Ok(())
+    }
+}
+
+/// Fails if the host reports paid time for one of `subscriptions`.
+async fn check_no_paid_time(client: &HostClient, subscriptions: &[RegisteredHost]) -> Result<()> {
+    for host in subscriptions {
+        let subscription = client.subscription(host.host, host.subscription_key());
+        if let Ok(response) = subscription.status().await
+            && response.status.paid_until > UnixTime::now().seconds()
+        {
+            return Err(MemberError::PaidTimeRemains(response.status.paid_until));
+        }
+    }
+    Ok(())
+}
