@@ -113,7 +113,7 @@ pub struct Checkout {
     pub request: PayRequest,
     /// The product name that the payer sees.
     pub product: String,
-    /// A sentence to show next to the pay button.
+    /// The text to show next to the pay button.
     pub note: Option<String>,
     /// The part of the payment that pays for the time offline of spaces that the subscription did not host
     /// before, as the checkout page tells the payer. `None` if the page makes no such offer.

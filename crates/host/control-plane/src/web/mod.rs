@@ -3,6 +3,7 @@
 //! The console in the `admin` crate shares `base.html`, the assets and the formatting traits.
 
 mod format;
+mod prices;
 mod public;
 
 use askama::Template;
@@ -12,6 +13,7 @@ use axum::response::{Html, IntoResponse, Response};
 use axum::routing::get;
 
 pub use format::{FormatMoney, FormatNumber};
+pub(crate) use prices::{PriceList, describe_paid_time};
 pub use public::{Site, public_routes};
 
 /// The content security policy of every page, which allows only the host's own stylesheet, images and
@@ -31,6 +33,8 @@ pub struct Notice<'a> {
     pub text: &'a str,
     /// The button's label.
     pub button: Option<&'a str>,
+    /// The operator's email address; empty to omit it.
+    pub contact: &'a str,
 }
 
 /// Renders a page, with the security headers.

@@ -17,7 +17,7 @@ use axum::routing::{any, get};
 use instrumentation::RouteLabel;
 use minca_hosting::policy::Policy;
 
-use super::{FormatNumber, Notice, assets, page};
+use super::{FormatNumber, Notice, PriceList, assets, page};
 use crate::hosting::{Settings, detect_remote_request};
 
 /// The facts that the public pages present.
@@ -44,6 +44,8 @@ struct Home<'a> {
     host_name: &'a str,
     site: &'a Site,
     address: Option<String>,
+    /// How long the smallest payment lasts.
+    example: Option<String>,
 }
 
 /// The routes `/` and `/host/paid`, and the assets of all pages on the public port.
@@ -71,6 +73,7 @@ async fn home(State(site): State<Arc<Site>>, request: Request) -> Response {
             host_name: &site.settings.name,
             site: &site,
             address: site.address(&request),
+            example: site.example(),
         };
         page(StatusCode::OK, &home)
     } else {
@@ -103,11 +106,18 @@ async fn paid(State(site): State<Arc<Site>>, RawQuery(query): RawQuery) -> Respo
         title,
         text,
         button: None,
+        contact: &site.settings.contact,
     };
     page(StatusCode::OK, &notice)
 }
 
 impl Site {
+    fn example(&self) -> Option<String> {
+        let minimum = self.policy.pricing?.min_payment;
+        let examples = PriceList::for_accounts(&self.policy)?.examples(minimum);
+        Some(examples.first()?.trim_end_matches('.').to_owned())
+    }
+
     /// Returns the URL that users enter in an app to add this host: the configured URL, or else one built
     /// from the request's `Host` header. Apps accept plain HTTP only on loopback. Any other host name
     /// therefore gets `https`, even if this process has no TLS, since a proxy may terminate it.

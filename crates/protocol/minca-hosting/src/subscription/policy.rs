@@ -175,10 +175,26 @@ impl Policy {
         deletion_date(end, self.retention_days)
     }
 
-    pub(crate) fn tariff(&self, id: &SubscriptionId) -> Tariff {
+    /// The tariff of accounts, which includes the free allowance. Without prices its rates are zero.
+    pub fn account_tariff(&self) -> Tariff {
+        Tariff {
+            free_account_bytes: self.free_tier.map_or(0, |tier| tier.account_bytes),
+            ..self.space_tariff()
+        }
+    }
+
+    /// The tariff of self-funded spaces. Without prices its rates are zero.
+    pub fn space_tariff(&self) -> Tariff {
         Tariff {
             per_gb: self.pricing.map_or(Money::ZERO, |pricing| pricing.per_gb),
-            free_account_bytes: self.free_tier_for(id).map_or(0, |tier| tier.account_bytes),
+            free_account_bytes: 0,
+        }
+    }
+
+    pub(crate) fn tariff(&self, id: &SubscriptionId) -> Tariff {
+        match id {
+            SubscriptionId::Account(_) => self.account_tariff(),
+            SubscriptionId::Space(_) => self.space_tariff(),
         }
     }
 

@@ -2,6 +2,7 @@
 
 mod attach;
 mod limits;
+mod payment_link;
 mod payment_page;
 mod payments;
 mod self_funded;
@@ -29,7 +30,8 @@ use super::response::{ApiError, public_json};
 use limits::RateLimits;
 use self_funded::is_space_request;
 
-pub(super) use payment_page::{PAY_PATH, payment_query};
+pub(super) use payment_link::{VIEWER_TOKEN_DAYS, mail_query};
+pub(super) use payment_page::PAY_PATH;
 
 /// The request body limit (08 §17.2).
 const MAX_BODY_BYTES: usize = 64 << 10;

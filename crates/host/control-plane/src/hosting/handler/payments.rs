@@ -14,7 +14,7 @@ use super::limits::CheckoutBudget;
 use super::{Handler, read_body};
 use crate::hosting::response::ApiError;
 use crate::payments::{Checkout, ProviderError, Transfer, Webhook, WebhookError};
-use crate::web::FormatNumber;
+use crate::web::{FormatNumber, PriceList};
 
 /// The body limit for a webhook. The provider also sends events about the operator's other products,
 /// which may be large.
@@ -107,6 +107,20 @@ impl Handler {
             None if request.is_monthly => second_renewal_note(&payer, request)?,
             None => None,
         };
+        // The subscriber may pass the checkout page on to another payer, so that page gives only the
+        // general prices.
+        let prices = PriceList::for_subscription(&self.service.policy(), &id)
+            .map(|prices| prices.paragraph(request.amount));
+        let is_owing = payer.ledger.balance().amount(now) < Money::ZERO
+            || (payer.referrer_id().is_some() && quote.amount_due.is_some());
+        let settlement = is_owing
+            .then(|| "This payment first settles any debt and any time offline.".to_owned());
+        let contact = (!settings.contact.is_empty())
+            .then(|| format!("For help, write to {}.", settings.contact));
+        let sentences: Vec<String> = [note, prices, settlement, contact]
+            .into_iter()
+            .flatten()
+            .collect();
         let budget = match carry {
             Some(_) => CheckoutBudget::Attached,
             None => CheckoutBudget::Unattached,
@@ -124,7 +138,7 @@ impl Handler {
             subscription: id,
             request,
             product: format!("{product} at {}", settings.name),
-            note,
+            note: (!sentences.is_empty()).then(|| sentences.join(" ")),
             offer: offer.map(|(amount, _)| amount),
             success_url: format!("{}/host/paid", settings.url),
             cancel_url: format!("{}/host/paid?cancelled=1", settings.url),

@@ -20,9 +20,10 @@ use store::{ListedRecipient, StoreError, Topic, limits_report, quota_usage};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::mailer::{Mailer, ReminderContent, kind};
-use crate::hosting::handler::payment_query;
+use crate::hosting::handler::mail_query;
 use crate::hosting::service::{PAGE_SIZE, SubscriptionService};
 use crate::smtp::{Email, SmtpError};
+use crate::web::PriceList;
 use backup::Recipient;
 
 const SEND_TIMEOUT: Duration = Duration::from_secs(60);
@@ -208,7 +209,7 @@ impl SubscriptionService {
                 let subscription =
                     subscription.unwrap_or_else(|| Subscription::new(recipient.subscription, now));
                 self.commit_to_dates(&subscription).await?;
-                let content = Box::pin(self.content(reminder, &subscription, now)).await?;
+                let content = Box::pin(self.content(&id, reminder, &subscription, now)).await?;
                 let delivery = Delivery {
                     id,
                     revision: recipient.revision,
@@ -229,6 +230,7 @@ impl SubscriptionService {
 
     async fn content(
         &self,
+        recipient: &ContentId,
         reminder: Reminder,
         subscription: &Subscription,
         now: u64,
@@ -265,7 +267,18 @@ impl SubscriptionService {
             || notices
                 .iter()
                 .any(|stated| stated.notice.cause.is_undone_by_payment());
-        let query = || payment_query(&subscription.id, &self.secret);
+        let mut price_lists = Vec::new();
+        if needs_payment {
+            price_lists.extend(PriceList::for_subscription(&policy, &subscription.id));
+        }
+        if with_cause(Cause::SharedSpaceLimit).next().is_some() {
+            price_lists.extend(PriceList::for_spaces(&policy));
+        }
+        let mut prices = Vec::new();
+        if let Some(pricing) = policy.pricing {
+            prices.extend((price_lists.iter()).map(|list| list.paragraph(pricing.min_payment)));
+        }
+        let query = || mail_query(&subscription.id, recipient, now, &self.secret);
         let has_renewal = !lifecycle.renewals.is_empty();
         let provider = self.provider();
         Ok(ReminderContent {
@@ -281,6 +294,8 @@ impl SubscriptionService {
             amount_due,
             space_amounts,
             over_quota,
+            prices,
+            is_paid_to_operator: needs_payment && !policy.is_free && provider.is_none(),
             payment_query: (needs_payment && provider.is_some())
                 .then(query)
                 .transpose()?,

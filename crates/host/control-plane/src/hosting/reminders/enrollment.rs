@@ -357,6 +357,7 @@ impl Page {
                 title,
                 text,
                 button,
+                contact: "",
             },
         )
     }

@@ -16,7 +16,7 @@ use store::Usage;
 use tokio::sync::Semaphore;
 
 use super::enrollment::{CONFIRM_PATH, STOP_PATH};
-use crate::hosting::handler::PAY_PATH;
+use crate::hosting::handler::{PAY_PATH, VIEWER_TOKEN_DAYS};
 use crate::hosting::{Settings, SubscriptionService};
 use crate::smtp::{Email, SmtpClient, SmtpError};
 use crate::web::FormatNumber;
@@ -45,6 +45,7 @@ pub struct Mailer {
     host_url: String,
     contact: String,
     privacy: String,
+    advertised_price: String,
 }
 
 /// The values that every template uses.
@@ -74,6 +75,10 @@ struct ReminderBody<'a> {
     common: &'a CommonFields<'a>,
     content: &'a ReminderContent<'a>,
     pay_url: Option<String>,
+    /// For how many days `pay_url` shows an account's balance and size.
+    details_days: u64,
+    /// The setting `hosting.price`, which may be empty.
+    advertised_price: &'a str,
 }
 
 /// Everything that a reminder states.
@@ -97,6 +102,10 @@ pub(super) struct ReminderContent<'a> {
     /// The account's usage and its free quota in bytes, if the account has a notice for exceeding that
     /// quota.
     pub(super) over_quota: Option<(Usage, u64)>,
+    /// A paragraph about the price of each kind of payment that the mail asks for.
+    pub(super) prices: Vec<String>,
+    /// Whether a payment would help, but the host has no payment provider.
+    pub(super) is_paid_to_operator: bool,
     /// The URL query string for the mail's link to the payment page. `None` if the host takes no payments,
     /// or if a payment would not help.
     pub(super) payment_query: Option<String>,
@@ -116,6 +125,7 @@ impl Mailer {
             host_url: settings.url.clone(),
             contact: settings.contact.clone(),
             privacy: settings.privacy.clone(),
+            advertised_price: settings.price.clone(),
         }
     }
 
@@ -204,6 +214,8 @@ impl Mailer {
             common: &common,
             content,
             pay_url: content.payment_query.as_ref().map(pay_url),
+            details_days: VIEWER_TOKEN_DAYS,
+            advertised_price: &self.advertised_price,
         };
         Ok(Email {
             to: recipient.address.clone(),

@@ -58,12 +58,7 @@ impl SubscriptionService {
         let found = self.store.subscription(id).await?;
         let subscription = found.unwrap_or_else(|| Subscription::new(*id, now));
         let measured = self.measure(&subscription, now).await?;
-        let siblings = self.siblings(&subscription).await?;
-        let mut terms = self.terms(&subscription, &measured, &siblings).await?;
-        let recorded = subscription.ledger.terms();
-        if self.may_be_undercounted(&subscription, terms).await? {
-            terms = recorded;
-        }
+        let terms = self.terms_to_record(&subscription, &measured).await?;
         let entries = self
             .store
             .append_to_ledger(id, terms, postings, now)
@@ -73,6 +68,21 @@ impl SubscriptionService {
         }
         self.control.publish(Topic::Subscriptions).await;
         Ok(entries)
+    }
+
+    /// Returns the terms that a payment records in the ledger: those for `measured`, unless an incomplete
+    /// restore may have lowered them.
+    pub(super) async fn terms_to_record(
+        &self,
+        subscription: &Subscription,
+        measured: &Measurement,
+    ) -> Result<Terms, StoreError> {
+        let siblings = self.siblings(subscription).await?;
+        let terms = self.terms(subscription, measured, &siblings).await?;
+        if self.may_be_undercounted(subscription, terms).await? {
+            return Ok(subscription.ledger.terms());
+        }
+        Ok(terms)
     }
 
     /// Measures a subscription's spaces at `now`, the [`billing_time`](Self::billing_time).

@@ -3,6 +3,7 @@
 //! All state is in the database and the bucket, so every process gives the same answers.
 
 mod backup;
+mod forecast;
 mod ledger;
 mod notices;
 mod offline;
@@ -32,6 +33,7 @@ use tokio::time::{Instant, timeout};
 use super::{BillingMetrics, Mailer};
 use crate::payments::PaymentProvider;
 
+pub(super) use forecast::Forecast;
 pub(super) use ledger::MAX_HEARTBEAT_GAP_SECONDS;
 pub(super) use notices::MAX_SPACES_PER_NOTICE;
 pub(super) use offline::Settlement;

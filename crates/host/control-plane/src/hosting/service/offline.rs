@@ -246,6 +246,19 @@ impl SubscriptionService {
         now: u64,
     ) -> Result<Quote, StoreError> {
         let policy = self.policy();
+        let (spaces, measured) = self.quoted_spaces(subscription, attaching, now).await?;
+        let tariff = OfflineTariff::new(subscription, &policy, &measured.usage, &measured.limits);
+        Ok(tariff.quote(&spaces))
+    }
+
+    /// Returns the offline spaces that a payment can bring back, and the measurement that prices them.
+    /// The measurement is empty if there are no offline spaces.
+    pub(super) async fn quoted_spaces(
+        &self,
+        subscription: &Subscription,
+        attaching: Option<&ContentId>,
+        now: u64,
+    ) -> Result<(Vec<OfflineSpace>, Measurement), StoreError> {
         let mut measured = Measurement::default();
         let mut spaces = self.offline_spaces_of(Some(subscription), now).await?;
         if !spaces.is_empty() || attaching.is_some() {
@@ -261,7 +274,6 @@ impl SubscriptionService {
             spaces.extend(self.paused_spaces(subscription, attaching, now).await?);
         }
         measured.limits.now = now;
-        let tariff = OfflineTariff::new(subscription, &policy, &measured.usage, &measured.limits);
-        Ok(tariff.quote(&spaces))
+        Ok((spaces, measured))
     }
 }

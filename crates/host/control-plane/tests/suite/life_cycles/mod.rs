@@ -9,6 +9,7 @@ mod isolation;
 mod model;
 mod money;
 mod paying;
+mod payment_page;
 mod returning;
 mod support;
 mod user;

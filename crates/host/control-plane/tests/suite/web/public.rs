@@ -50,6 +50,11 @@ async fn the_home_page_describes_each_kind_of_host() {
             "Free tier",
         ),
         (
+            site(priced()),
+            ["With 1 GB stored", "$5 lasts about 4 years"],
+            "Free tier",
+        ),
+        (
             without_checkout,
             ["$0.10", "Contact the operator"],
             "from $5",

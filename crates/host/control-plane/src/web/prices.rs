@@ -1,0 +1,204 @@
+//! Describes what a payment buys, for pages, mails and the checkout page.
+//!
+//! These texts depend only on the host's policy, so anyone may see them. The examples use the tariff and
+//! the balance that compute the real charges.
+
+use minca_hosting::billing::{Balance, Change, MONTH_SECONDS, Money, Tariff};
+use minca_hosting::policy::Policy;
+use minca_hosting::subscription::SubscriptionId;
+
+use super::FormatNumber;
+
+const GB: u64 = 1_000_000_000;
+const DAY_SECONDS: u64 = 86_400;
+const YEAR_SECONDS: u64 = 365 * DAY_SECONDS;
+
+/// How many sizes the examples cover.
+const EXAMPLE_SIZES: usize = 3;
+
+/// Who owns a balance.
+#[derive(Clone, Copy)]
+enum Payer {
+    Account,
+    Space,
+}
+
+/// The prices for accounts, or for self-funded spaces.
+pub(crate) struct PriceList {
+    payer: Payer,
+    tariff: Tariff,
+    /// The most bytes that a paying subscription may store by default. `None` means unlimited.
+    quota: Option<u64>,
+}
+
+impl PriceList {
+    /// Returns the prices for accounts, or `None` if the host has no prepaid balances.
+    pub(crate) fn for_accounts(policy: &Policy) -> Option<PriceList> {
+        policy.pricing.map(|_| PriceList {
+            payer: Payer::Account,
+            tariff: policy.account_tariff(),
+            quota: policy.quota.filter(|_| policy.free_tier.is_none()),
+        })
+    }
+
+    /// Returns the prices for self-funded spaces, or `None` if the host has no prepaid balances.
+    pub(crate) fn for_spaces(policy: &Policy) -> Option<PriceList> {
+        policy.pricing.map(|_| PriceList {
+            payer: Payer::Space,
+            tariff: policy.space_tariff(),
+            quota: policy.quota,
+        })
+    }
+
+    /// Returns the prices for subscriptions of the same kind as `id`.
+    pub(crate) fn for_subscription(policy: &Policy, id: &SubscriptionId) -> Option<PriceList> {
+        match id {
+            SubscriptionId::Account(_) => PriceList::for_accounts(policy),
+            SubscriptionId::Space(_) => PriceList::for_spaces(policy),
+        }
+    }
+
+    /// States the price, with the free allowance or the minimum size.
+    pub(crate) fn summary(&self) -> String {
+        let condition = match (self.payer, self.tariff.free_account_bytes) {
+            (Payer::Space, _) => {
+                " A space with its own balance is charged for at least 1 GB.".to_owned()
+            }
+            (Payer::Account, 0) => String::new(),
+            (Payer::Account, bytes) => format!(" An account stores {} for free.", bytes.size()),
+        };
+        format!(
+            "Storage costs ${} per GB for 30 days, charged by the second from a prepaid \
+             balance.{condition}",
+            self.tariff.per_gb
+        )
+    }
+
+    /// Returns sentences that say how long a balance of `amount` lasts, for a few sizes in ascending
+    /// order. The sizes exceed the free allowance and fit into the quota.
+    pub(crate) fn examples(&self, amount: Money) -> Vec<String> {
+        let quota = self.quota.unwrap_or(u64::MAX);
+        let sizes =
+            std::iter::successors(Some(GB.min(quota).max(1)), |bytes| bytes.checked_mul(10));
+        sizes
+            .take_while(|bytes| *bytes <= quota)
+            .filter(|bytes| self.monthly_rate(*bytes) > Money::ZERO)
+            .take(EXAMPLE_SIZES)
+            .map(|bytes| {
+                let mut balance = Balance::new(0);
+                balance.apply(Change::Rate(self.monthly_rate(bytes)), 0);
+                balance.apply(Change::Payment(amount), 0);
+                format!(
+                    "With {} stored, a balance of ${amount} lasts {}.",
+                    bytes.size(),
+                    describe_paid_time(balance.paid_until(0))
+                )
+            })
+            .collect()
+    }
+
+    /// Returns the summary and the first example as one paragraph.
+    pub(crate) fn paragraph(&self, amount: Money) -> String {
+        match self.examples(amount).first() {
+            Some(example) => format!("{} {example}", self.summary()),
+            None => self.summary(),
+        }
+    }
+
+    fn monthly_rate(&self, bytes: u64) -> Money {
+        match self.payer {
+            Payer::Account => self.tariff.account_rate(bytes),
+            Payer::Space => self.tariff.space_rate(bytes),
+        }
+    }
+}
+
+/// Describes how long a balance lasts, such as `about 3 months`. A balance reports at most ten years.
+pub(crate) fn describe_paid_time(seconds: u64) -> String {
+    let (length, unit) = if seconds < DAY_SECONDS {
+        return "less than a day".to_owned();
+    } else if seconds < 3 * MONTH_SECONDS {
+        (DAY_SECONDS, "day")
+    } else if seconds < 3 * YEAR_SECONDS {
+        (MONTH_SECONDS, "month")
+    } else if seconds < 10 * YEAR_SECONDS {
+        (YEAR_SECONDS, "year")
+    } else {
+        return "10 years or more".to_owned();
+    };
+    format!("about {}", ((seconds + length / 2) / length).counted(unit))
+}
+
+#[cfg(test)]
+mod tests {
+    use minca_hosting::policy::{FreeTier, Pricing};
+
+    use super::*;
+
+    const FIVE_DOLLARS: Money = Money::from_cents(500);
+
+    fn priced() -> Policy {
+        let pricing = Pricing {
+            per_gb: Money::from_cents(150),
+            min_payment: FIVE_DOLLARS,
+        };
+        Policy {
+            pricing: Some(pricing),
+            ..Policy::paid()
+        }
+    }
+
+    #[test]
+    fn the_examples_fit_into_the_quota() {
+        let examples = |quota| {
+            let policy = Policy { quota, ..priced() };
+            let prices = PriceList::for_accounts(&policy).unwrap();
+            prices.examples(FIVE_DOLLARS)
+        };
+        assert_eq!(
+            examples(Some(20 * GB)),
+            [
+                "With 1 GB stored, a balance of $5 lasts about 3 months.",
+                "With 10 GB stored, a balance of $5 lasts about 10 days."
+            ]
+        );
+        assert_eq!(
+            examples(Some(GB / 100)),
+            ["With 10 MB stored, a balance of $5 lasts 10 years or more."]
+        );
+    }
+
+    #[test]
+    fn only_accounts_get_the_free_allowance_and_only_spaces_have_a_minimum_size() {
+        let tier = FreeTier {
+            account_bytes: 5 * GB,
+            space_writers: 10,
+            space_bytes: GB,
+            window_days: 30,
+            grace_days: 30,
+            keep_days: 30,
+            idle_days: None,
+        };
+        let policy = Policy {
+            free_tier: Some(tier),
+            quota: Some(GB / 2),
+            ..priced()
+        };
+        let prices = PriceList::for_accounts(&policy).unwrap();
+        let account = prices.paragraph(FIVE_DOLLARS);
+        assert!(
+            account.ends_with(
+                "stores 5 GB for free. With 10 GB stored, a balance of $5 lasts about 20 days."
+            ),
+            "{account}"
+        );
+        let prices = PriceList::for_spaces(&policy).unwrap();
+        let space = prices.paragraph(FIVE_DOLLARS);
+        assert!(
+            space.ends_with(
+                "at least 1 GB. With 500 MB stored, a balance of $5 lasts about 3 months."
+            ),
+            "{space}"
+        );
+    }
+}
