@@ -1,15 +1,14 @@
 # One production server: a private host with SQLite and an automatic TLS certificate.
 #   DOMAIN=sync.example.com docker compose -f compose.production.yaml up --build --wait
+# This compiles the sources, unless HOLDFAST_IMAGE names an image.
 # See docs/operations/compose.md.
 name: holdfast-production # Differs from compose.yaml, so that neither removes the other's containers.
 
 services:
   holdfast:
     image: ${HOLDFAST_IMAGE:-localhost/holdfast:production}
-    build:
-      context: ..
-      dockerfile: docker/Dockerfile
-      args: [RUST_IMAGE]
+    extends: { service: "${HOLDFAST_IMAGE:+no-}build" }
+    profiles: !reset []
     # Further settings, such as a bucket. The variables below override this file.
     env_file:
       - { path: holdfast.env, required: false }
@@ -29,8 +28,6 @@ services:
     tmpfs: ["/tmp:mode=1777"]
     cap_drop: [ALL]
     security_opt: ["no-new-privileges:true"]
-    ulimits:
-      nofile: 65536
     restart: unless-stopped
     stop_grace_period: 5m # The host flushes to the bucket before it exits.
     healthcheck:
@@ -41,6 +38,18 @@ services:
     logging:
       driver: json-file
       options: { max-size: 20m, max-file: "5" }
+
+  # Templates, which never run. A service with a `build` section compiles the sources whenever
+  # its image cannot be pulled, so `holdfast` has that section only if HOLDFAST_IMAGE is not set.
+  build:
+    profiles: [template]
+    build:
+      context: ..
+      dockerfile: docker/Dockerfile
+      args: [RUST_IMAGE]
+  no-build:
+    profiles: [template]
+    image: ${HOLDFAST_IMAGE:-}
 
 volumes:
   data:

@@ -65,10 +65,8 @@ services:
   key:
     <<: *holdfast
     pull_policy: missing
-    build:
-      context: ..
-      dockerfile: docker/Dockerfile
-      args: [RUST_IMAGE]
+    extends: { service: "${HOLDFAST_IMAGE:+no-}build" }
+    profiles: !reset []
     command: [key, --create]
     volumes: ["key:/data"]
 
@@ -144,6 +142,18 @@ services:
     healthcheck:
       <<: *healthcheck
       test: [CMD, wget, -qO, /dev/null, "http://127.0.0.1:3000/api/health"]
+
+  # Templates, which never run. A service with a `build` section compiles the sources whenever
+  # its image cannot be pulled, so `key` has that section only if HOLDFAST_IMAGE is not set.
+  build:
+    profiles: [template]
+    build:
+      context: ..
+      dockerfile: docker/Dockerfile
+      args: [RUST_IMAGE]
+  no-build:
+    profiles: [template]
+    image: ${HOLDFAST_IMAGE:-}
 
 volumes:
   key:
