@@ -9,3 +9,4 @@ mod offline;
 mod shallow;
 mod slow_links;
 mod version_limits;
+mod watch;

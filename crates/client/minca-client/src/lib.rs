@@ -25,4 +25,4 @@ pub mod space;
 pub mod storage;
 pub mod sync;
 
-pub use api::{Member, MemberError};
+pub use api::{Member, MemberError, PausedWatch, Watch, WatchEvent};

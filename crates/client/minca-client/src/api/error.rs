@@ -40,6 +40,12 @@ pub enum MemberError {
     /// The call applies only to user spaces.
     #[error("this space is internal to the account and cannot be shared or left")]
     AccountSpace,
+    /// The [`Watch`](super::Watch) does not have this space open.
+    #[error(
+        "the space {0} is not being watched: the account has not joined it or has left it, or it \
+         cannot be opened on this device"
+    )]
+    NotWatched(ContentId),
 
     /// A node URL is malformed.
     #[error(

@@ -200,11 +200,10 @@ pub(super) fn describe(notice: &retention::Notice) -> String {
 
 impl Member {
     /// Adds the warnings about the account's subscriptions to the [notices](Member::notices).
-    /// [`sync`](Member::sync) does this itself; call it periodically when staying connected.
     ///
     /// # Errors
     /// [`MemberError`] if the account's registry cannot be read.
-    pub async fn check_subscriptions(&mut self) -> Result<()> {
+    pub(super) async fn check_subscriptions(&mut self) -> Result<()> {
         let hosts = self.hosts()?;
         for host in self.one_per_subscription(hosts) {
             let client = HostClient::new(&host.url).with_timeout(TIMEOUT);
@@ -221,7 +220,7 @@ impl Member {
     ///
     /// # Errors
     /// [`MemberError`] if the account's registry cannot be read.
-    pub async fn check_space(&mut self, entry: &SpaceEntry, node: &str) -> Result<()> {
+    pub(super) async fn check_space(&mut self, entry: &SpaceEntry, node: &str) -> Result<()> {
         let space = entry.space.id();
         let mut own_nodes = self.hosts()?.into_iter().filter_map(|host| host.node());
         let is_own_host = own_nodes.any(|own| is_same_node(&own, node));
@@ -292,9 +291,16 @@ impl Member {
         known.any(|known| known.origin == origin && known.space.is_none() && is_end(&known.warning))
     }
 
-    /// The reason why `node` denied admission to `space`, if the host has stated one.
-    pub(super) async fn explain_denial(&self, node: &str, space: ContentId) -> Option<MemberError> {
-        let origin = origin_of(node)?;
+    /// If `error` is a denial of admission by `node`, adds what the account's own warnings say about it.
+    pub(super) fn explain_denial(
+        &self,
+        node: &str,
+        space: ContentId,
+        error: MemberError,
+    ) -> MemberError {
+        let Some(origin) = origin_of(node).filter(|_| error.is_admission_denied()) else {
+            return error;
+        };
         let removal = self
             .warnings
             .iter()
@@ -315,12 +321,12 @@ impl Member {
                 notice,
                 is_subscriber: false,
             },
-            None => offline_error(node, space).await?,
+            None => error,
         };
         if let MemberError::Offline { is_subscriber, .. } = &mut error {
             *is_subscriber = self.subscribes_at(&origin, node);
         }
-        Some(error)
+        error
     }
 
     /// Whether the account subscribes to the host at `origin` and `node`. A subscription that has

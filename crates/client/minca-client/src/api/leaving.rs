@@ -60,6 +60,9 @@ impl Member {
         let Some(mut entry) = self.entry(space)? else {
             return Ok(true);
         };
+        if self.watched.defer_departure(space) {
+            return Ok(true);
+        }
         let mut replica = self.open(&entry)?;
         let has_rejoined = entry.invite_secret.is_some() || was_assigned_after(&replica, left_at);
         if has_rejoined || entry.purpose != Purpose::Records {

@@ -6,6 +6,7 @@
 //! | Read and write records | [`Member::replica`] |
 //! | Use a host | [`Member::subscribe`], [`Member::unsubscribe`] |
 //! | Sync, including key changes and the account's list of spaces | [`Member::sync`], [`Member::sync_all`] |
+//! | Stay in sync, and read and write meanwhile | [`Member::watch`] |
 //! | Invite | [`Member::invite`], [`Member::invite_link`], [`Member::close_invite`] |
 //! | Join and leave | [`Member::join`], [`Member::leave`] |
 //! | Restore a lost account | [`Member::recover`] |
@@ -23,9 +24,11 @@ mod joining;
 mod leaving;
 mod notice;
 mod registry;
+mod session;
 mod subscription;
 mod sync;
 mod unsubscribe;
+mod watch;
 
 pub use error::{MemberError, Subscriber};
 pub use exclusive_files::{ExclusiveFiles, is_guest_at};
@@ -33,9 +36,11 @@ pub use host_notices::{HostNotice, Warning};
 pub use invites::{Closing, CreatedInvite, DEFAULT_LINK_LIFETIME};
 pub use joining::resolve_invite;
 pub use notice::Notice;
+pub use session::{Disconnection, Session, SessionEvent};
 pub use subscription::HostInfo;
 pub use sync::{SyncOutcome, SyncStats, nodes_to_dial};
 pub use unsubscribe::{Addresses, Unsubscribe, Unsubscribed};
+pub use watch::{PausedWatch, Watch, WatchEvent};
 
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
@@ -44,13 +49,14 @@ use clock::UnixTime;
 use minca_record::content_id::ContentId;
 use minca_record::files::FileId;
 use minca_record::url::NodeUrl;
-use tokio::sync::watch;
+use tokio::sync::watch::{Receiver, Sender};
 
 use crate::folder::entry::{Purpose, SpaceEntry};
 use crate::folder::{FolderError, MemberFolder};
 use crate::identity::randomness::SystemRandomness;
 use crate::replica::Replica;
 use crate::space::{Space, Visibility};
+use watch::WatchedSpaces;
 
 type Result<T, E = MemberError> = std::result::Result<T, E>;
 
@@ -64,9 +70,10 @@ pub struct Member {
     notices: Vec<Notice>,
     /// The hosts' recent warnings, and when each became a notice.
     warnings: Vec<(HostNotice, Instant)>,
-    uploaded: watch::Sender<(u64, u64)>,
+    uploaded: Sender<(u64, u64)>,
     /// Set if the caller manages the files of its spaces.
     unawaited_files: Option<HashSet<FileId>>,
+    watched: WatchedSpaces,
 }
 
 impl Member {
@@ -77,8 +84,9 @@ impl Member {
             timeout: DEFAULT_TIMEOUT,
             notices: Vec::new(),
             warnings: Vec::new(),
-            uploaded: watch::Sender::default(),
+            uploaded: Sender::default(),
             unawaited_files: None,
+            watched: WatchedSpaces::default(),
         }
     }
 
@@ -110,7 +118,7 @@ impl Member {
     }
 
     /// Returns the sent and the total bytes of the files that a sync is uploading to one host.
-    pub fn upload_progress(&self) -> watch::Receiver<(u64, u64)> {
+    pub fn upload_progress(&self) -> Receiver<(u64, u64)> {
         self.uploaded.subscribe()
     }
 

@@ -13,6 +13,7 @@ use minca_record::url::NodeUrl;
 use minca_record::version::Version;
 use tokio::time::Instant;
 
+use super::host_notices::offline_error;
 use super::registry::record_membership;
 use super::{Member, MemberError, Notice, Result, parse_node_url};
 use crate::client::{Connection, ConnectionError, Options};
@@ -26,7 +27,7 @@ const INITIAL_RETRY_DELAY: Duration = Duration::from_millis(250);
 
 /// How long a host may take to start hosting a space. A new pass normally reaches all of the host's
 /// processes within seconds.
-const HOSTING_TIMEOUT: Duration = Duration::from_secs(15);
+pub(super) const HOSTING_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// After this long without a request for a file, the sync asks the host whether it has room.
 const ROOM_CHECK_DELAY: Duration = Duration::from_secs(4);
@@ -264,20 +265,34 @@ impl Member {
         let url = parse_node_url(node)?;
         let connection = match Box::pin(Connection::open(&url, replica, Options::default())).await {
             Err(error) if error.is_admission_denied() && entry.purpose == Purpose::Records => {
-                let explained = Box::pin(self.explain_denial(node, entry.space.id())).await;
-                return Err(explained.unwrap_or_else(|| error.into()));
+                let space = entry.space.id();
+                let stated = Box::pin(offline_error(node, space)).await;
+                let error = stated.unwrap_or(MemberError::Connect(error));
+                return Err(self.explain_denial(node, space, error));
             }
             connection => connection?,
         };
-        if url.pin().is_none() {
-            let pinned = pinned_url(&url, connection.node());
-            self.update_entry(entry, |entry| {
-                for known in entry.nodes.iter_mut().filter(|known| *known == node) {
-                    known.clone_from(&pinned);
-                }
-            })?;
+        if let Some(pinned) = self.pin_node(entry.space.id(), node, connection.node())? {
+            replace_node(entry, node, &pinned);
         }
         Ok(connection)
+    }
+
+    /// If `node` has no pin, pins it to `did` in the space's entry, and returns the pinned URL.
+    pub(super) fn pin_node(
+        &self,
+        space: ContentId,
+        node: &str,
+        did: Did,
+    ) -> Result<Option<String>> {
+        let url = parse_node_url(node)?;
+        if url.pin().is_some() {
+            return Ok(None);
+        }
+        let pinned = pinned_url(&url, did);
+        self.folder
+            .update_space(space, |entry| replace_node(entry, node, &pinned))?;
+        Ok(Some(pinned))
     }
 
     /// Connects and syncs until the replica is level with the host.
@@ -404,6 +419,12 @@ impl Member {
         let connection = Box::pin(self.pull(entry, node, &mut replica, pass_age)).await?;
         connection.close(&mut replica).await;
         Ok(())
+    }
+}
+
+fn replace_node(entry: &mut SpaceEntry, old: &str, new: &str) {
+    for known in entry.nodes.iter_mut().filter(|known| *known == old) {
+        new.clone_into(known);
     }
 }
 

@@ -65,7 +65,7 @@ pub enum DialError {
 }
 
 impl DialError {
-    /// Classifies the failure for [`ReconnectBackoff`](super::reconnect::ReconnectBackoff).
+    /// Classifies the failure for reconnecting.
     pub fn disconnect_reason(&self) -> DisconnectReason {
         match self {
             DialError::UpgradeRejected {
@@ -166,7 +166,7 @@ pub enum ConnectionError {
 }
 
 impl ConnectionError {
-    /// Classifies the failure for [`ReconnectBackoff`](super::reconnect::ReconnectBackoff).
+    /// Classifies the failure for reconnecting.
     pub fn disconnect_reason(&self) -> DisconnectReason {
         match self {
             ConnectionError::Closed {

@@ -1,9 +1,11 @@
 //! The WebSocket client: connects a [`Replica`] to a host and drives its sync (04 §5.2, §8).
 
+pub(crate) mod alarm;
 mod dial;
 mod error;
 mod files;
 pub mod mailbox;
+mod polling;
 pub mod push_only;
 pub mod reconnect;
 mod stream;
@@ -15,7 +17,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use clock::UnixTime;
-use futures::future::poll_fn;
+use futures::future::{BoxFuture, poll_fn};
 use futures::{SinkExt, StreamExt};
 use minca_record::did::Did;
 use minca_record::files::FileId;
@@ -39,8 +41,10 @@ pub use files::FetchError;
 use crate::identity::randomness::random_bytes;
 use crate::replica::Replica;
 use crate::sync::{Effect, Event, SyncStatus, TransferError};
+use alarm::Alarm;
 use dial::Socket;
 use error::{MAX_QUEUED_BYTES, message_or_error};
+use polling::Wait;
 use sync_clock::{SyncClock, TICK_INTERVAL};
 
 /// While syncing, the hello is resent after this long without a message from the host.
@@ -108,6 +112,18 @@ pub struct Connection {
     observer: Option<Observer>,
     /// The most recent failed file fetch.
     failed_fetch: Option<(FileId, TransferError)>,
+    /// The remaining fields are the state of [`poll_step`](Connection::poll_step).
+    wait: Option<Wait>,
+    next_tick_at: Instant,
+    has_message_since_tick: bool,
+    alarm: Alarm,
+}
+
+/// A socket whose handshake is complete, and on which nothing else has been sent.
+pub(crate) struct Handshake {
+    socket: Box<Socket>,
+    node: Did,
+    note: Option<Value>,
 }
 
 impl Connection {
@@ -115,27 +131,61 @@ impl Connection {
     pub async fn open(
         url: &NodeUrl,
         replica: &mut Replica,
-        options: Options,
+        mut options: Options,
     ) -> Result<Connection, ConnectError> {
+        let observer = options.observer.take();
+        let attempt = Connection::dial(url.clone(), replica, options)?;
+        let handshake = attempt.await?;
+        Ok(Connection::start(handshake, replica, observer))
+    }
+
+    /// Returns a future that connects and performs the handshake. It does not borrow the replica.
+    pub(crate) fn dial(
+        url: NodeUrl,
+        replica: &mut Replica,
+        options: Options,
+    ) -> Result<BoxFuture<'static, Result<Handshake, ConnectError>>, ConnectError> {
         let nonce = Nonce(random_bytes(replica.randomness())?);
         let note = match options.note {
             Some(note) => Some(note),
             None => replica.note(UnixTime::now())?,
         };
         let space = replica.space().id().to_string();
-        let params = DialParams {
-            space: &space,
-            session: replica.device().key(),
-            read_keys: match &options.read_keys {
-                Some(keys) => keys.iter().collect(),
-                None => replica.space().read_keys_to_prove(),
-            },
-            nonce,
-            extra_roots: options.extra_roots,
+        let session: SigningKey = replica.device().key().clone();
+        let read_keys: Vec<SigningKey> = match options.read_keys {
+            Some(keys) => keys,
+            None => {
+                let keys = replica.space().read_keys_to_prove();
+                keys.into_iter().cloned().collect()
+            }
         };
-        let (socket, node) = dial::dial(url, &params).await?;
+        let extra_roots = options.extra_roots;
+        Ok(Box::pin(async move {
+            let params = DialParams {
+                space: &space,
+                session: &session,
+                read_keys: read_keys.iter().collect(),
+                nonce,
+                extra_roots,
+            };
+            let (socket, node) = dial::dial(&url, &params).await?;
+            Ok::<_, ConnectError>(Handshake {
+                socket: Box::new(socket),
+                node,
+                note,
+            })
+        }))
+    }
+
+    /// Registers the host with the replica, and queues `who` and the first hello.
+    pub(crate) fn start(
+        handshake: Handshake,
+        replica: &mut Replica,
+        observer: Option<Observer>,
+    ) -> Connection {
+        let Handshake { socket, node, note } = handshake;
         let mut connection = Connection {
-            socket,
+            socket: *socket,
             node,
             session: replica.device().did(),
             queue: VecDeque::new(),
@@ -144,13 +194,17 @@ impl Connection {
             clock: SyncClock::new(Instant::now()),
             last_received_at: Instant::now(),
             silence: Duration::ZERO,
-            observer: options.observer,
+            observer,
             failed_fetch: None,
+            wait: None,
+            next_tick_at: Instant::now(),
+            has_message_since_tick: false,
+            alarm: Alarm::default(),
         };
         connection.enqueue(write_who(&connection.session, note.as_ref()));
         let effects = replica.on_connected(node);
         connection.apply_effects(effects);
-        Ok(connection)
+        connection
     }
 
     /// Returns the node's authenticated DID.
@@ -172,6 +226,8 @@ impl Connection {
     ) -> Result<(), ConnectionError> {
         let deadline = Instant::now() + timeout;
         let mut next_tick = Instant::now();
+        // This call counts the silence itself.
+        self.wait = None;
         while !done(replica) {
             if self.queued_bytes > MAX_QUEUED_BYTES {
                 return Err(ConnectionError::SendQueueFull);
@@ -192,7 +248,8 @@ impl Connection {
             }
             let wake_at = deadline.min(next_tick);
             let received = self.socket.get_ref().received;
-            let next = tokio::time::timeout_at(wake_at, self.next_message(replica)).await;
+            let message = poll_fn(|context| self.poll_message(context, replica));
+            let next = tokio::time::timeout_at(wake_at, message).await;
             if next.is_ok() || self.socket.get_ref().received > received {
                 self.silence = Duration::ZERO;
             } else if let Err(error) = self.add_silence(wake_at - now) {
@@ -335,32 +392,33 @@ impl Connection {
     ///
     /// File data is queued one message at a time, and only when the queue is empty. Other messages
     /// therefore wait only behind file data that the socket has already accepted (05 §16.6).
-    async fn next_message(&mut self, replica: &mut Replica) -> Result<Message, ConnectionError> {
-        let next = poll_fn(|context| {
-            loop {
-                let is_writable = match self.poll_send_queued(context) {
-                    Poll::Ready(Ok(())) => true,
-                    Poll::Ready(Err(error)) => return Poll::Ready(Some(Err(error))),
-                    Poll::Pending => false,
-                };
-                let file_message = if is_writable {
-                    replica.next_file_message(self.node)
-                } else {
-                    None
-                };
-                let is_serving = file_message.is_some();
-                if let Some(payload) = file_message {
-                    self.enqueue_sync(&payload);
-                } else if let Poll::Ready(Err(error)) = self.socket.poll_flush_unpin(context) {
-                    return Poll::Ready(Some(Err(error)));
-                }
-                match self.socket.poll_next_unpin(context) {
-                    Poll::Pending if is_serving => {}
-                    other => return other,
-                }
+    fn poll_message(
+        &mut self,
+        context: &mut Context<'_>,
+        replica: &mut Replica,
+    ) -> Poll<Result<Message, ConnectionError>> {
+        loop {
+            let is_writable = match self.poll_send_queued(context) {
+                Poll::Ready(Ok(())) => true,
+                Poll::Ready(Err(error)) => return Poll::Ready(Err(error.into())),
+                Poll::Pending => false,
+            };
+            let file_message = if is_writable {
+                replica.next_file_message(self.node)
+            } else {
+                None
+            };
+            let is_serving = file_message.is_some();
+            if let Some(payload) = file_message {
+                self.enqueue_sync(&payload);
+            } else if let Poll::Ready(Err(error)) = self.socket.poll_flush_unpin(context) {
+                return Poll::Ready(Err(error.into()));
             }
-        });
-        message_or_error(next.await)
+            match self.socket.poll_next_unpin(context) {
+                Poll::Pending if is_serving => {}
+                other => return other.map(message_or_error),
+            }
+        }
     }
 
     /// Moves queued messages into the socket. Ready once the queue is empty and the socket can

@@ -32,7 +32,7 @@ pub enum DisconnectReason {
 
 /// Backoff state for reconnecting to one host.
 #[derive(Debug)]
-pub struct ReconnectBackoff {
+pub(crate) struct ReconnectBackoff {
     delays: ExponentialBackoff,
 }
 
@@ -44,8 +44,8 @@ impl Default for ReconnectBackoff {
 }
 
 impl ReconnectBackoff {
-    /// Resets the delay. Call this after a successful handshake.
-    pub fn reset(&mut self) {
+    /// Resets the delay. Call this once a connection has proven to work.
+    pub(crate) fn reset(&mut self) {
         *self = ReconnectBackoff::default();
     }
 
@@ -53,7 +53,7 @@ impl ReconnectBackoff {
     ///
     /// After close code `4003`, a client that has learned another key of the space may skip the
     /// delay.
-    pub fn next_delay(&mut self, reason: DisconnectReason) -> Duration {
+    pub(crate) fn next_delay(&mut self, reason: DisconnectReason) -> Duration {
         let delay = self.delays.next().unwrap_or_default();
         delay.max(min_delay(reason))
     }
@@ -79,7 +79,7 @@ fn min_delay(reason: DisconnectReason) -> Duration {
 }
 
 /// Returns whether the host closed the connection because a message was too large.
-pub fn requires_smaller_messages(reason: DisconnectReason) -> bool {
+pub(crate) fn requires_smaller_messages(reason: DisconnectReason) -> bool {
     reason == DisconnectReason::Closed(1009)
 }
 

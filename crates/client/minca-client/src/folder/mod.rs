@@ -15,6 +15,7 @@
 mod accounts;
 mod data_folder;
 pub mod entry;
+mod monitor;
 mod spaces;
 mod state;
 mod vault;
@@ -32,6 +33,7 @@ use thiserror::Error;
 
 pub use accounts::AccountSummary;
 pub use data_folder::DataFolder;
+pub use monitor::FolderMonitor;
 
 use crate::identity::randomness::{Randomness, RandomnessError, SystemRandomness};
 use crate::identity::{Account, Device};
@@ -361,6 +363,16 @@ impl MemberFolder {
         let removed = replica.remove_unreferenced_files();
         removed.map_err(StorageError::at(self.state.path()))?;
         Ok(replica)
+    }
+
+    /// Starts to monitor the account's data and the extra mirrors for other clients' writes.
+    /// [`Member::watch`](crate::Member::watch) does this itself.
+    ///
+    /// # Errors
+    /// [`FolderError::Storage`] if the list of mirrors cannot be read.
+    pub fn monitor(&self) -> Result<FolderMonitor, FolderError> {
+        let account = self.summary.path(&self.data.root);
+        Ok(FolderMonitor::new(&account, &self.mirrors()?))
     }
 
     /// Returns this device's extra mirror directories.

@@ -29,6 +29,7 @@ use std::sync::OnceLock;
 use clock::UnixTime;
 use minca_access::BOXES;
 use minca_record::constitution::Constitution;
+use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::json::Value;
 use minca_record::version::Version;
@@ -126,6 +127,20 @@ impl Replica {
     /// Returns the local store.
     pub fn store(&self) -> &LocalStore {
         &self.store
+    }
+
+    /// Starts to list the versions that are stored, for [`take_changes`](Replica::take_changes).
+    pub(crate) fn track_changes(&mut self) {
+        self.store.track_changes();
+    }
+
+    /// Takes the ids of the versions that were stored since the last call, in order.
+    ///
+    /// # Errors
+    /// [`JournalError`] if a write has failed. Those versions are not on disk, so they must not reach a peer.
+    pub(crate) fn take_changes(&mut self) -> Result<Vec<ContentId>, JournalError> {
+        self.store.commit()?;
+        Ok(self.store.take_changes())
     }
 
     /// Returns the sync state machine.

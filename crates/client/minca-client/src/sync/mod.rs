@@ -215,6 +215,26 @@ impl SyncMachine {
         peer.map_or_else(Vec::new, |peer| peer.records.unacknowledged())
     }
 
+    /// Returns the number of [`unacknowledged`](SyncMachine::unacknowledged) versions.
+    pub(crate) fn unacknowledged_count(&self, peer: &Did) -> usize {
+        let peer = self.peers.get(peer);
+        peer.map_or(0, |peer| peer.records.unacknowledged_count())
+    }
+
+    /// Returns whether a request to a peer is open or queued, so that [`tick`](SyncMachine::tick) has work.
+    pub(crate) fn has_requests(&self, peer: &Did) -> bool {
+        self.peers.get(peer).is_some_and(|peer| {
+            peer.records.has_requests() || peer.probes.is_pending() || peer.downloads.is_active()
+        })
+    }
+
+    /// Makes a peer's status [`SyncStatus::NoHello`] until its next hello, because the store has changed.
+    pub(crate) fn await_hello(&mut self, peer: &Did) {
+        if let Some(peer) = self.peers.get_mut(peer) {
+            peer.records.await_hello();
+        }
+    }
+
     /// Returns the number of versions waiting for a dependency.
     pub fn pending_count(&self) -> usize {
         self.pending.len()

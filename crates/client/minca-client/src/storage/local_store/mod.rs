@@ -43,6 +43,8 @@ pub struct LocalStore {
     /// Files referenced by bodies dropped since the last `take_freed_files`.
     freed_files: Vec<FileId>,
     revision: u64,
+    /// The versions stored since the last `take_changes`. `None` unless `track_changes` was called.
+    changes: Option<Vec<ContentId>>,
     journal: Option<Journal>,
     /// Entries not yet written to the journal.
     staged: Vec<Entry>,
@@ -250,6 +252,19 @@ impl LocalStore {
         self.revision
     }
 
+    /// Starts to list the versions that are stored, for [`take_changes`](LocalStore::take_changes).
+    pub(crate) fn track_changes(&mut self) {
+        self.changes = Some(Vec::new());
+    }
+
+    /// Takes the ids of the versions that were stored since the last call, in order.
+    pub(crate) fn take_changes(&mut self) -> Vec<ContentId> {
+        self.changes
+            .as_mut()
+            .map(std::mem::take)
+            .unwrap_or_default()
+    }
+
     /// Returns whether staging `version` would change the store.
     pub(crate) fn lacks(&self, version: &Version) -> bool {
         self.placement(version).store_as.is_some()
@@ -370,6 +385,9 @@ impl LocalStore {
             return false;
         };
         self.revision += 1;
+        if let Some(changes) = &mut self.changes {
+            changes.push(id);
+        }
         if let Some(dropped) = placement.drop_body
             && let Some(existing) = self.versions.get_mut(&dropped)
         {

@@ -58,6 +58,11 @@ impl Downloads {
         (self.position(file)).is_some_and(|index| self.active[index].is_slowed)
     }
 
+    /// Returns whether any file is being fetched.
+    pub(in crate::sync) fn is_active(&self) -> bool {
+        !self.active.is_empty()
+    }
+
     /// Returns whether a response belongs to a download.
     pub(in crate::sync) fn expects(&self, id: RequestId, file: &FileId) -> bool {
         self.find_request(id, file).is_some()

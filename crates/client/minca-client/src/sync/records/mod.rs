@@ -71,6 +71,18 @@ impl RecordSync {
         self.unacknowledged.keys().copied().collect()
     }
 
+    pub(super) fn unacknowledged_count(&self) -> usize {
+        self.unacknowledged.len()
+    }
+
+    pub(super) fn has_requests(&self) -> bool {
+        !self.sessions.is_empty() || !self.wants.is_empty() || !self.in_progress.is_empty()
+    }
+
+    pub(super) fn await_hello(&mut self) {
+        self.holds = None;
+    }
+
     /// Returns whether to push a version to the peer, and if so records it as unacknowledged.
     /// Before its first hello, the peer is assumed to hold every collection.
     pub(super) fn track_push(&mut self, version: &Version) -> bool {

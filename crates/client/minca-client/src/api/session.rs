@@ -1,0 +1,568 @@
+//! [`Session`], which keeps one replica connected to one of its hosts (04 §8).
+
+use std::fmt;
+use std::future::poll_fn;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use minca_record::content_id::ContentId;
+use minca_record::version::Version;
+use tokio::time::Instant;
+
+use super::host_notices::offline_error;
+use super::sync::HOSTING_TIMEOUT;
+use super::{Member, MemberError, Result, parse_node_url};
+use crate::client::alarm::Alarm;
+use crate::client::reconnect::{DisconnectReason, ReconnectBackoff, requires_smaller_messages};
+use crate::client::{Connection, ConnectionError, Handshake, Options};
+use crate::folder::entry::is_same_node;
+use crate::replica::Replica;
+use crate::sync::SyncStatus;
+
+/// The longest interval between hellos (05 §6.2).
+const HELLO_INTERVAL: Duration = Duration::from_secs(30);
+
+/// While the records differ, a hello is sent after this long without a message. The delay then doubles.
+const FIRST_HELLO_RETRY: Duration = Duration::from_secs(2);
+
+/// More new versions than this are announced by a hello, so that they are sent in batches.
+const MAX_PUSHED_VERSIONS: usize = 256;
+
+/// The shortest interval between visits to a host.
+const VISIT_INTERVAL: Duration = Duration::from_secs(20);
+
+/// The longest delay before a host is tried again.
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(3600);
+
+/// A connection attempt. It does not borrow the replica.
+type Dial = BoxFuture<'static, Result<Handshake>>;
+
+/// Keeps a replica connected to one of its hosts: it sends hellos, notices a dead connection, and reconnects
+/// with backoff and jitter, to the host that can be tried soonest.
+///
+/// Most apps want [`Member::watch`], which runs a session for each space. Use a session directly to transfer
+/// files, or to keep the [`Replica`] in your own loop. Pass the same replica to every call.
+pub struct Session {
+    hosts: Vec<Host>,
+    /// The index of the host that is connected, or is tried next.
+    current: usize,
+    state: State,
+    /// Until this time, a denied admission is retried early and is not reported.
+    admission_expected_until: Option<Instant>,
+    alarm: Alarm,
+}
+
+struct Host {
+    url: String,
+    backoff: ReconnectBackoff,
+    retry_at: Instant,
+    /// The store's revision when this host last had all that it accepts.
+    visited_revision: Option<u64>,
+    visit_at: Instant,
+}
+
+enum State {
+    Waiting,
+    Dialing(Dial),
+    Connected(Box<Link>),
+}
+
+struct Link {
+    connection: Connection,
+    hellos: HelloSchedule,
+    /// An attempt to connect to the host with this index. If it succeeds, it replaces `connection`.
+    successor: Option<(usize, Dial)>,
+}
+
+/// What [`Session::next`] has done.
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum SessionEvent {
+    /// A connection was opened.
+    Connected,
+    /// A message was handled, so the replica or its sync status may have changed.
+    Progress,
+    /// A connection or an attempt to connect failed.
+    Disconnected(Disconnection),
+}
+
+/// A failed connection or attempt to connect.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Disconnection {
+    /// The host's node URL.
+    pub url: String,
+    /// The cause.
+    pub error: MemberError,
+    /// The time until the next attempt, which may be to another host.
+    pub retry_in: Duration,
+}
+
+impl Session {
+    /// Creates a session for the hosts with these node URLs, in order of preference. See
+    /// [`nodes_to_dial`](super::nodes_to_dial).
+    pub fn new(urls: Vec<String>) -> Session {
+        Session {
+            hosts: urls.into_iter().map(Host::new).collect(),
+            current: 0,
+            state: State::Waiting,
+            admission_expected_until: None,
+            alarm: Alarm::default(),
+        }
+    }
+
+    /// Connects or handles a message, whichever is due. The session makes progress only during this call,
+    /// which is cancel-safe. Without hosts, it never returns.
+    ///
+    /// # Errors
+    /// [`MemberError`] for a local failure, after which the replica must be opened again.
+    pub async fn next(&mut self, member: &Member, replica: &mut Replica) -> Result<SessionEvent> {
+        let event = poll_fn(|context| self.poll_event(context, replica)).await?;
+        let space = replica.space().id();
+        match event {
+            SessionEvent::Connected => {
+                self.pin_host(member, space)?;
+                Ok(SessionEvent::Connected)
+            }
+            SessionEvent::Disconnected(mut lost) => {
+                lost.error = member.explain_denial(&lost.url, space, lost.error);
+                Ok(SessionEvent::Disconnected(lost))
+            }
+            SessionEvent::Progress => Ok(SessionEvent::Progress),
+        }
+    }
+
+    /// Returns the node URL of the host that is connected, or is tried next. `None` means no hosts.
+    pub fn url(&self) -> Option<&str> {
+        self.hosts.get(self.current).map(|host| host.url.as_str())
+    }
+
+    /// Returns the number of hosts.
+    pub fn host_count(&self) -> usize {
+        self.hosts.len()
+    }
+
+    /// Returns the sync status with the connected host, or `None` while there is no connection.
+    pub fn status(&self, replica: &Replica) -> Option<SyncStatus> {
+        match &self.state {
+            State::Connected(link) => Some(replica.sync().status(&link.connection.node())),
+            State::Waiting | State::Dialing(_) => None,
+        }
+    }
+
+    /// Returns the open connection, for example to transfer a file. Pass an error that ends the connection to
+    /// [`fail`](Session::fail).
+    pub fn connection(&mut self) -> Option<&mut Connection> {
+        match &mut self.state {
+            State::Connected(link) => Some(&mut link.connection),
+            State::Waiting | State::Dialing(_) => None,
+        }
+    }
+
+    /// Replaces the hosts. The session stays with its current host if that is among them.
+    pub fn set_hosts(&mut self, replica: &mut Replica, urls: Vec<String>) {
+        if self.hosts.iter().map(|host| &host.url).eq(&urls) {
+            return;
+        }
+        let is_current = |url: &String| self.url().is_some_and(|known| is_same_node(known, url));
+        let current = urls.iter().position(is_current);
+        match &mut self.state {
+            State::Connected(link) if current.is_some() => link.successor = None,
+            _ => self.abort(replica),
+        }
+        self.current = current.unwrap_or(0);
+        self.hosts = urls.into_iter().map(Host::new).collect();
+    }
+
+    /// Queues versions that this device has written. Without a connection, the next one finds them itself.
+    pub fn send(&mut self, replica: &mut Replica, versions: &[Version]) {
+        if versions.len() > MAX_PUSHED_VERSIONS || versions.iter().any(Version::is_stub) {
+            self.announce(replica);
+        } else if let Some(connection) = self.connection() {
+            for version in versions {
+                connection.queue_push(replica, version);
+            }
+        }
+    }
+
+    /// Queues a hello, so that the host finds versions that came from elsewhere, such as a mirror. The status
+    /// is not [`SyncStatus::Level`] again until the host has answered.
+    pub fn announce(&mut self, replica: &mut Replica) {
+        if let Some(connection) = self.connection() {
+            replica.sync_mut().await_hello(&connection.node());
+            connection.send_hello(replica);
+        }
+    }
+
+    /// Resets the current host's backoff. [`next`](Session::next) does this once the records are in sync; call
+    /// it when driving the [`connection`](Session::connection) directly.
+    pub fn reset_backoff(&mut self) {
+        if let Some(host) = self.hosts.get_mut(self.current) {
+            host.backoff.reset();
+        }
+    }
+
+    /// Drops the connection after `source` has ended it, and schedules the next attempt.
+    ///
+    /// # Errors
+    /// [`MemberError::Journal`] if `source` is a local failure.
+    pub fn fail(
+        &mut self,
+        replica: &mut Replica,
+        source: ConnectionError,
+    ) -> Result<Disconnection> {
+        self.abort(replica);
+        if let ConnectionError::Journal(error) = source {
+            return Err(error.into());
+        }
+        let reason = source.disconnect_reason();
+        if requires_smaller_messages(reason) {
+            replica.sync_mut().reduce_message_size();
+        }
+        let error = MemberError::Sync {
+            unacknowledged: 0,
+            source,
+        };
+        Ok(self.schedule_retry(error, reason))
+    }
+
+    /// Closes the connection. [`next`](Session::next) then connects again at once.
+    pub async fn close(&mut self, replica: &mut Replica) {
+        if let Some(connection) = self.take_connection() {
+            Box::pin(connection.close(replica)).await;
+        }
+    }
+
+    /// Drops the connection of a replica that was closed, so that the session can continue with a reopened
+    /// one. The backoff is kept.
+    pub fn detach(&mut self) {
+        self.state = State::Waiting;
+    }
+
+    /// Like [`next`](Session::next), without the steps that need the member.
+    pub(super) fn poll_event(
+        &mut self,
+        context: &mut Context<'_>,
+        replica: &mut Replica,
+    ) -> Poll<Result<SessionEvent>> {
+        loop {
+            match &mut self.state {
+                State::Waiting => {
+                    let Some(host) = self.hosts.get(self.current) else {
+                        return Poll::Pending;
+                    };
+                    ready!(self.alarm.poll_until(context, host.retry_at));
+                    self.state = State::Dialing(dial(&host.url, replica));
+                }
+                State::Dialing(attempt) => match ready!(attempt.poll_unpin(context)) {
+                    Ok(handshake) => {
+                        self.start(handshake, replica);
+                        return Poll::Ready(Ok(SessionEvent::Connected));
+                    }
+                    Err(error) => {
+                        if let Some(lost) = self.fail_attempt(error) {
+                            return Poll::Ready(Ok(SessionEvent::Disconnected(lost)));
+                        }
+                    }
+                },
+                State::Connected(link) => {
+                    if let Poll::Ready((index, result)) = link.poll_successor(context) {
+                        self.finish_move(index, result, replica);
+                        return Poll::Ready(Ok(SessionEvent::Progress));
+                    }
+                    if let Err(error) = ready!(link.poll_step(context, replica, &mut self.alarm)) {
+                        let lost = self.fail(replica, error);
+                        return Poll::Ready(lost.map(SessionEvent::Disconnected));
+                    }
+                    if self.status(replica) == Some(SyncStatus::Level) {
+                        self.reset_backoff();
+                    }
+                    return Poll::Ready(Ok(SessionEvent::Progress));
+                }
+            }
+        }
+    }
+
+    /// Saves the connected host's DID if the space lists the host without a pin.
+    pub(super) fn pin_host(&self, member: &Member, space: ContentId) -> Result<()> {
+        if let (State::Connected(link), Some(url)) = (&self.state, self.url()) {
+            member.pin_node(space, url, link.connection.node())?;
+        }
+        Ok(())
+    }
+
+    /// Declares that the hosts have just received the space's pass, and will soon admit this device.
+    pub(super) fn expect_admission(&mut self) {
+        let now = Instant::now();
+        self.admission_expected_until = Some(now + HOSTING_TIMEOUT);
+        for host in &mut self.hosts {
+            host.backoff.reset();
+            host.retry_at = now;
+        }
+    }
+
+    /// Returns whether the session is connecting to another host, to which it will move.
+    pub(super) fn is_moving(&self) -> bool {
+        matches!(&self.state, State::Connected(link) if link.successor.is_some())
+    }
+
+    /// Starts a move to a later host that lacks changes, or else back to an earlier one. Every host thus gets
+    /// every change, and devices meet again after a failover. Call this once the connected host has all that
+    /// it accepts. Returns when to call it again.
+    pub(super) fn visit_other_hosts(&mut self, replica: &mut Replica) -> Option<Instant> {
+        let State::Connected(link) = &mut self.state else {
+            return None;
+        };
+        let revision = Some(replica.store().revision());
+        self.hosts.get_mut(self.current)?.visited_revision = revision;
+        if link.successor.is_some() {
+            return None;
+        }
+        let now = Instant::now();
+        let later = (self.current + 1..self.hosts.len())
+            .filter(|index| self.hosts[*index].visited_revision != revision);
+        let (index, due_at) = later
+            .chain(0..self.current)
+            .map(|index| (index, self.hosts[index].next_visit().max(now)))
+            .min_by_key(|(_, due_at)| *due_at)?;
+        if due_at > now {
+            return Some(due_at);
+        }
+        link.successor = Some((index, dial(&self.hosts[index].url, replica)));
+        None
+    }
+
+    /// Drops the connection or the attempt, without a close frame.
+    pub(super) fn abort(&mut self, replica: &mut Replica) {
+        if let Some(connection) = self.take_connection() {
+            connection.abort(replica);
+        }
+    }
+
+    fn take_connection(&mut self) -> Option<Connection> {
+        match std::mem::replace(&mut self.state, State::Waiting) {
+            State::Connected(link) => Some(link.connection),
+            State::Waiting | State::Dialing(_) => None,
+        }
+    }
+
+    fn start(&mut self, handshake: Handshake, replica: &mut Replica) {
+        self.state = State::Connected(Box::new(Link {
+            connection: Connection::start(handshake, replica, None),
+            hellos: HelloSchedule::new(Instant::now()),
+            successor: None,
+        }));
+    }
+
+    fn finish_move(&mut self, index: usize, result: Result<Handshake>, replica: &mut Replica) {
+        let next_visit = Instant::now() + VISIT_INTERVAL;
+        match result {
+            Ok(handshake) => {
+                // The return to an earlier host is not delayed, because it is not a visit.
+                if index < self.current {
+                    for host in &mut self.hosts[index + 1..=self.current] {
+                        host.visit_at = next_visit;
+                    }
+                }
+                self.abort(replica);
+                self.current = index;
+                self.start(handshake, replica);
+            }
+            Err(error) => {
+                let reason = error.disconnect_reason().unwrap_or(DisconnectReason::Lost);
+                self.hosts[index].back_off(reason);
+            }
+        }
+    }
+
+    /// Returns `None` if the failure was expected, and should not be reported.
+    fn fail_attempt(&mut self, error: MemberError) -> Option<Disconnection> {
+        self.state = State::Waiting;
+        let is_pass_new = self
+            .admission_expected_until
+            .is_some_and(|until| Instant::now() < until);
+        if is_pass_new && error.is_admission_denied() {
+            self.schedule_retry(error, DisconnectReason::Lost);
+            return None;
+        }
+        let reason = error.disconnect_reason().unwrap_or(DisconnectReason::Lost);
+        Some(self.schedule_retry(error, reason))
+    }
+
+    /// Backs off from the current host, and selects the host that can be tried soonest.
+    fn schedule_retry(&mut self, error: MemberError, reason: DisconnectReason) -> Disconnection {
+        let url = self.url().unwrap_or_default().to_owned();
+        if let Some(host) = self.hosts.get_mut(self.current) {
+            host.back_off(reason);
+        }
+        let mut retry_in = Duration::ZERO;
+        let hosts = self.hosts.iter().enumerate();
+        if let Some((index, host)) = hosts.min_by_key(|(_, host)| host.retry_at) {
+            self.current = index;
+            retry_in = host.retry_at.saturating_duration_since(Instant::now());
+        }
+        Disconnection {
+            url,
+            error,
+            retry_in,
+        }
+    }
+}
+
+impl fmt::Debug for Session {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Session")
+            .field("hosts", &self.hosts.len())
+            .finish_non_exhaustive()
+    }
+}
+
+impl Host {
+    fn new(url: String) -> Host {
+        let now = Instant::now();
+        Host {
+            url,
+            backoff: ReconnectBackoff::default(),
+            retry_at: now,
+            visited_revision: None,
+            visit_at: now,
+        }
+    }
+
+    fn back_off(&mut self, reason: DisconnectReason) {
+        // The host chooses `Retry-After`, which must not overflow the clock.
+        let delay = self.backoff.next_delay(reason).min(MAX_RETRY_DELAY);
+        self.retry_at = Instant::now() + delay;
+    }
+
+    fn next_visit(&self) -> Instant {
+        self.visit_at.max(self.retry_at)
+    }
+}
+
+impl Link {
+    fn poll_successor(&mut self, context: &mut Context<'_>) -> Poll<(usize, Result<Handshake>)> {
+        let Some((index, attempt)) = &mut self.successor else {
+            return Poll::Pending;
+        };
+        let index = *index;
+        let result = ready!(attempt.poll_unpin(context));
+        self.successor = None;
+        Poll::Ready((index, result))
+    }
+
+    /// Sends a hello if one is due, and handles the next message.
+    fn poll_step(
+        &mut self,
+        context: &mut Context<'_>,
+        replica: &mut Replica,
+        alarm: &mut Alarm,
+    ) -> Poll<Result<(), ConnectionError>> {
+        let status = replica.sync().status(&self.connection.node());
+        self.hellos.observe(status, Instant::now());
+        while alarm.poll_until(context, self.hellos.due_at()).is_ready() {
+            self.connection.send_hello(replica);
+            self.hellos.note_sent(Instant::now());
+        }
+        let result = ready!(self.connection.poll_step(context, replica));
+        self.hellos.note_message(Instant::now());
+        Poll::Ready(result)
+    }
+}
+
+/// Decides when a hello is due.
+struct HelloSchedule {
+    last_sent_at: Instant,
+    /// While the records differ: the time of the last message or hello, and the delay after it.
+    retry: Option<(Instant, Duration)>,
+}
+
+impl HelloSchedule {
+    fn new(now: Instant) -> HelloSchedule {
+        HelloSchedule {
+            last_sent_at: now,
+            retry: None,
+        }
+    }
+
+    fn observe(&mut self, status: SyncStatus, now: Instant) {
+        if status == SyncStatus::Level {
+            self.retry = None;
+        } else if self.retry.is_none() {
+            self.retry = Some((now, FIRST_HELLO_RETRY));
+        }
+    }
+
+    fn note_message(&mut self, now: Instant) {
+        self.retry = self.retry.map(|(_, delay)| (now, delay));
+    }
+
+    fn note_sent(&mut self, now: Instant) {
+        self.last_sent_at = now;
+        self.retry = self
+            .retry
+            .map(|(_, delay)| (now, (2 * delay).min(HELLO_INTERVAL)));
+    }
+
+    fn due_at(&self) -> Instant {
+        let periodic = self.last_sent_at + HELLO_INTERVAL;
+        self.retry
+            .map_or(periodic, |(since, delay)| periodic.min(since + delay))
+    }
+}
+
+/// Starts an attempt with the replica's current keys and a fresh note.
+fn dial(node: &str, replica: &mut Replica) -> Dial {
+    let space = replica.space().id();
+    let attempt = parse_node_url(node).and_then(|url| {
+        Connection::dial(url, replica, Options::default()).map_err(MemberError::from)
+    });
+    let node = node.to_owned();
+    Box::pin(async move {
+        match attempt?.await {
+            Err(error) if error.is_admission_denied() => {
+                let stated = offline_error(&node, space).await;
+                Err(stated.unwrap_or(MemberError::Connect(error)))
+            }
+            result => result.map_err(MemberError::Connect),
+        }
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn hellos_back_off_while_the_host_refuses_and_are_periodic_when_level() {
+        let mut now = Instant::now();
+        let mut hellos = HelloSchedule::new(now);
+        let mut next_delay = |status| {
+            hellos.observe(status, now);
+            let delay = hellos.due_at() - now;
+            now += delay;
+            hellos.note_sent(now);
+            delay.as_secs()
+        };
+        assert_eq!(next_delay(SyncStatus::Level), 30);
+        let delays = [SyncStatus::Unacknowledged(1); 6].map(&mut next_delay);
+        assert_eq!(delays, [2, 4, 8, 16, 30, 30]);
+        assert_eq!(next_delay(SyncStatus::Level), 30);
+        assert_eq!(next_delay(SyncStatus::InProgress), 2);
+    }
+
+    #[test]
+    fn each_host_keeps_its_own_backoff() {
+        let mut session = Session::new(vec!["first".to_owned(), "second".to_owned()]);
+        let denied = DisconnectReason::Closed(4003);
+        let lost = session.schedule_retry(MemberError::NoHost, denied);
+        assert_eq!(lost.url, "first");
+        assert_eq!(lost.retry_in, Duration::ZERO);
+        // A host that has denied admission is not tried again as early as one that is unreachable.
+        let lost = session.schedule_retry(MemberError::NoHost, DisconnectReason::Lost);
+        assert_eq!(lost.url, "second");
+        assert_eq!(session.url(), Some("second"));
+    }
+}

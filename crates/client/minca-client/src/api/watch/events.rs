@@ -1,0 +1,228 @@
+//! The events of a [`Watch`](super::Watch), and the queue that bounds them.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::mem::discriminant;
+use std::time::Duration;
+
+use minca_record::content_id::ContentId;
+
+use crate::api::{MemberError, Notice};
+
+/// The number of distinct unread notices that are kept. The oldest is dropped first.
+const MAX_NOTICES: usize = 256;
+
+/// A change or a connection state, from [`Watch::next`](super::Watch::next). A `url` is a host's node URL.
+///
+/// A slow reader loses no change. The unread `Changed` events of a space merge into one. Of each other kind,
+/// only a space's latest event is kept.
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum WatchEvent {
+    /// Records may have been created, edited or deleted, by anyone including this app. This is always the
+    /// first event of a space that could be opened, with all of its keys.
+    #[non_exhaustive]
+    Changed {
+        /// The space.
+        space: ContentId,
+        /// The keys of those records, except for system collections. After a change of members, roles or
+        /// keys, these are all keys, because such a change can withdraw or reveal any record.
+        keys: BTreeSet<String>,
+    },
+    /// The space is connected to a host.
+    #[non_exhaustive]
+    Connected {
+        /// The space.
+        space: ContentId,
+        /// The host.
+        url: String,
+    },
+    /// The host has all of this device's writes and files, and this device has all of the host's records.
+    #[non_exhaustive]
+    Synced {
+        /// The space.
+        space: ContentId,
+        /// The host.
+        url: String,
+    },
+    /// The sync has made no progress for 15 s, usually because the account is over its quota or is being
+    /// slowed. The writes are kept and retried. A `Notice` follows if the host states a cause.
+    #[non_exhaustive]
+    Stalled {
+        /// The space.
+        space: ContentId,
+        /// The host.
+        url: String,
+        /// The number of versions that the host has not acknowledged.
+        versions: usize,
+        /// The number of files that the host is known to lack.
+        files: usize,
+    },
+    /// A connection or an attempt to connect failed.
+    #[non_exhaustive]
+    Disconnected {
+        /// The space.
+        space: ContentId,
+        /// The host.
+        url: String,
+        /// The cause.
+        error: MemberError,
+        /// The time until the next attempt, which may be to another host.
+        retry_in: Duration,
+    },
+    /// Follows the first `Disconnected` by which a host denies access: the account was removed from the space,
+    /// or the host does not serve the space. The records stay readable, and the watch keeps trying.
+    #[non_exhaustive]
+    AccessDenied {
+        /// The space.
+        space: ContentId,
+        /// The host.
+        url: String,
+    },
+    /// The space has no host, so it stays on this device until the account subscribes to one.
+    #[non_exhaustive]
+    NoHost {
+        /// The space.
+        space: ContentId,
+    },
+    /// The account has left the space, on this device or another. The space is no longer watched.
+    #[non_exhaustive]
+    Left {
+        /// The space.
+        space: ContentId,
+    },
+    /// The space cannot be read or written on this device, for example because the disk is full. It is closed,
+    /// and opened again every 10 s.
+    #[non_exhaustive]
+    Failed {
+        /// The space.
+        space: ContentId,
+        /// The cause.
+        error: MemberError,
+    },
+    /// A message for the user, such as a host's warning about the quota, or a key change.
+    Notice(Notice),
+}
+
+impl WatchEvent {
+    /// Returns the event's space. A `Notice` has none.
+    pub fn space(&self) -> Option<ContentId> {
+        match self {
+            WatchEvent::Changed { space, .. }
+            | WatchEvent::Connected { space, .. }
+            | WatchEvent::Synced { space, .. }
+            | WatchEvent::Stalled { space, .. }
+            | WatchEvent::Disconnected { space, .. }
+            | WatchEvent::AccessDenied { space, .. }
+            | WatchEvent::NoHost { space }
+            | WatchEvent::Left { space }
+            | WatchEvent::Failed { space, .. } => Some(*space),
+            WatchEvent::Notice(_) => None,
+        }
+    }
+}
+
+/// The unread events: at most one of each kind for each space, and [`MAX_NOTICES`] notices.
+#[derive(Debug, Default)]
+pub(super) struct EventQueue {
+    events: VecDeque<WatchEvent>,
+    has_news: bool,
+}
+
+impl EventQueue {
+    pub(super) fn pop(&mut self) -> Option<WatchEvent> {
+        self.events.pop_front()
+    }
+
+    /// Returns whether an event was pushed since the last call.
+    pub(super) fn take_news(&mut self) -> bool {
+        std::mem::take(&mut self.has_news)
+    }
+
+    pub(super) fn push(&mut self, event: WatchEvent) {
+        self.has_news = true;
+        let space = event.space();
+        match event {
+            WatchEvent::Notice(notice) => self.push_notice(notice),
+            WatchEvent::Changed { space, keys } => self.push_changes(space, keys),
+            // The app could no longer read the records that earlier events name.
+            WatchEvent::Left { .. } | WatchEvent::Failed { .. } => {
+                self.events.retain(|old| old.space() != space);
+                self.events.push_back(event);
+            }
+            _ => {
+                let kind = discriminant(&event);
+                self.events
+                    .retain(|old| old.space() != space || discriminant(old) != kind);
+                self.events.push_back(event);
+            }
+        }
+    }
+
+    fn push_changes(&mut self, changed: ContentId, new_keys: BTreeSet<String>) {
+        // An unread `Synced` would seem to cover the new changes.
+        self.events
+            .retain(|old| !matches!(old, WatchEvent::Synced { space, .. } if *space == changed));
+        for old in &mut self.events {
+            if let WatchEvent::Changed { space, keys } = old
+                && *space == changed
+            {
+                keys.extend(new_keys);
+                return;
+            }
+        }
+        self.events.push_back(WatchEvent::Changed {
+            space: changed,
+            keys: new_keys,
+        });
+    }
+
+    fn push_notice(&mut self, notice: Notice) {
+        let text = notice.to_string();
+        self.events
+            .retain(|old| !matches!(old, WatchEvent::Notice(old) if old.to_string() == text));
+        let is_notice = |event: &WatchEvent| matches!(event, WatchEvent::Notice(_));
+        if self.events.iter().filter(|old| is_notice(old)).count() >= MAX_NOTICES
+            && let Some(oldest) = self.events.iter().position(is_notice)
+        {
+            self.events.remove(oldest);
+        }
+        self.events.push_back(WatchEvent::Notice(notice));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unread_events_are_bounded_and_keep_every_key_and_the_latest_state() {
+        let space = ContentId::from_digest([1; 32]);
+        let mut queue = EventQueue::default();
+        for round in 0..1000 {
+            let keys = BTreeSet::from([round.to_string()]);
+            queue.push(WatchEvent::Changed { space, keys });
+            let url = round.to_string();
+            queue.push(WatchEvent::Connected { space, url });
+            queue.push(WatchEvent::Notice(Notice::FilesMissing(space, round)));
+        }
+        assert_eq!(queue.events.len(), 2 + MAX_NOTICES);
+        assert!(
+            matches!(queue.pop(), Some(WatchEvent::Changed { keys, .. }) if keys.len() == 1000)
+        );
+        let is_latest =
+            |event: &WatchEvent| matches!(event, WatchEvent::Connected { url, .. } if url == "999");
+        assert!(queue.events.iter().any(is_latest));
+    }
+
+    #[test]
+    fn a_change_withdraws_an_unread_synced_event() {
+        let space = ContentId::from_digest([1; 32]);
+        let mut queue = EventQueue::default();
+        let url = String::new();
+        queue.push(WatchEvent::Synced { space, url });
+        let keys = BTreeSet::new();
+        queue.push(WatchEvent::Changed { space, keys });
+        assert!(matches!(queue.pop(), Some(WatchEvent::Changed { .. })));
+        assert!(queue.pop().is_none());
+    }
+}

@@ -1,0 +1,113 @@
+//! Drives a [`Connection`] by polling, for sessions that last. The replica is borrowed only during each
+//! poll, and an idle connection does not tick.
+
+use std::task::{Context, Poll, ready};
+
+use minca_record::files::FileRef;
+use minca_record::version::Version;
+use tokio::time::Instant;
+
+use super::error::MAX_QUEUED_BYTES;
+use super::sync_clock::TICK_INTERVAL;
+use super::{Connection, ConnectionError, MAX_SILENCE, PING_AFTER};
+use crate::replica::Replica;
+
+/// A period in which the client waits for the host.
+pub(super) struct Wait {
+    started_at: Instant,
+    /// Time after this does not count as silence, because the client was late to look.
+    ends_at: Instant,
+    /// The socket's count of received bytes at the start.
+    received: u64,
+}
+
+impl Connection {
+    /// Sends what is queued. Is ready after handling one message, or when the sync status has changed.
+    /// Any error ends the connection.
+    pub(crate) fn poll_step(
+        &mut self,
+        context: &mut Context<'_>,
+        replica: &mut Replica,
+    ) -> Poll<Result<(), ConnectionError>> {
+        loop {
+            if self.queued_bytes > MAX_QUEUED_BYTES {
+                return Poll::Ready(Err(ConnectionError::SendQueueFull));
+            }
+            let now = Instant::now();
+            if self.needs_tick(replica) && now >= self.next_tick_at {
+                self.next_tick_at = now + TICK_INTERVAL;
+                self.has_message_since_tick = false;
+                let status = replica.sync().status(&self.node);
+                let effects = replica.tick(self.clock.tick(now));
+                self.apply_effects(effects);
+                if replica.sync().status(&self.node) != status {
+                    return Poll::Ready(Ok(()));
+                }
+            }
+            if let Poll::Ready(message) = self.poll_message(context, replica) {
+                self.wait = None;
+                self.silence = Default::default();
+                self.has_message_since_tick = true;
+                return Poll::Ready(
+                    message.and_then(|message| self.handle_message(message, replica)),
+                );
+            }
+            let queued = self.queue.len();
+            if let Err(error) = self.end_wait(now) {
+                return Poll::Ready(Err(error));
+            }
+            let is_ping_queued = self.queue.len() > queued;
+            if !is_ping_queued {
+                let deadline = self.start_wait(now, replica);
+                ready!(self.alarm.poll_until(context, deadline));
+            }
+        }
+    }
+
+    /// Queues a version that this device wrote (05 §7).
+    pub(crate) fn queue_push(&mut self, replica: &mut Replica, version: &Version) {
+        let effects = replica.push(version);
+        self.apply_effects(effects);
+    }
+
+    /// Queues the question whether the host has a file.
+    pub(crate) fn queue_probe(&mut self, replica: &mut Replica, file: FileRef) {
+        let effects = replica.probe_file(self.node, file);
+        self.apply_effects(effects);
+    }
+
+    fn needs_tick(&self, replica: &Replica) -> bool {
+        self.has_message_since_tick || replica.sync().has_requests(&self.node)
+    }
+
+    /// Returns when the next tick, ping or timeout is due.
+    fn start_wait(&mut self, now: Instant, replica: &Replica) -> Instant {
+        let limit = if self.silence < PING_AFTER {
+            PING_AFTER
+        } else {
+            MAX_SILENCE
+        };
+        let mut ends_at = now + limit.saturating_sub(self.silence);
+        if self.needs_tick(replica) {
+            ends_at = ends_at.min(self.next_tick_at);
+        }
+        self.wait = Some(Wait {
+            started_at: now,
+            ends_at,
+            received: self.socket.get_ref().received,
+        });
+        ends_at
+    }
+
+    fn end_wait(&mut self, now: Instant) -> Result<(), ConnectionError> {
+        let Some(wait) = self.wait.take() else {
+            return Ok(());
+        };
+        if self.socket.get_ref().received > wait.received {
+            self.silence = Default::default();
+            return Ok(());
+        }
+        let ended_at = now.min(wait.ends_at);
+        self.add_silence(ended_at.saturating_duration_since(wait.started_at))
+    }
+}
