@@ -37,16 +37,19 @@ pub(super) fn explain(error: &MemberError) -> String {
 
 /// Takes the member's notices as sentences.
 pub fn take_messages(member: &mut Member) -> Vec<String> {
-    let notices = member.take_notices().into_iter();
-    let messages = notices.map(|notice| match &notice {
+    member.take_notices().iter().map(describe_notice).collect()
+}
+
+/// Formats a notice with its remedy.
+pub(super) fn describe_notice(notice: &Notice) -> String {
+    match notice {
         Notice::Failed(MemberError::DetachFailed(_) | MemberError::DepartureUnconfirmed(_)) => {
             escape_control(&notice.to_string())
         }
         Notice::Host(warning) => escape_control(&format!("{notice} {}.", Advice(&remedy(warning)))),
         Notice::Failed(error) => with_hint(&notice.to_string(), error),
         _ => escape_control(&notice.to_string()),
-    });
-    messages.collect()
+    }
 }
 
 /// Prints the member's notices, to standard error if the output is JSON.

@@ -1,6 +1,7 @@
 //! `holdfast member sync`: syncs spaces with their hosts, once or continuously.
 
-use std::time::{Duration, Instant};
+use std::collections::HashMap;
+use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
 use clap::Args;
@@ -8,23 +9,12 @@ use minca_record::content_id::ContentId;
 use minca_record::json::{Object, Value};
 
 use super::args::SpaceSelector;
-use super::hints::{explain, print_notices, take_messages};
+use super::hints::{describe_notice, explain, print_notices, take_messages};
 use super::output::{Output, app_records, display_name, escape_control, print_json};
-use minca_client::api::{Notice, SyncOutcome, nodes_to_dial};
-use minca_client::client::reconnect::{ReconnectBackoff, requires_smaller_messages};
-use minca_client::client::{Connection, ConnectionError};
+use super::program::Advice;
+use minca_client::api::{Notice, SyncOutcome};
 use minca_client::folder::entry::SpaceEntry;
-use minca_client::replica::Replica;
-use minca_client::{Member, MemberError};
-
-/// Interval between hellos with `--watch`.
-const HELLO_INTERVAL: Duration = Duration::from_secs(300);
-
-/// Interval at which `--watch` looks for other clients' writes in the folder and the mirrors.
-const MIRROR_INTERVAL: Duration = Duration::from_secs(5);
-
-/// Interval at which `--watch` asks for the hosts' notices.
-const NOTICE_INTERVAL: Duration = Duration::from_secs(3600);
+use minca_client::{Member, MemberError, Watch, WatchEvent};
 
 /// `holdfast member sync`
 #[derive(Clone, Debug, Args)]
@@ -36,7 +26,7 @@ pub(super) struct SyncArgs {
     /// Sync timeout for each host.
     #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = units::seconds_with_optional_unit(0..=u64::MAX))]
     timeout: Duration,
-    /// Stay connected to the first host and report changes, reconnecting when necessary.
+    /// Stay connected and report changes. If a host fails, reconnect to it or to the next host.
     #[arg(long)]
     watch: bool,
     #[command(flatten)]
@@ -48,7 +38,7 @@ pub(super) struct SyncArgs {
 
 pub(super) async fn sync(member: Member, args: &SyncArgs, out: Output<'_>) -> Result<()> {
     let mut member = member.with_timeout(args.timeout);
-    let needs_one_space = args.selector.is_explicit() || args.watch || !args.node.is_empty();
+    let needs_one_space = args.selector.is_explicit() || !args.node.is_empty();
     let space = if needs_one_space {
         Some(args.selector.find(member.folder())?.space.id())
     } else {
@@ -99,8 +89,12 @@ pub(super) async fn sync(member: Member, args: &SyncArgs, out: Output<'_>) -> Re
         }
         last_notice = notice;
     }
-    if let Some(space) = space.filter(|_| args.watch) {
-        return Box::pin(watch(&mut member, space, out)).await;
+    if args.watch {
+        let watch = match space {
+            Some(space) => member.watch_only(&[space])?,
+            None => member.watch()?,
+        };
+        return print_events(watch, out).await;
     }
     match outcomes
         .iter()
@@ -201,91 +195,91 @@ fn space_name(member: &Member, space: ContentId) -> String {
     }
 }
 
-/// Stays connected and prints changes until the process is stopped.
-async fn watch(member: &mut Member, space: ContentId, out: Output<'_>) -> Result<()> {
-    let mut entry = member.folder().space(space)?;
-    let mut replica = member.replica(space)?;
-    let mut backoff = ReconnectBackoff::default();
-    let mut last_check = Instant::now();
-    loop {
-        let nodes = nodes_to_dial(&entry, &replica);
-        let node = nodes.first().ok_or(MemberError::NoHost)?;
-        let error = match member.connect(&mut entry, node, &mut replica).await {
-            Err(error) => error,
-            Ok(connection) => {
-                backoff.reset();
-                writeln!(out, "Connected. Waiting for changes; stop with Ctrl-C.")?;
-                let replica = &mut replica;
-                let last_check = &mut last_check;
-                match watch_connection(connection, member, &mut entry, replica, last_check, out)
-                    .await?
-                {
-                    ConnectionError::Journal(error) => bail!(error),
-                    source => MemberError::Sync {
-                        unacknowledged: 0,
-                        source,
-                    },
+/// Prints changes and connection states until the process is stopped.
+async fn print_events(mut watch: Watch, out: Output<'_>) -> Result<()> {
+    let mut version_counts = HashMap::new();
+    for space in watch.spaces() {
+        let count = watch.read(space, |replica| replica.store().len());
+        version_counts.insert(space, count.unwrap_or_default());
+    }
+    while let Some(event) = watch.next().await {
+        let prefix = event
+            .space()
+            .map(|space| line_prefix(&mut watch, space))
+            .unwrap_or_default();
+        match event {
+            WatchEvent::Changed { space, .. } => {
+                let counts = watch.read(space, |replica| {
+                    (replica.store().len(), app_records(replica).len())
+                });
+                // If the space has just been closed, another event says why.
+                let Ok((versions, records)) = counts else {
+                    continue;
+                };
+                let known = version_counts.insert(space, versions).unwrap_or_default();
+                if let new @ 1.. = versions.saturating_sub(known) {
+                    writeln!(
+                        out,
+                        "{prefix}New versions: {new} (total records: {records})"
+                    )?;
                 }
             }
-        };
-        let Some(reason) = error.disconnect_reason() else {
-            bail!(error);
-        };
-        writeln!(out, "Not connected: {}", explain(&error))?;
-        replica.sync_mirrors()?;
-        member.replace_reused_key(&mut replica)?;
-        print_notices(member, false, out)?;
-        if requires_smaller_messages(reason) {
-            replica.sync_mut().reduce_message_size();
+            WatchEvent::Connected { url, .. } => {
+                let url = escape_control(&url);
+                writeln!(
+                    out,
+                    "{prefix}Connected. Waiting for changes from {url}; stop with Ctrl-C."
+                )?;
+            }
+            WatchEvent::Disconnected {
+                error, retry_in, ..
+            } => {
+                writeln!(out, "{prefix}Not connected: {}", explain(&error))?;
+                writeln!(
+                    out,
+                    "{prefix}Reconnecting in {:.0} s",
+                    retry_in.as_secs_f64()
+                )?;
+            }
+            WatchEvent::Stalled {
+                url,
+                versions,
+                files,
+                ..
+            } => writeln!(
+                out,
+                "{prefix}The sync with {} is stalled (versions not stored: {versions}, files: {files}). {}.",
+                escape_control(&url),
+                Advice("It is retried; see `holdfast member host status`")
+            )?,
+            WatchEvent::NoHost { .. } => {
+                writeln!(out, "{prefix}Not syncing: the space has no host")?
+            }
+            WatchEvent::Left { space, .. } => {
+                writeln!(out, "This account has left the space {space}")?;
+                ensure!(!watch.spaces().is_empty(), "no space is left to watch");
+            }
+            WatchEvent::Failed { error, .. } if watch.spaces().len() == 1 => bail!(error),
+            WatchEvent::Failed { error, .. } => {
+                writeln!(out, "{prefix}Not syncing: {}", explain(&error))?
+            }
+            WatchEvent::Notice(notice) => writeln!(out, "{}", describe_notice(&notice))?,
+            _ => {}
         }
-        let delay = backoff.next_delay(reason);
-        writeln!(out, "Reconnecting in {:.0} s", delay.as_secs_f64())?;
-        tokio::time::sleep(delay).await;
     }
+    bail!("the sync stopped unexpectedly")
 }
 
-/// Returns the error that ended the connection.
-async fn watch_connection(
-    mut connection: Connection,
-    member: &mut Member,
-    entry: &mut SpaceEntry,
-    replica: &mut Replica,
-    last_check: &mut Instant,
-    out: Output<'_>,
-) -> Result<ConnectionError> {
-    let mut known_count = replica.store().len();
-    let mut last_hello = Instant::now();
-    loop {
-        let changed = |replica: &Replica| replica.store().len() != known_count;
-        match connection.drive(replica, MIRROR_INTERVAL, changed).await {
-            Ok(()) | Err(ConnectionError::TimedOut { .. }) => {}
-            Err(error) => return Ok(error),
-        }
-        if !replica.sync_mirrors()?.is_empty() || last_hello.elapsed() >= HELLO_INTERVAL {
-            connection.send_hello(replica);
-            last_hello = Instant::now();
-        }
-        if last_check.elapsed() >= NOTICE_INTERVAL {
-            Box::pin(member.check_subscriptions()).await?;
-            for node in nodes_to_dial(entry, replica) {
-                Box::pin(member.check_space(entry, &node)).await?;
-            }
-            print_notices(member, false, out)?;
-            *last_check = Instant::now();
-        }
-        if !changed(replica) {
-            continue;
-        }
-        let new = replica.store().len() - known_count;
-        let records = app_records(replica).len();
-        writeln!(out, "New versions: {new} (total records: {records})")?;
-        let written = member.maintain(entry, replica)?;
-        print_notices(member, false, out)?;
-        for version in &written {
-            if let Err(error) = connection.push(replica, version).await {
-                return Ok(error);
-            }
-        }
-        known_count = replica.store().len();
+/// Returns the space's name and a colon if several spaces are watched.
+fn line_prefix(watch: &mut Watch, space: ContentId) -> String {
+    if watch.spaces().len() < 2 {
+        return String::new();
+    }
+    let entry = watch.read(space, |replica| {
+        SpaceEntry::new(replica.space().clone(), Vec::new())
+    });
+    match entry {
+        Ok(entry) => format!("{:?}: ", display_name(&entry)),
+        Err(_) => format!("{space}: "),
     }
 }

@@ -24,7 +24,7 @@ use minca_client::folder::entry::SpaceEntry;
 use minca_client::replica::Replica;
 use minca_client::storage::files::{SealedFile, chunks_for_range, content_length};
 use progress::FileProgress;
-use transfer::{Transfer, TransferTarget};
+use transfer::{Transfer, TransferOutcome, TransferTarget};
 
 /// `holdfast member file …`
 #[derive(Clone, Debug, Subcommand)]
@@ -85,7 +85,7 @@ pub(super) async fn run(member: &Member, command: &FileCommand, out: Output<'_>)
 }
 
 async fn put(member: &Member, args: &PutArgs, out: Output<'_>) -> Result<()> {
-    let mut entry = args.common.selector.find(member.folder())?;
+    let entry = args.common.selector.find(member.folder())?;
     let mut replica = member.folder().replica(&entry)?;
     let nodes = nodes_to_dial(&entry, &replica);
     let content = File::open(&args.path).with_context(|| args.path.display().to_string())?;
@@ -112,13 +112,12 @@ async fn put(member: &Member, args: &PutArgs, out: Output<'_>) -> Result<()> {
         let mut progress = FileProgress::new(file.reference.size, args.common.json, &mut *out);
         let target = TransferTarget {
             member,
-            entry: &mut entry,
-            node,
+            nodes: std::slice::from_ref(node),
         };
         let upload = Transfer::Upload.run(target, &mut replica, &file, timeout, &mut progress);
-        match upload.await {
-            Ok(()) => stored_on.push(node),
-            Err(error) => failed.push(format_failure(node, &error)),
+        match upload.await? {
+            TransferOutcome::Complete => stored_on.push(node),
+            TransferOutcome::Failed(failures) => failed.push(format_failures(&failures)),
         }
         drop(progress);
         if !args.common.json && stored_on.last() == Some(&node) {
@@ -151,7 +150,7 @@ async fn get(member: &Member, args: &GetArgs, out: Output<'_>) -> Result<()> {
     if fs::exists(&args.out)? {
         bail!("{} already exists", args.out.display());
     }
-    let mut entry = args.common.selector.find(member.folder())?;
+    let entry = args.common.selector.find(member.folder())?;
     let mut replica = member.folder().replica(&entry)?;
     let file = find_file(&replica, &args.key, args.file.as_deref())?;
     let content = match args.range {
@@ -168,29 +167,17 @@ async fn get(member: &Member, args: &GetArgs, out: Output<'_>) -> Result<()> {
         let size = missing * CHUNK_SIZE;
         let mut progress =
             FileProgress::new(size.min(file.reference.size), args.common.json, &mut *out);
-        let timeout = args.timeout;
-        let mut is_complete = false;
-        let mut failed = Vec::new();
-        for node in &host_urls(&entry, &replica)? {
-            let transfer = Transfer::Download(chunks.clone());
-            let target = TransferTarget {
-                member,
-                entry: &mut entry,
-                node,
-            };
-            let download = transfer.run(target, &mut replica, &file, timeout, &mut progress);
-            match download.await {
-                Ok(()) => {
-                    is_complete = true;
-                    break;
-                }
-                Err(error) => failed.push(format_failure(node, &error)),
-            }
-        }
-        if !is_complete {
+        let nodes = host_urls(&entry, &replica)?;
+        let target = TransferTarget {
+            member,
+            nodes: &nodes,
+        };
+        let transfer = Transfer::Download(chunks);
+        let download = transfer.run(target, &mut replica, &file, args.timeout, &mut progress);
+        if let TransferOutcome::Failed(failures) = download.await? {
             bail!(
                 "no host provided the complete file; run the same command again to resume. {}",
-                failed.join(". ")
+                format_failures(&failures)
             );
         }
     }
@@ -221,8 +208,12 @@ fn host_urls(entry: &SpaceEntry, replica: &Replica) -> Result<Vec<String>> {
     }
 }
 
-fn format_failure(node: &str, error: &anyhow::Error) -> String {
-    format!("{}: {}", escape_control(node), display_error(error))
+fn format_failures(failures: &[(String, anyhow::Error)]) -> String {
+    let sentences: Vec<String> = failures
+        .iter()
+        .map(|(node, error)| format!("{}: {}", escape_control(node), display_error(error)))
+        .collect();
+    sentences.join(". ")
 }
 
 /// Finds a record's file by the record's key or key suffix, and an optional file id prefix.

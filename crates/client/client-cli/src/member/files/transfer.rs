@@ -1,17 +1,15 @@
-//! Uploads or downloads one file, reconnecting to the host as needed.
+//! Uploads or downloads one file, reconnecting as needed.
 
 use std::ops::Range;
 use std::time::Duration;
 
-use anyhow::{Result, anyhow};
+use anyhow::{Error, Result, anyhow};
 
 use super::progress::FileProgress;
 use minca_client::Member;
-use minca_client::client::reconnect::{
-    DisconnectReason, ReconnectBackoff, requires_smaller_messages,
-};
+use minca_client::api::{Disconnection, Session, SessionEvent};
+use minca_client::client::reconnect::DisconnectReason;
 use minca_client::client::{Connection, ConnectionError, FetchError};
-use minca_client::folder::entry::SpaceEntry;
 use minca_client::replica::Replica;
 use minca_client::storage::files::SealedFile;
 use minca_client::sync::SyncStatus;
@@ -19,7 +17,7 @@ use minca_client::sync::SyncStatus;
 /// Effectively infinite. The sync state machine ends a stalled fetch itself.
 const NO_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
 
-/// A file transfer with one host.
+/// A file transfer.
 pub(super) enum Transfer {
     /// Serves the file until the host has stored it.
     Upload,
@@ -27,15 +25,22 @@ pub(super) enum Transfer {
     Download(Range<u32>),
 }
 
-/// The host and space of a transfer.
+/// The hosts of a transfer, of which one must complete it.
 pub(super) struct TransferTarget<'a> {
     pub(super) member: &'a Member,
-    pub(super) entry: &'a mut SpaceEntry,
-    pub(super) node: &'a str,
+    pub(super) nodes: &'a [String],
+}
+
+/// How a transfer ended.
+pub(super) enum TransferOutcome {
+    Complete,
+    /// Every host failed. The field has each host's URL and last error.
+    Failed(Vec<(String, Error)>),
 }
 
 impl Transfer {
-    /// Runs the transfer, reconnecting until it makes no progress for `timeout`.
+    /// Runs the transfer. After a lost connection it reconnects, to the next host if there is one, until it has
+    /// made no progress for `timeout`.
     pub(super) async fn run(
         &self,
         target: TransferTarget<'_>,
@@ -43,44 +48,43 @@ impl Transfer {
         file: &SealedFile,
         timeout: Duration,
         progress: &mut FileProgress<'_>,
-    ) -> Result<()> {
-        let mut backoff = ReconnectBackoff::default();
-        loop {
-            let connected = target.member.connect(target.entry, target.node, replica);
-            let (reason, error) = match connected.await {
-                Err(error) => match error.disconnect_reason() {
-                    Some(reason) => (reason, anyhow::Error::from(error)),
-                    None => return Err(error.into()),
-                },
-                Ok(mut connection) => {
-                    backoff.reset();
-                    progress.start_connection();
-                    let attempt = self.run_once(&mut connection, replica, file, timeout, progress);
-                    match attempt.await {
-                        Err(FetchError::Connection(
-                            error
-                            @ (ConnectionError::Closed { .. } | ConnectionError::WebSocket(_)),
-                        )) => (error.disconnect_reason(), error.into()),
-                        result => {
-                            connection.close(replica).await;
-                            return result.map_err(explain_timeout);
+    ) -> Result<TransferOutcome> {
+        let mut remaining = target.nodes.to_vec();
+        let mut session = Session::new(remaining.clone());
+        let mut failures = Vec::new();
+        while let Some(url) = session.url().map(str::to_owned) {
+            let event = session.next(target.member, replica).await?;
+            let failure = if let SessionEvent::Disconnected(lost) = event {
+                give_up_or_wait(lost, timeout, progress)?
+            } else {
+                session.reset_backoff();
+                let Some(connection) = session.connection() else {
+                    continue;
+                };
+                progress.start_connection();
+                let attempt = self.run_once(connection, replica, file, timeout, progress);
+                match Box::pin(attempt).await {
+                    Err(FetchError::Connection(error))
+                        if !matches!(error, ConnectionError::TimedOut { .. }) =>
+                    {
+                        give_up_or_wait(session.fail(replica, error)?, timeout, progress)?
+                    }
+                    result => {
+                        session.close(replica).await;
+                        match result {
+                            Ok(()) => return Ok(TransferOutcome::Complete),
+                            Err(error) => Some(explain_timeout(error)),
                         }
                     }
                 }
             };
-            let delay = backoff.next_delay(reason);
-            if reason == DisconnectReason::UntrustedNode || progress.idle_time() + delay > timeout {
-                return Err(error);
+            if let Some(error) = failure {
+                remaining.retain(|other| *other != url);
+                session.set_hosts(replica, remaining.clone());
+                failures.push((url, error));
             }
-            if requires_smaller_messages(reason) {
-                replica.sync_mut().reduce_message_size();
-            }
-            progress.println(&format!(
-                "{error}; reconnecting in {:.0} s",
-                delay.as_secs_f64()
-            ))?;
-            tokio::time::sleep(delay).await;
         }
+        Ok(TransferOutcome::Failed(failures))
     }
 
     async fn run_once(
@@ -119,8 +123,26 @@ impl Transfer {
     }
 }
 
+/// Returns the error if its host should not be tried again. Otherwise announces the next attempt.
+fn give_up_or_wait(
+    lost: Disconnection,
+    timeout: Duration,
+    progress: &mut FileProgress<'_>,
+) -> Result<Option<Error>> {
+    let is_lasting = matches!(
+        lost.error.disconnect_reason(),
+        None | Some(DisconnectReason::UntrustedNode)
+    );
+    if is_lasting || progress.idle_time() + lost.retry_in > timeout {
+        return Ok(Some(lost.error.into()));
+    }
+    let seconds = lost.retry_in.as_secs_f64();
+    progress.println(&format!("{}; reconnecting in {seconds:.0} s", lost.error))?;
+    Ok(None)
+}
+
 /// Replaces a timeout with a message that gives its likely cause.
-fn explain_timeout(error: FetchError) -> anyhow::Error {
+fn explain_timeout(error: FetchError) -> Error {
     let FetchError::Connection(ConnectionError::TimedOut { elapsed, status }) = error else {
         return error.into();
     };
