@@ -3,7 +3,7 @@
 //! A process locks the file `queue`, then the file `lock`, and then unlocks `queue`. A process that waits
 //! for `lock` thus holds `queue`. The holder of `lock` detects the waiting process by testing `queue`.
 //! After releasing `lock`, it cannot take `lock` again ahead of that process, because it would first need
-//! `queue`.
+//! `queue`. The waiting process also truncates `queue`, so that a file system event wakes the holder.
 
 use std::fs::{File, TryLockError};
 use std::path::Path;
@@ -11,25 +11,37 @@ use std::pin::pin;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use notify::{Config, Event, EventKindMask, RecommendedWatcher, RecursiveMode, Watcher};
+use tokio::sync::mpsc::{Sender, channel};
 
 use super::{Location, Login};
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(5);
+/// The shortest time for which `watch` keeps the lock. Without file system events, this is also the interval at
+/// which it tests `queue`.
 const CONTENTION_INTERVAL: Duration = Duration::from_millis(100);
 const NOTICE_DELAY: Duration = Duration::from_secs(3);
 
 /// Exclusive access to a working directory, until dropped.
 #[derive(Debug)]
 pub(super) struct Lock {
-    _file: File,
+    file: File,
 }
 
 impl Lock {
     /// Waits for the working directory's lock, and prints a notice if the wait is long.
     pub(super) async fn acquire(login: &Login) -> Result<Lock> {
         let mut acquired = pin!(async {
-            let _queue = Lock::wait_for(&login.location.state_path("queue")).await?;
-            Lock::wait_for(&login.location.state_path("lock")).await
+            let queue = Lock::wait_for(&login.location.state_path("queue")).await?;
+            let path = login.location.state_path("lock");
+            if let Some(lock) = Lock::try_acquire(&path)? {
+                return Ok(lock);
+            }
+            queue
+                .file
+                .set_len(0)
+                .context("cannot ask `hub watch` for the lock")?;
+            Lock::wait_for(&path).await
         });
         if let Ok(result) = tokio::time::timeout(NOTICE_DELAY, &mut acquired).await {
             return result;
@@ -42,10 +54,13 @@ impl Lock {
 
     /// Returns once another process is waiting in [`acquire`](Lock::acquire).
     pub(super) async fn contended(location: &Location) {
-        loop {
-            tokio::time::sleep(CONTENTION_INTERVAL).await;
-            if matches!(Lock::try_acquire(&location.state_path("queue")), Ok(None)) {
-                return;
+        let (sender, mut changes) = channel(1);
+        let _watcher = watch_queue(location, sender);
+        tokio::time::sleep(CONTENTION_INTERVAL).await;
+        while !matches!(Lock::try_acquire(&location.state_path("queue")), Ok(None)) {
+            // The channel is closed if the system provides no events.
+            if changes.recv().await.is_none() {
+                tokio::time::sleep(CONTENTION_INTERVAL).await;
             }
         }
     }
@@ -56,7 +71,7 @@ impl Lock {
         let file = File::options().append(true).create(true).open(path);
         let file = file.with_context(context)?;
         match file.try_lock() {
-            Ok(()) => Ok(Some(Lock { _file: file })),
+            Ok(()) => Ok(Some(Lock { file })),
             Err(TryLockError::WouldBlock) => Ok(None),
             Err(TryLockError::Error(error)) => Err(error).with_context(context),
         }
@@ -72,4 +87,21 @@ impl Lock {
             tokio::time::sleep(RETRY_INTERVAL).await;
         }
     }
+}
+
+/// Signals each change of the file `queue`, for as long as the result is kept.
+fn watch_queue(location: &Location, sender: Sender<()>) -> notify::Result<RecommendedWatcher> {
+    let handler = move |event: notify::Result<Event>| {
+        let is_unrelated = event.is_ok_and(|event| {
+            !event.need_rescan() && !event.paths.iter().any(|path| path.ends_with("queue"))
+        });
+        if !is_unrelated {
+            // A full channel already has a signal.
+            let _ = sender.try_send(());
+        }
+    };
+    let config = Config::default().with_event_kinds(EventKindMask::CORE);
+    let mut watcher = RecommendedWatcher::new(handler, config)?;
+    watcher.watch(&location.state_directory(), RecursiveMode::NonRecursive)?;
+    Ok(watcher)
 }

@@ -8,6 +8,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use notify::{Config, ErrorKind, Event, EventKindMask, RecommendedWatcher, RecursiveMode, Watcher};
+use tokio::sync::Notify;
 
 use super::{Login, Repository};
 
@@ -15,6 +16,8 @@ use super::{Login, Repository};
 /// change.
 const DEBOUNCE: Duration = Duration::from_millis(50);
 const MAX_DEBOUNCE: Duration = Duration::from_millis(500);
+/// How long file system events are collected before `watch` looks at them.
+const EVENT_BATCH_DELAY: Duration = Duration::from_millis(10);
 /// The interval between periodic scans, which catch changes whose events were lost.
 const RESCAN_INTERVAL: Duration = Duration::from_secs(60);
 /// The interval between scans if the system cannot provide file system events.
@@ -41,6 +44,8 @@ pub(super) struct Monitor {
     failure: Arc<OnceLock<String>>,
     paths: Receiver<PathBuf>,
     has_lost_events: Arc<AtomicBool>,
+    /// Signalled when a path is queued or events are lost.
+    signal: Arc<Notify>,
     /// The times of the first and the last change since the last scan, or `None` if no scan is pending.
     pending: Option<(Instant, Instant)>,
     not_before: Instant,
@@ -59,7 +64,15 @@ impl Monitor {
         let own = login.location.state_directory();
         let failure = Arc::new(OnceLock::new());
         let later_failure = failure.clone();
+        let signal = Arc::new(Notify::new());
+        let handler_signal = signal.clone();
         let handler = move |event: notify::Result<Event>| {
+            let is_own = event.as_ref().is_ok_and(|event| {
+                !event.need_rescan() && event.paths.iter().all(|path| path.starts_with(&own))
+            });
+            if is_own {
+                return;
+            }
             if let Err(
                 error @ notify::Error {
                     kind: ErrorKind::MaxFilesWatch,
@@ -76,6 +89,7 @@ impl Monitor {
                     && !needs_rescan
             });
             lost.fetch_or(!is_queued, Ordering::Relaxed);
+            handler_signal.notify_one();
         };
         // Do not subscribe to access events, so that merely reading a file triggers no scan.
         let config = Config::default()
@@ -94,6 +108,7 @@ impl Monitor {
             failure,
             paths,
             has_lost_events,
+            signal,
             pending: Some((now, now)),
             not_before: now,
             deferrals: 0,
@@ -118,15 +133,26 @@ impl Monitor {
         {
             self.request_scan();
         }
-        self.pending.is_some_and(|(first, last)| {
-            Instant::now() >= self.not_before
-                && (last.elapsed() >= DEBOUNCE || first.elapsed() >= MAX_DEBOUNCE)
+        self.pending.is_some() && Instant::now() >= self.due_at()
+    }
+
+    /// Returns when the pending scan is due, or else the next periodic scan.
+    pub(super) fn due_at(&self) -> Instant {
+        self.pending.map_or(self.rescan_at, |(first, last)| {
+            let settled_at = (last + DEBOUNCE).min(first + MAX_DEBOUNCE);
+            settled_at.max(self.not_before)
         })
     }
 
-    /// Returns the time since the first change that has not been scanned.
-    pub(super) fn pending_time(&self) -> Option<Duration> {
-        self.pending.map(|(first, _)| first.elapsed())
+    /// Returns once there are events for [`is_due`](Monitor::is_due). Call that after cancelling this, too.
+    pub(super) async fn changed(&self) {
+        self.signal.notified().await;
+        tokio::time::sleep(EVENT_BATCH_DELAY).await;
+    }
+
+    /// Returns the time of the first change that has not been scanned.
+    pub(super) fn pending_since(&self) -> Option<Instant> {
+        self.pending.map(|(first, _)| first)
     }
 
     pub(super) fn request_scan(&mut self) {
