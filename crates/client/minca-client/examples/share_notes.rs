@@ -5,14 +5,10 @@
 use std::path::Path;
 
 use anyhow::{Result, ensure};
-use clock::UnixTime;
-use minca_client::Member;
-use minca_client::api::{DEFAULT_LINK_LIFETIME, HostInfo, SyncOutcome};
-use minca_client::folder::DataFolder;
-use minca_client::identity::Account;
-use minca_client::identity::randomness::SystemRandomness;
-use minca_client::replica::cutoff;
-use minca_client::space::Visibility;
+use minca_client::{
+    Account, DEFAULT_LINK_LIFETIME, DataFolder, HostInfo, Member, SyncOutcome, SystemRandomness,
+    UnixTime, Visibility, cutoff,
+};
 
 #[tokio::main]
 #[expect(clippy::print_stdout, reason = "this is a program")]

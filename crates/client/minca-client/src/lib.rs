@@ -1,28 +1,116 @@
-//! A Minca client library. The `client-cli` crate has its command line.
+//! A Minca client library.
 //!
-//! Start with [`Member`], one device of an account, and [`replica::Replica`], its copy of a space.
-//! Each module depends only on those above it:
+#![doc = include_str!("../README.md")]
 //!
-//! | Module | Purpose |
+//! # Where to start
+//!
+//! | Task | Call |
 //! | --- | --- |
-//! | [`identity`] | Accounts, devices and random bytes |
-//! | [`space`] | A space's constitution and keys, body encryption and version signing |
-//! | [`storage`] | Versions, files and the sealed registry on disk |
-//! | [`sync`] | The sync state machine and its gatekeeper |
-//! | [`replica`] | Reading and writing records, access changes and key management |
-//! | [`folder`] | The data folder with an account and its spaces, and the device's state |
-//! | [`client`] | The WebSocket connection between a replica and a host |
-//! | [`hosts`] | Subscriptions to hosts |
-//! | [`api`] | [`Member`]: subscribing, syncing, inviting, joining, leaving and recovery |
+//! | Create or open an account | [`DataFolder::create`], [`MemberFolder::open`], then [`Member::new`] |
+//! | Create and list spaces | [`Member::found`], [`Member::spaces`] |
+//! | Read records | [`Member::replica`], then [`Replica::records`] |
+//! | Write records | [`Replica::create`], [`Replica::edit`], [`Replica::delete`], with a body from [`json`] |
+//! | Use a host | [`HostInfo::fetch`], [`Member::subscribe`], [`Member::unsubscribe`] |
+//! | Sync once | [`Member::sync`], [`Member::sync_all`] |
+//! | Stay in sync, and see changes as they arrive | [`Member::watch`] |
+//! | Share a space | [`Member::invite_link`], [`Member::join`], [`Member::close_invite`] |
+//! | End a membership | [`Member::leave`], [`Replica::remove_member`] |
+//! | Define roles and collections | [`Replica::write`], with a change from [`access`] |
+//! | Restore an account on a new device | [`Account::recovery_code`], [`Account::from_recovery_code`], [`Member::recover`] |
+//!
+//! The library's API is what this documentation shows. The source has further public items for
+//! Holdfast's own programs. They are hidden, and may change in any release.
 
+#![warn(
+    missing_docs,
+    missing_debug_implementations,
+    clippy::missing_errors_doc
+)]
+
+// The implementation. Each module depends only on those above it:
+//
+//   identity  Accounts, devices and random bytes
+//   space     A space's constitution and keys, body encryption and version signing
+//   storage   Versions, files and the sealed registry on disk
+//   sync      The sync state machine and its gatekeeper
+//   replica   Reading and writing records, access changes and key management
+//   folder    The data folder with an account and its spaces, and the device's state
+//   client    The WebSocket connection between a replica and a host
+//   hosts     Subscriptions to hosts
+//   api       `Member`: subscribing, syncing, inviting, joining, leaving and recovery
+//
+// The documentation lints skip hidden modules, so the modules stay visible to clippy.
+#[cfg_attr(not(clippy), doc(hidden))]
 pub mod api;
+#[cfg_attr(not(clippy), doc(hidden))]
 pub mod client;
+#[cfg_attr(not(clippy), doc(hidden))]
 pub mod folder;
+#[cfg_attr(not(clippy), doc(hidden))]
 pub mod hosts;
+#[cfg_attr(not(clippy), doc(hidden))]
 pub mod identity;
+#[cfg_attr(not(clippy), doc(hidden))]
 pub mod replica;
+#[cfg_attr(not(clippy), doc(hidden))]
 pub mod space;
+#[cfg_attr(not(clippy), doc(hidden))]
 pub mod storage;
+#[cfg_attr(not(clippy), doc(hidden))]
 pub mod sync;
 
-pub use api::{Member, MemberError, PausedWatch, Watch, WatchEvent};
+#[doc(inline)]
+pub use {
+    api::{
+        Closing, CreatedInvite, DEFAULT_LINK_LIFETIME, HostInfo, Member, MemberError, Notice,
+        PausedWatch, SyncOutcome, SyncStats, Watch, WatchEvent,
+    },
+    clock::UnixTime,
+    folder::{AccountSummary, DataFolder, MemberFolder},
+    identity::Account,
+    identity::randomness::{Randomness, SystemRandomness},
+    minca_record::{content_id::ContentId, did::Did, json, version::Version},
+    replica::{MaintenanceEvent, Profile, Record, Replica, Write, access, cutoff},
+    space::{OpenedBody, Space, Visibility},
+};
+
+/// The causes of a [`MemberError`], and the errors of the other types.
+pub mod error {
+    #[doc(inline)]
+    pub use crate::{
+        client::mailbox::MailboxError,
+        client::{ConnectError, ConnectionError, DialError},
+        folder::FolderError,
+        hosts::api::CallError,
+        identity::RecoveryCodeError,
+        identity::randomness::RandomnessError,
+        replica::WriteError,
+        space::SpaceError,
+        storage::StorageError,
+        storage::local_store::JournalError,
+        sync::SyncStatus,
+    };
+}
+
+/// Files that are attached to records. See [`Replica::write_file`] and [`Replica::read_file`].
+///
+/// A sync uploads files, but does not download them. [`Replica::absent_files`] lists those that
+/// this device lacks.
+pub mod files {
+    #[doc(inline)]
+    pub use {
+        crate::replica::WriteFileError,
+        crate::storage::files::{FileError, OpenError, SealedFile, content_length},
+        minca_record::files::FileRef,
+    };
+}
+
+/// An account's subscriptions to hosts. See [`Member::hosts`] and [`Member::unsubscribe`].
+pub mod subscription {
+    #[doc(inline)]
+    pub use {
+        crate::api::{Addresses, HostNotice, Subscriber, Unsubscribe, Unsubscribed, Warning},
+        crate::hosts::registry::RegisteredHost,
+        minca_hosting::status::Status,
+    };
+}

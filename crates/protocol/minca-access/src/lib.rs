@@ -1,10 +1,20 @@
 //! Access control for spaces (part 03 of the protocol).
 //!
+#![doc = include_str!("../README.md")]
+//!
+//! # Contents
+//!
 //! [`parse_event`] turns a version in an access collection into an [`Event`] (03 §3.3). [`history`]
 //! replays the events to decide which of them take effect (03 §4), and judges records against the
 //! result (03 §5). Key changes, key boxes and member keys (03 §9), as well as invitations and short
 //! links (03 §7), are used only by members. With the feature of that name, `case` runs
 //! histories that are written as JSON.
+
+#![warn(
+    missing_docs,
+    missing_debug_implementations,
+    clippy::missing_errors_doc
+)]
 
 #[cfg(feature = "case")]
 pub mod case;

@@ -40,6 +40,7 @@ pub enum SpaceCall {
 
 /// Why a request does not match any API call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[non_exhaustive]
 pub enum RouteError {
     /// No call has this path.
     #[error("not found")]
@@ -62,6 +63,9 @@ impl RouteError {
 impl Call {
     /// Parses a request line into the subscription's DID and the call. `path` is the raw path,
     /// without the query string.
+    ///
+    /// # Errors
+    /// [`RouteError`] if the path is unknown, or does not accept the method.
     pub fn parse(method: &str, path: &str) -> Result<(Did, Call), RouteError> {
         let (did, resource) = split_path(path, SUBSCRIPTIONS_PATH)?;
         let key = DID_PREFIXES
@@ -89,6 +93,9 @@ impl Call {
 impl SpaceCall {
     /// Parses a request line into the space id and the call. `path` is the raw path, without the
     /// query string.
+    ///
+    /// # Errors
+    /// [`RouteError`] if the path is unknown, or does not accept the method.
     pub fn parse(method: &str, path: &str) -> Result<(ContentId, SpaceCall), RouteError> {
         let (space, resource) = split_path(path, SPACES_PATH)?;
         let space = ContentId::parse(space).map_err(|_| RouteError::NotFound)?;

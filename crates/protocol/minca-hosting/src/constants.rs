@@ -15,7 +15,7 @@ pub const SUBSCRIPTIONS_PATH: &str = "/host/subscriptions/";
 pub const SPACES_PATH: &str = "/host/spaces/";
 
 /// The `Authorization` scheme of a signed request (08 §5.1).
-pub const REQUEST_SCHEME: &str = "Minca";
+pub(crate) const REQUEST_SCHEME: &str = "Minca";
 /// First line of the signed text of a request.
 pub const REQUEST_LABEL: &str = "minca-host/v1";
 /// First line of the signed text of a status (08 §7).

@@ -1,7 +1,8 @@
 //! The hosting rules of protocol part 08: subscriptions, and which spaces a host serves for them.
 //!
-//! This crate is sans-I/O. It reads no clock and generates no randomness; the caller provides
-//! storage, HTTP and sync.
+#![doc = include_str!("../README.md")]
+//!
+//! # Contents
 //!
 //! - [`call`] routes an HTTP request, [`request`] verifies its signature, and [`replay`] detects
 //!   duplicates.
@@ -20,6 +21,12 @@
 //! - [`status`] builds signed status reports, and [`document`] encodes subscription backups.
 //! - [`migration`] converts the reference host's balances.
 //! - [`billing`] has the prices, prepaid balances and their ledgers (08 §18).
+
+#![warn(
+    missing_docs,
+    missing_debug_implementations,
+    clippy::missing_errors_doc
+)]
 
 pub mod allowances;
 mod auth;

@@ -126,7 +126,7 @@ impl LimitsReport {
 
 impl StorageReport {
     /// Whether a large write may not fit.
-    pub fn is_nearly_full(&self) -> bool {
+    pub(crate) fn is_nearly_full(&self) -> bool {
         self.is_full || self.used >= self.limit / 4 * 3
     }
 }

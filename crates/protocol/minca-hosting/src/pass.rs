@@ -27,6 +27,7 @@ pub struct Pass {
 
 /// Why a pass is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[non_exhaustive]
 pub enum PassError {
     /// The format version is not supported.
     #[error("unsupported pass version; expected 1 or 2")]
@@ -50,6 +51,9 @@ pub enum PassError {
 
 impl Pass {
     /// Parses and validates the body of a pass.
+    ///
+    /// # Errors
+    /// [`PassError`] if the pass is malformed, or its constitution or key is invalid.
     pub fn from_json(body: &Value) -> Result<Pass, PassError> {
         let member = |name| body.as_object().and_then(|body| body.get(name));
         let version = member("v").and_then(Value::as_u64);

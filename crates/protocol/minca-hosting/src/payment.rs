@@ -18,6 +18,7 @@ pub struct PayRequest {
 
 /// Why a `pay` request was rejected. Reports the first check that failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[non_exhaustive]
 pub enum PayError {
     /// The host has no prices or no payment provider.
     #[error("this host takes no payments")]

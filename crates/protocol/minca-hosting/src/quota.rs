@@ -14,7 +14,7 @@ use crate::subscription::{Plan, Subscription};
 pub const MAX_SPACES: usize = 1_000;
 
 /// Replaces [`MAX_SPACES`] on the free plan.
-pub const MAX_FREE_SPACES: usize = 200;
+pub(crate) const MAX_FREE_SPACES: usize = 200;
 
 /// The limits that apply to a carry space at one time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

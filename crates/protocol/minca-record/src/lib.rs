@@ -1,8 +1,10 @@
-//! The basic data types of the Minca protocol: identities, keys and notes (part 01), versions and
-//! collections (part 02), storage formats (05 §16), and the JSON, hashing and encoding that other
-//! parts share.
+//! Identities, keys, versions and storage formats (parts 01 and 02 of the protocol, and 05 §16).
 //!
-//! This crate is sans-I/O. Start with [`version`], which validates the unit of storage and sync.
+#![doc = include_str!("../README.md")]
+//!
+//! # Contents
+//!
+//! Start with [`version`], which validates the unit of storage and sync.
 //!
 //! The source folders are layered. Each uses only those above it in this table, and their modules
 //! are re-exported at the crate root.
@@ -19,6 +21,12 @@
 //! | `definition` | collection definitions, rules and topics |
 //! | `files` | file references, chunks and encryption |
 //! | `storage` | placement, segments and store keys |
+
+#![warn(
+    missing_docs,
+    missing_debug_implementations,
+    clippy::missing_errors_doc
+)]
 
 pub mod constitution;
 mod crypto;

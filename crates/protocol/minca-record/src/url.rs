@@ -26,6 +26,7 @@ pub struct NodeUrl {
 
 /// Why a node or relay URL is invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
 pub enum UrlError {
     /// The URL is longer than [`MAX_URL_CHARACTERS`].
     #[error("expected at most {MAX_URL_CHARACTERS} characters, got {0}")]
@@ -64,6 +65,9 @@ impl NodeUrl {
     }
 
     /// Parses a URL from the user's own settings, where the pin is optional.
+    ///
+    /// # Errors
+    /// [`UrlError`] if the URL or its pin is invalid.
     pub fn parse_user_input(text: &str) -> Result<Self, UrlError> {
         let (address, fragment) = match text.split_once('#') {
             Some((address, fragment)) => (address, Some(fragment)),

@@ -38,6 +38,7 @@ pub enum Kind {
 
 /// A malformed data message. It is dropped and counted against the sender (04 §7.2, §9).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
 pub enum EnvelopeError {
     /// Invalid UTF-8, invalid JSON, or nested too deeply.
     #[error("expected JSON: {0}")]

@@ -1,13 +1,21 @@
 //! The peer-to-peer wire protocol: part 05 §2–§8 and the message formats of part 04.
 //!
+#![doc = include_str!("../README.md")]
+//!
+//! # Contents
+//!
 //! - [`handshake`] authenticates a connection.
 //! - [`envelope`] wraps every message after the handshake.
 //! - [`message`] parses and serializes the sync messages.
 //! - [`negentropy`] reconciles sets of [items](item) by comparing their [sums](sum).
 //! - [`files`] transfers files in chunks.
 //! - [`relay`] parses and serializes the messages of a relay's mailbox.
-//!
-//! The crate is sans-I/O: callers supply the bytes, the time and any randomness.
+
+#![warn(
+    missing_docs,
+    missing_debug_implementations,
+    clippy::missing_errors_doc
+)]
 
 pub mod close;
 pub mod envelope;

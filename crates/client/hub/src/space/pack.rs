@@ -113,6 +113,7 @@ impl PackFile {
                     _ => Err(self.discard_damaged(replica)?),
                 }
             }
+            Err(error) => Err(std::io::Error::other(error).into()),
         }
     }
 

@@ -138,6 +138,7 @@ impl Member {
 
     /// Returns the hosts that carry the account's spaces, by their last known status. A subscription
     /// with several addresses is listed once.
+    #[doc(hidden)]
     pub fn active_hosts(&mut self) -> Result<Vec<RegisteredHost>> {
         let mut hosts = self.hosts()?;
         hosts.retain(RegisteredHost::is_carrying);

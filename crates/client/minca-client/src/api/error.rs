@@ -21,6 +21,7 @@ use crate::storage::local_store::JournalError;
 
 /// An error of a [`Member`](super::Member) call.
 #[derive(Debug, Error)]
+#[non_exhaustive]
 pub enum MemberError {
     /// The folder cannot be read or written, or lacks the space.
     #[error(transparent)]
@@ -230,6 +231,7 @@ impl MemberError {
     }
 
     /// Classifies a failed connection for reconnecting. Returns `None` for other errors.
+    #[doc(hidden)]
     pub fn disconnect_reason(&self) -> Option<DisconnectReason> {
         match self {
             MemberError::Connect(ConnectError::Dial(error)) => Some(error.disconnect_reason()),

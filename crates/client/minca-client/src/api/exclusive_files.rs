@@ -27,6 +27,7 @@ impl Member {
     ///
     /// # Errors
     /// [`MemberError::UnknownHost`](super::MemberError::UnknownHost), or a local failure.
+    #[doc(hidden)]
     pub async fn exclusive_files(
         &mut self,
         url: &str,

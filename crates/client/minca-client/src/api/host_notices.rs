@@ -65,6 +65,7 @@ pub enum Warning {
 
 impl HostNotice {
     /// The warnings in a status from the host at `origin`.
+    #[doc(hidden)]
     pub fn all(origin: &str, status: &Status) -> Vec<HostNotice> {
         let mut warnings: Vec<_> = status
             .notices
@@ -237,12 +238,14 @@ impl Member {
 
     /// Whether the account's subscription at `node` has files that wait for room, and is not slowed.
     /// Returns `false` if the account has no subscription there, or the host does not answer.
+    #[doc(hidden)]
     pub async fn is_out_of_room(&mut self, node: Did) -> bool {
         self.remaining_room(node).await.is_some()
     }
 
     /// If the subscription at `node` [is out of room](Member::is_out_of_room), returns the size in bytes
     /// above which no file fits. A smaller file may be waiting for another reason.
+    #[doc(hidden)]
     pub async fn remaining_room(&mut self, node: Did) -> Option<u64> {
         let hosts = self.hosts().unwrap_or_default();
         let mut hosts = self.one_per_subscription(hosts).into_iter();

@@ -307,7 +307,7 @@ impl Member {
     }
 
     /// Returns the relays of the account's hosts.
-    pub fn own_relays(&mut self) -> Result<Vec<RelayUrl>> {
+    pub(crate) fn own_relays(&mut self) -> Result<Vec<RelayUrl>> {
         let hosts = self.active_hosts()?;
         let nodes = hosts.iter().filter_map(|host| self.endpoint(host).ok());
         Ok(nodes.filter_map(|node| mailbox::relay_of(&node)).collect())

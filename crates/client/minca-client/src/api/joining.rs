@@ -136,7 +136,7 @@ impl Member {
     /// Joins a space with an invite or a short link, and syncs it.
     ///
     /// # Errors
-    /// The errors of [`resolve_invite`], which change nothing, a sync error, or
+    /// An invalid or expired invite or an unreachable mailbox, which change nothing, a sync error, or
     /// [`MemberError::NotJoined`]. Unless the invite is closed, a later sync completes the join.
     pub async fn join(&mut self, invite: &str) -> Result<ContentId> {
         let entry = resolve_invite(invite, &[], &self.own_relays()?).await?;
@@ -162,6 +162,7 @@ impl Member {
     ///
     /// # Errors
     /// [`MemberError::AccountSpace`], [`MemberError::Folder`] or [`MemberError::Write`].
+    #[doc(hidden)]
     pub fn add_space(&mut self, entry: SpaceEntry) -> Result<bool> {
         let id = entry.space.id();
         if entry.purpose != Purpose::Records {

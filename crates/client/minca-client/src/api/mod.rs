@@ -11,8 +11,7 @@
 //! | Join and leave | [`Member::join`], [`Member::leave`] |
 //! | Restore a lost account | [`Member::recover`] |
 //!
-//! `examples/share_notes.rs` shows them together. Every call can be repeated after a failure or a
-//! crash. Drop a space's [`Replica`] before the next call, since calls open their own.
+//! `examples/share_notes.rs` shows them together.
 
 mod addresses;
 mod carry;
@@ -62,7 +61,10 @@ type Result<T, E = MemberError> = std::result::Result<T, E>;
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// One device of an account.
+/// One device of an account. The [crate's documentation](crate#where-to-start) lists its calls by task.
+///
+/// Every call can be repeated after a failure or a crash. Drop a space's [`Replica`] before the next
+/// call, since calls open their own.
 #[derive(Debug)]
 pub struct Member {
     folder: MemberFolder,
@@ -98,11 +100,12 @@ impl Member {
 
     /// Declares that the caller knows which files it needs. A sync then does not look for files that this
     /// device lacks, and does not wait for the host to store the `unawaited` ones. It still serves them.
+    #[doc(hidden)]
     pub fn manage_files(&mut self, unawaited: HashSet<FileId>) {
         self.unawaited_files = Some(unawaited);
     }
 
-    /// Returns the folder, which has the account and the list of spaces.
+    /// Returns the folder, which has the account.
     pub fn folder(&self) -> &MemberFolder {
         &self.folder
     }
@@ -135,6 +138,16 @@ impl Member {
         Ok(entry.space.id())
     }
 
+    /// Returns the spaces that the account has founded or joined. A sync adds those from its other
+    /// devices.
+    ///
+    /// # Errors
+    /// [`MemberError::Folder`] if the list cannot be read.
+    pub fn spaces(&self) -> Result<Vec<Space>> {
+        let entries = self.user_spaces()?;
+        Ok(entries.into_iter().map(|entry| entry.space).collect())
+    }
+
     /// Opens a space for reading and writing.
     ///
     /// # Errors
@@ -151,6 +164,7 @@ impl Member {
 
     /// Switches to a new device key if a copy of this device, such as a restored backup, has signed
     /// with the current one. The replica must not be connected.
+    #[doc(hidden)]
     pub fn replace_reused_key(&mut self, replica: &mut Replica) -> Result<()> {
         if replica.needs_key_rotation() {
             self.replace_device_key(replica)?;
@@ -161,6 +175,7 @@ impl Member {
 
     /// Switches to a new device key, for example because the current one was revoked. The replica
     /// must not be connected.
+    #[doc(hidden)]
     pub fn replace_device_key(&mut self, replica: &mut Replica) -> Result<()> {
         self.folder.rotate_device_key(&mut SystemRandomness)?;
         replica.set_device(self.folder.device());

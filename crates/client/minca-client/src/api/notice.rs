@@ -49,6 +49,7 @@ impl Notice {
     }
 
     /// Returns a notice for a member whose device cannot make a key change that is due.
+    #[doc(hidden)]
     pub fn for_exposed_key(replica: &Replica) -> Option<Notice> {
         let account = replica.device().account().did();
         let is_member = replica.gatekeeper().history().is_member(&account);

@@ -99,6 +99,7 @@ impl HostInfo {
     ///
     /// # Errors
     /// [`MemberError::HostKeyChanged`].
+    #[doc(hidden)]
     pub fn check_key(&self, registered: &RegisteredHost) -> Result<()> {
         if registered.host == self.description.did {
             Ok(())
@@ -224,6 +225,9 @@ impl Member {
     }
 
     /// Returns the hosts in the account registry.
+    ///
+    /// # Errors
+    /// [`MemberError::Folder`] if the registry cannot be read.
     pub fn hosts(&mut self) -> Result<Vec<RegisteredHost>> {
         Ok(self
             .registry()?

@@ -228,6 +228,7 @@ impl Member {
     /// [`MemberError`] for a local failure. Refused writes become notices.
     ///
     /// [`sync`]: Member::sync
+    #[doc(hidden)]
     pub fn maintain(
         &mut self,
         entry: &mut SpaceEntry,
@@ -256,6 +257,7 @@ impl Member {
     /// # Errors
     /// [`MemberError::InvalidNodeUrl`], [`MemberError::Connect`], [`MemberError::Offline`] or
     /// [`MemberError::Folder`].
+    #[doc(hidden)]
     pub async fn connect(
         &self,
         entry: &mut SpaceEntry,
@@ -375,6 +377,7 @@ impl Member {
     /// # Errors
     /// [`ConnectionError::TimedOut`] if the host has no room or requests nothing for the timeout, or
     /// another error of the connection.
+    #[doc(hidden)]
     pub async fn upload_files(
         &mut self,
         connection: &mut Connection,

@@ -149,6 +149,7 @@ impl Member {
     ///
     /// # Errors
     /// [`MemberError::UnknownHost`] or [`MemberError::NoSyncEndpoint`].
+    #[doc(hidden)]
     pub fn carried_spaces(
         &mut self,
         url: &str,

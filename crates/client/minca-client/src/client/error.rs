@@ -19,6 +19,7 @@ pub(super) const MAX_QUEUED_BYTES: usize = 256 * 1024 * 1024;
 
 /// An error connecting to a node or verifying its identity.
 #[derive(Debug, Error)]
+#[non_exhaustive]
 pub enum DialError {
     /// The connection could not be established, or failed.
     #[error("cannot connect: {}", outbound::describe(.0))]
@@ -66,6 +67,7 @@ pub enum DialError {
 
 impl DialError {
     /// Classifies the failure for reconnecting.
+    #[doc(hidden)]
     pub fn disconnect_reason(&self) -> DisconnectReason {
         match self {
             DialError::UpgradeRejected {
@@ -114,6 +116,7 @@ fn format_close(code: Option<u16>, reason: &str) -> String {
 
 /// An error opening a connection.
 #[derive(Debug, Error)]
+#[non_exhaustive]
 pub enum ConnectError {
     /// Connecting or the handshake failed.
     #[error(transparent)]
@@ -134,6 +137,7 @@ impl ConnectError {
 
 /// An error on an open connection. All variants except `TimedOut` are fatal.
 #[derive(Debug, Error)]
+#[non_exhaustive]
 pub enum ConnectionError {
     /// The host closed the connection.
     #[error("the host closed the connection{}", format_close(*code, reason))]
@@ -167,6 +171,7 @@ pub enum ConnectionError {
 
 impl ConnectionError {
     /// Classifies the failure for reconnecting.
+    #[doc(hidden)]
     pub fn disconnect_reason(&self) -> DisconnectReason {
         match self {
             ConnectionError::Closed {

@@ -23,6 +23,7 @@ const PROBE_WINDOW: usize = 32;
 
 /// An error fetching a file from the host.
 #[derive(Debug, Error)]
+#[non_exhaustive]
 pub enum FetchError {
     /// The connection failed or timed out.
     #[error(transparent)]

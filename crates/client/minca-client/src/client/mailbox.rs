@@ -22,6 +22,7 @@ const MAX_PAGES: usize = 17;
 
 /// An error calling a mailbox.
 #[derive(Debug, Error)]
+#[non_exhaustive]
 pub enum MailboxError {
     /// The relay is unreachable, has no mailbox or did not answer.
     #[error(transparent)]
@@ -43,6 +44,9 @@ pub fn relay_of(node: &str) -> Option<RelayUrl> {
 }
 
 /// Stores `blob` under `topic` for `ttl`, or for the relay's maximum if that is shorter.
+///
+/// # Errors
+/// [`MailboxError`] if the relay cannot be reached or refuses the blob.
 pub async fn store(
     relay: &RelayUrl,
     topic: &str,
@@ -60,6 +64,9 @@ pub async fn store(
 }
 
 /// Returns the blobs stored under `topic`.
+///
+/// # Errors
+/// [`MailboxError`] if the relay cannot be reached or refuses the request.
 pub async fn fetch(relay: &RelayUrl, topic: &str) -> Result<Vec<String>, MailboxError> {
     let mut request = Object::from([("type", "fetch"), ("topic", topic)]);
     let pages = async {

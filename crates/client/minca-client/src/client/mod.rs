@@ -71,6 +71,12 @@ pub struct Options {
     pub observer: Option<Observer>,
 }
 
+impl std::fmt::Debug for Options {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Options").finish_non_exhaustive()
+    }
+}
+
 /// A callback that receives each [`ConnectionEvent`] and the time since the connection opened.
 pub type Observer = Box<dyn FnMut(Duration, &ConnectionEvent) + Send>;
 
@@ -128,6 +134,9 @@ pub(crate) struct Handshake {
 
 impl Connection {
     /// Connects, performs the handshake, and queues `who` and the first hello.
+    ///
+    /// # Errors
+    /// [`ConnectError`] if connecting or the handshake fails.
     pub async fn open(
         url: &NodeUrl,
         replica: &mut Replica,

@@ -32,6 +32,9 @@ pub fn batch<'a>(from: &Did, versions: impl IntoIterator<Item = &'a [u8]>) -> Ve
 
 /// Connects, performs the handshake, and sends `who` with `note`. No hello is sent, so no
 /// reconciliation starts.
+///
+/// # Errors
+/// [`DialError`] if connecting or the handshake fails.
 pub async fn open(
     url: &NodeUrl,
     params: &DialParams<'_>,
@@ -47,6 +50,12 @@ pub async fn open(
 /// The sending half of a push-only connection.
 pub struct Pusher {
     sink: SplitSink<Socket, Message>,
+}
+
+impl std::fmt::Debug for Pusher {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Pusher").finish_non_exhaustive()
+    }
 }
 
 impl Pusher {
@@ -72,6 +81,12 @@ pub enum Feedback {
 /// The receiving half of a push-only connection. Pings are answered only while it is being read.
 pub struct ResponseReader {
     stream: SplitStream<Socket>,
+}
+
+impl std::fmt::Debug for ResponseReader {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("ResponseReader").finish_non_exhaustive()
+    }
 }
 
 impl ResponseReader {

@@ -70,6 +70,9 @@ impl DataFolder {
 
     /// Returns the folder's accounts, most recently used first. An account that two devices added
     /// before the folder synced appears once for each of its directories.
+    ///
+    /// # Errors
+    /// [`FolderError::Storage`] if the folder exists but cannot be read.
     pub fn accounts(&self) -> Result<Vec<AccountSummary>, FolderError> {
         match self.path.try_exists() {
             Ok(false) => Ok(Vec::new()),

@@ -99,20 +99,20 @@ impl SpaceEntry {
     }
 
     /// Replaces the address of a node that the space already syncs with. Returns whether it changed.
-    pub fn set_address(&mut self, node: &str) -> bool {
+    pub(crate) fn set_address(&mut self, node: &str) -> bool {
         !self.nodes.iter().any(|known| known == node)
             && self.remove_node(node)
             && self.add_node(node)
     }
 
     /// Removes a node. Returns whether it was present.
-    pub fn remove_node(&mut self, node: &str) -> bool {
+    pub(crate) fn remove_node(&mut self, node: &str) -> bool {
         let before = self.nodes.len();
         self.nodes.retain(|known| !is_same_node(known, node));
         self.nodes.len() < before
     }
 
-    /// Serializes the entry for another device: [`Space::to_card`] plus the nodes and the purpose.
+    /// Serializes the entry for another device: the space's card plus the nodes and the purpose.
     pub fn to_exported_card(&self) -> Object {
         let mut card = self.space.to_card();
         card.insert(NODES, to_json_strings(&self.nodes));
@@ -123,6 +123,9 @@ impl SpaceEntry {
     }
 
     /// Parses a card. Unknown fields and non-string nodes are ignored.
+    ///
+    /// # Errors
+    /// [`SpaceError`] if the constitution or a key is invalid.
     pub fn from_card(card: &Object) -> Result<SpaceEntry, SpaceError> {
         Ok(SpaceEntry {
             purpose: Purpose::parse(card.str_member(PURPOSE)),
@@ -142,7 +145,7 @@ impl std::fmt::Debug for SpaceEntry {
 }
 
 /// Formats `url` with `node` as its pin.
-pub fn pinned_url(url: &NodeUrl, node: Did) -> String {
+pub(crate) fn pinned_url(url: &NodeUrl, node: Did) -> String {
     format!("{}#{node}", url.address())
 }
 

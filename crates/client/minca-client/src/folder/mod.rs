@@ -52,6 +52,7 @@ use vault::Vault;
 
 /// An error accessing a data folder.
 #[derive(Debug, Error)]
+#[non_exhaustive]
 pub enum FolderError {
     /// Reading or writing failed, or a file is damaged.
     #[error(transparent)]
@@ -137,6 +138,11 @@ pub struct MemberFolder {
 impl MemberFolder {
     /// Opens the only account in the folder at `path`. `secret` is its passphrase or recovery code,
     /// and is not needed on a device with a wrap. [`DataFolder`] offers the individual steps.
+    ///
+    /// # Errors
+    /// [`FolderError::NoAccount`] if the folder has no account yet, [`FolderError::InUse`] if
+    /// another process has opened it, or another error of [`DataFolder::select`],
+    /// [`DataFolder::unlock`] or [`DataFolder::open`].
     pub fn open(
         path: &Path,
         state: &Path,
@@ -176,6 +182,7 @@ impl MemberFolder {
     }
 
     /// Returns the device.
+    #[doc(hidden)]
     pub fn device(&self) -> Device {
         Device::with_key(self.account.clone(), self.device_key.clone())
     }
@@ -186,6 +193,7 @@ impl MemberFolder {
     }
 
     /// Replaces the device key, which all spaces share.
+    #[doc(hidden)]
     pub fn rotate_device_key(
         &mut self,
         randomness: &mut dyn Randomness,
@@ -198,6 +206,9 @@ impl MemberFolder {
     ///
     /// `None` removes the passphrase. This device then unlocks the account with a key in its state
     /// directory, and a new device needs the recovery code.
+    ///
+    /// # Errors
+    /// [`FolderError`] if the folder or the state directory cannot be written.
     pub fn set_passphrase(&self, passphrase: Option<&str>) -> Result<(), FolderError> {
         let mut vault = Vault::read(&self.data.root, &self.summary)?;
         match passphrase {
@@ -213,6 +224,7 @@ impl MemberFolder {
 
     /// Lets this device unlock an account that has no passphrase. Returns `false` and changes
     /// nothing if the vault has one, or is missing: a new vault would replace one that is only late.
+    #[doc(hidden)]
     pub fn add_device_wrap(&self) -> Result<bool, FolderError> {
         let mut vault = Vault::read(&self.data.root, &self.summary)?;
         if !vault.exists() || vault.has_passphrase() {
@@ -227,6 +239,7 @@ impl MemberFolder {
     ///
     /// # Errors
     /// [`FolderError::SpaceExists`] or [`FolderError::Storage`].
+    #[doc(hidden)]
     pub fn add_space(&self, entry: &SpaceEntry) -> Result<(), FolderError> {
         if self.is_listed(entry)? {
             return Err(FolderError::SpaceExists(entry.space.id()));
@@ -239,6 +252,7 @@ impl MemberFolder {
     ///
     /// # Errors
     /// [`FolderError::NoSpace`] or [`FolderError::Storage`].
+    #[doc(hidden)]
     pub fn update_space(
         &self,
         id: ContentId,
@@ -255,6 +269,7 @@ impl MemberFolder {
     /// # Errors
     /// [`FolderError::NoSpace`] if another client has removed the space, or
     /// [`FolderError::Storage`].
+    #[doc(hidden)]
     pub fn save_space(&self, entry: &SpaceEntry) -> Result<(), FolderError> {
         if !self.is_listed(entry)? {
             return Err(FolderError::NoSpace(entry.space.id()));
@@ -266,6 +281,7 @@ impl MemberFolder {
     ///
     /// # Errors
     /// [`FolderError::Storage`] if the registry cannot be listed.
+    #[doc(hidden)]
     pub fn spaces(&self) -> Result<Vec<SpaceEntry>, FolderError> {
         // Other clients list the account's contacts space, but hide it from the user (03 §13.1).
         let contacts = hkdf::<12>(&account_key(self.account.seed()), "minca/contacts/nonce/v1");
@@ -287,6 +303,7 @@ impl MemberFolder {
     ///
     /// # Errors
     /// [`FolderError::NoSpace`] if the space is not in the folder, or [`FolderError::Storage`].
+    #[doc(hidden)]
     pub fn space(&self, id: ContentId) -> Result<SpaceEntry, FolderError> {
         spaces::load(&self.registry, id)?.ok_or(FolderError::NoSpace(id))
     }
@@ -296,6 +313,7 @@ impl MemberFolder {
     ///
     /// When they next open the folder, this device completes an interrupted removal, and the others
     /// delete their local data.
+    #[doc(hidden)]
     pub fn remove_space(&self, id: ContentId) -> Result<(), FolderError> {
         let device = self.device_key.did();
         if spaces::may_be_listed(&self.registry, id) {
@@ -339,6 +357,7 @@ impl MemberFolder {
     ///
     /// # Errors
     /// [`FolderError::NoSpace`] or [`FolderError::Storage`].
+    #[doc(hidden)]
     pub fn replica(&self, entry: &SpaceEntry) -> Result<Replica, FolderError> {
         let id = entry.space.id();
         if !self.is_listed(entry)? {
@@ -376,6 +395,9 @@ impl MemberFolder {
     }
 
     /// Returns this device's extra mirror directories.
+    ///
+    /// # Errors
+    /// [`FolderError`] if the list cannot be read.
     pub fn mirrors(&self) -> Result<Vec<PathBuf>, FolderError> {
         Ok(self.state.mirrors()?)
     }
@@ -402,6 +424,9 @@ impl MemberFolder {
     }
 
     /// Stops using a mirror, without deleting its contents. Returns whether it was in use.
+    ///
+    /// # Errors
+    /// [`FolderError`] if the list cannot be read or written.
     pub fn remove_mirror(&self, path: &Path) -> Result<bool, FolderError> {
         let path = resolve(path)?;
         let mut mirrors = self.mirrors()?;
@@ -444,6 +469,9 @@ pub fn read_object(path: &Path, expected: &'static str) -> Result<Object, Folder
 }
 
 /// Atomically writes a file that only its owner can read.
+///
+/// # Errors
+/// [`FolderError`] if the file cannot be written.
 pub fn write_secret(path: &Path, object: &Object) -> Result<(), FolderError> {
     let mut bytes = object.canonical();
     bytes.push(b'\n');

@@ -30,6 +30,9 @@ pub fn carry_space(account: &Account, host: &Did, generation: u64) -> Result<Spa
 }
 
 /// Creates the view-only invite, including the key, that gives a host access to a carry space.
+///
+/// # Errors
+/// [`RandomnessError`] if the random number generator fails.
 pub fn create_invite(
     carry_space: &mut Replica,
     key: &SpaceKey,

@@ -33,6 +33,7 @@ const MAX_ERROR_CHARS: usize = 1_000;
 
 /// An error calling a host's API.
 #[derive(Debug, Error)]
+#[non_exhaustive]
 pub enum CallError {
     /// The connection could not be established.
     #[error("cannot connect: {0}")]
@@ -43,7 +44,7 @@ pub enum CallError {
     /// The request timed out.
     #[error("no response within {} s", .0.as_secs_f32())]
     TimedOut(Duration),
-    /// The response exceeds [`MAX_RESPONSE_BYTES`].
+    /// The response exceeds the size limit.
     #[error("the response exceeds {MAX_RESPONSE_BYTES} bytes")]
     ResponseTooLarge,
     /// The host returned an unsuccessful HTTP status.
@@ -120,6 +121,9 @@ impl HostClient {
     }
 
     /// Fetches the host's description.
+    ///
+    /// # Errors
+    /// [`CallError`] if the host cannot be reached, refuses the call or gives an invalid answer.
     pub async fn describe(&self) -> Result<ParsedDescription, CallError> {
         let request = Request {
             method: "GET",
@@ -187,24 +191,33 @@ impl HostClient {
 
 impl SubscriptionClient<'_> {
     /// Fetches the subscription's status.
+    ///
+    /// # Errors
+    /// [`CallError`] if the host cannot be reached, refuses the call or gives an invalid answer.
     pub async fn status(&self) -> Result<VerifiedStatus, CallError> {
         self.call("GET", "", b"").await
     }
 
     /// Attaches a carry space by sending the host an invite to it (08 §9).
+    ///
+    /// # Errors
+    /// [`CallError`] if the host cannot be reached, refuses the call or gives an invalid answer.
     pub async fn attach(&self, account: &Did, invite: &str) -> Result<VerifiedStatus, CallError> {
         let body = Object::from([("account", &*account.to_string()), ("invite", invite)]);
         self.call("PUT", "/carry", &body.canonical()).await
     }
 
     /// Detaches the carry space, so that the host drops the subscription's spaces.
+    ///
+    /// # Errors
+    /// [`CallError`] if the host cannot be reached, refuses the call or gives an invalid answer.
     pub async fn detach(&self) -> Result<VerifiedStatus, CallError> {
         self.call("DELETE", "/carry", b"").await
     }
 
     /// Asks the host to host a space under the space's own subscription. For a private space, `key`
     /// is the first key or one that the host knows from the access history.
-    pub async fn put_pass(
+    pub(crate) async fn put_pass(
         &self,
         space: &Constitution,
         key: Option<&SpaceKey>,
@@ -214,6 +227,9 @@ impl SubscriptionClient<'_> {
     }
 
     /// Starts a payment, and returns the URL of its checkout page (08 §18).
+    ///
+    /// # Errors
+    /// [`CallError`] if the host cannot be reached, refuses the call or gives an invalid answer.
     pub async fn pay(&self, amount: Money, is_monthly: bool) -> Result<String, CallError> {
         let mut body = Object::from([("amount", &*amount.to_string()), ("method", "checkout")]);
         if is_monthly {
@@ -224,6 +240,9 @@ impl SubscriptionClient<'_> {
     }
 
     /// Asks for reminders at an email address, which the host then verifies (08 §20).
+    ///
+    /// # Errors
+    /// [`CallError`] if the host cannot be reached, refuses the call or gives an invalid answer.
     pub async fn remind(&self, email: &str) -> Result<(), CallError> {
         let body = Object::from([("email", email)]);
         self.send("POST", "/remind", &body.canonical())

@@ -11,6 +11,9 @@ use crate::space::Space;
 
 /// Writes a pass with the newest key of each of `spaces`, unless it is already there. A private space
 /// without a key is skipped. Returns the new versions.
+///
+/// # Errors
+/// [`WriteError`] if a version is not permitted or cannot be stored.
 pub fn update_passes(
     carry_space: &mut Replica,
     spaces: &[Space],
@@ -34,6 +37,9 @@ pub fn update_passes(
 
 /// Deletes every pass and marks the carry space as closed (08 §10.4). Returns the new versions.
 /// Writes nothing if it is already closed.
+///
+/// # Errors
+/// [`WriteError`] if a version is not permitted or cannot be stored.
 pub fn close_carry_space(
     carry_space: &mut Replica,
     now: UnixTime,

@@ -31,7 +31,7 @@ pub struct RegisteredHost {
     pub host: Did,
     /// The seed of the subscription key. Anyone who has it can manage the subscription.
     pub seed: Zeroizing<[u8; 32]>,
-    /// The generation of the carry space, from [`carry_generation`].
+    /// The generation of the carry space, from `carry_generation`.
     pub generation: u64,
     /// When the account first used the host.
     pub since: String,
@@ -73,7 +73,7 @@ impl RegisteredHost {
 
     /// Stores the receipt if it is the first, or if it is at least as recent and reports a change
     /// (08 §4.3).
-    pub fn update_receipt(&mut self, receipt: &SignedStatus, status: &Status) {
+    pub(crate) fn update_receipt(&mut self, receipt: &SignedStatus, status: &Status) {
         let significant_fields = |status: &Status| {
             let paid = (status.state, status.paid_until, status.renews);
             (paid, status.is_carrying)
@@ -143,7 +143,7 @@ pub fn list_hosts(registry: &Replica) -> Vec<RegisteredHost> {
 }
 
 /// Returns the host at `origin`, if the account uses it.
-pub fn find_host(registry: &Replica, origin: &str) -> Option<RegisteredHost> {
+pub(crate) fn find_host(registry: &Replica, origin: &str) -> Option<RegisteredHost> {
     let record = registry.record(&hosting_key(origin))?;
     RegisteredHost::from_json(registry, record.body.as_object()?).filter(|host| host.url == origin)
 }
@@ -156,6 +156,9 @@ pub(crate) fn has_left(registry: &Replica, origin: &str) -> bool {
 }
 
 /// Saves a host's record. Returns `None` if it is unchanged.
+///
+/// # Errors
+/// [`WriteError`] if a version is not permitted or cannot be stored.
 pub fn save_host(
     registry: &mut Replica,
     host: &RegisteredHost,
@@ -166,7 +169,7 @@ pub fn save_host(
 }
 
 /// Deletes a host's record.
-pub fn remove_host(
+pub(crate) fn remove_host(
     registry: &mut Replica,
     origin: &str,
     now: UnixTime,
@@ -176,7 +179,7 @@ pub fn remove_host(
 
 /// Returns the carry space generation to use with a host. This is the latest generation, or the
 /// following one if the latest was marked as removed.
-pub fn carry_generation(registry: &Replica, host: &Did) -> u64 {
+pub(crate) fn carry_generation(registry: &Replica, host: &Did) -> u64 {
     let host = host.to_string();
     let generation = |body: &Object| {
         let generation = body.get("gen").and_then(Value::as_u64).unwrap_or(0);
@@ -191,7 +194,7 @@ pub fn carry_generation(registry: &Replica, host: &Did) -> u64 {
 }
 
 /// Returns whether `node` is pinned to a host that the account uses or has used.
-pub fn is_carrier(registry: &Replica, node: &str) -> bool {
+pub(crate) fn is_carrier(registry: &Replica, node: &str) -> bool {
     let pin = NodeUrl::parse(node).ok().and_then(|url| url.pin());
     let is_pinned = |record: &Record| {
         let did = record
@@ -205,7 +208,7 @@ pub fn is_carrier(registry: &Replica, node: &str) -> bool {
 
 /// Records that the account shares a carry space with a host, which makes the host a *carrier*
 /// (06 §4.2).
-pub fn save_carrier(
+pub(crate) fn save_carrier(
     registry: &mut Replica,
     carry_space: &ContentId,
     host: &RegisteredHost,
@@ -223,7 +226,7 @@ pub fn save_carrier(
 }
 
 /// Saves the subscription's seed in its carrier's record, which outlives the host's record.
-pub fn keep_seed(
+pub(crate) fn keep_seed(
     registry: &mut Replica,
     carry_space: &ContentId,
     host: &RegisteredHost,
@@ -240,7 +243,7 @@ pub fn keep_seed(
 
 /// Returns the seed of the subscription with which the account last left `host`. That subscription
 /// has its balance, its reminder address and the notice about its data.
-pub fn former_seed(registry: &Replica, host: &Did) -> Option<[u8; 32]> {
+pub(crate) fn former_seed(registry: &Replica, host: &Did) -> Option<[u8; 32]> {
     let host = host.to_string();
     let seed = |body: &Object| {
         let seed = base64url::decode_exact(body.str_member("seed")?).ok()?;
@@ -253,7 +256,7 @@ pub fn former_seed(registry: &Replica, host: &Did) -> Option<[u8; 32]> {
 }
 
 /// Marks a carrier as removed. The record stays, so that its generation is not reused.
-pub fn remove_carrier(
+pub(crate) fn remove_carrier(
     registry: &mut Replica,
     carry_space: &ContentId,
     now: UnixTime,

@@ -33,6 +33,9 @@ pub struct Trial {
 impl Trial {
     /// Subscribes, syncs a carry space with passes for `spaces` through `url`, and waits until all
     /// of them are hosted. `timeout` applies to each step.
+    ///
+    /// # Errors
+    /// A call or the sync fails, or the host does not host the spaces in time.
     pub async fn start(
         client: HostClient,
         description: &ParsedDescription,
@@ -83,6 +86,9 @@ impl Trial {
     }
 
     /// Detaches the carry space.
+    ///
+    /// # Errors
+    /// The host cannot be reached, or refuses the call.
     pub async fn end(self) -> anyhow::Result<()> {
         let subscription = self.client.subscription(self.host, self.key);
         subscription.detach().await?;

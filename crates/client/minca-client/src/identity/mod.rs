@@ -40,6 +40,9 @@ impl Account {
     }
 
     /// Generates a new account.
+    ///
+    /// # Errors
+    /// [`RandomnessError`] if the random number generator fails.
     pub fn new(randomness: &mut dyn Randomness) -> Result<Account, RandomnessError> {
         Ok(Account::from_seed(random_bytes(randomness)?))
     }
@@ -55,11 +58,13 @@ impl Account {
     }
 
     /// Returns the root key, which normally signs only notes.
+    #[doc(hidden)]
     pub fn root_key(&self) -> &SigningKey {
         &self.root
     }
 
     /// Creates a device with a new key and no note yet.
+    #[doc(hidden)]
     pub fn new_device(&self, randomness: &mut dyn Randomness) -> Result<Device, RandomnessError> {
         let key = identity_key(&random_bytes::<32>(randomness)?);
         Ok(Device::with_key(self.clone(), key))
@@ -67,6 +72,7 @@ impl Account {
 
     /// Signs a note that delegates to the key `to` (01 §7.7). `overrides` replace or add payload
     /// fields.
+    #[doc(hidden)]
     pub fn note(
         &self,
         to: Did,
@@ -145,6 +151,9 @@ impl Device {
 
     /// Returns the device's note, renewing it after three quarters of its lifetime. Returns `None`
     /// for the root key, which needs no note.
+    ///
+    /// # Errors
+    /// [`RandomnessError`] if the random number generator fails.
     pub fn note(
         &mut self,
         now: UnixTime,

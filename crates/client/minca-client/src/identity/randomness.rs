@@ -10,6 +10,9 @@ pub struct RandomnessError;
 /// A source of random bytes for seeds, keys, nonces and record names.
 pub trait Randomness {
     /// Fills `bytes`.
+    ///
+    /// # Errors
+    /// [`RandomnessError`] if the source fails.
     fn fill(&mut self, bytes: &mut [u8]) -> Result<(), RandomnessError>;
 }
 

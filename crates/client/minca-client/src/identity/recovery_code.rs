@@ -32,6 +32,9 @@ impl Account {
 
     /// Parses a recovery code. Ignores case, hyphens and whitespace, and corrects `O`, `I`, `L` and
     /// `U`. The code has no checksum, so any other typo yields a different account.
+    ///
+    /// # Errors
+    /// [`RecoveryCodeError`] if the code has the wrong length or an invalid character.
     pub fn from_recovery_code(code: &str) -> Result<Account, RecoveryCodeError> {
         let symbols = code.chars().filter(|c| *c != '-' && !c.is_whitespace());
         let values: Option<Vec<u128>> = symbols.map(symbol_value).collect();

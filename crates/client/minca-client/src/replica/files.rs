@@ -23,6 +23,7 @@ use crate::sync::{Effect, Event, TransferError};
 
 /// An error writing a record with a file.
 #[derive(Debug, Error)]
+#[non_exhaustive]
 pub enum WriteFileError {
     /// The file could not be added.
     #[error(transparent)]
@@ -34,6 +35,9 @@ pub enum WriteFileError {
 
 impl Replica {
     /// Encrypts and stores a file, which the caller should then reference from a version.
+    ///
+    /// # Errors
+    /// [`FileError`] if `content` cannot be read, or the file cannot be stored.
     pub fn add_file(&mut self, content: &mut dyn Read) -> Result<SealedFile, FileError> {
         seal_into(self.sync.files_mut(), content, &mut *self.randomness)
     }
@@ -80,6 +84,9 @@ impl Replica {
     }
 
     /// Decrypts a byte range of a file into `out`. The chunks must be stored locally.
+    ///
+    /// # Errors
+    /// [`OpenError`] if a chunk is missing or cannot be decrypted, or if I/O fails.
     pub fn read_file(
         &mut self,
         file: &SealedFile,
@@ -90,6 +97,7 @@ impl Replica {
     }
 
     /// Removes the files that no whole version references, such as those left by a crash.
+    #[doc(hidden)]
     pub fn remove_unreferenced_files(&mut self) -> io::Result<()> {
         let files = self.sync.files_mut();
         for file in files.file_ids()? {
@@ -102,6 +110,7 @@ impl Replica {
 
     /// Starts fetching a file's missing chunks from a peer, limited to `chunks` if given. The fetch
     /// fails unless a whole version references the file.
+    #[doc(hidden)]
     pub fn fetch_file(
         &mut self,
         from: Did,
@@ -118,11 +127,13 @@ impl Replica {
 
     /// Returns the next message of file data for a peer. Call this only when no other message is
     /// queued.
+    #[doc(hidden)]
     pub fn next_file_message(&mut self, to: Did) -> Option<Vec<u8>> {
         self.sync.next_file_message(to)
     }
 
     /// Returns the files of standing versions that this device has and `peer` has not confirmed.
+    #[doc(hidden)]
     pub fn unconfirmed_files(&self, peer: &Did) -> Vec<FileRef> {
         self.files_where(true, |file| {
             !self.store.is_stored_by(&confirmation_id(file), peer)
@@ -130,6 +141,7 @@ impl Replica {
     }
 
     /// Returns the files of standing versions that this device has.
+    #[doc(hidden)]
     pub fn complete_files(&self) -> Vec<FileRef> {
         self.files_where(true, |_| true)
     }
@@ -175,6 +187,7 @@ impl Replica {
 
     /// Asks a peer whether it has a file.
     /// [`peer_has_file`](crate::sync::SyncMachine::peer_has_file) reports the result.
+    #[doc(hidden)]
     pub fn probe_file(&mut self, peer: Did, reference: FileRef) -> Vec<Effect> {
         self.sync.probe_file(peer, reference)
     }

@@ -98,6 +98,7 @@ impl Replica {
 
     /// Returns the key changes whose earlier keys fail to decrypt or omit the first key (03 §9.3).
     /// Only changes to a key that this device has can be checked. The remedy is another key change.
+    #[doc(hidden)]
     pub fn malformed_key_changes(&self) -> Vec<ContentId> {
         let state = self.gatekeeper().history().current();
         let malformed = state.keys.iter().filter(|key| self.is_malformed(key));
@@ -182,6 +183,7 @@ impl Replica {
 
     /// Publishes the account's member key. Returns `None` if it is already published, the space is
     /// public, or the account is not a member.
+    #[doc(hidden)]
     pub fn publish_member_key(&mut self, now: UnixTime) -> Result<Option<Version>, WriteError> {
         let account = self.device.account().did();
         if !self.space().is_private() || !self.gatekeeper().history().is_member(&account) {
@@ -220,6 +222,7 @@ impl Replica {
     /// Writes a key box with the current key for every reader that has a member key but no box yet
     /// (03 §9.4), and likewise with any key that lost to it. Does nothing unless this account has the
     /// current key and may change it. Returns the new boxes.
+    #[doc(hidden)]
     pub fn share_key(&mut self, now: UnixTime) -> Result<Vec<Version>, WriteError> {
         let account = self.device.account().did();
         let keys = self.keys_to_share();
@@ -280,6 +283,7 @@ impl Replica {
     }
 
     /// Returns the DIDs of the keys that signed a stored version for `account`.
+    #[doc(hidden)]
     pub fn signing_keys(&self, account: &Did) -> BTreeSet<String> {
         self.store
             .versions()
@@ -289,6 +293,7 @@ impl Replica {
     }
 
     /// Returns the readers that have no box for the current key.
+    #[doc(hidden)]
     pub fn readers_without_box(&self) -> BTreeSet<Did> {
         let mut readers = self.readers();
         let Some(key) = self.space().current_key() else {

@@ -86,6 +86,7 @@ impl Replica {
     ///
     /// # Errors
     /// [`JournalError`]. Other failures are reported as events, since a later call retries them.
+    #[doc(hidden)]
     pub fn maintain(&mut self, now: UnixTime) -> Result<Maintenance, JournalError> {
         let mut outcome = Maintenance::default();
         let account = self.device.account().did();

@@ -27,6 +27,7 @@ impl Replica {
     ///
     /// If there are more than 64, it first chooses heads that descend from the changes that matter
     /// most. The rest are the newest by timestamp, since the history does not order heads (03 §3.2).
+    #[doc(hidden)]
     pub fn heads(&self, collection: &str) -> Vec<ContentId> {
         let mut heads = self.gatekeeper().history().heads();
         if heads.len() <= MAX_SEEN {
@@ -70,6 +71,7 @@ impl Replica {
     ///
     /// # Errors
     /// [`WriteError`] if the version is invalid or the account may not write it.
+    #[doc(hidden)]
     pub fn prepare(&mut self, write: Write, now: UnixTime) -> Result<Version, WriteError> {
         let encrypts = write.body.is_some() && self.space().seals(&write.collection);
         if encrypts && self.is_key_exposed() && self.can_change_key() {
@@ -83,6 +85,7 @@ impl Replica {
 
     /// Builds the unsigned draft that [`write`](Replica::write) would sign, so that tests can
     /// modify it. Does not check permissions or use up a line position.
+    #[doc(hidden)]
     pub fn draft(&mut self, write: Write, now: UnixTime) -> Result<Draft, WriteError> {
         if self.device_key_reused {
             return Err(WriteError::DeviceKeyReused);

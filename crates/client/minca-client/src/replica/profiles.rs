@@ -44,6 +44,9 @@ impl Replica {
 
     /// Publishes this account's name and contact key. Other members of the profile, such as
     /// `avatar`, and its files are kept.
+    ///
+    /// # Errors
+    /// [`WriteError`] if a version is not permitted or cannot be stored.
     pub fn set_profile(&mut self, name: &str, now: UnixTime) -> Result<Version, WriteError> {
         let account = self.device.account();
         let previous = self.profile_version(&account.did());

@@ -29,7 +29,7 @@ impl Replica {
     /// versions in order.
     ///
     /// # Errors
-    /// [`WriteError`]. If only the key change failed, [`maintain`](Replica::maintain) retries it.
+    /// [`WriteError`]. If only the key change failed, the next sync retries it.
     pub fn remove_member(
         &mut self,
         account: &Did,
@@ -95,6 +95,7 @@ impl Replica {
 
     /// Writes a change that takes access away, then changes the space's key if that is needed and
     /// this device can.
+    #[doc(hidden)]
     pub fn write_reduction(
         &mut self,
         write: Write,

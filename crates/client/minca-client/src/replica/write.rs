@@ -17,6 +17,7 @@ use crate::sync::gatekeeper::is_access_change;
 
 /// An error writing a version.
 #[derive(Debug, Error)]
+#[non_exhaustive]
 pub enum WriteError {
     /// There is no record at this key.
     #[error("there is no record with this key")]
@@ -28,7 +29,7 @@ pub enum WriteError {
     #[error(transparent)]
     Key(minca_record::version::VersionError),
     /// A copy of this device wrote with the same key, so another write could reuse a line position.
-    /// Recover with [`Replica::rotate_device_key`].
+    /// Drop the replica and call [`Member::replica`](crate::Member::replica), which replaces the key.
     #[error("a copy of this device wrote with the same key, so a new key is required")]
     DeviceKeyReused,
     /// The account may not make this access change (03 §4.5).
@@ -75,7 +76,7 @@ pub enum WriteError {
     #[error("the version refers to access changes that this device does not have")]
     SeenMissing,
     /// The body would be encrypted with a key that this device must change first (03 §9.3).
-    /// Recover with [`Replica::maintain`].
+    /// Recover with [`Replica::change_key`], or with a sync.
     #[error("a former member has the space's key, so the key must be changed before this write")]
     KeyChangeDue,
     /// The key change could not be built.
@@ -107,7 +108,7 @@ pub struct Write {
     pub files: Vec<Value>,
     /// Keeps the version whole after it is superseded, even if no rule requires that.
     pub retain: bool,
-    /// The access history heads to list as `seen`. Defaults to [`Replica::heads`].
+    /// The access history heads to list as `seen`. Defaults to those that this device knows.
     pub seen: Option<Vec<ContentId>>,
 }
 
@@ -125,6 +126,10 @@ impl Write {
 
 impl Replica {
     /// Creates a record with a generated key.
+    ///
+    /// # Errors
+    /// [`WriteError`] if the record is invalid, the account may not write it, or it cannot be
+    /// stored.
     pub fn create(
         &mut self,
         collection: &str,
@@ -187,7 +192,7 @@ impl Replica {
     }
 
     /// Writes a version. On return, the version and its line position are on disk. Peers receive it
-    /// through [`push`](Replica::push) or the next sync.
+    /// with the next sync.
     ///
     /// # Errors
     /// [`WriteError`], including when the account lacks permission. Nothing is written.
@@ -198,6 +203,7 @@ impl Replica {
     }
 
     /// Stores a version as this device's own, without validating it.
+    #[doc(hidden)]
     pub fn insert_own(&mut self, version: Version) -> Result<(), JournalError> {
         // Tests may insert unsigned versions, which must not enter the history.
         let change =

@@ -126,6 +126,9 @@ impl Draft {
 
 /// Generates a record key owned by the account `root`: its owner part and 26 random base32
 /// characters (02 §4.1).
+///
+/// # Errors
+/// [`RandomnessError`] if the random number generator fails.
 pub fn new_record_key(
     root: &Did,
     randomness: &mut dyn Randomness,

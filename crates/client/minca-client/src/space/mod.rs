@@ -3,6 +3,8 @@
 
 pub mod draft;
 
+use std::borrow::Cow;
+
 use clock::UnixTime;
 use minca_record::base64url;
 use minca_record::constitution::{Constitution, ConstitutionError};
@@ -39,6 +41,7 @@ const PLAINTEXT_COLLECTIONS: [&str; 13] = [
 
 /// An error founding or importing a space, or encrypting a body.
 #[derive(Debug, Error)]
+#[non_exhaustive]
 pub enum SpaceError {
     /// The constitution is invalid or unsupported.
     #[error(transparent)]
@@ -103,6 +106,7 @@ impl Space {
     /// # Errors
     /// [`SpaceError::Constitution`] for a `name` over 100 code points;
     /// [`SpaceError::Randomness`].
+    #[doc(hidden)]
     pub fn found(
         name: &str,
         visibility: Visibility,
@@ -114,8 +118,14 @@ impl Space {
         Space::found_with(constitution, visibility, now, randomness)
     }
 
+    /// Returns the name that the space was founded with.
+    pub fn name(&self) -> Cow<'_, str> {
+        self.constitution.name().to_string_lossy()
+    }
+
     /// Returns the constitution fields that [`found`](Space::found) uses, as a starting point for
     /// [`found_with`](Space::found_with).
+    #[doc(hidden)]
     pub fn default_constitution(name: &str, founder: &str) -> Object {
         let grant = |command: &str| {
             let grant = [
@@ -145,6 +155,7 @@ impl Space {
     ///
     /// # Errors
     /// [`SpaceError::Constitution`] if the result is invalid, or [`SpaceError::Randomness`].
+    #[doc(hidden)]
     pub fn found_with(
         constitution: Object,
         visibility: Visibility,
@@ -164,6 +175,7 @@ impl Space {
     ///
     /// # Errors
     /// [`SpaceError::Constitution`] if the result is invalid.
+    #[doc(hidden)]
     pub fn found_deterministic(
         mut constitution: Object,
         space_key: Option<SpaceKey>,
@@ -189,6 +201,7 @@ impl Space {
     ///
     /// # Errors
     /// [`SpaceError`] if the constitution is invalid or the key does not match it.
+    #[doc(hidden)]
     pub fn import(space: Value, space_key: Option<SpaceKey>) -> Result<Space, SpaceError> {
         let constitution = Constitution::check(space)?;
         match (constitution.first_keys(), &space_key) {
@@ -208,6 +221,7 @@ impl Space {
     /// Creates a space with any subset of its keys. The first key is not required, since an
     /// invitation contains only the key that was current (03 §7.6). Keys are ignored for a public
     /// space.
+    #[doc(hidden)]
     pub fn with_keys(
         constitution: Constitution,
         keys: impl IntoIterator<Item = SpaceKey>,
@@ -234,16 +248,19 @@ impl Space {
     }
 
     /// Returns the constitution with its `id`, in the form that a host accepts.
+    #[doc(hidden)]
     pub fn constitution_json(&self) -> Value {
         Value::from(self.constitution.to_object_with_id())
     }
 
     /// Returns the newest read key, or `None` for a public space.
+    #[doc(hidden)]
     pub fn read_key(&self) -> Option<&SigningKey> {
         self.read_keys().next()
     }
 
     /// Returns all read keys, newest first.
+    #[doc(hidden)]
     pub fn read_keys(&self) -> impl Iterator<Item = &SigningKey> {
         self.keys.iter().rev().map(|keys| &keys.read_key)
     }
@@ -251,7 +268,7 @@ impl Space {
     /// Returns the read keys in handshake order: the newest, the oldest, then the rest from newest
     /// to oldest. A hello fits only a few proofs, and a host may expect the oldest key until it has
     /// the history.
-    pub fn read_keys_to_prove(&self) -> Vec<&SigningKey> {
+    pub(crate) fn read_keys_to_prove(&self) -> Vec<&SigningKey> {
         let mut keys: Vec<&SigningKey> = self.read_keys().collect();
         if keys.len() > 2 {
             keys[1..].rotate_right(1);
@@ -266,17 +283,20 @@ impl Space {
 
     /// Returns the key for new bodies, or `None` if the space is public or this device lacks the
     /// key.
+    #[doc(hidden)]
     pub fn current_key(&self) -> Option<&SpaceKey> {
         self.key_by_id(self.current_key_id.as_deref()?)
     }
 
     /// Returns the key that the constitution names, if this device has it.
+    #[doc(hidden)]
     pub fn first_key(&self) -> Option<&SpaceKey> {
         self.key_by_id(self.constitution.encryption_key_id()?)
     }
 
     /// Returns the key that derives `onePer` record keys (02 §7.3). A private space's requires its
     /// first key.
+    #[doc(hidden)]
     pub fn one_per_key(&self) -> Option<OnePerKey> {
         if self.is_private() {
             self.first_key().map(OnePerKey::from_first_space_key)
@@ -287,6 +307,7 @@ impl Space {
 
     /// Returns the key of a version's tags (02 §8.2). A private space's requires the key that
     /// encrypted the body.
+    #[doc(hidden)]
     pub fn tag_key(&self, version: &Version) -> Option<TagKey> {
         if !self.is_private() {
             return Some(TagKey::for_public_space(self.id()));
@@ -300,6 +321,7 @@ impl Space {
     ///
     /// The ids of carry spaces cannot be enumerated, so this recognizes the constitution that all
     /// such spaces share: private, one founder, no roles, and created at the Unix epoch.
+    #[doc(hidden)]
     pub fn owner(&self) -> Option<&Text> {
         let [founder] = self.constitution.founders() else {
             return None;
@@ -312,18 +334,21 @@ impl Space {
     }
 
     /// Returns the key with this id, if this device has it.
+    #[doc(hidden)]
     pub fn key_by_id(&self, key_id: &str) -> Option<&SpaceKey> {
         let found = self.keys.iter().find(|keys| keys.key_id == key_id);
         found.map(|keys| &keys.space_key)
     }
 
     /// Returns the keys that this device has, oldest first.
+    #[doc(hidden)]
     pub fn space_keys(&self) -> impl Iterator<Item = &SpaceKey> {
         self.keys.iter().map(|keys| &keys.space_key)
     }
 
-    /// Adds a key, which counts as the newest until [`apply_key_order`](Space::apply_key_order) is
+    /// Adds a key, which counts as the newest until `apply_key_order` is
     /// called. Returns `false` if the key is already present or the space is public.
+    #[doc(hidden)]
     pub fn add_key(&mut self, key: SpaceKey) -> bool {
         if !self.is_private() || self.key_by_id(&key.key_id()).is_some() {
             return false;
@@ -334,7 +359,7 @@ impl Space {
 
     /// Orders the keys by the history's `key_ids`, oldest first, and makes the last one current (03
     /// §8.3). Unlisted keys sort as the newest.
-    pub fn apply_key_order(&mut self, key_ids: &[String]) {
+    pub(crate) fn apply_key_order(&mut self, key_ids: &[String]) {
         self.current_key_id = key_ids.last().cloned();
         let rank = |keys: &DerivedKeys| key_ids.iter().position(|id| *id == keys.key_id);
         self.keys
@@ -346,7 +371,7 @@ impl Space {
     /// **The card of a private space contains its keys** and gives full read access. Store it in an
     /// owner-only file or transfer it directly between a user's devices. It is not an invitation as
     /// defined in part 03.
-    pub fn to_card(&self) -> Object {
+    pub(crate) fn to_card(&self) -> Object {
         let mut card = Object::from([("space", self.constitution.to_object_with_id())]);
         let mut later_keys: Vec<Value> = Vec::new();
         for keys in &self.keys {
@@ -364,6 +389,7 @@ impl Space {
     }
 
     /// Parses a space card. Unknown fields are ignored.
+    #[doc(hidden)]
     pub fn from_card(card: &Object) -> Result<Space, SpaceError> {
         let space = card.get("space").ok_or(SpaceError::InvalidCard)?.clone();
         let key = |key: &Value| {
@@ -393,7 +419,7 @@ impl Space {
     }
 
     /// Returns whether bodies in this collection are encrypted (03 §8.2).
-    pub fn seals(&self, collection: &str) -> bool {
+    pub(crate) fn seals(&self, collection: &str) -> bool {
         self.is_private() && !PLAINTEXT_COLLECTIONS.contains(&collection)
     }
 
@@ -402,6 +428,7 @@ impl Space {
     ///
     /// # Errors
     /// [`SpaceError::CurrentKeyMissing`], [`SpaceError::Randomness`], [`SpaceError::TooLong`].
+    #[doc(hidden)]
     pub fn seal(
         &self,
         collection: &str,
@@ -445,7 +472,7 @@ impl Space {
 
     /// Returns a version's body and its list of links, decrypting them if necessary. Malformed
     /// links count as none (02 §5.1).
-    pub fn open_with_links(&self, version: &Version) -> (OpenedBody, Option<Value>) {
+    pub(crate) fn open_with_links(&self, version: &Version) -> (OpenedBody, Option<Value>) {
         match version.body() {
             _ if version.deleted() => (OpenedBody::Deleted, None),
             None => (OpenedBody::Stub, None),

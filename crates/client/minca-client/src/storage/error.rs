@@ -18,6 +18,7 @@ const MAX_WARNINGS: usize = 100;
 
 /// An error reading or writing persistent data.
 #[derive(Debug, Error)]
+#[non_exhaustive]
 pub enum StorageError {
     /// Reading or writing failed.
     #[error("{path}: {error}")]

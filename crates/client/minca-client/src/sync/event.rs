@@ -97,6 +97,7 @@ pub enum Event {
 
 /// An error fetching a file from a peer. Chunks that were already received are kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[non_exhaustive]
 pub enum TransferError {
     /// The peer does not have the complete file.
     #[error("the peer does not have the complete file")]

@@ -33,6 +33,7 @@ use crate::storage::local_store::LocalStore;
 
 /// The reason that a version was refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[non_exhaustive]
 pub enum Refusal {
     /// The version is invalid on its own, regardless of local state.
     #[error(transparent)]
@@ -115,6 +116,9 @@ impl Gatekeeper {
     }
 
     /// Runs the checks that need no local state (02 §9, steps 1 to 6).
+    ///
+    /// # Errors
+    /// [`Refusal`] for the first check that fails.
     pub fn check(&self, object: Object) -> Result<VerifiedVersion, Refusal> {
         Ok(version::check(Value::from(object), self.space.id())?)
     }

@@ -7,6 +7,7 @@ mod commands;
 mod demo;
 mod folder;
 mod host_vectors;
+mod library;
 mod member_order;
 mod memory;
 mod replica;

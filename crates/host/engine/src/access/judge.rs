@@ -6,7 +6,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use minca_access::history::{
-    Admission, DefinitionError, History, Status, Verdict, VerdictDetails, check_definition,
+    Admission, History, Status, Verdict, VerdictDetails, check_definition,
 };
 use minca_access::{Event, EventError, Kind, parse_stored_event};
 use minca_record::constitution::Constitution;
@@ -437,8 +437,10 @@ impl Judge {
             &self.body_access,
             input.first,
         ) {
-            Err(DefinitionError::Rule(broken)) => Decision::Refused(broken.reason()),
-            Err(DefinitionError::NeedsFirstVersion) => Decision::NeedsFirstBody,
+            Err(error) => match error.violation() {
+                Some(violation) => Decision::Refused(violation.reason()),
+                None => Decision::NeedsFirstBody,
+            },
             Ok(()) => match details.verdict {
                 Verdict::Stands => Decision::Store(Some(event::Verdict::Stands)),
                 Verdict::NotYet => Decision::Store(Some(event::Verdict::Unsettled)),

@@ -4,7 +4,7 @@
 use minca_access::history;
 use minca_record::content_id::ContentId;
 use minca_record::definition::{Definition, DefinitionStatus};
-use minca_record::rules::{BodyAccess, FirstVersion, RuleError, has_rules};
+use minca_record::rules::{BodyAccess, FirstVersion, has_rules};
 use minca_record::version::{VerifiedVersion, Version};
 
 use super::{AccessVersion, Explainer};
@@ -50,13 +50,10 @@ impl Explainer {
         let Err(history::DefinitionError::Rule(violation)) = checked else {
             return None;
         };
-        let step = match violation {
-            RuleError::OnePerKey => SpecStep::part_02("4.1"),
-            RuleError::Contested => SpecStep::part_02("6.3"),
-            RuleError::Final => SpecStep::part_03("5.2.9"),
-            RuleError::Tags | RuleError::NotRetained | RuleError::OnePer | RuleError::Fixed => {
-                SpecStep::part_03("5.2.11")
-            }
+        let (part, number) = violation.step();
+        let step = SpecStep {
+            part,
+            number: number.to_owned(),
         };
         Some(VerdictDetails {
             verdict: Verdict::Refused,

@@ -88,23 +88,9 @@ pub struct VerdictDetails {
 
 /// The verdict on a version that fails one of steps 1 to 6 of 02 §9.
 pub(crate) fn refusal_verdict(refusal: &VersionError) -> VerdictDetails {
-    let step = match refusal {
-        VersionError::Shape(_) => "9.1",
-        VersionError::WrongSpace => "9.2",
-        VersionError::RetainedStub => "9.3",
-        VersionError::IdMismatch
-        | VersionError::AuthorNotAKey
-        | VersionError::SignatureInvalid
-        | VersionError::BodyMismatch => "9.4",
-        VersionError::Note(_)
-        | VersionError::NoteTime
-        | VersionError::NoteScope
-        | VersionError::NotForAccount => "9.5",
-        VersionError::KeyOwner => "9.6",
-    };
     VerdictDetails {
         verdict: Verdict::Refused,
-        step: validation_step(step),
+        step: validation_step(refusal.step()),
         reason: Some(refusal.reason()),
         rule: refusal.to_string(),
     }

@@ -66,6 +66,7 @@ impl MailboxMetrics {
             Err(Refusal::AddressQuota) => "address_quota",
             Err(Refusal::MailboxFull) => "mailbox_full",
             Err(Refusal::Unavailable) => "unavailable",
+            Err(_) => "refused",
         };
         self.requests.with_label_values(&[kind, result]).inc();
     }

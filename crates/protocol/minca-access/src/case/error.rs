@@ -7,6 +7,7 @@ use minca_record::json::Value;
 
 /// Why a JSON value is not a valid case.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
 pub enum CaseError {
     /// A value is missing or does not match the format.
     #[error("{path}: expected {expected}, found {found}")]

@@ -5,6 +5,7 @@ use minca_record::fork::ForkProofError;
 /// Why a version yields no event (03 §3.3). The details are for logs. Peers are only sent
 /// `no-event`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
 pub enum EventError {
     /// The collection is not an access collection, or the record key has the wrong prefix.
     #[error("the record key must begin with the prefix of its access collection")]

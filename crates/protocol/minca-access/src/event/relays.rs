@@ -13,6 +13,7 @@ pub const MAX_RELAYS: usize = MAX_URLS;
 
 /// Why a relay list is invalid (03 §10).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
 pub enum RelayListError {
     /// The list is too long.
     #[error("expected at most {MAX_RELAYS} relays, got {0}")]
@@ -45,6 +46,9 @@ pub(crate) fn parse_body(body: &Object) -> Result<Kind, EventError> {
 ///
 /// A `relays` event with an invalid list is refused (03 §4.5), and an invalid list in an invite is
 /// ignored (03 §7.6).
+///
+/// # Errors
+/// [`RelayListError`] if the list is too long, or has an invalid or repeated URL.
 pub fn check_relays(list: &[Text]) -> Result<(), RelayListError> {
     parse_relays(list).map(|_| ())
 }

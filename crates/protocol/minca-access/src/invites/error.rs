@@ -7,6 +7,7 @@ use super::MAX_INVITE_ROLE_LEN;
 
 /// Why an invite is invalid: the first rule of 03 §7.6 that it fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
 pub enum InviteError {
     /// The text cannot be parsed as an invite.
     #[error(

@@ -65,6 +65,9 @@ struct Body {
 ///
 /// The note must have been valid when the invitation was signed. The space key is not checked,
 /// because a key that the history does not list decrypts nothing.
+///
+/// # Errors
+/// [`InviteError`] for the first step that fails.
 pub fn check_invitation(invite: Invite, now_seconds: u64) -> Result<Invitation, InviteError> {
     let loose = LooseVersion::check(invite.invitation.clone().into(), now_seconds)?;
     let object = loose.body().as_object().ok_or(InviteError::Malformed)?;

@@ -33,6 +33,7 @@ pub struct SealedInvite {
 
 /// Why an invite could not be sealed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
 pub enum SealInviteError {
     /// The blob is too long for a mailbox. Share the long form instead.
     #[error("expected at most {MAX_BLOB_CHARACTERS} characters when sealed, got {0}")]
@@ -44,6 +45,7 @@ pub enum SealInviteError {
 
 /// Why a sealed invite that matches a link's pin could not be opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
 pub enum UnsealInviteError {
     /// The blob is malformed or was sealed under another key.
     #[error("the invite is not base64url or cannot be decrypted with the link's key")]

@@ -31,6 +31,7 @@ pub struct ParseShortLinkError;
 
 /// Why a short link could not be resolved to an invite.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
 pub enum OpenLinkError {
     /// No fetched blob matches the pin.
     #[error("no fetched invite matches the link's pin")]

@@ -16,6 +16,7 @@ pub const BOXES: &str = "sys.box";
 
 /// Why a key box could not be opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
 pub enum KeyBoxError {
     /// The box is addressed to another account.
     #[error("`to` must be the account that opens the box")]

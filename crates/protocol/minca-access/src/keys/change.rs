@@ -15,6 +15,7 @@ pub const MAX_EARLIER_KEYS: usize = 1_000;
 /// Why a key change's `earlier` is malformed. A reader learns no keys from such a change, but the
 /// change still counts in the access history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
 pub enum EarlierKeysError {
     /// `earlier` was not sealed under the new key, or has different associated data.
     #[error("`earlier` must be an envelope under the new key, bound to the space and its key id")]
@@ -76,6 +77,7 @@ impl KeyChange<'_> {
 
 /// Why a key change could not be built.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
 pub enum ChangeKeyError {
     /// The writer lacks the space's first key, which every reader needs.
     #[error("changing the key requires the space's first key")]

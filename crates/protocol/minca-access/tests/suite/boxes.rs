@@ -75,6 +75,7 @@ fn opening_boxes_matches_the_vectors() {
             KeyBoxError::MalformedPayload => "no key",
             KeyBoxError::KeyIdMismatch => "its id isn't keyId",
             KeyBoxError::UnknownKey => "not taken",
+            other => panic!("{name}: {other}"),
         };
         assert_eq!(reason, text(&case["why"]), "{name}");
     }

@@ -13,7 +13,7 @@ use thiserror::Error;
 use crate::constants::{REQUEST_LABEL, REQUEST_SCHEME};
 
 /// Maximum difference between a request's timestamp and the host's clock.
-pub const REQUEST_WINDOW_SECONDS: u64 = 300;
+pub(crate) const REQUEST_WINDOW_SECONDS: u64 = 300;
 
 const MAX_KEY_CHARACTERS: usize = 120;
 const MAX_TIME_DIGITS: usize = 12;
@@ -28,6 +28,15 @@ pub struct Request<'a> {
     pub target: &'a str,
     /// The complete body.
     pub body: &'a [u8],
+}
+
+// The target names a subscription, and the body may contain a key.
+impl std::fmt::Debug for Request<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Request")
+            .field("method", &self.method)
+            .finish_non_exhaustive()
+    }
 }
 
 /// A request whose signature has been verified.
@@ -48,6 +57,7 @@ pub struct ReplayKey(pub [u8; 32]);
 
 /// Why a request failed authentication. All variants map to HTTP 401.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[non_exhaustive]
 pub enum RequestAuthError {
     /// The `Authorization` header is missing or malformed.
     #[error("expected Authorization: {REQUEST_SCHEME} did=…, at=…, sig=…")]
@@ -92,6 +102,10 @@ impl Request<'_> {
     }
 
     /// Verifies that `subscription` signed the request. `now` is in Unix seconds.
+    ///
+    /// # Errors
+    /// [`RequestAuthError`] if the authorization is missing, malformed, outdated or not signed by
+    /// that key.
     pub fn verify(
         &self,
         authorization: Option<&str>,

@@ -52,6 +52,7 @@ pub struct InvitedSpace {
 
 /// Why an attach request was rejected. Reports the first check that failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[non_exhaustive]
 pub enum AttachError {
     /// The request body is malformed.
     #[error(
@@ -71,6 +72,7 @@ pub enum AttachError {
 
 /// Why an invite cannot be used to attach a carry space.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[non_exhaustive]
 pub enum CarryInviteError {
     /// The invite is invalid, or is a short link.
     #[error("invalid invite: {0}")]
@@ -108,6 +110,9 @@ impl AttachError {
 
 /// Validates the body of an authenticated attach request (08 §9, steps 2 to 5) and returns the
 /// changes to commit in step 7.
+///
+/// # Errors
+/// [`AttachError`] for the first step that fails.
 pub fn attach(body: &[u8], context: AttachContext<'_>) -> Result<Attachment, AttachError> {
     let body = json::from_slice(body, MAX_MESSAGE_DEPTH).map_err(|_| AttachError::InvalidBody)?;
     let (account, invite) = parse_body(&body).ok_or(AttachError::InvalidBody)?;

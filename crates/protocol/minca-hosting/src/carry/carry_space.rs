@@ -42,6 +42,7 @@ pub enum CarryEntry {
 /// Why a carry space record is not an instruction to the host. The version is still stored and
 /// served.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[non_exhaustive]
 pub enum CarryEntryError {
     /// The version belongs to a different space.
     #[error("the version does not belong to the carry space")]
@@ -87,6 +88,9 @@ impl CarrySpaceReader {
     }
 
     /// Decodes a record. `current` must be the record's current version, and must stand.
+    ///
+    /// # Errors
+    /// [`CarryEntryError`] unless the record is a valid pass or close marker from the account.
     pub fn read(&self, current: &VerifiedVersion) -> Result<CarryEntry, CarryEntryError> {
         let body = self.open(current, PASSES)?;
         let key = current.version.key();
@@ -160,7 +164,7 @@ impl fmt::Debug for CarrySpaceReader {
 ///
 /// The host refuses other versions on ingest. The check applies only to carry spaces, because the
 /// host cannot tell whether any other space is an account's own.
-pub fn may_write_in_carry_space(checked: &VerifiedVersion) -> bool {
+pub(crate) fn may_write_in_carry_space(checked: &VerifiedVersion) -> bool {
     let version = &checked.version;
     let Some(proof) = version.proof() else {
         return true;

@@ -27,8 +27,16 @@ pub const SUBSCRIPTIONS_PREFIX: &str = "host/subscriptions";
 #[derive(Clone)]
 pub struct BucketSecret(Zeroizing<[u8; 32]>);
 
+// The key must not reach a log.
+impl std::fmt::Debug for BucketSecret {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("BucketSecret").finish_non_exhaustive()
+    }
+}
+
 /// Why a bucket object is not a valid subscription document.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[non_exhaustive]
 pub enum DocumentError {
     /// The document is not a JSON object.
     #[error("expected a JSON object")]

@@ -141,7 +141,7 @@ impl Lifecycle {
     }
 
     /// Whether the service has stopped because the host no longer admits the subscriber.
-    pub fn is_not_allowed(&self) -> bool {
+    pub(crate) fn is_not_allowed(&self) -> bool {
         (self.stopped).is_some_and(|ending| ending.cause == Cause::NotAllowed)
     }
 
@@ -390,7 +390,7 @@ impl Subscription {
 
     /// Until when monthly payments can be relied on to prevent an end of service at `end`. `None` if
     /// they fail, are too small, or come too late.
-    pub fn renewed_until(&self, end: u64) -> Option<u64> {
+    pub(crate) fn renewed_until(&self, end: u64) -> Option<u64> {
         let renewals = self.lifecycle.renewals.iter();
         let working = renewals.filter(|renewal| renewal.is_working());
         let total = (working.clone()).fold(Money::ZERO, |sum, renewal| sum + renewal.amount);
@@ -401,7 +401,7 @@ impl Subscription {
 
     /// When a free account with the idle deadline `idle_at` counts as idle. The idle period starts
     /// no earlier than the end of the paid plan. `None` if the subscription never does.
-    pub fn idle_from(&self, idle_at: Option<u64>, policy: &Policy) -> Option<u64> {
+    pub(crate) fn idle_from(&self, idle_at: Option<u64>, policy: &Policy) -> Option<u64> {
         policy.free_tier_for(&self.id)?;
         let after_paid_plan = self.unpaid_from().saturating_add(policy.idle_seconds()?);
         Some(idle_at?.max(after_paid_plan))

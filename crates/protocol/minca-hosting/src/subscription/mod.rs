@@ -314,6 +314,9 @@ impl State {
 
 impl SubscriptionId {
     /// Parses an id in canonical form.
+    ///
+    /// # Errors
+    /// [`SubscriptionIdError`] for any other text.
     pub fn parse(text: &str) -> Result<SubscriptionId, SubscriptionIdError> {
         let id = match text.strip_prefix(SPACE_PREFIX) {
             Some(space) => ContentId::parse(space).ok().map(SubscriptionId::Space),

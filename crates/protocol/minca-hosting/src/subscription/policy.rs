@@ -13,10 +13,10 @@ use super::retention::deletion_date;
 use crate::constants::DAY;
 
 /// Default grace period after the paid period ends.
-pub const DEFAULT_GRACE_SECONDS: u64 = 30 * DAY;
+pub(crate) const DEFAULT_GRACE_SECONDS: u64 = 30 * DAY;
 
 /// Default number of days for which data is kept after its service has ended.
-pub const DEFAULT_RETENTION_DAYS: u64 = 30;
+pub(crate) const DEFAULT_RETENTION_DAYS: u64 = 30;
 
 /// Default storage quota per subscription on a paid host.
 pub const DEFAULT_QUOTA_BYTES: u64 = 10 << 30;

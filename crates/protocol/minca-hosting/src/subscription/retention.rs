@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::constants::{DAY, HOUR};
 
 /// A notice is opened once its service is at most this far from ending.
-pub const NOTICE_SECONDS: u64 = 30 * DAY;
+pub(crate) const NOTICE_SECONDS: u64 = 30 * DAY;
 
 /// The final warning must be sent at least this long before the deletion.
 const FINAL_WARNING_LEAD_SECONDS: u64 = 3 * DAY;
@@ -18,7 +18,7 @@ const FINAL_WARNING_LEAD_SECONDS: u64 = 3 * DAY;
 pub const MAX_WARNING_WAIT_SECONDS: u64 = 14 * DAY;
 
 /// A UTC day has ended in every time zone this long after its start.
-pub const STATED_DAY_SECONDS: u64 = 36 * HOUR;
+pub(crate) const STATED_DAY_SECONDS: u64 = 36 * HOUR;
 
 /// The longest step by which a payment attempt postpones a deletion.
 const PAYMENT_WAIT_DAYS: u64 = 14;

@@ -33,6 +33,7 @@ pub struct AcceptedPass {
 
 /// Why a submitted pass was rejected. Reports the first check that failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[non_exhaustive]
 pub enum SubmitPassError {
     /// The host has an account allowlist, so it does not accept self-funded spaces.
     #[error("this host only carries spaces for accounts on its allowlist")]
@@ -60,6 +61,9 @@ impl SubmitPassError {
 }
 
 /// Validates the pass in a request body. Returns `None` if the subscription already has one.
+///
+/// # Errors
+/// [`SubmitPassError`] if the body has no valid pass for this space.
 pub fn accept_pass(
     body: &[u8],
     context: &SubmitPassContext<'_>,

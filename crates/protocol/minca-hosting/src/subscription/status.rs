@@ -231,6 +231,7 @@ pub struct SignedStatus {
 
 /// Why a signed status failed verification.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[non_exhaustive]
 pub enum StatusError {
     /// The signature does not verify against the host key.
     #[error("the host's signature on the status is invalid")]
@@ -512,6 +513,9 @@ impl SignedStatus {
     }
 
     /// Verifies that `host` issued this status for `subscription`, and returns it.
+    ///
+    /// # Errors
+    /// [`StatusError`] if the status is malformed, or is not from `host` or not for `subscription`.
     pub fn verify(&self, host: &Did, subscription: &SubscriptionId) -> Result<Status, StatusError> {
         let signed = signed_text(&self.payload);
         if !host.public_key().verify(signed.as_bytes(), &self.signature) {

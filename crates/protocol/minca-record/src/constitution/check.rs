@@ -41,6 +41,7 @@ const KEY_ID_LEN: usize = 22;
 
 /// Why a constitution was rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
 pub enum ConstitutionError {
     /// The constitution belongs to another protocol version, so its validity is unknown.
     #[error("unsupported constitution: {0}")]
@@ -52,6 +53,7 @@ pub enum ConstitutionError {
 
 /// The unsupported feature that prevents a constitution from being judged (03 §1.2, steps 1–3).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
 pub enum UnsupportedFeature {
     /// Unknown format in `minca`.
     #[error("the format is not `constitution/1`")]
@@ -66,6 +68,7 @@ pub enum UnsupportedFeature {
 
 /// The rule that a constitution violates (03 §1.2, steps 4–10).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
 pub enum ConstitutionRule {
     /// The value is not an object.
     #[error("a space must be a JSON object")]

@@ -23,6 +23,9 @@ pub struct AgreementPublicKey {
 
 impl AgreementPublicKey {
     /// Parses the JSON encoding: the compressed point as 44 base64url characters.
+    ///
+    /// # Errors
+    /// [`AgreementPublicKeyError`] if the encoding is invalid, or the point is not on the curve.
     pub fn parse(text: &str) -> Result<AgreementPublicKey, AgreementPublicKeyError> {
         let point: [u8; 33] = base64url::decode_exact(text).map_err(|_| AgreementPublicKeyError)?;
         // SEC 1's compact form has the same length, but the protocol does not allow it.
@@ -58,6 +61,9 @@ pub struct AgreementKey {
 
 impl AgreementKey {
     /// Creates a key from a big-endian private scalar.
+    ///
+    /// # Errors
+    /// [`ScalarError`] if the scalar is zero, or not below the order of the curve.
     pub fn from_scalar(scalar: &[u8; 32]) -> Result<AgreementKey, ScalarError> {
         let key = p256::SecretKey::from_slice(scalar).map_err(|_| ScalarError)?;
         Ok(AgreementKey {

@@ -11,7 +11,7 @@ use super::hash::sha256;
 use crate::json::Value;
 
 /// Length of a content id, in characters.
-pub const CONTENT_ID_LENGTH: usize = 53;
+pub(crate) const CONTENT_ID_LENGTH: usize = 53;
 
 const BASE32_LENGTH: usize = CONTENT_ID_LENGTH - 1;
 
@@ -32,6 +32,9 @@ impl ContentId {
     }
 
     /// Parses an id in canonical form.
+    ///
+    /// # Errors
+    /// [`ContentIdError`] for any other text.
     pub fn parse(text: &str) -> Result<ContentId, ContentIdError> {
         let base32 = text.strip_prefix('b').ok_or(ContentIdError)?;
         let mut characters: [u8; BASE32_LENGTH] =

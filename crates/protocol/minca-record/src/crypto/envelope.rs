@@ -30,6 +30,9 @@ pub struct OpenError;
 pub struct SealError;
 
 /// Encrypts `plaintext`. `nonce` must be random and never reused with the same key.
+///
+/// # Errors
+/// [`SealError`] if the cipher rejects the input.
 pub fn seal(
     key: &[u8; 32],
     label: &str,
@@ -42,6 +45,9 @@ pub fn seal(
 }
 
 /// Decrypts an envelope that was sealed with the same `key`, `label` and `bound`.
+///
+/// # Errors
+/// [`OpenError`] if the input is malformed or altered, or was sealed with other arguments.
 pub fn open(
     key: &[u8; 32],
     label: &str,
@@ -55,6 +61,9 @@ pub fn open(
 
 /// Encrypts to `nonce ‖ AES-256-GCM`, without a version byte or additional data, as for a sealed
 /// invite (03 §7.7). `key` must have no other use, and `nonce` must be random.
+///
+/// # Errors
+/// [`SealError`] if the cipher rejects the input.
 pub fn seal_bare(
     key: &[u8; 32],
     plaintext: &[u8],
@@ -64,6 +73,9 @@ pub fn seal_bare(
 }
 
 /// Decrypts the output of [`seal_bare`].
+///
+/// # Errors
+/// [`OpenError`] if the input is malformed or altered, or was sealed with other arguments.
 pub fn open_bare(key: &[u8; 32], sealed: &[u8]) -> Result<Vec<u8>, OpenError> {
     let (nonce, sealed) = sealed
         .split_first_chunk::<NONCE_LENGTH>()

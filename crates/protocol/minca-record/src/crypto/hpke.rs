@@ -19,6 +19,9 @@ const KEM_SUITE: &[u8] = b"KEM\x00\x10";
 const SUITE: &[u8] = b"HPKE\x00\x10\x00\x01\x00\x02";
 
 /// Encrypts `plaintext` to `recipient`. `ephemeral` must be random and never reused.
+///
+/// # Errors
+/// [`SealError`] if the cipher rejects the input.
 pub fn seal(
     recipient: &AgreementPublicKey,
     label: &str,
@@ -34,6 +37,9 @@ pub fn seal(
 }
 
 /// Decrypts a message that was sealed to `recipient` with the same `label` and `bound`.
+///
+/// # Errors
+/// [`OpenError`] if the input is malformed or altered, or was sealed with other arguments.
 pub fn open(
     recipient: &AgreementKey,
     label: &str,

@@ -16,7 +16,7 @@ use crate::json::{Object, Text, Value};
 use crate::version::links::is_rel;
 
 /// Maximum number of topics per collection (02 §8.1).
-pub const MAX_TOPICS: usize = 8;
+pub(crate) const MAX_TOPICS: usize = 8;
 
 /// The parts of a valid definition that a host uses: the rules and topics of one collection.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -55,6 +55,7 @@ pub enum KeyPart {
 /// Why a definition's body is invalid. An invalid definition counts as absent, but its version is
 /// still stored (02 §6.1).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
 pub enum DefinitionError {
     /// The body is not an object.
     #[error("a definition's body must be a JSON object")]

@@ -19,6 +19,13 @@ const DIGEST_BYTES: usize = 20;
 #[derive(Clone)]
 pub struct OnePerKey([u8; 32]);
 
+// The key must not reach a log.
+impl std::fmt::Debug for OnePerKey {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("OnePerKey").finish_non_exhaustive()
+    }
+}
+
 impl OnePerKey {
     /// Derives the key of a public space from its id.
     pub fn for_public_space(space: ContentId) -> OnePerKey {

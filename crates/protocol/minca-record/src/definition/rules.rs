@@ -12,6 +12,7 @@ use crate::version::links::Link;
 
 /// The collection rule that a version violates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
 pub enum RuleError {
     /// The record key has a form reserved for `onePer`, but the collection has no matching rule.
     #[error(
@@ -40,6 +41,18 @@ pub enum RuleError {
 }
 
 impl RuleError {
+    /// The part of the protocol and its section or step that states the rule, such as `("03", "5.2.9")`.
+    pub fn step(&self) -> (&'static str, &'static str) {
+        match self {
+            RuleError::OnePerKey => ("02", "4.1"),
+            RuleError::Contested => ("02", "6.3"),
+            RuleError::Final => ("03", "5.2.9"),
+            RuleError::Tags | RuleError::NotRetained | RuleError::OnePer | RuleError::Fixed => {
+                ("03", "5.2.11")
+            }
+        }
+    }
+
     /// The protocol's reason code (02 §9.4).
     pub fn reason(&self) -> &'static str {
         match self {
@@ -55,7 +68,7 @@ impl RuleError {
 }
 
 /// How much of a space's content the host can check (02 §7.2).
-#[derive(Clone)]
+#[derive(Clone, Debug)]
 pub enum BodyAccess {
     /// A public space. Unsealed bodies, tags and derived keys can be checked.
     Public(TagKey),
@@ -92,6 +105,7 @@ impl<'a> From<&'a Version> for FirstVersion<'a> {
 
 /// The content of a version as far as a peer can read it, and the keys to check it with. A rule is
 /// skipped if one of its inputs is `None`.
+#[derive(Debug)]
 pub struct Content<'a> {
     /// The plaintext body.
     pub body: Option<&'a Value>,
@@ -130,6 +144,9 @@ pub fn check_final(definition: Option<&Definition>, version: &Version) -> Result
 ///
 /// `root` is the DID of the version's account. `first` is the version named by `genesis`, and is
 /// ignored for a first version.
+///
+/// # Errors
+/// [`RuleError`] for the first rule that the version violates.
 pub fn check_rules(
     access: &BodyAccess,
     definition: Option<&Definition>,
@@ -161,6 +178,9 @@ pub fn check_rules(
 }
 
 /// Like [`check_rules`], for a peer that may have decrypted the version.
+///
+/// # Errors
+/// [`RuleError`] for the first rule that the version violates.
 pub fn check_content(
     definition: &Definition,
     version: &Version,

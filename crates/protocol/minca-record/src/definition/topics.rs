@@ -97,6 +97,13 @@ fn path_values(body: &Value, path: &str) -> Vec<Vec<u8>> {
 #[derive(Clone)]
 pub struct TagKey([u8; 32]);
 
+// The key must not reach a log.
+impl std::fmt::Debug for TagKey {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("TagKey").finish_non_exhaustive()
+    }
+}
+
 impl TagKey {
     /// Derives the tag key of a public space. It is not secret.
     pub fn for_public_space(space: ContentId) -> TagKey {

@@ -5,6 +5,7 @@ use thiserror::Error;
 
 /// Why a string is not valid base64url.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[non_exhaustive]
 pub enum Base64UrlError {
     /// An invalid character, an invalid length, or non-zero trailing bits.
     #[error("expected canonical unpadded base64url")]
@@ -32,6 +33,9 @@ pub fn append(bytes: &[u8], out: &mut Vec<u8>) {
 }
 
 /// Decodes `text`, rejecting non-canonical encodings.
+///
+/// # Errors
+/// [`Base64UrlError`] unless `text` is canonical base64url without padding.
 pub fn decode(text: &str) -> Result<Vec<u8>, Base64UrlError> {
     BASE64URL_NOPAD
         .decode(text.as_bytes())
@@ -48,6 +52,9 @@ pub fn is_base64url(text: &str, characters: usize) -> bool {
 }
 
 /// Like [`decode`], but requires exactly `LENGTH` decoded bytes.
+///
+/// # Errors
+/// [`Base64UrlError`] if the encoding or the length is wrong.
 pub fn decode_exact<const LENGTH: usize>(text: &str) -> Result<[u8; LENGTH], Base64UrlError> {
     let found = BASE64URL_NOPAD
         .decode_len(text.len())

@@ -169,6 +169,7 @@ impl ChunkList {
 
 /// Why a chunk list is invalid for a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
 pub enum ChunkListError {
     /// The file size is out of range.
     #[error("expected a file size of 1 to {MAX_FILE_SIZE} bytes, got {0}")]

@@ -31,6 +31,13 @@ pub struct FileKey {
     pub salt: [u8; 16],
 }
 
+// The key must not reach a log.
+impl std::fmt::Debug for FileKey {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("FileKey").finish_non_exhaustive()
+    }
+}
+
 /// Decryption failed. The error does not identify the failing record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the file cannot be decrypted with this key and salt")]

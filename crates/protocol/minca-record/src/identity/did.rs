@@ -20,6 +20,7 @@ const P256_PUB: [u8; 2] = [0x80, 0x24];
 
 /// Why a string is not a P-256 DID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[non_exhaustive]
 pub enum DidError {
     /// The string is not 57 characters starting with `did:key:z`.
     #[error("expected 57 characters starting with did:key:z")]
@@ -53,6 +54,9 @@ impl Did {
     ///
     /// Validating the point costs a modular square root. To also verify signatures, use
     /// [`PublicKey::parse`], which does that work only once.
+    ///
+    /// # Errors
+    /// [`DidError`] unless the text is the canonical `did:key` of a P-256 key.
     pub fn parse(text: &str) -> Result<Did, DidError> {
         Ok(PublicKey::parse(text)?.did())
     }

@@ -25,6 +25,7 @@ const PAYLOAD_MEMBERS: [&str; 9] = [
 
 /// Why a note is invalid. Reports the first step of 01 §7.5 that failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[non_exhaustive]
 pub enum NoteError {
     /// The note is malformed (01 §7.1).
     #[error(transparent)]
@@ -86,6 +87,9 @@ pub struct UnverifiedNote {
 impl Note {
     /// Verifies a note presented by the key `author`, in the order of 01 §7.5. Time bounds are not
     /// checked.
+    ///
+    /// # Errors
+    /// [`NoteError`] for the first step that fails.
     pub fn check(value: &Value, author: &Did) -> Result<Note, NoteError> {
         UnverifiedNote::parse_for_author(value, Some(author))?.verify(author)
     }
@@ -128,6 +132,9 @@ impl Note {
 
 impl UnverifiedNote {
     /// Parses a note and checks its format (01 §7.5, step 1).
+    ///
+    /// # Errors
+    /// [`NoteShapeError`] if the note is malformed or too large.
     pub fn from_json(value: &Value) -> Result<UnverifiedNote, NoteShapeError> {
         UnverifiedNote::parse_for_author(value, None)
     }
@@ -138,6 +145,9 @@ impl UnverifiedNote {
     }
 
     /// Validates the subject and the signature, and checks that the audience is `author`.
+    ///
+    /// # Errors
+    /// [`NoteError`] for the first check that fails.
     pub fn verify(self, author: &Did) -> Result<Note, NoteError> {
         if !self.is_subject_valid {
             return Err(NoteError::Subject);

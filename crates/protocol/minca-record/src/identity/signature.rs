@@ -11,6 +11,9 @@ use crate::encoding::base64url::{self, Base64UrlError};
 pub type Signature = [u8; 64];
 
 /// Parses the JSON encoding of a signature: 86 base64url characters.
+///
+/// # Errors
+/// [`Base64UrlError`] if the encoding or the length is wrong.
 pub fn parse_signature(text: &str) -> Result<Signature, Base64UrlError> {
     base64url::decode_exact(text)
 }
@@ -34,6 +37,9 @@ pub struct PublicKey {
 
 impl PublicKey {
     /// Parses a DID in canonical form (01 §4).
+    ///
+    /// # Errors
+    /// [`DidError`] unless the text is the canonical `did:key` of a P-256 key.
     pub fn parse(did: &str) -> Result<PublicKey, DidError> {
         let key = PublicKey::from_did(Did::parse_unchecked(did)?);
         match key.parsed {

@@ -20,6 +20,9 @@ pub struct SigningKey {
 
 impl SigningKey {
     /// Creates a key from a big-endian private scalar.
+    ///
+    /// # Errors
+    /// [`ScalarError`] if the scalar is zero, or not below the order of the curve.
     pub fn from_scalar(scalar: &[u8; 32]) -> Result<SigningKey, ScalarError> {
         let key = p256::ecdsa::SigningKey::from_slice(scalar).map_err(|_| ScalarError)?;
         Ok(SigningKey { key })

@@ -32,6 +32,7 @@ pub struct JsonError {
 
 /// The kind of a [`JsonError`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[non_exhaustive]
 pub enum JsonErrorKind {
     /// The input is not valid UTF-8. This includes encoded surrogates.
     #[error("invalid UTF-8")]
@@ -76,6 +77,9 @@ pub enum JsonErrorKind {
 /// input such as `[0,0,0…]`, the result uses up to 16 bytes of memory per input byte, and up to 48
 /// bytes during parsing. Typical messages use 2 to 4 bytes. Callers that parse concurrently must
 /// budget for this.
+///
+/// # Errors
+/// [`JsonError`] if the text is not JSON, or exceeds a limit.
 pub fn from_slice(text: &[u8], max_depth: usize) -> Result<Value, JsonError> {
     let text = std::str::from_utf8(text).map_err(|error| JsonError {
         kind: JsonErrorKind::NotUtf8,

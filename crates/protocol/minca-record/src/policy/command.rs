@@ -3,7 +3,7 @@
 use crate::json::Text;
 
 /// Maximum length of a command path, in characters.
-pub const MAX_COMMAND_LENGTH: usize = 256;
+pub(crate) const MAX_COMMAND_LENGTH: usize = 256;
 
 /// Whether `text` is a command path: `^/$|^(/[a-z0-9._-]+)+$`.
 pub fn is_command(text: &Text) -> bool {

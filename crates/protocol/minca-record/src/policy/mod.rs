@@ -29,6 +29,9 @@ impl Policy {
     }
 
     /// Parses a policy. Any malformed part invalidates the whole policy.
+    ///
+    /// # Errors
+    /// [`PolicyError`] if the policy is malformed or exceeds a limit.
     pub fn from_json(value: &Value) -> Result<Policy, PolicyError> {
         let list = value.as_array().ok_or(PolicyError::NotAList)?;
         let mut parser = Parser::default();

@@ -51,6 +51,9 @@ static NULL: Value = Value::Null;
 
 impl Selector {
     /// Parses a selector.
+    ///
+    /// # Errors
+    /// [`SelectorError`] if the text is not a valid selector.
     pub fn parse(text: &str) -> Result<Selector, SelectorError> {
         Parser { text, pos: 0 }.parse()
     }

@@ -13,6 +13,7 @@ pub const MAX_POLICY_DEPTH: usize = 32;
 
 /// Why a value is not a valid policy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[non_exhaustive]
 pub enum PolicyError {
     /// The policy, or the operand of `and` or `or`, is not a list.
     #[error("expected a list of statements")]

@@ -64,6 +64,7 @@ impl ChainStatus {
 
 /// Why a version is not a valid successor of its `prev` (02 §4.7).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
 pub enum ChainError {
     /// `prev` belongs to a different record.
     #[error("`prev` refers to a version with a different record key")]

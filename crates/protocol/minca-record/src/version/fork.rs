@@ -30,6 +30,7 @@ pub struct LineProof {
 
 /// Why a pair of versions is not a valid proof.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
 pub enum ForkProofError {
     /// One of the versions has a `body`.
     #[error("neither version may have a `body`")]

@@ -40,7 +40,7 @@ pub fn are_links(value: &Value) -> bool {
 }
 
 /// Whether `text` is a valid link role: `^[a-z][a-zA-Z0-9]{0,63}$`.
-pub fn is_rel(text: &str) -> bool {
+pub(crate) fn is_rel(text: &str) -> bool {
     let mut bytes = text.bytes();
     text.len() <= MAX_REL
         && bytes.next().is_some_and(|first| first.is_ascii_lowercase())

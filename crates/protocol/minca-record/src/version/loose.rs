@@ -35,6 +35,7 @@ pub struct LooseVersion {
 
 /// Why a value is not a valid loose version (02 §3.5).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
 pub enum LooseVersionError {
     /// The version is malformed.
     #[error(transparent)]
@@ -86,6 +87,9 @@ impl LooseVersion {
     ///
     /// The caller must check that the [note](LooseVersion::note) grants what the particular use
     /// requires.
+    ///
+    /// # Errors
+    /// [`LooseVersionError`] for the first check that fails.
     pub fn check(value: Value, now_seconds: u64) -> Result<LooseVersion, LooseVersionError> {
         let version = Version::from_loose_json(value)?;
         let has_forbidden_member = FORBIDDEN_MEMBERS

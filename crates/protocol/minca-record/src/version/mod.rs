@@ -69,6 +69,9 @@ pub struct LogPosition {
 
 impl Version {
     /// Parses a version of a space and checks its shape, in the order of 02 §4.6.
+    ///
+    /// # Errors
+    /// [`ShapeError`] for the first check that fails.
     pub fn from_json(value: Value) -> Result<Version, ShapeError> {
         shape::parse(value, shape::LogRule::Required)
     }

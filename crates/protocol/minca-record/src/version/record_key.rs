@@ -6,7 +6,7 @@ use crate::crypto::hash::sha256_of_parts;
 use crate::encoding::hex::is_hex;
 
 /// Maximum length of a record key, in characters (02 §10).
-pub const MAX_RECORD_KEY: usize = 128;
+pub(crate) const MAX_RECORD_KEY: usize = 128;
 
 /// Length of the owner part of an owned key, in characters.
 const OWNER_LEN: usize = 26;

@@ -18,9 +18,9 @@ pub const RECORD_WRITE: &str = "/record/write";
 /// delete.
 pub const RECORD_DELETE: &str = "/record/delete";
 /// The command to read a space's records.
-pub const RECORD_READ: &str = "/record/read";
+pub(crate) const RECORD_READ: &str = "/record/read";
 /// The command to write on behalf of the account as a whole.
-pub const ACCOUNT_WRITE: &str = "/account/write";
+pub(crate) const ACCOUNT_WRITE: &str = "/account/write";
 
 /// The collection of definitions.
 pub const DEFINITIONS: &str = "sys.collection";

@@ -29,6 +29,7 @@ const MAX_REFERENCE: usize = 128;
 
 /// Why a JSON value is not a well-formed version. Reports the first check of 02 §4.6 that failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
 pub enum ShapeError {
     /// The value is not an object.
     #[error("a version must be a JSON object")]

@@ -40,6 +40,7 @@ impl VerifiedVersion {
 /// Why a copy of a version is permanently refused. Reports the first of steps 1 to 6 of 02 §9 that
 /// failed. Other copies with the same id may still be valid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
 pub enum VersionError {
     /// The version is malformed.
     #[error(transparent)]
@@ -87,6 +88,24 @@ pub enum VersionError {
 }
 
 impl VersionError {
+    /// The step of part 02 that failed, from `9.1` to `9.6`.
+    pub fn step(&self) -> &'static str {
+        match self {
+            VersionError::Shape(_) => "9.1",
+            VersionError::WrongSpace => "9.2",
+            VersionError::RetainedStub => "9.3",
+            VersionError::IdMismatch
+            | VersionError::AuthorNotAKey
+            | VersionError::SignatureInvalid
+            | VersionError::BodyMismatch => "9.4",
+            VersionError::Note(_)
+            | VersionError::NoteTime
+            | VersionError::NoteScope
+            | VersionError::NotForAccount => "9.5",
+            VersionError::KeyOwner => "9.6",
+        }
+    }
+
     /// The protocol's reason code (02 §9).
     pub fn reason(&self) -> &'static str {
         match self {
@@ -114,6 +133,9 @@ impl VersionError {
 /// The steps are also exposed individually, for callers that cache keys, notes or results. A
 /// successful result may be cached by (id, signature), but never by id alone, and [`check_body`]
 /// must still run on every copy (02 §3.2, §3.3).
+///
+/// # Errors
+/// [`VersionError`] for the first step that fails.
 pub fn check(value: Value, space: ContentId) -> Result<VerifiedVersion, VersionError> {
     let version = Version::from_json(value)?;
     check_space_and_form(&version, space)?;

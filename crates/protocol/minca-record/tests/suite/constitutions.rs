@@ -108,6 +108,7 @@ fn constitution_verdicts_match_the_access_vectors() {
             Ok(_) => ("good", None),
             Err(error @ ConstitutionError::NotJudged(_)) => ("not-judged", Some(error.reason())),
             Err(error @ ConstitutionError::Refused(_)) => ("bad", Some(error.reason())),
+            Err(other) => panic!("unexpected error: {other}"),
         };
         assert_eq!(
             (verdict, reason),

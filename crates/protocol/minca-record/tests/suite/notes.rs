@@ -115,6 +115,7 @@ fn invalid_notes_fail_at_the_expected_step() {
             NoteError::Subject => "subject",
             NoteError::Audience => "audience",
             NoteError::Signature => "signature",
+            other => panic!("unexpected error: {other}"),
         };
         assert_eq!(
             step,

@@ -45,6 +45,7 @@ pub fn parse_challenge(message: Frame<'_>, client: &ClientView<'_>) -> Result<Ch
 
 /// An unacceptable welcome. The client closes with [`Close::ProtocolError`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
 pub enum WelcomeError {
     /// Malformed, from a different node than the challenge, or badly signed.
     #[error("the welcome is malformed or not signed by the node that sent the challenge")]

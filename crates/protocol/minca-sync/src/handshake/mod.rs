@@ -19,7 +19,7 @@ use minca_record::json::{MAX_MESSAGE_DEPTH, Object, from_slice};
 use crate::frame::Frame;
 
 /// Maximum number of earlier read keys that a client proves and a host considers (04 §6.1, §7.1).
-pub const MAX_EARLIER_READ_KEYS: usize = 4;
+pub(crate) const MAX_EARLIER_READ_KEYS: usize = 4;
 
 /// Timeout for each handshake step. A host applies it to the hello, starting from the challenge; a
 /// client applies it to the challenge and to the welcome (04 §5.2, §7.1).

@@ -61,6 +61,7 @@ pub enum Message {
 
 /// An invalid sync message. It is dropped without a reply (05 §4).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
 pub enum MessageError {
     /// The payload is not a JSON object.
     #[error("expected an object")]

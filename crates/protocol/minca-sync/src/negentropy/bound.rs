@@ -103,7 +103,7 @@ impl Bound {
     }
 
     /// Whether the timestamp is infinity.
-    pub fn is_infinite(&self) -> bool {
+    pub(crate) fn is_infinite(&self) -> bool {
         self.timestamp == INFINITY
     }
 

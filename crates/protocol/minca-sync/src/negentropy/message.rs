@@ -13,6 +13,7 @@ const ID_LIST: u64 = 2;
 
 /// A malformed Negentropy message (05 §3.2).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
 pub enum NegentropyError {
     /// The message ends unexpectedly.
     #[error("the message is truncated")]

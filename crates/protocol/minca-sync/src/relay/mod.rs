@@ -22,7 +22,7 @@ pub const ROOM_LABEL: &str = "minca-room/v1";
 /// Maximum size of a message, in bytes. The socket reader must enforce it.
 pub const MAX_MESSAGE_BYTES: usize = 64 << 10;
 /// Maximum length of a blob, in characters. It is the same on every relay.
-pub const MAX_BLOB_LENGTH: usize = 12_000;
+pub(crate) const MAX_BLOB_LENGTH: usize = 12_000;
 /// Maximum stored blobs per topic. It is the same on every relay.
 pub const MAX_BLOBS_PER_TOPIC: usize = 64;
 /// The default and maximum lifetime of a stored blob, in seconds.

@@ -6,6 +6,7 @@ use super::{Item, MAX_BLOB_LENGTH, mail_id};
 
 /// Why a request is refused. The text is sent to the client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
 pub enum Refusal {
     /// The blob is malformed.
     #[error("a blob must be 1 to {MAX_BLOB_LENGTH} base64url characters")]
@@ -34,24 +35,49 @@ pub enum Refusal {
 #[derive(Clone, Copy, Debug)]
 pub enum Reply<'a> {
     /// The blob with this [`mail_id`] is stored.
-    Dropped { topic: &'a str, id: &'a str },
+    Dropped {
+        /// The mailbox topic.
+        topic: &'a str,
+        /// The blob's id.
+        id: &'a str,
+    },
     /// A request failed.
-    Refused { topic: &'a str, refusal: Refusal },
+    Refused {
+        /// The mailbox topic.
+        topic: &'a str,
+        /// The cause.
+        refusal: Refusal,
+    },
     /// A page of stored blobs, or a new blob for a watcher.
     Mail {
+        /// The mailbox topic.
         topic: &'a str,
+        /// The blobs.
         items: &'a [Item],
+        /// Whether another page follows.
         more: bool,
     },
     /// The nonce for the next purge.
-    Challenge { nonce: &'a str },
+    Challenge {
+        /// The value that the purge must sign.
+        nonce: &'a str,
+    },
     /// The number of blobs that a purge deleted.
-    Purged { topic: &'a str, count: u64 },
+    Purged {
+        /// The mailbox topic.
+        topic: &'a str,
+        /// The number of blobs.
+        count: u64,
+    },
     /// TURN servers, with a credential that is valid until `expires`, in Unix seconds.
     Ice {
+        /// The servers' URLs.
         urls: &'a [String],
+        /// The TURN user name.
         username: &'a str,
+        /// The TURN password.
         credential: &'a str,
+        /// When the credential expires, in Unix seconds.
         expires: u64,
     },
     /// The reply to a `ping`.

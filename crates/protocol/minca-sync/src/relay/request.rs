@@ -12,26 +12,48 @@ const TOPIC_LENGTH: usize = 43;
 pub enum Request {
     /// Stores a blob for `ttl` seconds, which is between 1 and [`MAX_TTL`].
     Drop {
+        /// The mailbox topic.
         topic: String,
+        /// The content, in base64url.
         blob: String,
+        /// How long to keep the blob, in seconds.
         ttl: u64,
     },
     /// Passes a blob to the topic's other watchers. On the wire, a `drop` with `ttl: 0`.
-    Publish { topic: String, blob: String },
+    Publish {
+        /// The mailbox topic.
+        topic: String,
+        /// The content, in base64url.
+        blob: String,
+    },
     /// A `drop` with a malformed blob, which must be refused.
-    InvalidDrop { topic: String },
+    InvalidDrop {
+        /// The mailbox topic.
+        topic: String,
+    },
     /// Reads the stored blobs with `seq > after`, and optionally starts watching.
     Fetch {
+        /// The mailbox topic.
         topic: String,
+        /// The last sequence number that the client has seen.
         after: u64,
+        /// Whether to send later blobs as they arrive.
         watch: bool,
     },
     /// Stops watching.
-    Unwatch { topic: String },
+    Unwatch {
+        /// The mailbox topic.
+        topic: String,
+    },
     /// Requests a nonce for one purge.
     Challenge,
     /// Deletes blobs. `purge` is `None` if the proof is malformed.
-    Purge { topic: String, purge: Option<Purge> },
+    Purge {
+        /// The mailbox topic.
+        topic: String,
+        /// The blobs to delete, and the proof that the client owns the topic.
+        purge: Option<Purge>,
+    },
     /// Requests TURN credentials.
     Ice,
     /// Requests a `pong`.

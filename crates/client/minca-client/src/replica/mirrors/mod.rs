@@ -245,6 +245,7 @@ impl Replica {
     ///
     /// # Errors
     /// [`StorageError`]. Versions that were not pushed stay in the journal for the next call.
+    #[doc(hidden)]
     pub fn sync_mirrors(&mut self) -> Result<Vec<ContentId>, StorageError> {
         let Some(mut mirrors) = self.mirrors.take() else {
             return Ok(Vec::new());

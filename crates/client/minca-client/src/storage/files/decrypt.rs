@@ -10,6 +10,7 @@ use super::{FileStore, SealedFile};
 
 /// An error reading a file.
 #[derive(Debug, Error)]
+#[non_exhaustive]
 pub enum OpenError {
     /// A chunk is not stored locally.
     #[error("chunk {0} of the file is missing")]
@@ -44,7 +45,7 @@ pub fn chunks_for_range(size: u64, content: &Range<u64>) -> Range<u32> {
 ///
 /// # Errors
 /// [`OpenError`]. Part of the range may already have been written.
-pub fn open_range(
+pub(crate) fn open_range(
     files: &mut dyn FileStore,
     file: &SealedFile,
     content: &Range<u64>,

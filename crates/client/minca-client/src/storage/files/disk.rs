@@ -42,6 +42,9 @@ struct FileState {
 
 impl DiskFileStore {
     /// Opens the store. The directory is created when the first file is written.
+    ///
+    /// # Errors
+    /// The directory exists but cannot be read.
     pub fn open(folder: PathBuf) -> io::Result<DiskFileStore> {
         remove_if_exists(&folder.join(NEW))?;
         Ok(DiskFileStore {

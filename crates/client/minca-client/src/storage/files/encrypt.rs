@@ -8,7 +8,7 @@ use super::{FileError, FileStore, SealedFile};
 use crate::identity::randomness::{Randomness, random_bytes};
 
 /// Encrypts `content` with a new key and adds it to `files`.
-pub fn seal_into(
+pub(crate) fn seal_into(
     files: &mut dyn FileStore,
     content: &mut dyn Read,
     randomness: &mut dyn Randomness,

@@ -9,7 +9,7 @@ use super::{ChunkListBuilder, FileError, FileStore, unknown_file_error};
 
 /// Stores files in memory.
 #[derive(Debug, Default)]
-pub struct MemoryFileStore {
+pub(crate) struct MemoryFileStore {
     files: HashMap<FileId, (ChunkList, BTreeMap<u32, Vec<u8>>)>,
 }
 

@@ -17,10 +17,11 @@ use minca_record::files::{CHUNK_SIZE, ChunkList, FileId, MAX_FILE_SIZE, chunk_le
 use minca_record::hash::sha256;
 use thiserror::Error;
 
-pub use decrypt::{OpenError, chunks_for_range, content_length, open_range};
+pub(crate) use decrypt::open_range;
+pub use decrypt::{OpenError, chunks_for_range, content_length};
 pub use disk::DiskFileStore;
-pub use encrypt::seal_into;
-pub use memory::MemoryFileStore;
+pub(crate) use encrypt::seal_into;
+pub(crate) use memory::MemoryFileStore;
 pub(crate) use mirrored::{FileMirror, MirroredFileStore};
 pub use sealed_file::{SealedFile, files_entry};
 
@@ -28,6 +29,7 @@ use crate::identity::randomness::RandomnessError;
 
 /// An error adding a file.
 #[derive(Debug, Error)]
+#[non_exhaustive]
 pub enum FileError {
     /// The file exceeds the maximum size.
     #[error("the encrypted file exceeds {MAX_FILE_SIZE} bytes")]
@@ -54,9 +56,15 @@ pub trait FileStore: Debug + Send {
     ) -> Result<ChunkList, FileError>;
 
     /// Prepares to receive a file's chunks. Chunks that are already stored are kept.
+    ///
+    /// # Errors
+    /// The store cannot be written.
     fn begin(&mut self, list: &ChunkList) -> io::Result<()>;
 
     /// Returns the chunk list of a file that was added or begun.
+    ///
+    /// # Errors
+    /// The store cannot be read.
     fn chunk_list(&self, file: &FileId) -> io::Result<Option<ChunkList>>;
 
     /// Returns whether every chunk of a file is stored.
@@ -64,12 +72,18 @@ pub trait FileStore: Debug + Send {
 
     /// Like [`is_complete`](FileStore::is_complete), but first copies a file that only a mirror
     /// has, so that a damaged mirror does not count.
+    ///
+    /// # Errors
+    /// The store cannot be read or written.
     fn ensure_local(&mut self, file: &FileId) -> io::Result<bool> {
         Ok(self.is_complete(file))
     }
 
     /// Returns whether a chunk is stored. The first call after a restart reads and verifies the
     /// chunk.
+    ///
+    /// # Errors
+    /// The store cannot be read.
     fn has_chunk(&mut self, file: &FileId, index: u32) -> io::Result<bool>;
 
     /// Stores a chunk, which the caller must have verified against the chunk list.
@@ -79,12 +93,21 @@ pub trait FileStore: Debug + Send {
     fn put_chunk(&mut self, file: &FileId, index: u32, chunk: &[u8]) -> io::Result<()>;
 
     /// Returns a chunk if it is stored.
+    ///
+    /// # Errors
+    /// The store cannot be read.
     fn chunk(&mut self, file: &FileId, index: u32) -> io::Result<Option<Vec<u8>>>;
 
     /// Returns the ids of all complete and incomplete files.
+    ///
+    /// # Errors
+    /// The store cannot be read.
     fn file_ids(&self) -> io::Result<Vec<FileId>>;
 
     /// Removes a complete or incomplete file.
+    ///
+    /// # Errors
+    /// The store cannot be written.
     fn remove(&mut self, file: &FileId) -> io::Result<()>;
 }
 

@@ -32,7 +32,7 @@ impl SealedFile {
     }
 
     /// Finds the keys for `references` at any depth in `body`.
-    pub fn find_in_body(body: &Value, references: &[FileRef]) -> Vec<SealedFile> {
+    pub(crate) fn find_in_body(body: &Value, references: &[FileRef]) -> Vec<SealedFile> {
         let mut found = Vec::new();
         collect_files(body, references, &mut found);
         found

@@ -19,6 +19,7 @@ use durable_fs::{sync_parent, write_atomic};
 
 /// An error reading or appending to the journal.
 #[derive(Debug, Error)]
+#[non_exhaustive]
 pub enum JournalError {
     /// Reading or writing the file failed.
     #[error("{path}: {error}")]

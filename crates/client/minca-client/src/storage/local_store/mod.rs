@@ -205,7 +205,7 @@ impl LocalStore {
     /// Returns whether the store has a version signed by `author` that this device did not write.
     /// For the device's own key, that means a copy of the device exists and the next free position
     /// in each line is unknown.
-    pub fn has_foreign_version_by(&self, author: &Did) -> bool {
+    pub(crate) fn has_foreign_version_by(&self, author: &Did) -> bool {
         let author = author.to_string();
         self.versions.values().any(|version| {
             version.author().as_str() == Some(&author) && !self.own.contains(&version.id())
@@ -238,7 +238,7 @@ impl LocalStore {
     }
 
     /// Returns whether a whole version references this file.
-    pub fn references_file(&self, file: &FileId) -> bool {
+    pub(crate) fn references_file(&self, file: &FileId) -> bool {
         self.files.contains_key(file)
     }
 
@@ -282,7 +282,7 @@ impl LocalStore {
     }
 
     /// Returns the versions at a record key, including stubs, from the current one to the oldest.
-    pub fn versions_at(&self, key: &str) -> impl Iterator<Item = &Arc<Version>> + use<'_> {
+    pub(crate) fn versions_at(&self, key: &str) -> impl Iterator<Item = &Arc<Version>> + use<'_> {
         let versions = self.records.get(key).map(|record| &record.versions);
         let versions = versions.into_iter().flatten().rev();
         versions.filter_map(|(_, Reverse(id))| self.versions.get(id))
@@ -334,7 +334,7 @@ impl LocalStore {
 
     /// Returns the next position in the line of `author` in a collection (02 §4.10). The result is
     /// correct only if all of that key's versions are stored.
-    pub fn next_log_position(&self, author: &Did, collection: &str) -> LogPosition {
+    pub(crate) fn next_log_position(&self, author: &Did, collection: &str) -> LogPosition {
         match self.line_ends.get(&(author.to_string(), collection.into())) {
             None => LogPosition { n: 0, prev: None },
             Some((n, id)) => LogPosition {

@@ -1,6 +1,7 @@
 //! Tests of replicas that sync in memory, without a host.
 
 mod access_changes;
+mod access_vectors;
 mod confirmations;
 mod gatekeeping;
 mod key_rotation;

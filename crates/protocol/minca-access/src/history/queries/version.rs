@@ -11,6 +11,7 @@ use crate::history::History;
 
 /// Why [`check_definition`] did not pass.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
 pub enum DefinitionError {
     /// The version must be refused.
     #[error(transparent)]
@@ -18,6 +19,17 @@ pub enum DefinitionError {
     /// Check again with the record's first version.
     #[error("the rule `fixed` needs the record's first version")]
     NeedsFirstVersion,
+}
+
+impl DefinitionError {
+    /// The rule for which the version must be refused. `None` if the check must be repeated with
+    /// the record's first version.
+    pub fn violation(&self) -> Option<RuleError> {
+        match self {
+            DefinitionError::Rule(violation) => Some(*violation),
+            DefinitionError::NeedsFirstVersion => None,
+        }
+    }
 }
 
 impl History {
@@ -52,6 +64,9 @@ impl History {
 /// The steps that depend on the collection's definition as of the version's `seen`. An error takes
 /// precedence over `verdict`, which is the history's. `first` is `None` if the record's first
 /// version has not been read.
+///
+/// # Errors
+/// [`DefinitionError`] if the version violates a rule, or a rule needs the record's first version.
 pub fn check_definition(
     checked: &VerifiedVersion,
     verdict: Verdict,

@@ -40,6 +40,7 @@ pub const COMMANDS: [&str; 11] = [
 
 /// The rule of 03 §4.5 that a change violates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Error)]
+#[non_exhaustive]
 pub enum Refusal {
     /// None of the author's roles holds the command with these arguments.
     #[error("no role of the author grants this change")]
