@@ -389,6 +389,7 @@ impl MemberFolder {
     ///
     /// # Errors
     /// [`FolderError::Storage`] if the list of mirrors cannot be read.
+    #[doc(hidden)]
     pub fn monitor(&self) -> Result<FolderMonitor, FolderError> {
         let account = self.summary.path(&self.data.root);
         Ok(FolderMonitor::new(&account, &self.mirrors()?))
