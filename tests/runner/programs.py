@@ -19,7 +19,10 @@ def environment(programs):
     conda = [TOOLS / name / "bin" for name, program in programs.items() if "conda" in program]
     # The tests select Postgres by its folder, and other programs must find the system's `psql`.
     conda.remove(TOOLS / "postgres-18/bin")
-    folders = [PYTHON_ENVIRONMENT / "bin", *conda, os.environ["PATH"], "/usr/sbin"]
+    # lychee's folder comes last, because it also contains an `openssl` that must not replace the system's.
+    lychee = TOOLS / "lychee/bin"
+    conda.remove(lychee)
+    folders = [PYTHON_ENVIRONMENT / "bin", *conda, os.environ["PATH"], "/usr/sbin", lychee]
     return os.environ | {"PATH": os.pathsep.join(map(str, folders)), "TEST_TOOLS": str(TOOLS)}
 
 
