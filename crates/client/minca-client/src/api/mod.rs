@@ -22,6 +22,7 @@ mod invites;
 mod joining;
 mod leaving;
 mod notice;
+mod opening;
 mod registry;
 mod session;
 mod subscription;
