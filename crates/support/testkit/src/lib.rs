@@ -3,7 +3,7 @@
 //! - Signed test data: [`signer`], [`shapes`], and [`accounts`] for the hosting vectors.
 //! - Buckets: [`s3_server`] and [`garage_server`], and the wrapper [`flaky_bucket`], which injects
 //!   faults and counts requests.
-//! - Other processes: [`host_process`], [`postgres_server`], [`smtp_server`] and [`cluster`].
+//! - Other processes: [`host_process`], [`example`], [`postgres_server`], [`smtp_server`] and [`cluster`].
 //!   [`services`] checks that a test's group declares them.
 //! - Faults: [`strace`] for crashes, and [`small_disk`].
 //! - Payments: [`stripe_server`].
@@ -20,6 +20,7 @@ use std::path::{Path, PathBuf};
 pub mod accounts;
 pub mod cgroup;
 pub mod cluster;
+pub mod example;
 pub mod file_client;
 pub mod flaky_bucket;
 pub mod garage_server;
