@@ -12,3 +12,4 @@ mod member_order;
 mod memory;
 mod replica;
 mod support;
+mod tutorial;
