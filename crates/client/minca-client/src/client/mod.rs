@@ -200,7 +200,7 @@ impl Connection {
             queue: VecDeque::new(),
             queued_bytes: 0,
             opened_at: Instant::now(),
-            clock: SyncClock::new(Instant::now()),
+            clock: SyncClock::new(Instant::now(), replica.sync().now()),
             last_received_at: Instant::now(),
             silence: Duration::ZERO,
             observer,

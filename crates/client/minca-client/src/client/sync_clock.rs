@@ -15,9 +15,11 @@ pub(super) struct SyncClock {
 }
 
 impl SyncClock {
-    pub(super) fn new(now: Instant) -> SyncClock {
+    /// Creates a clock that continues from `elapsed_ms`. The sync state machine outlives its connections, and
+    /// its time must not go back.
+    pub(super) fn new(now: Instant, elapsed_ms: u64) -> SyncClock {
         SyncClock {
-            elapsed: Duration::ZERO,
+            elapsed: Duration::from_millis(elapsed_ms),
             last_tick: now,
         }
     }
@@ -39,9 +41,16 @@ mod tests {
     #[test]
     fn long_pause_between_ticks_is_capped() {
         let start = Instant::now();
-        let mut clock = SyncClock::new(start);
+        let mut clock = SyncClock::new(start, 0);
         assert_eq!(clock.tick(start + TICK_INTERVAL), 1_000);
         assert_eq!(clock.tick(start + Duration::from_secs(3_600)), 3_000);
         assert_eq!(clock.tick(start + Duration::from_secs(3_601)), 4_000);
+    }
+
+    #[test]
+    fn a_new_connection_continues_the_time_of_the_previous_one() {
+        let start = Instant::now();
+        let mut clock = SyncClock::new(start, 600_000);
+        assert_eq!(clock.tick(start + TICK_INTERVAL), 601_000);
     }
 }

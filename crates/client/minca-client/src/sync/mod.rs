@@ -198,6 +198,11 @@ impl SyncMachine {
         self.outbox.take()
     }
 
+    /// Returns the time of the last [`tick`](SyncMachine::tick).
+    pub(crate) fn now(&self) -> u64 {
+        self.now
+    }
+
     /// Halves the size of outgoing batches, as required after close code `1009` (04 §8).
     pub fn reduce_message_size(&mut self) {
         self.max_batch_bytes = (self.max_batch_bytes / 2).max(MIN_BATCH_BYTES);
