@@ -2,6 +2,7 @@
 
 mod admission;
 mod confidentiality;
+mod downloads;
 mod first_download;
 mod long_histories;
 mod membership;

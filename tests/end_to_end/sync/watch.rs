@@ -24,18 +24,18 @@ use crate::support::{FREE_HOSTING, Kit, member, open_folder, state_dir};
 const NOTES: &str = "app.note";
 
 /// Only a failing test waits this long. It exceeds the time after which a silent connection counts as dead.
-const TIMEOUT: Duration = Duration::from_secs(120);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Alice, who subscribes to the hosts, and Bob, who has joined her space.
-struct Pair {
+pub(super) struct Pair {
     directory: TempDir,
-    alice: Member,
-    bob: Member,
-    space: ContentId,
+    pub(super) alice: Member,
+    pub(super) bob: Member,
+    pub(super) space: ContentId,
 }
 
 impl Pair {
-    async fn new(hosts: &[String]) -> Box<Pair> {
+    pub(super) async fn new(hosts: &[String]) -> Box<Pair> {
         let directory = tempfile::tempdir().unwrap();
         let mut alice = new_device(&directory.path().join("alice"), new_account());
         let mut bob = new_device(&directory.path().join("bob"), new_account());
@@ -67,18 +67,18 @@ fn new_device(folder: &Path, account: Account) -> Member {
 }
 
 /// Consumes events up to the next one that `is_wanted`.
-async fn wait_for(watch: &mut Watch, mut is_wanted: impl FnMut(&WatchEvent) -> bool) {
+pub(super) async fn wait_for(watch: &mut Watch, mut is_wanted: impl FnMut(&WatchEvent) -> bool) {
     let found = async { while !is_wanted(&watch.next().await.unwrap()) {} };
     tokio::time::timeout(TIMEOUT, found).await.unwrap();
 }
 
 /// Consumes events up to the one that reports the record at `key`.
-async fn wait_for_key(watch: &mut Watch, key: &str) {
+pub(super) async fn wait_for_key(watch: &mut Watch, key: &str) {
     let has_key = |event: &WatchEvent| matches!(event, WatchEvent::Changed { keys, .. } if keys.contains(key));
     wait_for(watch, has_key).await;
 }
 
-async fn until_synced(watch: &mut Watch, space: ContentId) {
+pub(super) async fn until_synced(watch: &mut Watch, space: ContentId) {
     let synced = tokio::time::timeout(TIMEOUT, watch.until_synced(space));
     synced.await.unwrap().unwrap();
 }
@@ -88,7 +88,7 @@ fn is_disconnected(event: &WatchEvent) -> bool {
 }
 
 /// Writes a note, and returns its key.
-fn write(watch: &mut Watch, space: ContentId, text: &str) -> String {
+pub(super) fn write(watch: &mut Watch, space: ContentId, text: &str) -> String {
     let version = watch.create(space, NOTES, text.into()).unwrap();
     version.key().to_owned()
 }

@@ -6,13 +6,15 @@
 //!
 //! | Task | Call |
 //! | --- | --- |
-//! | Create or open an account | [`DataFolder::create`], [`MemberFolder::open`], then [`Member::new`] |
+//! | Create or open an account | [`Member::open_or_create`] |
+//! | Keep several accounts, or choose the folders | [`DataFolder::create`], [`MemberFolder::open`], then [`Member::new`] |
 //! | Create and list spaces | [`Member::found`], [`Member::spaces`] |
 //! | Read records | [`Member::replica`], then [`Replica::records`] |
 //! | Write records | [`Replica::create`], [`Replica::edit`], [`Replica::delete`], with a body from [`json`] |
 //! | Use a host | [`HostInfo::fetch`], [`Member::subscribe`], [`Member::unsubscribe`] |
 //! | Sync once | [`Member::sync`], [`Member::sync_all`] |
 //! | Stay in sync, and see changes as they arrive | [`Member::watch`] |
+//! | Attach and download [`files`] | [`Replica::write_file`], [`Member::download_file`], [`Watch::download_file`] |
 //! | Share a space | [`Member::invite_link`], [`Member::join`], [`Member::close_invite`] |
 //! | End a membership | [`Member::leave`], [`Replica::remove_member`] |
 //! | Define roles and collections | [`Replica::write`], with a change from [`access`] |
@@ -88,14 +90,48 @@ pub mod error {
         space::SpaceError,
         storage::StorageError,
         storage::local_store::JournalError,
-        sync::SyncStatus,
+        sync::{SyncStatus, TransferError},
     };
 }
 
 /// Files that are attached to records. See [`Replica::write_file`] and [`Replica::read_file`].
 ///
-/// A sync uploads files, but does not download them. [`Replica::absent_files`] lists those that
-/// this device lacks.
+/// A sync uploads files, but downloads only records. [`Replica::absent_files`] lists the files that this device
+/// lacks, and [`Member::download_file`] or [`Watch::download_file`] downloads one.
+///
+/// ```no_run
+/// use std::error::Error;
+/// use std::fs::File;
+///
+/// use minca_client::files::content_length;
+/// use minca_client::{ContentId, Member, Record, UnixTime, Watch};
+///
+/// async fn attach(member: &mut Member, space: ContentId) -> Result<(), Box<dyn Error>> {
+///     let mut photo = File::open("cat.jpg")?;
+///     member.replica(space)?.write_file("app.photo", "cat.jpg", &mut photo, UnixTime::now())?;
+///     for outcome in member.sync(space, &[]).await? {
+///         outcome.result?;
+///     }
+///     Ok(())
+/// }
+///
+/// async fn download_all(member: &mut Member, space: ContentId) -> Result<(), Box<dyn Error>> {
+///     let absent = member.replica(space)?.absent_files();
+///     for file in absent {
+///         member.download_file(space, file).await?;
+///     }
+///     Ok(())
+/// }
+///
+/// async fn save(watch: &mut Watch, space: ContentId, photo: &Record) -> Result<(), Box<dyn Error>> {
+///     for file in watch.read(space, |replica| replica.attached_files(&photo.id))? {
+///         watch.download_file(space, file.reference).await?;
+///         let mut out = File::create(format!("{}.jpg", file.reference.id))?;
+///         watch.read_file(space, &file, &(0..content_length(file.reference.size)), &mut out)?;
+///     }
+///     Ok(())
+/// }
+/// ```
 pub mod files {
     #[doc(inline)]
     pub use {

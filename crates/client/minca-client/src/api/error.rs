@@ -17,7 +17,9 @@ use crate::hosts::api::CallError;
 use crate::identity::randomness::RandomnessError;
 use crate::replica::WriteError;
 use crate::space::SpaceError;
+use crate::storage::files::OpenError;
 use crate::storage::local_store::JournalError;
+use crate::sync::TransferError;
 
 /// An error of a [`Member`](super::Member) call.
 #[derive(Debug, Error)]
@@ -102,6 +104,16 @@ pub enum MemberError {
     /// The host lacks a file, and this device has no intact copy of it.
     #[error("a file cannot be uploaded, because its copies on this device are damaged")]
     DamagedFile,
+    /// No host provided a file. The field has each host's node URL and last error. A
+    /// [`Watch`](super::Watch) lists only the hosts that it could ask.
+    #[error("cannot download the file{}", describe_downloads(.0))]
+    FileUnavailable(Vec<(String, MemberError)>),
+    /// The transfer of a file failed.
+    #[error(transparent)]
+    Transfer(#[from] TransferError),
+    /// A file is not on this device, or cannot be decrypted or written out.
+    #[error(transparent)]
+    ReadFile(#[from] OpenError),
 
     /// A host URL is malformed.
     #[error(
@@ -258,6 +270,19 @@ fn describe_incomplete(unacknowledged: usize) -> String {
         0 => "the sync with the host did not complete".to_owned(),
         count => format!("the host did not acknowledge {count} versions from this device"),
     }
+}
+
+fn describe_downloads(failures: &[(String, MemberError)]) -> String {
+    if failures.is_empty() {
+        return ": no host is connected".to_owned();
+    }
+    let describe = |(url, error): &(String, MemberError)| match error {
+        MemberError::Transfer(TransferError::Missing) => format!(
+            "; {url:?} does not have it: try again after the device that attached it has synced"
+        ),
+        _ => format!("; {url:?}: {error}"),
+    };
+    failures.iter().map(describe).collect()
 }
 
 fn describe_failures(failures: &[(RelayUrl, MailboxError)]) -> String {

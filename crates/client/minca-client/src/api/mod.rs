@@ -7,6 +7,7 @@
 //! | Use a host | [`Member::subscribe`], [`Member::unsubscribe`] |
 //! | Sync, including key changes and the account's list of spaces | [`Member::sync`], [`Member::sync_all`] |
 //! | Stay in sync, and read and write meanwhile | [`Member::watch`] |
+//! | Download an attached file | [`Member::download_file`] |
 //! | Invite | [`Member::invite`], [`Member::invite_link`], [`Member::close_invite`] |
 //! | Join and leave | [`Member::join`], [`Member::leave`] |
 //! | Restore a lost account | [`Member::recover`] |
@@ -15,6 +16,7 @@
 
 mod addresses;
 mod carry;
+mod download;
 mod error;
 mod exclusive_files;
 mod host_notices;
@@ -93,7 +95,8 @@ impl Member {
         }
     }
 
-    /// Sets how long syncing one space with one host may take. The default is 60 s.
+    /// Sets how long syncing one space with one host may take, and how long a download may wait for a
+    /// host. The default is 60 s.
     pub fn with_timeout(mut self, timeout: Duration) -> Member {
         self.timeout = timeout;
         self

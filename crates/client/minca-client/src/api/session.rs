@@ -42,12 +42,14 @@ type Dial = BoxFuture<'static, Result<Handshake>>;
 /// Keeps a replica connected to one of its hosts: it sends hellos, notices a dead connection, and reconnects
 /// with backoff and jitter, to the host that can be tried soonest.
 ///
-/// Most apps want [`Member::watch`], which runs a session for each space. Use a session directly to transfer
-/// files, or to keep the [`Replica`] in your own loop. Pass the same replica to every call.
+/// Most apps want [`Member::watch`], which runs a session for each space. Use a session directly to
+/// keep the [`Replica`] in your own loop. Pass the same replica to every call.
 pub struct Session {
     hosts: Vec<Host>,
     /// The index of the host that is connected, or is tried next.
     current: usize,
+    /// The index of the host that [`move_to_next_host`](Session::move_to_next_host) last dialed.
+    last_move: usize,
     state: State,
     /// Until this time, a denied admission is retried early and is not reported.
     admission_expected_until: Option<Instant>,
@@ -107,6 +109,7 @@ impl Session {
         Session {
             hosts: urls.into_iter().map(Host::new).collect(),
             current: 0,
+            last_move: 0,
             state: State::Waiting,
             admission_expected_until: None,
             alarm: Alarm::default(),
@@ -306,6 +309,32 @@ impl Session {
     /// Returns whether the session is connecting to another host, to which it will move.
     pub(super) fn is_moving(&self) -> bool {
         matches!(&self.state, State::Connected(link) if link.successor.is_some())
+    }
+
+    /// Starts a move to another host that is not backing off. Repeated calls try each host in turn.
+    pub(super) fn move_to_next_host(&mut self, replica: &mut Replica) {
+        let State::Connected(link) = &mut self.state else {
+            return;
+        };
+        if link.successor.is_some() {
+            return;
+        }
+        let now = Instant::now();
+        let count = self.hosts.len();
+        let next = (1..=count)
+            .map(|offset| (self.last_move + offset) % count)
+            .find(|index| *index != self.current && self.hosts[*index].retry_at <= now);
+        if let Some(index) = next {
+            self.last_move = index;
+            link.successor = Some((index, dial(&self.hosts[index].url, replica)));
+        }
+    }
+
+    /// Cancels a move that has not completed, so that the session stays with the connected host.
+    pub(super) fn cancel_move(&mut self) {
+        if let State::Connected(link) = &mut self.state {
+            link.successor = None;
+        }
     }
 
     /// Starts a move to a later host that lacks changes, or else back to an earlier one. Every host thus gets

@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use backon::{BackoffBuilder, ExponentialBuilder};
-use minca_record::files::FileRef;
+use minca_record::files::{FileId, FileRef};
 use thiserror::Error;
 use tokio::time::Instant;
 
@@ -49,10 +49,8 @@ impl Connection {
         timeout: Duration,
         mut on_progress: impl FnMut(&Replica),
     ) -> Result<(), FetchError> {
-        self.failed_fetch = None;
         let node = self.node;
-        let effects = replica.fetch_file(node, reference, chunks);
-        self.apply_effects(effects);
+        self.queue_fetch(replica, reference, chunks);
         let mut is_finished = |replica: &Replica| {
             on_progress(replica);
             !replica.sync().is_fetching(&node, &reference.id)
@@ -64,10 +62,32 @@ impl Connection {
                 result => break result?,
             }
         }
-        match self.failed_fetch.take() {
-            Some((file, error)) if file == reference.id => Err(error.into()),
-            _ => Ok(()),
-        }
+        let result = self.take_fetch_result(&reference.id).unwrap_or(Ok(()));
+        Ok(result?)
+    }
+
+    /// Starts a fetch, which proceeds while the connection is driven.
+    pub(crate) fn queue_fetch(
+        &mut self,
+        replica: &mut Replica,
+        reference: FileRef,
+        chunks: Option<Range<u32>>,
+    ) {
+        self.fetch_results.remove(&reference.id);
+        let effects = replica.fetch_file(self.node, reference, chunks);
+        self.apply_effects(effects);
+    }
+
+    /// Takes the result of a fetch that has ended.
+    pub(crate) fn take_fetch_result(&mut self, file: &FileId) -> Option<Result<(), TransferError>> {
+        self.fetch_results.remove(file)
+    }
+
+    /// Stops a fetch, and discards its result.
+    pub(crate) fn cancel_fetch(&mut self, replica: &mut Replica, file: &FileId) {
+        self.fetch_results.remove(file);
+        let effects = replica.sync_mut().cancel_fetch(self.node, file);
+        self.apply_effects(effects);
     }
 
     /// Serves files until the host has stored them, polling the host periodically, and records its

@@ -11,7 +11,7 @@ pub mod reconnect;
 mod stream;
 mod sync_clock;
 
-use std::collections::VecDeque;
+use std::collections::{HashMap, VecDeque};
 use std::fmt;
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -116,8 +116,8 @@ pub struct Connection {
     /// The time spent waiting since the last byte from the host.
     silence: Duration,
     observer: Option<Observer>,
-    /// The most recent failed file fetch.
-    failed_fetch: Option<(FileId, TransferError)>,
+    /// The results of the file fetches that have ended, until they are taken.
+    fetch_results: HashMap<FileId, Result<(), TransferError>>,
     /// The remaining fields are the state of [`poll_step`](Connection::poll_step).
     wait: Option<Wait>,
     next_tick_at: Instant,
@@ -204,7 +204,7 @@ impl Connection {
             last_received_at: Instant::now(),
             silence: Duration::ZERO,
             observer,
-            failed_fetch: None,
+            fetch_results: HashMap::new(),
             wait: None,
             next_tick_at: Instant::now(),
             has_message_since_tick: false,
@@ -488,8 +488,14 @@ impl Connection {
                 Effect::Send { to, .. } if to != self.node => {}
                 Effect::Send { payload, .. } => self.enqueue_sync(&payload),
                 Effect::Event(event) => {
-                    if let Event::FileFetchFailed { file, error, .. } = event {
-                        self.failed_fetch = Some((file, error));
+                    match event {
+                        Event::FileFetched { file, .. } => {
+                            self.fetch_results.insert(file, Ok(()));
+                        }
+                        Event::FileFetchFailed { file, error, .. } => {
+                            self.fetch_results.insert(file, Err(error));
+                        }
+                        _ => {}
                     }
                     self.notify(ConnectionEvent::Sync(event));
                 }

@@ -22,8 +22,8 @@ pub(super) struct Wait {
 }
 
 impl Connection {
-    /// Sends what is queued. Is ready after handling one message, or when the sync status has changed.
-    /// Any error ends the connection.
+    /// Sends what is queued. Is ready after handling one message, or when the sync status has changed or a
+    /// fetch has ended. Any error ends the connection.
     pub(crate) fn poll_step(
         &mut self,
         context: &mut Context<'_>,
@@ -38,9 +38,12 @@ impl Connection {
                 self.next_tick_at = now + TICK_INTERVAL;
                 self.has_message_since_tick = false;
                 let status = replica.sync().status(&self.node);
+                let ended_fetches = self.fetch_results.len();
                 let effects = replica.tick(self.clock.tick(now));
                 self.apply_effects(effects);
-                if replica.sync().status(&self.node) != status {
+                if replica.sync().status(&self.node) != status
+                    || self.fetch_results.len() > ended_fetches
+                {
                     return Poll::Ready(Ok(()));
                 }
             }

@@ -116,6 +116,16 @@ pub enum TransferError {
     Storage(io::ErrorKind),
 }
 
+impl TransferError {
+    /// Returns whether the cause is on this device, so that another peer would not help.
+    pub(crate) fn is_local(self) -> bool {
+        matches!(
+            self,
+            TransferError::Unreferenced | TransferError::Storage(_)
+        )
+    }
+}
+
 impl From<io::Error> for TransferError {
     fn from(error: io::Error) -> TransferError {
         TransferError::Storage(error.kind())

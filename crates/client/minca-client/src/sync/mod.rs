@@ -277,6 +277,12 @@ impl SyncMachine {
         self.outbox.take()
     }
 
+    /// Stops fetching a file, without an event. The chunks that have arrived are kept.
+    pub(crate) fn cancel_fetch(&mut self, from: Did, file: &FileId) -> Vec<Effect> {
+        self.with_peer(from, |peer, cx| peer.downloads.cancel(file, cx));
+        self.outbox.take()
+    }
+
     /// Returns whether a file is being fetched from a peer.
     pub fn is_fetching(&self, from: &Did, file: &FileId) -> bool {
         let peer = self.peers.get(from);

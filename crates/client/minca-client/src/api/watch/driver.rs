@@ -6,12 +6,15 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use minca_record::content_id::ContentId;
-use tokio::sync::Mutex;
+use minca_record::files::FileRef;
+use tokio::sync::{Mutex, oneshot};
 use tokio::time::Instant;
 
 use super::account::{AccountOutcome, AccountSync, RegistryListener};
+use super::downloads::Downloads;
 use super::events::{EventQueue, WatchEvent};
 use super::space::{Turn, WatchedSpace};
+use crate::api::download::needs_download;
 use crate::api::sync::PassAge;
 use crate::api::{Member, MemberError, Notice, Result};
 use crate::client::alarm::Alarm;
@@ -41,6 +44,9 @@ enum SpaceState {
 pub(super) struct Driver {
     selection: Selection,
     spaces: BTreeMap<ContentId, SpaceState>,
+    /// The downloads of the spaces that have any. They are kept apart from `spaces` to outlast a pause.
+    downloads: BTreeMap<ContentId, Downloads>,
+    download_timeout: Duration,
     account: AccountSync,
     listener: Option<RegistryListener>,
     folder: FolderMonitor,
@@ -61,6 +67,8 @@ impl Driver {
     pub(super) fn new(member: Member, selection: Selection) -> Result<Driver> {
         let mut driver = Driver {
             folder: member.folder.monitor()?,
+            downloads: BTreeMap::new(),
+            download_timeout: member.timeout,
             member: Arc::new(Mutex::new(member)),
             selection,
             spaces: BTreeMap::new(),
@@ -103,6 +111,24 @@ impl Driver {
         Ok(result)
     }
 
+    /// Starts a download, and returns the receiver of its result. Returns `None` if this device has the file.
+    pub(super) fn download(
+        &mut self,
+        space: ContentId,
+        file: FileRef,
+    ) -> Result<Option<oneshot::Receiver<Result<()>>>> {
+        if !self.with_replica(space, |replica| needs_download(replica, file))?? {
+            return Ok(None);
+        }
+        let (reply, result) = oneshot::channel();
+        self.downloads
+            .entry(space)
+            .or_insert_with(|| Downloads::new(self.download_timeout))
+            .push(file, reply);
+        self.task.wake_by_ref();
+        Ok(Some(result))
+    }
+
     pub(super) fn poll_event(&mut self, context: &mut Context<'_>) -> Poll<WatchEvent> {
         match self.events.pop() {
             Some(event) => Poll::Ready(event),
@@ -140,6 +166,9 @@ impl Driver {
     /// Opens the spaces again. The member must not be locked.
     pub(super) fn resume(&mut self) {
         self.is_paused = false;
+        for downloads in self.downloads.values_mut() {
+            downloads.restart_timeout();
+        }
         if let Err(error) = self.refresh_now() {
             self.events.push(WatchEvent::Notice(Notice::Failed(error)));
         }
@@ -155,6 +184,11 @@ impl Driver {
         }
         let now = Instant::now();
         let mut wake_at = self.poll_round(context, now);
+        // Dropping a download tells its caller that the space is no longer watched.
+        self.downloads.retain(|space, downloads| {
+            let state = self.spaces.get(space);
+            !downloads.is_empty() && matches!(state, Some(SpaceState::Open(_) | SpaceState::Closed))
+        });
         for state in self.spaces.values() {
             if let SpaceState::Failed(time) = state {
                 wake_at = wake_at.into_iter().chain([*time]).min();
@@ -213,7 +247,8 @@ impl Driver {
             } else {
                 Ok(())
             };
-            match synced.and_then(|()| open.poll(context, &mut turn)) {
+            let downloads = self.downloads.get_mut(space);
+            match synced.and_then(|()| open.poll(context, &mut turn, downloads)) {
                 Ok(false) => {}
                 Ok(true) => {
                     self.folder.request_sync();

@@ -5,6 +5,7 @@
 
 mod account;
 mod delivery;
+mod downloads;
 mod driver;
 mod events;
 mod space;
@@ -12,7 +13,8 @@ mod space;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::future::poll_fn;
-use std::ops::{Deref, DerefMut};
+use std::io;
+use std::ops::{Deref, DerefMut, Range};
 use std::pin::Pin;
 use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
@@ -21,6 +23,7 @@ use clock::UnixTime;
 use futures::future::{Fuse, FusedFuture};
 use futures::{FutureExt, Stream};
 use minca_record::content_id::ContentId;
+use minca_record::files::{FileRef, RECORD_CONTENT_SIZE};
 use minca_record::json::Value;
 use minca_record::version::Version;
 use parking_lot::Mutex;
@@ -31,6 +34,7 @@ pub use events::WatchEvent;
 
 use super::{Member, Result};
 use crate::replica::{Record, Replica, WriteError};
+use crate::storage::files::{OpenError, SealedFile, chunks_for_range};
 use driver::{Driver, Selection};
 
 /// What a member must know about a watch while it syncs the account.
@@ -85,7 +89,8 @@ impl Member {
 /// Each space is connected to one host. After a failure the watch reconnects with backoff, to the space's next
 /// host if there is one. A dead connection, as after a suspend, is noticed within a minute. The other hosts get
 /// new changes about every 20 s. The watch also picks up other processes' writes to the data folder, and does a
-/// member's upkeep, such as key changes. It uploads attached files, but does not download them.
+/// member's upkeep, such as key changes. It uploads attached files, and downloads them
+/// [on request](Watch::download_file).
 ///
 /// Dropping the watch closes its connections and unlocks the folder. Unsent writes stay on disk for the next
 /// sync; [`until_synced`](Watch::until_synced) waits for them.
@@ -202,6 +207,58 @@ impl Watch {
     ) -> Result<T> {
         let written = self.driver.lock().with_replica(space, write)?;
         Ok(written?)
+    }
+
+    /// Starts to download and verify an attached file, unless this device has it. The future does not borrow the
+    /// watch, and the space keeps syncing meanwhile. Dropping the future stops the download, and the next call
+    /// resumes it. The [`files`](crate::files) module has an example.
+    ///
+    /// A record can arrive before its file has reached a host. The watch therefore keeps asking the space's hosts
+    /// in turn, until it has made no progress for the member's [timeout](Member::with_timeout).
+    ///
+    /// # Errors
+    /// [`MemberError::FileUnavailable`](super::MemberError::FileUnavailable) after that timeout,
+    /// [`MemberError::Transfer`](super::MemberError::Transfer) if no record references the file or it cannot be
+    /// stored, or [`MemberError::NotWatched`](super::MemberError::NotWatched), also if the watch is dropped.
+    pub fn download_file(
+        &self,
+        space: ContentId,
+        file: FileRef,
+    ) -> impl Future<Output = Result<()>> + Send + use<> {
+        let started = self.driver.lock().download(space, file);
+        async move {
+            let Some(result) = started? else {
+                return Ok(());
+            };
+            let result = result.await;
+            result.unwrap_or(Err(super::MemberError::NotWatched(space)))
+        }
+    }
+
+    /// Decrypts a byte range of a [downloaded](Watch::download_file) file into `out`. This blocks the calling
+    /// thread, but syncing waits only for one chunk at a time, and never for `out`.
+    ///
+    /// # Errors
+    /// [`MemberError::ReadFile`](super::MemberError::ReadFile), possibly after part of the range was written, or
+    /// [`MemberError::NotWatched`](super::MemberError::NotWatched).
+    pub fn read_file(
+        &self,
+        space: ContentId,
+        file: &SealedFile,
+        content: &Range<u64>,
+        out: &mut dyn io::Write,
+    ) -> Result<()> {
+        let chunk_length = RECORD_CONTENT_SIZE as u64;
+        let mut buffer: Vec<u8> = Vec::new();
+        for index in chunks_for_range(file.reference.size, content) {
+            let start = u64::from(index) * chunk_length;
+            let part = content.start.max(start)..content.end.min(start + chunk_length);
+            buffer.clear();
+            let read = |replica: &mut Replica| replica.read_file(file, &part, &mut buffer);
+            self.driver.lock().with_replica(space, read)??;
+            out.write_all(&buffer).map_err(OpenError::from)?;
+        }
+        Ok(())
     }
 
     /// Waits until a host has all of the space's writes and files. This consumes no events, and is cancel-safe.

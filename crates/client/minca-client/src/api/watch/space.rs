@@ -11,6 +11,7 @@ use tokio::time::Instant;
 
 use super::account::AccountSync;
 use super::delivery::{Delivery, DeliveryState};
+use super::downloads::Downloads;
 use super::events::{EventQueue, WatchEvent};
 use crate::api::{Disconnection, Member, Notice, Result, Session, SessionEvent, nodes_to_dial};
 use crate::folder::FolderError;
@@ -202,13 +203,31 @@ impl WatchedSpace {
     }
 
     /// Does the work that is due. Returns whether the replica has changed.
-    pub(super) fn poll(&mut self, context: &mut Context<'_>, turn: &mut Turn<'_>) -> Result<bool> {
+    pub(super) fn poll(
+        &mut self,
+        context: &mut Context<'_>,
+        turn: &mut Turn<'_>,
+        mut downloads: Option<&mut Downloads>,
+    ) -> Result<bool> {
         if let Some(member) = turn.member.as_deref_mut() {
             self.replace_reused_key(member)?;
             self.maintain(member, turn.account);
         }
         let mut has_changed = self.publish_changes(turn.events)?;
-        self.check_delivery(turn)?;
+        if let Some(downloads) = &mut downloads {
+            has_changed |= downloads.poll(context, &mut self.session, &mut self.replica, turn.now);
+            turn.wake_by(downloads.next_poll(turn.now));
+        }
+        if self.check_delivery(turn)? {
+            // A visit would interrupt the downloads, which choose the host while they last.
+            if downloads.is_none_or(|downloads| downloads.is_empty()) {
+                turn.wake_by(self.session.visit_other_hosts(&mut self.replica));
+            }
+            // A brief visit is not reported, but a move that lasts is.
+            if !self.session.is_moving() {
+                self.report_connected(turn.events);
+            }
+        }
         // The session comes last, so that it sends what the other steps have queued.
         if let Poll::Ready(event) = self.session.poll_event(context, &mut self.replica) {
             turn.repeat();
@@ -277,10 +296,11 @@ impl WatchedSpace {
         Ok(())
     }
 
-    fn check_delivery(&mut self, turn: &mut Turn<'_>) -> Result<()> {
+    /// Reports the state of the delivery. Returns whether the connected host has all that it accepts.
+    fn check_delivery(&mut self, turn: &mut Turn<'_>) -> Result<bool> {
         let url = self.session.url().unwrap_or_default().to_owned();
         let Some(connection) = self.session.connection() else {
-            return Ok(());
+            return Ok(false);
         };
         let node = connection.node();
         self.delivery.take_if(|delivery| delivery.node() != node);
@@ -292,7 +312,7 @@ impl WatchedSpace {
         turn.wake_by(delivery.next_check(now));
         let space = self.id;
         match state {
-            DeliveryState::InProgress => return Ok(()),
+            DeliveryState::InProgress => return Ok(false),
             DeliveryState::Complete => {
                 self.denied_by.remove(&url);
                 if !self.is_synced() {
@@ -314,12 +334,7 @@ impl WatchedSpace {
                 }
             }
         }
-        turn.wake_by(self.session.visit_other_hosts(&mut self.replica));
-        // A brief visit is not reported, but a move that lasts is.
-        if !self.session.is_moving() {
-            self.report_connected(turn.events);
-        }
-        Ok(())
+        Ok(true)
     }
 
     fn report_connected(&mut self, events: &mut EventQueue) {

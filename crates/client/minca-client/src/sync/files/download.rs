@@ -182,6 +182,14 @@ impl Downloads {
         }
     }
 
+    /// Drops the download of `file`, if there is one, and gives its request slots to the others.
+    pub(in crate::sync) fn cancel(&mut self, file: &FileId, cx: &mut Context) {
+        if let Some(index) = self.position(file) {
+            self.active.remove(index);
+            self.advance(cx);
+        }
+    }
+
     /// Sends requests up to the in-flight limit and finishes the downloads that are complete.
     fn advance(&mut self, cx: &mut Context) {
         let mut free_slots = MAX_IN_FLIGHT.saturating_sub(self.in_flight());

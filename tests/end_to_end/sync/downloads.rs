@@ -1,0 +1,193 @@
+//! `Member::download_file` and `Watch::download_file` against real hosts.
+
+use std::time::Duration;
+
+use minca_client::error::TransferError;
+use minca_client::files::{SealedFile, content_length};
+use minca_client::{ContentId, Member, MemberError, Replica, UnixTime, Watch, WatchEvent};
+use testkit::tcp_proxy::TcpProxy;
+use tokio::time::timeout;
+
+use super::watch::{Pair, TIMEOUT, until_synced, wait_for, wait_for_key, write};
+use crate::support::{FREE_HOSTING, Kit};
+
+/// Returns the content of a file of four chunks.
+fn content() -> Vec<u8> {
+    (0..=250_u8).cycle().take(1_000_000).collect()
+}
+
+fn attach(replica: &mut Replica) -> SealedFile {
+    let content = content();
+    let written = replica.write_file("app.file", "film", &mut content.as_slice(), UnixTime::now());
+    written.unwrap().1
+}
+
+async fn sync(member: &mut Member) {
+    for outcome in Box::pin(member.sync_all()).await.unwrap() {
+        outcome.result.unwrap();
+    }
+}
+
+/// Attaches a file that every host then has, and whose record Bob has.
+async fn share_file(pair: &mut Pair) -> SealedFile {
+    let file = attach(&mut pair.alice.replica(pair.space).unwrap());
+    sync(&mut pair.alice).await;
+    sync(&mut pair.bob).await;
+    file
+}
+
+/// Attaches a file on Alice's device without syncing. Bob then sends the hosts a record that references it.
+async fn share_record_only(pair: &mut Pair) -> SealedFile {
+    let mut source = pair.alice.replica(pair.space).unwrap();
+    let file = attach(&mut source);
+    drop(source);
+    let mut replica = pair.bob.replica(pair.space).unwrap();
+    let record = minca_client::Write {
+        collection: "app.file".to_owned(),
+        body: Some(file.to_body_json()),
+        files: vec![file.to_files_entry()],
+        ..minca_client::Write::default()
+    };
+    replica.write(record, UnixTime::now()).unwrap();
+    drop(replica);
+    sync(&mut pair.bob).await;
+    file
+}
+
+fn assert_readable(watch: &Watch, space: ContentId, file: &SealedFile) {
+    let content = content();
+    for range in [0..content.len(), 200_000..600_000] {
+        let mut read = Vec::new();
+        let bytes = range.start as u64..range.end as u64;
+        watch.read_file(space, file, &bytes, &mut read).unwrap();
+        assert!(read == content[range]);
+    }
+}
+
+fn is_missing_at_the_only_host(result: &Result<(), MemberError>) -> bool {
+    let Err(MemberError::FileUnavailable(failures)) = result else {
+        return false;
+    };
+    matches!(
+        failures[..],
+        [(_, MemberError::Transfer(TransferError::Missing))]
+    )
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_downloads_from_the_next_host_and_then_needs_none() {
+    let mut first = Kit::start_with(FREE_HOSTING).await;
+    let mut second = Kit::start_with(FREE_HOSTING).await;
+    let mut pair = Box::pin(Pair::new(&[first.http_url(), second.http_url()])).await;
+    let space = pair.space;
+    let file = Box::pin(share_file(&mut pair)).await;
+    let bob = &mut pair.bob;
+    assert_eq!(bob.replica(space).unwrap().absent_files(), [file.reference]);
+
+    first.stop().await;
+    Box::pin(bob.download_file(space, file.reference))
+        .await
+        .unwrap();
+    second.stop().await;
+    Box::pin(bob.download_file(space, file.reference))
+        .await
+        .unwrap();
+    let mut read = Vec::new();
+    let whole = 0..content_length(file.reference.size);
+    let mut replica = bob.replica(space).unwrap();
+    replica.read_file(&file, &whole, &mut read).unwrap();
+    assert!(read == content());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_file_that_no_host_has_is_an_error_that_names_the_host() {
+    let kit = Kit::start_with(FREE_HOSTING).await;
+    let mut pair = Box::pin(Pair::new(&[kit.http_url()])).await;
+    let space = pair.space;
+    let file = Box::pin(share_record_only(&mut pair)).await;
+    let result = Box::pin(pair.bob.download_file(space, file.reference)).await;
+    assert!(is_missing_at_the_only_host(&result), "{result:?}");
+
+    let mut bob = pair
+        .bob
+        .with_timeout(Duration::from_secs(2))
+        .watch()
+        .unwrap();
+    until_synced(&mut bob, space).await;
+    let result = timeout(TIMEOUT, bob.download_file(space, file.reference))
+        .await
+        .unwrap();
+    assert!(is_missing_at_the_only_host(&result), "{result:?}");
+
+    let orphan = bob.download_file(space, file.reference);
+    drop(bob);
+    assert!(matches!(orphan.await, Err(MemberError::NotWatched(_))));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_watch_keeps_syncing_while_it_waits_for_a_file_to_reach_the_host() {
+    let kit = Kit::start_with(FREE_HOSTING).await;
+    let mut pair = Box::pin(Pair::new(&[kit.http_url()])).await;
+    let space = pair.space;
+    let file = Box::pin(share_record_only(&mut pair)).await;
+    let mut bob = pair.bob.watch().unwrap();
+    let download = bob.download_file(space, file.reference);
+    let duplicate = bob.download_file(space, file.reference);
+    let cancelled = bob.download_file(space, file.reference);
+    let key = write(&mut bob, space, "meanwhile");
+    until_synced(&mut bob, space).await;
+    drop(cancelled);
+    drop(bob.pause().await);
+
+    let mut alice = pair.alice.watch().unwrap();
+    wait_for_key(&mut alice, &key).await;
+    timeout(TIMEOUT, download).await.unwrap().unwrap();
+    timeout(TIMEOUT, duplicate).await.unwrap().unwrap();
+    assert_readable(&bob, space, &file);
+    let key = write(&mut alice, space, "afterwards");
+    wait_for(&mut bob, |event| {
+        assert!(
+            !matches!(event, WatchEvent::Disconnected { .. }),
+            "{event:?}"
+        );
+        matches!(event, WatchEvent::Changed { keys, .. } if keys.contains(&key))
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_watch_moves_to_the_host_that_has_the_file() {
+    let first = Kit::start_with(FREE_HOSTING).await;
+    let second = Kit::start_with(FREE_HOSTING).await;
+    let proxy = TcpProxy::start(first.host().address());
+    let hosts = [format!("http://{}", proxy.address()), second.http_url()];
+    let mut pair = Box::pin(Pair::new(&hosts)).await;
+    let space = pair.space;
+    let file = Box::pin(share_record_only(&mut pair)).await;
+    proxy.reset();
+    let outcomes = Box::pin(pair.alice.sync_all()).await.unwrap();
+    let synced = outcomes.iter().filter(|outcome| outcome.result.is_ok());
+    assert_eq!(synced.count(), 1);
+    proxy.heal();
+
+    let bob = pair.bob.watch().unwrap();
+    let download = bob.download_file(space, file.reference);
+    timeout(TIMEOUT, download).await.unwrap().unwrap();
+    assert_readable(&bob, space, &file);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_resumes_a_download_after_a_lost_connection() {
+    let kit = Kit::start_with(FREE_HOSTING).await;
+    let proxy = TcpProxy::start(kit.host().address());
+    let mut pair = Box::pin(Pair::new(&[format!("http://{}", proxy.address())])).await;
+    let space = pair.space;
+    let file = Box::pin(share_file(&mut pair)).await;
+
+    proxy.cut_after(900_000);
+    Box::pin(pair.bob.download_file(space, file.reference))
+        .await
+        .unwrap();
+    assert_eq!(proxy.cuts(), 1);
+    assert!(pair.bob.replica(space).unwrap().absent_files().is_empty());
+}
