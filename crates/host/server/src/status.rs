@@ -15,6 +15,8 @@ use minca_hosting::constants::DESCRIPTION_PATH;
 use minca_hosting::device::ParsedDescription;
 use minca_record::did::Did;
 use parking_lot::Mutex;
+use reqwest::StatusCode;
+use reqwest::header::{CONNECTION, SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_VERSION, UPGRADE};
 use store::Store;
 use tokio::time::{sleep, timeout};
 
@@ -228,7 +230,8 @@ pub enum UrlError {
     /// No host answered. The cause may be specific to this machine, such as a router without NAT loopback.
     #[error(
         "this machine cannot reach the host at {url}, so devices may not either: {cause}; check \
-         `hosting.url`, the DNS record, the firewall and any proxy"
+         `hosting.url`, the DNS record, the firewall and any proxy. If devices do connect, the router \
+         probably lacks NAT loopback: map the name to a local address in /etc/hosts"
     )]
     Unreachable {
         /// The public address.
@@ -236,31 +239,76 @@ pub enum UrlError {
         /// The failure of the request.
         cause: String,
     },
+    /// The host answered, but a proxy changed a WebSocket request into one that the host refuses.
+    #[error(
+        "the proxy at {url} does not forward WebSockets, so devices cannot sync; it must use HTTP/1.1 \
+         and pass the `Upgrade` and `Connection` headers"
+    )]
+    NoWebSockets {
+        /// The public address.
+        url: String,
+    },
 }
 
 /// Requests the host's description from `url`, as an app does first, and compares its DID with `did`.
+/// Also checks that WebSocket requests reach the host.
 ///
 /// # Errors
 /// [`UrlError`], after at most three seconds.
 pub async fn check_url(url: &str, did: &Did) -> Result<(), UrlError> {
     let url = url.to_owned();
-    match fetch_did(&url).await {
-        Ok(found) if found == *did => Ok(()),
-        Ok(found) => Err(UrlError::OtherHost {
+    let client = match check_client() {
+        Ok(client) => client,
+        Err(cause) => return Err(UrlError::Unreachable { url, cause }),
+    };
+    let (found, is_damaged) =
+        tokio::join!(fetch_did(&client, &url), is_upgrade_damaged(&client, &url));
+    match found {
+        Ok(found) if found != *did => Err(UrlError::OtherHost {
             url,
             did: found.to_string(),
         }),
+        Ok(_) if is_damaged => Err(UrlError::NoWebSockets { url }),
+        Ok(_) => Ok(()),
         Err(cause) => Err(UrlError::Unreachable { url, cause }),
     }
 }
 
-async fn fetch_did(url: &str) -> Result<Did, String> {
-    let failed = |error: reqwest::Error| outbound::describe(&error);
+fn check_client() -> Result<reqwest::Client, String> {
     let builder = outbound::client_builder(&[]).map_err(|error| error.to_string())?;
     let client = builder.no_proxy().timeout(CHECK_TIMEOUT).build();
+    client.map_err(|error| outbound::describe(&error))
+}
+
+/// Whether the host's answer shows that a proxy damaged a WebSocket request.
+///
+/// The request names an obsolete protocol version, so it opens no socket and uses no limit. If it arrives
+/// intact, the host answers 426 with its own version and no body. A proxy may also refuse the version
+/// itself, so only the host's two answers to a damaged request count.
+async fn is_upgrade_damaged(client: &reqwest::Client, url: &str) -> bool {
     let request = client
-        .map_err(failed)?
-        .get(format!("{url}{DESCRIPTION_PATH}"));
+        .get(format!("{url}/peer"))
+        .header(CONNECTION, "Upgrade")
+        .header(UPGRADE, "websocket")
+        .header(SEC_WEBSOCKET_KEY, "AAAAAAAAAAAAAAAAAAAAAA==")
+        .header(SEC_WEBSOCKET_VERSION, "8");
+    let Ok(response) = request.send().await else {
+        return false;
+    };
+    let names_version = response.headers().contains_key(SEC_WEBSOCKET_VERSION);
+    let is_empty = response.content_length() == Some(0);
+    match response.status() {
+        // The host received a plain request, without `Upgrade`.
+        StatusCode::UPGRADE_REQUIRED => !names_version && !is_empty,
+        // The host received `Upgrade`, but without `Connection` or over HTTP/1.0.
+        StatusCode::BAD_REQUEST => names_version && is_empty,
+        _ => false,
+    }
+}
+
+async fn fetch_did(client: &reqwest::Client, url: &str) -> Result<Did, String> {
+    let failed = |error: reqwest::Error| outbound::describe(&error);
+    let request = client.get(format!("{url}{DESCRIPTION_PATH}"));
     let mut response = request.send().await.map_err(failed)?;
     let body = outbound::read_body(&mut response, MAX_DESCRIPTION_BYTES).await;
     match ParsedDescription::parse(&body.map_err(failed)?.unwrap_or_default()) {

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::process::Stdio;
 
 use axum::Router;
+use axum::http::{HeaderMap, Uri};
 use testkit::eventually;
 use testkit::host_process::{Process, RunningHost, binary};
 use testkit::poll::TIMEOUT;
@@ -88,6 +89,25 @@ async fn other_program() -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let routes: Router = Router::new().fallback(async || "Welcome");
+    tokio::spawn(axum::serve(listener, routes).into_future());
+    address
+}
+
+/// Starts a proxy that forwards GET requests to `host`, without the header named `dropped`.
+async fn proxy_without(dropped: &'static str, host: SocketAddr) -> SocketAddr {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    let forward = move |uri: Uri, mut headers: HeaderMap| async move {
+        headers.remove(dropped);
+        let builder = outbound::client_builder(&[]).unwrap();
+        let client = builder.no_proxy().build().unwrap();
+        let request = client.get(format!("http://{host}{uri}")).headers(headers);
+        let response = request.send().await.unwrap();
+        let status = response.status();
+        let response_headers = response.headers().clone();
+        (status, response_headers, response.bytes().await.unwrap())
+    };
+    let routes: Router = Router::new().fallback(forward);
     tokio::spawn(axum::serve(listener, routes).into_future());
     address
 }
@@ -248,5 +268,18 @@ async fn the_public_address_must_lead_to_this_host() {
     eventually!(run("health", &data, &[]).await.0);
     assert!(run("health", &data, &[]).await.1.starts_with("Degraded: "));
     assert_fails("doctor", &data, &[], "not a host's description").await;
+    assert_fails("doctor", &data, &[], "NAT loopback").await;
     assert!(overview(&data).await.contains(">Address unreachable<"));
+
+    for (dropped, expected) in [
+        ("upgrade", "does not forward WebSockets"),
+        ("connection", "does not forward WebSockets"),
+        ("user-agent", "Ready: "),
+    ] {
+        let reserved = reserve_port();
+        let address = reserved.local_addr().unwrap();
+        let proxy = proxy_without(dropped, address).await;
+        let (_host, data) = start(dropped, &address.to_string(), proxy);
+        eventually!(run("health", &data, &[]).await.1.contains(expected));
+    }
 }
