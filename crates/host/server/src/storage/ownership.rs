@@ -169,6 +169,27 @@ impl Ownership {
     }
 }
 
+/// The id of the machine's current boot, in the format of the kernel's file.
+///
+/// A system container mounts its own id over that file. systemd gives a hardened service a new `/proc`
+/// without that mount, so the unit passes the id that commands see.
+fn boot_id() -> String {
+    std::env::var("SERVICE_MANAGER_BOOT_ID")
+        .ok()
+        .and_then(|id| in_kernel_format(&id))
+        .or_else(|| std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok())
+        .unwrap_or_default()
+}
+
+/// Converts systemd's 32 hexadecimal digits to a UUID and a newline. `None` for any other text.
+fn in_kernel_format(id: &str) -> Option<String> {
+    if id.len() != 32 || !id.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+        return None;
+    }
+    let groups = [&id[..8], &id[8..12], &id[12..16], &id[16..20], &id[20..]];
+    Some(format!("{}\n", groups.join("-")))
+}
+
 /// The guard for a process with these settings. Sends no request.
 ///
 /// # Errors
@@ -200,8 +221,7 @@ pub fn guard(
         .ok()
         .filter(|_| !config.is_stateless())
         .map(|folder| {
-            let boot =
-                std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
+            let boot = boot_id();
             let created = folder
                 .created()
                 .ok()
@@ -406,4 +426,19 @@ pub(crate) async fn open_key(config: &Config, store: &Store) -> Result<SigningKe
         did,
     };
     Ok(host_key::open_or_create(&config.host_key_file(), &existing, &random()?)?.0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_boot_id_from_systemd_gets_the_format_of_the_kernel() {
+        assert_eq!(
+            in_kernel_format("c80de984829942018d728da1ceee94a4").as_deref(),
+            Some("c80de984-8299-4201-8d72-8da1ceee94a4\n")
+        );
+        assert_eq!(in_kernel_format(""), None);
+        assert_eq!(in_kernel_format(&"é".repeat(16)), None);
+    }
 }
