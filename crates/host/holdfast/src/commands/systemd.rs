@@ -34,7 +34,11 @@ impl Notifier {
     /// Completes `systemctl start`. Call this once all listeners are bound.
     pub(super) async fn set_started(&mut self) {
         if self.stop_task().await {
-            notify(&[NotifyState::Ready]);
+            // The text must not describe a step of the start-up while the first checks run.
+            notify(&[
+                NotifyState::Status("Started; running the first checks"),
+                NotifyState::Ready,
+            ]);
             self.task = Some(tokio::spawn(report_status(self.monitor.clone())));
         }
     }

@@ -118,6 +118,7 @@ async fn systemd_is_told_of_the_start_and_the_stop() {
     let process = supervisor.serve(&[]);
     let messages = supervisor.until("READY=1").await;
     assert!(messages.contains("EXTEND_TIMEOUT_USEC="), "{messages}");
+    assert!(messages.contains("STATUS=Started"), "{messages}");
     let host = process.until_serving();
     let messages = supervisor.until("STATUS=Ready: host did:key:").await;
     assert!(messages.contains(&host.address.to_string()), "{messages}");
