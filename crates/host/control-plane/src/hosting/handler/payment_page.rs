@@ -211,7 +211,14 @@ impl Handler {
         let terms = terms.map(|forecast| forecast.terms);
         let mut estimates = Vec::new();
         if terms.is_none_or(|terms| terms.monthly_rate > Money::ZERO) {
+            let mut previous_date = None;
             for (amount, forecast) in amounts.iter().zip(forecasts) {
+                // The paid-until date is capped, so a larger amount may have nothing to add.
+                let date = forecast.map(|forecast| forecast.paid_until);
+                if date.is_some() && date == previous_date {
+                    break;
+                }
+                previous_date = date;
                 estimates.push(describe_estimate(*amount, forecast, now));
             }
         }

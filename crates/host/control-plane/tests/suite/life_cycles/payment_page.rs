@@ -156,3 +156,13 @@ async fn the_mail_the_checkout_page_and_the_error_page_name_the_price_or_the_con
         "{page}"
     );
 }
+
+#[tokio::test]
+async fn the_page_omits_larger_amounts_that_reach_the_same_date() {
+    let mut world = World::start(priced()).await;
+    let user = User::sign_up(&mut world, 1, 5, 1000).await;
+    user.leave(&world).await;
+    world.run_until(1).await;
+    let page = open(&world, user.last_mail(&world).link("/host/pay")).await;
+    assert_eq!(page.matches("10 years or more").count(), 1, "{page}");
+}
