@@ -103,7 +103,15 @@ impl Admin {
             findings.push(FindingView::new(Severity::Blocking, text));
         }
         if findings.is_empty() {
-            let text = "No problem was found: the subscription is in service, and the host serves its spaces.";
+            let mut text =
+                "No problem was found: the subscription is in service, and the host serves its spaces."
+                    .to_owned();
+            // The host does not record a user's IP address, so it cannot tell whom such a suspension affects.
+            if !self.store.suspended_addresses().await?.is_empty() {
+                text.push_str(
+                    " If the user gets HTTP 429, look for their IP address in the list of suspensions.",
+                );
+            }
             findings.push(FindingView::new(Severity::Normal, text));
         }
         findings.sort_by_key(|finding| finding.severity);
@@ -239,9 +247,11 @@ fn space_state(
     let (severity, reason) = if references.is_suspended || facts.is_deleting {
         (Severity::Blocking, Some(reason.to_owned()))
     } else if !references.is_hosted {
-        // A user who deletes a pass does not expect its space to sync.
+        // A user who deletes a pass does not expect its space to sync. The spaces of a subscription that
+        // has ended are retained too, but their passes remain.
+        let has_ended = subscription.lifecycle.ending().is_some();
         let severity = match usage.state {
-            QuotaState::Retained => Severity::Warning,
+            QuotaState::Retained if !has_ended => Severity::Warning,
             _ => Severity::Blocking,
         };
         let reason = obstacle.unwrap_or("The space's page lists its subscribers.");

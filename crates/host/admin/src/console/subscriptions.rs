@@ -13,7 +13,7 @@ use minca_record::did::Did;
 use serde::Deserialize;
 use store::{SubscriptionSearch, SuspensionTarget};
 
-use super::{Admin, AdminError, Layout, PAGE_ROWS, paginate};
+use super::{Admin, AdminError, Layout, PAGE_ROWS, paginate, random_id};
 use crate::subscriptions::parse_id;
 use crate::{FindingView, SearchView};
 
@@ -38,6 +38,15 @@ struct SubscriptionsPage {
     found: SearchView,
     /// Why the one subscription or account that was found does not sync.
     findings: Vec<FindingView>,
+    /// `None` unless the search is for a DID that a credit would turn into a new subscription.
+    first_credit: Option<FirstCredit>,
+}
+
+/// The form that credits a subscription which the host has not stored, because nobody has paid for it.
+struct FirstCredit {
+    subscription: Did,
+    /// The credit's idempotency key.
+    key: String,
 }
 
 pub(super) async fn show(
@@ -52,13 +61,25 @@ pub(super) async fn show(
     };
     let mut found = admin.find(&search, PAGE_ROWS + 1).await?;
     let findings = diagnose(&admin, search.text, &found).await?;
+    let has_prices = admin
+        .service
+        .as_ref()
+        .is_some_and(|service| service.policy().pricing.is_some());
+    let is_unfiltered = query.state.is_empty() && query.after.is_none();
+    let is_unknown =
+        found.subscriptions.is_empty() && found.account.is_none() && findings.is_empty();
+    let first_credit = match Did::parse(search.text) {
+        Ok(subscription) if has_prices && is_unfiltered && is_unknown => Some(FirstCredit {
+            subscription,
+            key: random_id()?,
+        }),
+        _ => None,
+    };
     let list = SubscriptionsPage {
         layout,
         query,
-        has_prices: admin
-            .service
-            .as_ref()
-            .is_some_and(|service| service.policy().pricing.is_some()),
+        has_prices,
+        first_credit,
         next: paginate(&mut found.subscriptions).map(|last| last.id.clone()),
         found,
         findings,

@@ -507,3 +507,15 @@ async fn a_quota_notice_is_mailed_once_and_only_while_the_account_is_over_its_qu
     world.run_until(62).await;
     assert!(user.mails(&world).is_empty() && world.is_hosted(user.space).await);
 }
+
+#[tokio::test]
+async fn support_sees_every_space_of_a_lapsed_subscription_as_blocked() {
+    let (world, user) = lapsed_customer().await;
+    let path = format!("subscriptions/{}", user.id());
+    let details = world.admin("GET", &path, Value::Null).await;
+    let spaces = details["diagnosis"]["spaces"].as_array().unwrap();
+    assert!(spaces.len() > 1, "{details}");
+    for space in spaces {
+        assert_eq!(space["severity"], "blocking", "{details}");
+    }
+}

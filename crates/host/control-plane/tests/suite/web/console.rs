@@ -64,6 +64,23 @@ impl Session<'_> {
 }
 
 #[tokio::test]
+async fn a_search_for_an_unpaid_subscription_offers_its_first_credit() {
+    let port = AdminPort::start(priced(), || NOW).await;
+    let session = port.log_in().await;
+    let search = format!("/console/subscriptions?q={}", did(1));
+    let target = format!("/console/subscriptions/{}", did(1));
+    let unpaid = session.get(&search).await;
+    unpaid.assert_page(200, &["HTTP 402", &format!("action=\"{target}\"")]);
+    let key = unpaid.after("name=\"key\" value=\"")[0];
+    let fields = [("action", "credit"), ("amount", "5"), ("key", key)];
+    assert_eq!(session.submit(&target, &fields).await.status, 303);
+    session.get(&search).await.assert_page(200, &["$5.00"]);
+    for path in [search.clone(), format!("{search}&state=lapsed")] {
+        assert!(!session.get(&path).await.text.contains("First credit"));
+    }
+}
+
+#[tokio::test]
 async fn every_page_needs_a_login_with_the_admin_token() {
     let port = AdminPort::start(priced(), || NOW).await;
     let id = port.subscribe(1, NOW).await;
