@@ -184,6 +184,18 @@ async fn a_dead_address_does_not_prevent_the_end_of_the_subscription() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn leaving_all_addresses_reaches_the_host_if_the_named_one_is_dead() {
+    let host = Move::start().await;
+    member(&host.device, &["host", "use", &host.new]).await;
+    host.proxy.reset();
+    let leave = ["host", "leave", &host.old, "--all-addresses"];
+    member(&host.device, &leave).await;
+    assert!(!host.is_carrying().await);
+    assert!(addresses(&host.device).await.is_empty());
+    host.kit.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_impostor_neither_ends_the_subscription_nor_prevents_its_end() {
     let host = Move::start().await;
     let impostor = host.start_impostor().await;

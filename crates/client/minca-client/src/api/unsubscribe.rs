@@ -83,7 +83,12 @@ impl Member {
                 .iter()
                 .any(|kept| kept.has_same_subscription(left))
         });
-        let client = HostClient::new(&answering.unwrap_or(&host).url);
+        let reached = match answering {
+            None if leaving.len() > 1 => Box::pin(self.first_answering(&leaving)).await,
+            answering => answering,
+        };
+        let reached = reached.unwrap_or(&host);
+        let client = HostClient::new(&reached.url);
         if !options.give_up_paid_time {
             Box::pin(check_no_paid_time(&client, &ending)).await?;
         }
@@ -106,7 +111,7 @@ impl Member {
         match successor {
             Some(successor) => Box::pin(self.leave_address(&host, successor)).await?,
             None => {
-                self.leave_host(&host, &leaving)?;
+                self.leave_host(&host, &leaving, reached)?;
                 if !is_unconfirmed {
                     // If two devices subscribed concurrently, the carry space may also be attached to a
                     // second subscription.
@@ -218,15 +223,19 @@ impl Member {
     }
 
     /// Closes the carry space of `host` on this device, and removes the records of its `addresses`. The
-    /// next sync cleans up a leftover carry space.
-    fn leave_host(&mut self, host: &RegisteredHost, addresses: &[RegisteredHost]) -> Result<()> {
+    /// next sync cleans up a leftover carry space, at the address of `reached`.
+    fn leave_host(
+        &mut self,
+        host: &RegisteredHost,
+        addresses: &[RegisteredHost],
+        reached: &RegisteredHost,
+    ) -> Result<()> {
         let now = UnixTime::now();
         let account = self.folder.account();
         let carry = account_spaces::carry_space(account, &host.host, host.generation)?.id();
         if let Ok(node) = self.endpoint(host) {
             if addresses.len() > 1 {
-                // Deliver the closing at the address that the user named.
-                self.prefer_address(host.node().as_ref().unwrap_or(&node))?;
+                self.prefer_address(reached.node().as_ref().unwrap_or(&node))?;
             }
             let entry = self.carry_entry(host, &node)?;
             close_carry_space(&mut self.open(&entry)?, now)?;
