@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use axum::Router;
 use axum::routing::{any, get};
 use minca_client::Member;
+use minca_client::api::Unsubscribe;
 use minca_client::hosts::account_spaces;
 use minca_client::hosts::api::HostClient;
 use minca_client::hosts::registry::{RegisteredHost, save_host};
@@ -192,6 +193,22 @@ async fn leaving_all_addresses_reaches_the_host_if_the_named_one_is_dead() {
     member(&host.device, &leave).await;
     assert!(!host.is_carrying().await);
     assert!(addresses(&host.device).await.is_empty());
+    host.kit.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn leaving_reports_the_end_if_another_device_has_left_the_other_address() {
+    let host = Move::start().await;
+    let second = host.second_device().await;
+    member(&host.device, &["host", "use", &host.new]).await;
+    assert_syncs(&second).await;
+    member(&second, &["host", "leave", &host.new]).await;
+
+    // The command would sync first, and so learn of the other device's change.
+    let mut unaware = Member::new(open_folder(&host.device));
+    let left = Box::pin(unaware.unsubscribe(&host.old, Unsubscribe::default())).await;
+    assert_eq!(left.unwrap().continues_at, None);
+    assert!(!host.is_carrying().await);
     host.kit.finish().await;
 }
 

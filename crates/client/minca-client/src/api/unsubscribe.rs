@@ -108,8 +108,25 @@ impl Member {
                 }
             }
         }
+        let mut continues_at = None;
         match successor {
-            Some(successor) => Box::pin(self.leave_address(&host, successor)).await?,
+            Some(successor) => {
+                Box::pin(self.leave_address(&host, successor)).await?;
+                if self.hosts()?.iter().any(|other| other.host == host.host) {
+                    continues_at = Some(successor.url.clone());
+                } else {
+                    // Another device has left the remaining address meanwhile. A sync closes a carry
+                    // space that has no address, so the subscription ends in any case.
+                    match Box::pin(self.detach(&client, successor)).await {
+                        Ok(status) => self.report_warnings(&successor.url, &status),
+                        Err(error) => {
+                            let error = MemberError::DetachFailed(Box::new(error));
+                            self.notices.push(Notice::Failed(error));
+                            is_unconfirmed = true;
+                        }
+                    }
+                }
+            }
             None => {
                 self.leave_host(&host, &leaving, reached)?;
                 if !is_unconfirmed {
@@ -120,7 +137,7 @@ impl Member {
             }
         }
         Ok(Unsubscribed {
-            continues_at: successor.map(|successor| successor.url.clone()),
+            continues_at,
             is_unconfirmed,
         })
     }
