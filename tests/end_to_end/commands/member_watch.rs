@@ -40,6 +40,7 @@ async fn watch_receives_records_across_a_host_restart() {
         member(&owner, &["sync"]).await;
     };
     eventually!(count("Connected.") == 1);
+    assert_eq!(count("Synced"), 0, "no one-off sync may delay the watch");
     publish("\"before\"").await;
     eventually!(count("total records: 1)") > 0);
     assert_eq!(count("Connected."), 1);

@@ -44,6 +44,11 @@ pub(super) async fn sync(member: Member, args: &SyncArgs, out: Output<'_>) -> Re
     } else {
         None
     };
+    // The first sync waits for each host in turn, so a host that hangs would delay the watch by a
+    // timeout per space. The watch needs it only to add hosts and to print JSON.
+    if args.watch && args.node.is_empty() && !args.json {
+        return watch_spaces(member, space, out).await;
+    }
     let outcomes = match space {
         Some(space) => Box::pin(member.sync(space, &args.node)).await,
         None => Box::pin(member.sync_all()).await,
@@ -90,11 +95,7 @@ pub(super) async fn sync(member: Member, args: &SyncArgs, out: Output<'_>) -> Re
         last_notice = notice;
     }
     if args.watch {
-        let watch = match space {
-            Some(space) => member.watch_only(&[space])?,
-            None => member.watch()?,
-        };
-        return print_events(watch, out).await;
+        return watch_spaces(member, space, out).await;
     }
     match outcomes
         .iter()
@@ -195,6 +196,15 @@ fn space_name(member: &Member, space: ContentId) -> String {
     }
 }
 
+/// Watches `space`, or all spaces.
+async fn watch_spaces(member: Member, space: Option<ContentId>, out: Output<'_>) -> Result<()> {
+    let watch = match space {
+        Some(space) => member.watch_only(&[space])?,
+        None => member.watch()?,
+    };
+    Box::pin(print_events(watch, out)).await
+}
+
 /// Prints changes and connection states until the process is stopped.
 async fn print_events(mut watch: Watch, out: Output<'_>) -> Result<()> {
     let mut version_counts = HashMap::new();
@@ -241,6 +251,16 @@ async fn print_events(mut watch: Watch, out: Output<'_>) -> Result<()> {
                     retry_in.as_secs_f64()
                 )?;
             }
+            WatchEvent::Stalled {
+                url,
+                versions: 0,
+                files: 0,
+                ..
+            } => writeln!(
+                out,
+                "{prefix}The sync with {} makes no progress, so recent changes may not have arrived. It is retried.",
+                escape_control(&url)
+            )?,
             WatchEvent::Stalled {
                 url,
                 versions,
