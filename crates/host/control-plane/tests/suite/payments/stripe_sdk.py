@@ -47,6 +47,10 @@ def check_object(parsed):
     return parsed
 
 
+TERMS = (
+    "Storage costs $0.30 per GB for 30 days, charged by the second from a prepaid balance. "
+    "With 1 GB stored, a balance of $10 lasts about 33 months. For help, write to help@host.example."
+)
 metadata = {"minca_fund": given["subscription"], "minca_host": given["host"]}
 price = {
     "currency": "usd",
@@ -63,6 +67,7 @@ for mode, recurrence, placement in [
         "success_url": "https://host.example/host/paid",
         "cancel_url": "https://host.example/host/paid?cancelled=1",
         "managed_payments": {"enabled": False},
+        "custom_text": {"submit": {"message": TERMS}},
         "line_items": [{"quantity": 1, "price_data": price | recurrence}],
     }
     params = check_params(params | placement, SessionCreateParams)
