@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::postgres_server::free_port;
+use crate::port::reserve_port;
 use crate::{poll, raw_client, services, tls_proxy};
 
 /// Startup is retried, because another process may take a port after it was found free.
@@ -33,6 +33,8 @@ pub struct SmtpServer {
     smtp_port: u16,
     api: SocketAddr,
     folder: TempDir,
+    /// Keeps other tests from taking the two ports.
+    _ports: [tokio::net::TcpSocket; 2],
 }
 
 /// A mail that the server accepted.
@@ -82,8 +84,9 @@ impl SmtpServer {
 
     fn spawn(security: Security) -> SmtpServer {
         let folder = TempDir::with_prefix("holdfast-mailpit-").unwrap();
-        let smtp_port = free_port();
-        let api = SocketAddr::from(([127, 0, 0, 1], free_port()));
+        let ports = [reserve_port(), reserve_port()];
+        let smtp_port = ports[0].local_addr().unwrap().port();
+        let api = ports[1].local_addr().unwrap();
         let log = File::create(folder.path().join("log")).unwrap();
         // With `setpriv`, a killed test leaves no server.
         let mut command = Command::new("setpriv");
@@ -123,6 +126,7 @@ impl SmtpServer {
             smtp_port,
             api,
             folder,
+            _ports: ports,
         }
     }
 
