@@ -57,10 +57,12 @@ impl Process {
         std::fs::create_dir_all(folder).unwrap();
         let log = folder.join(LOG);
         let log_file = File::options().create(true).append(true).open(&log);
-        let has_address = flags.iter().any(|flag| flag.starts_with("--listen"));
+        let any_port = ["--listen", "--metrics-listen"]
+            .into_iter()
+            .filter(|name| !flags.iter().any(|flag| flag.starts_with(name)))
+            .map(|name| format!("{name}=127.0.0.1:0"));
         let child = serve
-            .args((!has_address).then_some("--listen=127.0.0.1:0"))
-            .arg("--metrics-listen=127.0.0.1:0")
+            .args(any_port)
             .args(link_override().map(|link| format!("--local-link={link}")))
             .args(flags)
             .stdout(Stdio::piped())
