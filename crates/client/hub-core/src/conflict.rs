@@ -58,6 +58,9 @@ pub enum ConflictKind {
     /// The op `placed` put the node into a directory, which was deleted by an author who had not seen it
     /// there. The specification deletes such a node without a conflict.
     DeletedUnseen { placed: OpId, delete: OpId },
+    /// A merge could not include all of the edit `loser`, so the file `sibling` has that edit's content.
+    /// Deleting either file or moving the sibling ends the conflict.
+    Sibling { sibling: NodeId, loser: OpId },
 }
 
 impl ConflictKind {
@@ -68,7 +71,7 @@ impl ConflictKind {
             Self::Cycle { .. } => "cycle",
             Self::SameNodeMove { .. } => "same-node-move",
             Self::Revived { .. } => "revived",
-            Self::Content { .. } => "content",
+            Self::Content { .. } | Self::Sibling { .. } => "content",
             Self::EditRevived { .. } => "edit-revived",
             Self::NameCollision { .. } => "name-collision",
             Self::EditNotRevived { .. } => "edit-not-revived",
@@ -87,6 +90,7 @@ impl ConflictKind {
             Self::EditRevived { edit, delete, .. } => vec![edit, delete],
             Self::EditNotRevived { edit, delete, .. } => vec![delete, edit],
             Self::DeletedUnseen { placed, delete } => vec![delete, placed],
+            Self::Sibling { sibling, loser } => vec![sibling, loser],
             Self::NameCollision { .. } => Vec::new(),
         }
     }

@@ -4,7 +4,8 @@ use std::collections::{HashMap, HashSet};
 
 use crate::op::{check_destination, next_counter};
 use crate::{
-    BlobId, Conflict, InvalidOp, Kind, NodeId, Op, OpId, Payload, ROOT, ReplicaId, TRASH, Tree,
+    BlobId, Conflict, ConflictKind, InvalidOp, Kind, NodeId, Op, OpId, Payload, ROOT, ReplicaId,
+    TRASH, Tree,
 };
 
 /// The reason why a change was refused. The draft is left unchanged.
@@ -134,9 +135,38 @@ impl<'a> Draft<'a> {
     /// Settles a conflict as it stands. A name collision needs a move instead.
     pub fn resolve(&mut self, conflict: &Conflict) {
         if let Some(&loser) = conflict.kind.ops().last() {
-            let node = conflict.node;
+            let node = match conflict.kind {
+                ConflictKind::Sibling { sibling, .. } => sibling,
+                _ => conflict.node,
+            };
             self.push(Payload::Resolve { node, loser });
         }
+    }
+
+    /// Settles the [conflict](ConflictKind::Content) that the edit `loser` of `file` has lost.
+    pub fn resolve_edit(&mut self, file: NodeId, loser: OpId) {
+        self.push(Payload::Resolve { node: file, loser });
+    }
+
+    /// Creates the [sibling](ConflictKind::Sibling) that keeps `blob`, the content of the edit `loser` of
+    /// `file`. The sibling gets the directory and the executable bit that `file` has in the base.
+    pub fn create_sibling(
+        &mut self,
+        file: NodeId,
+        name: &str,
+        loser: OpId,
+        blob: BlobId,
+    ) -> Result<NodeId, DraftError> {
+        let original = self.base.node(file).ok_or(InvalidOp::UnknownNode)?;
+        let parent = original.parent.ok_or(InvalidOp::ReservedNode)?;
+        // `sibling::find` relies on the order of the first three ops.
+        let node = self.create(parent, name, Kind::File)?;
+        self.push(Payload::Resolve { node, loser });
+        self.set_content(node, blob)?;
+        if original.executable {
+            self.set_executable(node, true)?;
+        }
+        Ok(node)
     }
 
     /// The version on which the draft builds.

@@ -33,6 +33,7 @@ mod lineage;
 mod op;
 mod projection;
 mod revival;
+mod sibling;
 mod tree;
 mod version;
 
@@ -48,5 +49,6 @@ pub use labels::{
 };
 pub use op::{InvalidOp, Kind, MAX_COUNTER_GAP, Op, Payload, Rejection, is_valid_name};
 pub use projection::{Change, Entry, MAX_PATH_BYTES, Projection};
+pub use sibling::sibling_name;
 pub use tree::{Node, Tree};
 pub use version::{Frontier, ResolveError, VersionIndex};

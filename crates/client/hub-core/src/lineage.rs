@@ -39,7 +39,8 @@ pub(crate) fn content_conflicts(
         let loser = &edits[at];
         // An earlier state that the loser went back to does not count as an equal edit.
         let stands_for_loser = |other: &&Edit| {
-            other.op > loser.op || (other.is_superseded && !history.precedes(other.op, loser.op))
+            let is_handled = other.is_superseded || is_resolved(other.op);
+            other.op > loser.op || (is_handled && !history.precedes(other.op, loser.op))
         };
         let settled = is_resolved(loser.op) || by_blob[&loser.blob].iter().any(stands_for_loser);
         let kind = ConflictKind::Content {
@@ -97,8 +98,11 @@ fn lineage(history: &History, steps: &[Step], file: &Slot) -> Vec<Edit> {
 
 /// Returns the edits that `loser` includes and `winner` does not, with consecutive ones combined.
 ///
-/// Merges are left out, because they add nothing of their own. After two devices have merged each other's earlier
-/// edits, no single content is a valid base for a three-way merge. Equal concurrent edits count as one.
+/// If the two sides have one latest common edit, the only patch leads from that edit to `loser`. Such a patch
+/// does not bring back the changes that an earlier merge has left to a sibling.
+///
+/// After two devices have merged each other's earlier edits, no single content is a valid base for a three-way
+/// merge. The patches then leave out merges, which add nothing of their own. Equal concurrent edits count as one.
 fn patches(edits: &[Edit], winner: usize, loser: usize) -> Vec<[BlobId; 2]> {
     let mut is_included = ancestors(edits, winner);
     let of_loser = ancestors(edits, loser);
@@ -109,6 +113,18 @@ fn patches(edits: &[Edit], winner: usize, loser: usize) -> Vec<[BlobId; 2]> {
         for &parent in &edits[at].parents {
             is_included[parent] |= is_included[at];
         }
+    }
+    let mut bases: HashSet<_> = (0..=loser)
+        .filter(|&at| of_loser[at] && is_included[at])
+        .collect();
+    for at in (0..=loser).filter(|&at| of_loser[at] && is_included[at]) {
+        for parent in &edits[at].parents {
+            bases.remove(parent);
+        }
+    }
+    let blob = |at: Option<usize>| at.map_or(BlobId::EMPTY, |at| edits[at].blob);
+    if bases.len() <= 1 && !is_included[loser] {
+        return vec![[blob(bases.into_iter().next()), edits[loser].blob]];
     }
     let mut ranges: Vec<(Option<usize>, usize)> = Vec::new();
     for at in (0..=loser).filter(|&at| of_loser[at] && !is_included[at]) {
@@ -122,7 +138,6 @@ fn patches(edits: &[Edit], winner: usize, loser: usize) -> Vec<[BlobId; 2]> {
             None => ranges.push((parent, at)),
         }
     }
-    let blob = |at: Option<usize>| at.map_or(BlobId::EMPTY, |at| edits[at].blob);
     let patch = |(base, last): (_, usize)| [blob(base), edits[last].blob];
     ranges.into_iter().map(patch).collect()
 }

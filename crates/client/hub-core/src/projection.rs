@@ -149,19 +149,23 @@ impl Projection {
     }
 }
 
-/// The first free name among `stem~short.ext`, `stem~long.ext`, `stem~long.1.ext` and so on. Only files
-/// have an extension.
+/// Splits a name into its stem and its extension, which includes the dot. Only files have an extension.
+pub(crate) fn split_extension(name: &str, kind: Kind) -> (&str, &str) {
+    let dot = name.rfind('.').filter(|&at| at > 0 && kind == Kind::File);
+    let stem = dot.map_or(name, |at| {
+        name[..at].strip_suffix(".tar").unwrap_or(&name[..at])
+    });
+    name.split_at(stem.len())
+}
+
+/// The first free name among `stem~short.ext`, `stem~long.ext`, `stem~long.1.ext` and so on.
 pub(crate) fn suffixed_name(
     name: &str,
     kind: Kind,
     node: NodeId,
     is_taken: impl Fn(&str) -> bool,
 ) -> String {
-    let dot = name.rfind('.').filter(|&at| at > 0 && kind == Kind::File);
-    let stem = dot.map_or(name, |at| {
-        name[..at].strip_suffix(".tar").unwrap_or(&name[..at])
-    });
-    let extension = &name[stem.len()..];
+    let (stem, extension) = split_extension(name, kind);
     let mut candidate = format!("{stem}~{}{extension}", node.short());
     let mut attempt = 0;
     while is_taken(&candidate) {

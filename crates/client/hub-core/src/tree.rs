@@ -8,7 +8,7 @@ use crate::fold::{Effect, ROOT_SLOT, Slot, Step, TRASH_SLOT, slot_of};
 use crate::projection::suffixed_name;
 use crate::{
     BlobId, Conflict, ConflictKind, Entry, Frontier, History, Kind, MAX_PATH_BYTES, NodeId, OpId,
-    Projection, conflict, lineage, revival,
+    Projection, conflict, lineage, revival, sibling,
 };
 
 /// A file or directory (hub §1.2).
@@ -43,6 +43,7 @@ pub struct Tree {
     /// The last parent other than the trash of each node whose last move was a delete.
     former_parents: HashMap<usize, usize>,
     conflicts: Vec<Conflict>,
+    redundant_siblings: Vec<NodeId>,
 }
 
 impl Tree {
@@ -109,6 +110,8 @@ impl Tree {
                 });
             }
         }
+        let conflict_siblings = sibling::find(history, steps, &slots, &live, &duplicates);
+        conflicts.extend(conflict_siblings.conflicts);
         conflicts.sort_by_key(|conflict| conflict.node);
         Self {
             version,
@@ -120,6 +123,7 @@ impl Tree {
             suffixed,
             former_parents: former_parents(steps),
             conflicts,
+            redundant_siblings: conflict_siblings.redundant,
         }
     }
 
@@ -141,6 +145,13 @@ impl Tree {
     /// All conflicts, including settled ones, sorted by node.
     pub fn conflicts(&self) -> &[Conflict] {
         &self.conflicts
+    }
+
+    /// The unchanged [conflict siblings](ConflictKind::Sibling) that repeat one which a user has already
+    /// moved or deleted. They come from a device that merged the same conflict concurrently, and should be
+    /// deleted.
+    pub fn redundant_siblings(&self) -> &[NodeId] {
+        &self.redundant_siblings
     }
 
     /// The nodes that the tree shows as one with `id`: directories that were created with one name, or

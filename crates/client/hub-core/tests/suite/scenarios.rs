@@ -397,6 +397,67 @@ fn equal_concurrent_merges_are_the_base_of_the_next_merge() {
 }
 
 #[test]
+fn a_change_that_a_merge_has_left_out_is_not_patched_again() {
+    let (mut peers, [.., x]) = start();
+    race(&mut peers, [edit(x, "loser"), edit(x, "winner")]);
+    let merge = derive(x, "partial", &["winner", "loser"]);
+    race(&mut peers, [merge, edit(x, "next")]);
+    assert_eq!(divergences(&peers[0]), [["partial", "winner"].map(blob)]);
+}
+
+/// Lets the first two replicas each write the sibling for one conflict. Returns the file and both copies.
+fn concurrent_siblings() -> ([Peer; 3], NodeId, [NodeId; 2]) {
+    let (mut peers, [.., x]) = start();
+    let [loser, _] = race(&mut peers, [edit(x, "A"), edit(x, "B")]);
+    let copies = [0, 1].map(|at| {
+        peers[at].draft(|draft| {
+            draft.resolve_edit(x, loser);
+            draft.create_sibling(x, "x~", loser, blob("A")).unwrap()
+        })
+    });
+    (peers, x, copies)
+}
+
+#[test]
+fn concurrent_siblings_are_one_file_and_one_conflict() {
+    let (mut peers, x, _) = concurrent_siblings();
+    sync_all(&mut peers);
+    assert_eq!(peers[0].paths(), ["a", "a/x", "a/x~", "b"]);
+    assert_eq!(peers[0].unsettled(), ["content"]);
+    assert!(peers[0].tree().redundant_siblings().is_empty());
+    peers[0].write(edit(x, "later"));
+    assert_eq!(peers[0].unsettled(), ["content"]);
+    resolve_all(&mut peers[0]);
+    assert!(peers[0].unsettled().is_empty());
+}
+
+#[test]
+fn a_late_copy_of_a_removed_sibling_is_redundant_unless_it_was_edited() {
+    let (peers, _, [removed, late]) = concurrent_siblings();
+    for removal in [rm(removed), mv(removed, ROOT, "kept")] {
+        let mut peers = peers.clone();
+        peers[0].write(removal);
+        sync_all(&mut peers);
+        assert_eq!(peers[0].tree().redundant_siblings(), [late]);
+        peers[1].write(edit(late, "mine"));
+        assert!(peers[1].tree().redundant_siblings().is_empty());
+    }
+}
+
+#[test]
+fn a_sibling_has_a_free_name_that_fits_and_keeps_the_extension() {
+    let loser = id(7, 1);
+    let name = |original: &str| sibling_name(original, loser, |_| false);
+    assert_eq!(name("a.tar.gz"), "a~7-00000001.tar.gz");
+    assert_eq!(name(".env"), ".env~7-00000001");
+    let long = name(&format!("x{}.md", "é".repeat(125)));
+    assert_eq!(long, format!("x{}~7-00000001.md", "é".repeat(120)));
+    assert_eq!(name(&format!("a.{}", "b".repeat(253))).len(), 255);
+    let second = sibling_name("a.md", loser, |other| other == "a~7-00000001.md");
+    assert_eq!(second, "a~7-00000001.1.md");
+}
+
+#[test]
 fn a_return_to_an_earlier_content_is_an_edit_like_any_other() {
     let (mut peers, [.., x]) = start();
     race(&mut peers, [edit(x, "first")]);
