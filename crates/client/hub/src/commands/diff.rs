@@ -11,7 +11,7 @@ use client_cli::member::escape_control;
 use hub_core::{BlobId, Frontier, Kind, NodeId};
 use serde::Serialize;
 
-use crate::repository::{MAX_TEXT_BYTES, Repository, is_comparable};
+use crate::repository::{MAX_TEXT_BYTES, Repository, unified_hunks};
 
 #[derive(Serialize)]
 pub(super) struct Diff {
@@ -141,7 +141,7 @@ pub(super) async fn diff(
     for sides in &pairs {
         let hunks = if is_changed(&sides) {
             let contents = read(repository, &sides[0])?.zip(read(repository, &sides[1])?);
-            contents.and_then(|(old, new)| hunks(&old, &new))
+            contents.and_then(|(old, new)| unified_hunks(&old, &new))
         } else {
             Some(String::new())
         };
@@ -208,15 +208,4 @@ fn read(repository: &mut Repository, side: &Option<Side>) -> Result<Option<Vec<u
         }
     }
     Ok((content.len() as u64 <= MAX_TEXT_BYTES).then_some(content))
-}
-
-fn hunks(old: &[u8], new: &[u8]) -> Option<String> {
-    let patch = is_comparable(old, new).then(|| diffy::create_patch_bytes(old, new).to_bytes())?;
-    // Skip the first two lines, which are the `---` and `+++` header that `diffy` adds.
-    Some(
-        String::from_utf8_lossy(&patch)
-            .split_inclusive('\n')
-            .skip(2)
-            .collect(),
-    )
 }

@@ -5,8 +5,8 @@ use std::fmt;
 
 use client_cli::member::escape_control;
 use hub_core::{
-    BlobId, Conflict, ConflictKind, Draft, DraftError, History, Kind, Node, OpId, Payload,
-    Projection, PublishedRef, Tree,
+    Conflict, ConflictKind, Draft, DraftError, History, Kind, Node, OpId, Payload, Projection,
+    PublishedRef, Tree,
 };
 use serde::{Deserialize, Serialize};
 
@@ -41,10 +41,10 @@ fn step(description: &str, command: String) -> Step {
 }
 
 impl ConflictReport {
-    /// Returns whether two reports have the same kind and path. Their commands are not compared, because
-    /// the commands for one conflict change when the file changes.
+    /// Returns whether two reports have the same kind, path and description. Their commands are not compared,
+    /// because the commands for one conflict change when the file changes.
     pub(super) fn is_like(&self, other: &ConflictReport) -> bool {
-        (&self.kind, &self.path) == (&other.kind, &other.path)
+        self.kind == other.kind && self.path == other.path && self.description == other.description
     }
 }
 
@@ -114,9 +114,11 @@ pub(super) fn describe_ref(name: &str, state: &PublishedRef) -> ConflictReport {
 /// conflicts of deleted entries that last had this path are resolved.
 pub(super) fn settle(tree: &Tree, path: &str, draft: &mut Draft) -> Result<(), DraftError> {
     let open = tree.conflicts().iter().filter(|conflict| !conflict.settled);
+    let has_path = |node| settling_path(&tree.last_path(node).unwrap_or_default()) == path;
     let (live, deleted): (Vec<_>, Vec<_>) = open
-        .filter(|conflict| {
-            settling_path(&tree.last_path(conflict.node).unwrap_or_default()) == path
+        .filter(|conflict| match conflict.kind {
+            ConflictKind::Sibling { sibling, .. } => has_path(conflict.node) || has_path(sibling),
+            _ => has_path(conflict.node),
         })
         .partition(|conflict| live_node(tree, conflict).is_some());
     for conflict in if live.is_empty() { deleted } else { live } {
@@ -177,31 +179,33 @@ impl Describer<'_> {
         let mut show: Vec<_> = (sides.zip(conflict.kind.ops()))
             .map(|(side, op)| step(side, show_op(op)))
             .collect();
-        let cat = |blob: BlobId| format!("hub cat --blob {blob}");
-        let take = |blob| {
-            // The first `hub record` saves any edit that the redirection would overwrite. The first
-            // `hub cat` only downloads the content, so that a failed download does not truncate the file.
-            let command = format!(
-                "hub record && {0} > /dev/null && {0} > {word} && hub record",
-                cat(blob)
-            );
-            // Offer the command only if the conflicting file is really on disk at this path. If a symlink
-            // is there instead, the shell's redirection would overwrite the symlink's target.
-            let is_safe = self.index.node_at(&path) == Some(conflict.node);
-            is_safe.then(|| step("take the other side", command))
-        };
+        let sibling_description;
         let description = match conflict.kind {
-            ConflictKind::Content {
-                winner_blob,
-                loser_blob,
-                ..
-            } => {
-                show = vec![
-                    step("current side", cat(winner_blob)),
-                    step("other side", cat(loser_blob)),
-                ];
-                resolve.extend(if is_live { take(loser_blob) } else { restore });
-                "edited concurrently, and the edits could not be merged. Combine them in the file, then resolve this"
+            ConflictKind::Content { loser, .. } => {
+                let command = format!("hub diff {} -- {word}", short_id(&loser.into()));
+                show = vec![step("compare the sides", command)];
+                resolve.extend(restore);
+                if is_live {
+                    "edited concurrently, and not merged yet. The next sync of a device that can write and has both contents merges it"
+                } else {
+                    "edited concurrently, and deleted before the edits were merged"
+                }
+            }
+            ConflictKind::Sibling { sibling, .. } => {
+                let other = self.tree.path(sibling).unwrap_or_default();
+                let other_word = path_word(&other);
+                let compare = format!("diff {word} {other_word}");
+                let keep_this = format!("hub rm {other_word}");
+                let take_other = format!("hub rm {word} && hub mv {other_word} {word}");
+                show = vec![step("compare the sides", compare)];
+                resolve[0].description = "keep both files".to_owned();
+                resolve.push(step("keep this side", keep_this));
+                resolve.push(step("take the other side", take_other));
+                sibling_description = format!(
+                    "edited concurrently, and the edits overlap. The other side is in {}",
+                    escape_control(&other)
+                );
+                sibling_description.as_str()
             }
             ConflictKind::NameCollision { winner } => {
                 let other = self.tree.path(winner).unwrap_or_default();
@@ -233,7 +237,7 @@ impl Describer<'_> {
                 "deleted elsewhere, but kept because it was edited or moved concurrently"
             }
             ConflictKind::EditNotRevived { blob, .. } => {
-                show.push(step("edited content", cat(blob)));
+                show.push(step("edited content", format!("hub cat --blob {blob}")));
                 resolve.extend(restore);
                 "deleted while it was edited elsewhere"
             }

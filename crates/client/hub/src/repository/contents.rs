@@ -13,7 +13,6 @@ use minca_record::files::FileId;
 use minca_record::version::Version;
 
 use super::hosts::remaining_quota;
-use super::merge::{MAX_TEXT_BYTES, content_conflicts};
 use super::{Repair, Repository, SyncOptions};
 use crate::console::Progress;
 use crate::space::SpaceError;
@@ -78,16 +77,7 @@ impl Repository {
     /// that do not fit on the disk are left out.
     pub(super) fn missing_contents(&mut self, version: &Frontier) -> Result<Vec<BlobId>> {
         let tree = self.tree(version)?;
-        let mut wanted = HashSet::new();
-        for conflict in content_conflicts(&tree) {
-            let blobs = conflict.blobs();
-            if blobs
-                .iter()
-                .all(|blob| self.store.blob_size(blob) <= Some(MAX_TEXT_BYTES))
-            {
-                wanted.extend(blobs);
-            }
-        }
+        let mut wanted = self.contents_to_merge(&tree);
         if version != self.index.base() || self.index.unmaterialized().len() > 0 {
             let on_disk: HashSet<_> = self.index.files().collect();
             let files = tree

@@ -1,51 +1,44 @@
-//! Merges concurrent edits of text files.
+//! Merges concurrent edits of files. If the edits overlap, the losing content becomes a sibling file.
 //!
 //! The merged content is recorded and synced as an ordinary edit, so all devices reach the same state
 //! whatever the merge algorithm does. Several devices may merge the same edits concurrently. If they use
-//! the same algorithm, they record the same content, and equal edits cause no new conflict.
+//! the same algorithm, they record the same content and the same siblings, which causes no new conflict.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashSet;
+use std::io;
 
 use anyhow::Result;
-use hub_core::{BlobId, ConflictKind, Draft, NodeId, Tree};
+use hub_core::{BlobId, ConflictKind, Draft, NodeId, OpId, Tree, sibling_name};
 use minca_record::version::Version;
 
 use super::Repository;
+use super::changes::split;
+use super::text::{self, Merged};
 use crate::space::check_writable;
-use crate::worktree::IGNORE_FILE;
+use crate::worktree::{IGNORE_FILE, fold_case};
 
 /// The maximum size of a file that is merged or compared line by line.
 pub(crate) const MAX_TEXT_BYTES: u64 = 16 << 20;
 
-/// The maximum number of changed lines in a comparison. The time of a diff grows with the square of this
-/// number.
-const MAX_CHANGED_LINES: usize = 20_000;
-
-/// An unresolved conflict between two concurrent edits of a file that is not deleted.
-#[derive(Clone, PartialEq, Eq, Hash)]
-pub(super) struct ContentConflict {
+/// A conflict between two concurrent edits of a file that is not deleted. No device has merged them yet.
+struct ContentConflict<'a> {
     node: NodeId,
     winner: BlobId,
     loser: BlobId,
+    losing_op: OpId,
     /// The pairs of old and new contents whose differences a merge applies to `winner`. See
     /// [`ConflictKind::Content`].
-    patches: Vec<[BlobId; 2]>,
-}
-
-impl ContentConflict {
-    /// Returns the hashes of the file contents that are needed to merge this conflict.
-    pub(super) fn blobs(&self) -> Vec<BlobId> {
-        [self.patches.as_flattened(), &[self.winner, self.loser]].concat()
-    }
+    patches: &'a [[BlobId; 2]],
 }
 
 /// Returns the unresolved conflicts between concurrent edits of the visible files in `tree`, sorted by the
 /// file's node id.
-pub(super) fn content_conflicts(tree: &Tree) -> impl Iterator<Item = ContentConflict> {
+fn content_conflicts(tree: &Tree) -> impl Iterator<Item = ContentConflict<'_>> {
     tree.conflicts()
         .iter()
-        .filter_map(|conflict| match conflict.kind {
+        .filter_map(move |conflict| match conflict.kind {
             ConflictKind::Content {
+                loser: losing_op,
                 winner_blob: winner,
                 loser_blob: loser,
                 ref patches,
@@ -53,72 +46,232 @@ pub(super) fn content_conflicts(tree: &Tree) -> impl Iterator<Item = ContentConf
             } if !conflict.settled => {
                 let node = conflict.node;
                 let is_shown = tree.node(node)?.live && tree.merged_nodes(node)[0] == node;
-                is_shown.then(|| ContentConflict {
+                is_shown.then_some(ContentConflict {
                     node,
-                    patches: patches.clone(),
                     winner,
                     loser,
+                    losing_op,
+                    patches,
                 })
             }
             _ => None,
         })
 }
 
+fn needs_merge(tree: &Tree) -> bool {
+    content_conflicts(tree).next().is_some() || !tree.redundant_siblings().is_empty()
+}
+
+/// The content of a file during a merge.
+#[derive(Clone)]
+enum Content {
+    Recorded(BlobId),
+    New(Vec<u8>),
+}
+
+impl Content {
+    fn id(&self) -> BlobId {
+        match self {
+            Content::Recorded(blob) => *blob,
+            Content::New(bytes) => BlobId::of(bytes),
+        }
+    }
+}
+
 impl Repository {
-    /// Merges the concurrent edits of each current file, if the edits are downloaded and do not overlap,
-    /// and records the result. Returns the number of merged files and the new records. Does nothing if the
-    /// account may not write.
+    /// Merges the concurrent edits of each current file whose contents are downloaded, and records the
+    /// result in one batch, together with a sibling for each losing edit that overlaps. Returns the number
+    /// of merged files and the new records. Does nothing if the account may not write.
     pub(super) fn merge(&mut self) -> Result<(usize, Vec<Version>)> {
         let tree = self.tree(&self.store.head().clone())?;
-        let open: Vec<_> = content_conflicts(&tree)
-            .filter(|conflict| !self.unmergeable.contains(conflict))
-            .collect();
-        if open.is_empty() || check_writable(&mut self.replica).is_err() {
-            return Ok((0, Vec::new()));
+        let merged = if needs_merge(&tree) && check_writable(&mut self.replica).is_ok() {
+            self.record_merge(&tree)?
+        } else {
+            (0, Vec::new())
+        };
+        self.merged_head = Some(self.store.head().clone());
+        Ok(merged)
+    }
+
+    /// Returns whether the folder's latest version needs a merge that this process has not attempted. That
+    /// can happen without news from other devices, for example after an edit of an outdated file.
+    pub(super) fn is_merge_due(&mut self) -> Result<bool> {
+        let head = self.store.head().clone();
+        if self.index.is_pinned() || self.merged_head.as_ref() == Some(&head) {
+            return Ok(false);
         }
+        let tree = self.tree(&head)?;
+        let is_due = needs_merge(&tree);
+        if !is_due {
+            self.merged_head = Some(head);
+        }
+        Ok(is_due)
+    }
+
+    /// Returns the contents that this device needs to merge the conflicts of `tree`. A content that is too
+    /// large to compare is needed only for a sibling.
+    pub(super) fn contents_to_merge(&mut self, tree: &Tree) -> HashSet<BlobId> {
+        let mut blobs = HashSet::new();
+        for conflict in content_conflicts(tree) {
+            let patches = conflict.patches.as_flattened();
+            let compared = patches.iter().copied().chain([conflict.winner]);
+            blobs.extend(compared.filter(|blob| !self.is_too_large(blob)));
+            blobs.insert(conflict.loser);
+        }
+        if !blobs.is_empty() && check_writable(&mut self.replica).is_err() {
+            blobs.clear();
+        }
+        blobs
+    }
+
+    fn record_merge(&mut self, tree: &Tree) -> Result<(usize, Vec<Version>)> {
         let mut batch = self.store.begin(&mut self.replica, tree.version())?;
-        let mut draft = Draft::new(&tree, batch.provisional_id(), batch.counter_floor());
+        let mut draft = Draft::new(tree, batch.provisional_id(), batch.counter_floor());
+        let redundant = tree.redundant_siblings();
+        for &sibling in redundant {
+            draft.delete(sibling)?;
+        }
+        let open: Vec<_> = content_conflicts(tree).collect();
+        let mut taken_paths = None;
         let mut count = 0;
         for of_file in open.chunk_by(|a, b| a.node == b.node) {
             let ContentConflict { node, winner, .. } = of_file[0];
-            let is_ignore_file = tree.path(node).is_some_and(|path| path == IGNORE_FILE);
-            let Some(mut merged) = self.read_small(&winner) else {
-                continue;
-            };
+            let path = tree.path(node).unwrap_or_default();
+            let mut content = Content::Recorded(winner);
             let mut replaces = vec![winner];
+            let mut overlapping = Vec::new();
             for conflict in of_file {
-                let blobs = conflict.blobs().into_iter();
-                let contents = blobs.map(|blob| Some((blob, self.read_small(&blob)?)));
-                let Some(contents) = contents.collect::<Option<HashMap<_, _>>>() else {
-                    continue;
-                };
-                let apply = |ours: Vec<u8>, [base, theirs]: &[BlobId; 2]| {
-                    merge_contents(&contents[base], &ours, &contents[theirs])
-                };
-                let loser = &contents[&conflict.loser];
-                let union = || is_ignore_file.then(|| union_of_lines(&merged, loser));
-                match (conflict.patches.iter().try_fold(merged.clone(), apply)).or_else(union) {
-                    Some(content) => {
-                        merged = content;
-                        replaces.push(conflict.loser);
+                if let Some(merged) = self.merge_conflict(&path, &content, conflict) {
+                    content = merged.content;
+                    replaces.push(conflict.loser);
+                    if merged.has_overlap {
+                        overlapping.push(conflict);
                     }
-                    None => _ = self.unmergeable.insert(conflict.clone()),
                 }
             }
-            if replaces.len() > 1 {
-                let size = merged.len() as u64;
-                let blob =
-                    self.store
-                        .add_blob(&mut self.replica, &mut batch, &mut &merged[..], size)?;
+            if content.id() == winner && overlapping.len() + 1 == replaces.len() {
+                // Nothing was merged. An edit that repeats the winning content would conflict with later
+                // edits, and would revive the file if another device deletes it meanwhile.
+                for conflict in &overlapping {
+                    draft.resolve_edit(node, conflict.losing_op);
+                }
+            } else {
+                let blob = match content {
+                    Content::Recorded(blob) if self.has_content(&blob) => blob,
+                    Content::Recorded(_) => continue,
+                    Content::New(bytes) => {
+                        let size = bytes.len() as u64;
+                        self.store
+                            .add_blob(&mut self.replica, &mut batch, &mut &bytes[..], size)?
+                    }
+                };
                 draft.derive_content(node, blob, replaces)?;
                 count += 1;
             }
+            let name = split(&path).1;
+            let directory = &path[..path.len() - name.len()];
+            for conflict in overlapping {
+                let taken = taken_paths.get_or_insert_with(|| suffixed_paths(tree));
+                let is_taken =
+                    |other: &str| taken.contains(&fold_case(&[directory, other].concat()));
+                let sibling = sibling_name(name, conflict.losing_op, is_taken);
+                draft.create_sibling(node, &sibling, conflict.losing_op, conflict.loser)?;
+            }
         }
         let committed = self.commit(batch, draft.finish())?;
-        Ok((
-            count,
-            committed.map(|(_, records)| records).unwrap_or_default(),
-        ))
+        let records = committed.map(|(_, records)| records).unwrap_or_default();
+        Ok((count, records))
+    }
+
+    /// Applies the losing side's changes to `ours`, the content of the file at `path`. Returns `None` if
+    /// this device lacks a content that the merge or the sibling needs.
+    fn merge_conflict(
+        &mut self,
+        path: &str,
+        ours: &Content,
+        conflict: &ContentConflict<'_>,
+    ) -> Option<Merged<Content>> {
+        let mut result = Merged {
+            content: ours.clone(),
+            has_overlap: false,
+        };
+        for &[base, theirs] in conflict.patches {
+            let patched = self.apply_patch(result.content, base, theirs)?;
+            result.content = patched.content;
+            result.has_overlap |= patched.has_overlap;
+        }
+        if result.has_overlap
+            && path == IGNORE_FILE
+            && let Some(our_rules) = self.read_content(ours)
+            && let Some(their_rules) = self.read_small(&conflict.loser)
+        {
+            return Some(Merged {
+                content: Content::New(text::union_of_lines(&our_rules, &their_rules)),
+                has_overlap: false,
+            });
+        }
+        (!result.has_overlap || self.has_content(&conflict.loser)).then_some(result)
+    }
+
+    /// Applies the changes from `base` to `theirs` to `ours`. Different changes of a binary or very large
+    /// content always overlap. Returns `None` if this device lacks a content that it needs.
+    fn apply_patch(
+        &mut self,
+        ours: Content,
+        base: BlobId,
+        theirs: BlobId,
+    ) -> Option<Merged<Content>> {
+        let clean = |content: Content| Merged {
+            content,
+            has_overlap: false,
+        };
+        let overlap = |content: Content| Merged {
+            content,
+            has_overlap: true,
+        };
+        let our_id = ours.id();
+        if theirs == our_id || theirs == base {
+            return Some(clean(ours));
+        }
+        if our_id == base {
+            return Some(clean(Content::Recorded(theirs)));
+        }
+        if [our_id, theirs, base]
+            .iter()
+            .any(|blob| self.is_too_large(blob))
+        {
+            return Some(overlap(ours));
+        }
+        let their_bytes = self.read_small(&theirs)?;
+        if !text::is_text(&their_bytes) {
+            return Some(overlap(ours));
+        }
+        let our_bytes = self.read_content(&ours)?;
+        let base_bytes = self.read_small(&base)?;
+        if !text::is_text(&our_bytes) || !text::is_text(&base_bytes) {
+            return Some(overlap(ours));
+        }
+        let merged = text::merge(&base_bytes, &our_bytes, &their_bytes);
+        Some(Merged {
+            content: Content::New(merged.content),
+            has_overlap: merged.has_overlap,
+        })
+    }
+
+    fn is_too_large(&self, blob: &BlobId) -> bool {
+        self.store.blob_size(blob) > Some(MAX_TEXT_BYTES)
+    }
+
+    /// Returns whether this device has an intact copy of a content. A batch can refer only to such contents.
+    fn has_content(&mut self, blob: &BlobId) -> bool {
+        self.read_blob(blob, &mut io::sink()).is_ok()
+    }
+
+    fn read_content(&mut self, content: &Content) -> Option<Vec<u8>> {
+        match content {
+            Content::Recorded(blob) => self.read_small(blob),
+            Content::New(bytes) => Some(bytes.clone()),
+        }
     }
 
     /// Reads a content into memory. Returns `None` if it exceeds [`MAX_TEXT_BYTES`] or cannot be read.
@@ -131,140 +284,10 @@ impl Repository {
     }
 }
 
-/// Whether two contents are text, and similar enough to be compared line by line.
-pub(crate) fn is_comparable(old: &[u8], new: &[u8]) -> bool {
-    let start = lines(old).zip(lines(new)).take_while(|(a, b)| a == b);
-    let start: usize = start.map(|(line, _)| line.len()).sum();
-    // A diff of one contiguous insertion or deletion is fast at any size, so `MAX_CHANGED_LINES` does not
-    // apply to it.
-    let is_one_change =
-        old[start..].ends_with(&new[start..]) || new[start..].ends_with(&old[start..]);
-    let old_lines = count_lines(old);
-    let new_lines = count_lines(new);
-    let surplus = |a: &HashMap<&[u8], usize>, b: &HashMap<&[u8], usize>| -> usize {
-        a.iter()
-            .map(|(line, count)| count.saturating_sub(b.get(line).copied().unwrap_or(0)))
-            .sum()
-    };
-    let changed = surplus(&old_lines, &new_lines) + surplus(&new_lines, &old_lines);
-    !old.contains(&0) && !new.contains(&0) && (changed <= MAX_CHANGED_LINES || is_one_change)
-}
-
-/// Returns the three-way merge, or `None` if the edits overlap or a content is binary.
-fn merge_contents(base: &[u8], ours: &[u8], theirs: &[u8]) -> Option<Vec<u8>> {
-    if ours == base || ours == theirs {
-        return Some(theirs.to_vec());
-    }
-    if theirs == base {
-        return Some(ours.to_vec());
-    }
-    if !is_comparable(base, ours) || !is_comparable(base, theirs) {
-        return None;
-    }
-    diffy::merge_bytes(base, ours, theirs)
-        .ok()
-        .or_else(|| merge_adjacent(base, ours, theirs))
-}
-
-/// Merges edits of adjacent lines. A three-way merge needs an unchanged line between two edits, so this
-/// function inserts a separator line after every line, merges, and removes the separators.
-fn merge_adjacent(base: &[u8], ours: &[u8], theirs: &[u8]) -> Option<Vec<u8>> {
-    const SEPARATOR: &[u8] = b"\0\n";
-    let separate = |text| {
-        let separated = lines(text).flat_map(|line| {
-            [
-                line,
-                if line.ends_with(b"\n") {
-                    SEPARATOR
-                } else {
-                    b""
-                },
-            ]
-        });
-        separated.collect::<Vec<_>>().concat()
-    };
-    let merged = diffy::merge_bytes(&separate(base), &separate(ours), &separate(theirs)).ok()?;
-    let merged = lines(&merged)
-        .filter(|line| *line != SEPARATOR)
-        .collect::<Vec<_>>()
-        .concat();
-    // The inserted separator lines are all equal, so the merge may misalign them and duplicate a line that
-    // both sides added. Reject a result in which a line occurs more often than on either side.
-    let ours = count_lines(ours);
-    let theirs = count_lines(theirs);
-    let is_expected = |(line, count)| ours.get(line).max(theirs.get(line)) >= Some(count);
-    let is_sound = count_lines(&merged).iter().all(is_expected);
-    is_sound.then_some(merged)
-}
-
-/// Merges two ignore files by appending to `ours` the lines that only `theirs` has. The merge keeps every
-/// line, because losing an ignore rule could publish private files.
-fn union_of_lines(ours: &[u8], theirs: &[u8]) -> Vec<u8> {
-    let known: HashSet<_> = lines(ours).map(<[u8]>::trim_ascii_end).collect();
-    let added = lines(theirs).filter(|line| !known.contains(line.trim_ascii_end()));
-    let ended = lines(ours)
-        .chain(added)
-        .flat_map(|line| [line, if line.ends_with(b"\n") { b"" } else { b"\n" }]);
-    ended.collect::<Vec<_>>().concat()
-}
-
-fn lines(text: &[u8]) -> impl Iterator<Item = &[u8]> {
-    text.split_inclusive(|&byte| byte == b'\n')
-}
-
-fn count_lines(text: &[u8]) -> HashMap<&[u8], usize> {
-    let mut counts = HashMap::new();
-    lines(text).for_each(|line| *counts.entry(line).or_default() += 1);
-    counts
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Builds a text with one line for each character of `letters`. A final `!` removes the last line
-    /// break.
-    fn text(letters: &str) -> Vec<u8> {
-        let text: String = letters.chars().flat_map(|letter| [letter, '\n']).collect();
-        text.replace("\n!\n", "").into_bytes()
-    }
-
-    #[test]
-    fn edits_of_different_lines_merge_and_overlapping_ones_do_not() {
-        for (base, ours, theirs, expected) in [
-            ("abcde", "Abcde", "abcdE", Some("AbcdE")),
-            ("abc", "Abc", "aBc", Some("ABc")),
-            ("abc", "AbC", "aBc", Some("ABC")),
-            ("abc", "abC", "abcd", Some("abCd")),
-            ("abc!", "aBc!", "abC!", Some("aBC!")),
-            ("abc", "abc", "x\0", Some("x\0")),
-            ("abc", "aXc", "aYc", None),
-            ("abc", "ac", "aBc", None),
-            ("abc", "abcx", "abcy", None),
-            ("ab", "axb", "Axb", None),
-            ("a", "b!", "ac", None),
-            ("", "a", "b", None),
-            ("a\0cde", "A\0cde", "a\0cdE", None),
-        ] {
-            for (ours, theirs) in [(ours, theirs), (theirs, ours)] {
-                let merged = merge_contents(&text(base), &text(ours), &text(theirs));
-                assert_eq!(merged, expected.map(text), "{base} {ours} {theirs}");
-            }
-        }
-    }
-
-    #[test]
-    fn one_insertion_merges_at_any_size() {
-        let added: String = (0..2 * MAX_CHANGED_LINES)
-            .map(|number| format!("{number}\n"))
-            .collect();
-        let extend = |letters| [text(letters), added.clone().into_bytes()].concat();
-        let merged = merge_contents(&text("abc"), &extend("abc"), &text("Abc"));
-        assert!(merged == Some(extend("Abc")));
-    }
-
-    #[test]
-    fn the_union_has_the_lines_of_both_sides_once() {
-        assert_eq!(union_of_lines(&text("ab!"), &text("bca!")), text("abc"));
-    }
+/// Returns the paths that could clash with a sibling. They are case-folded, because another device may have
+/// a case-insensitive disk.
+fn suffixed_paths(tree: &Tree) -> HashSet<String> {
+    let projection = tree.projection();
+    let suffixed = projection.iter().filter(|(path, _)| path.contains('~'));
+    suffixed.map(|(path, _)| fold_case(path)).collect()
 }

@@ -27,6 +27,7 @@ mod monitor;
 mod restore;
 mod summary;
 mod sync;
+mod text;
 mod watch;
 
 use std::collections::{HashMap, HashSet};
@@ -47,9 +48,10 @@ pub(crate) use conflicts::ConflictReport;
 pub(crate) use edits::Edit;
 pub(crate) use handover::{Handover, hand_over_space};
 pub(crate) use location::{AccountArgs, IfNoAccount, Location, Login, state_from_environment};
-pub(crate) use merge::{MAX_TEXT_BYTES, is_comparable};
+pub(crate) use merge::MAX_TEXT_BYTES;
 pub(crate) use summary::Summary;
 pub(crate) use sync::SyncOptions;
+pub(crate) use text::unified_hunks;
 pub(crate) use watch::{Event, watch, watch_problems};
 
 use crate::space::{Store, Warning, folder_name, set_folder_name};
@@ -73,8 +75,8 @@ pub(crate) struct Repository {
     /// Whether the host denied this account access to the space during a sync, and no sync has succeeded
     /// since.
     is_denied: bool,
-    /// The concurrent edits that this process has failed to merge, and does not try again.
-    unmergeable: HashSet<merge::ContentConflict>,
+    /// The last head whose concurrent edits this process has merged, as far as it could.
+    merged_head: Option<Frontier>,
     // Fields are dropped in the order of their declaration. `_lock` must stay last, so that the lock is
     // released only after `replica` and `member` are closed.
     replica: Replica,
@@ -164,7 +166,7 @@ impl Repository {
             refused: summary.iter().flat_map(Summary::refused_packs).collect(),
             missing_packs: MissingPacks::load(location),
             is_denied: summary.as_ref().is_some_and(|summary| summary.is_shut_out),
-            unmergeable: HashSet::new(),
+            merged_head: None,
             summary,
             replica,
             member,

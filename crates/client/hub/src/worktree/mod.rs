@@ -43,6 +43,7 @@ pub use self::ignore_rules::FILE_NAME as IGNORE_FILE;
 use self::ignore_rules::IgnoreRules;
 pub use self::index::{Index, Reason};
 use self::moves::RenamedTree;
+pub(crate) use self::names::fold_case;
 use self::plan::{Occupant, Plan};
 pub use self::record::RecordOutcome;
 pub use self::scan::{BlockedPath, Change, ChangeKind, MassDeletion, Scan};

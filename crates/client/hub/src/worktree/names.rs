@@ -67,6 +67,6 @@ fn is_reserved(name: &str) -> bool {
 }
 
 /// Folds case as a case-insensitive file system does (hub §1.5).
-pub(super) fn fold_case(path: &str) -> String {
+pub(crate) fn fold_case(path: &str) -> String {
     path.chars().flat_map(char::to_lowercase).collect()
 }

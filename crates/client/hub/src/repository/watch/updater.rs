@@ -116,8 +116,10 @@ impl Updater {
         recorder: &mut Recorder,
         reporter: &mut Reporter<'_>,
     ) -> Result<Vec<Version>> {
+        let is_behind = repository.index.base() != repository.store.head()
+            || downloader.has_new_contents
+            || repository.is_merge_due()?;
         let index = &repository.index;
-        let is_behind = index.base() != repository.store.head() || downloader.has_new_contents;
         let is_outdated = || {
             index
                 .unmaterialized()

@@ -31,7 +31,9 @@ fn check(kind: &str, files: &[&str], lines: [&str; 2], outcomes: &[&[&str]]) -> 
         if choice == 0 {
             assert_contains(&first.run(&["status"]), &commands[0]);
             let show = column(&conflict["show"], "command");
-            shown.extend(show.iter().map(|line| first.shell(line)));
+            // `diff` exits with 1 if the files differ.
+            let run = |line: &String| first.shell(&line.replace("diff ", "! diff "));
+            shown.extend(show.iter().map(run));
         }
         first.shell(&commands[choice]);
         second.sync();
@@ -61,10 +63,11 @@ fn concurrent_edits_of_a_file_with_a_hostile_name() {
         ];
         let kept = format!("{name}=2");
         let taken = format!("{name}=1");
-        assert_eq!(
-            check("content", &[name], lines, &[&[&kept], &[&taken]]),
-            ["2", "1"]
-        );
+        let sibling = format!("{name}~=1");
+        let outcomes: [&[&str]; 3] = [&[&kept, &sibling], &[&kept], &[&taken]];
+        let shown = check("content", &[name], lines, &outcomes);
+        assert_contains(&shown[0], "< 2");
+        assert_contains(&shown[0], "> 1");
     }
 }
 
@@ -132,10 +135,11 @@ fn moves_that_form_a_cycle() {
 fn taking_the_other_side_first_records_an_unrecorded_edit() {
     let (first, _second, conflict) = conflict(&["a"], ["printf 1 > a", "printf 2 > a"]);
     first.write("a", "unrecorded");
-    first.shell(&text(&conflict["resolve"][1]["command"]));
+    first.shell(&text(&conflict["resolve"][2]["command"]));
     assert_eq!(first.files(), ["a=1"]);
-    let parent = text(&first.json(&["show", "head"])["parent"]);
-    assert_eq!(first.run(&["cat", "a", "--at", &parent]), "unrecorded");
+    // The command has recorded the edit, the delete and the move.
+    let recorded = text(&first.json(&["log"])["entries"][2]["version"]);
+    assert_eq!(first.run(&["cat", "a", "--at", &recorded]), "unrecorded");
 }
 
 /// Deletes `deleted` in two working directories, and runs `edit` concurrently in a third. Returns the
@@ -191,6 +195,7 @@ fn resolving_a_reused_path_keeps_the_dropped_edit_and_creates_nothing() {
     for _ in 0..2 {
         assert_eq!(resolve("d/b"), json!([]));
     }
+    first.shell("rm a~*");
     assert_eq!(first.files(), ["a=2", "d=file"]);
 }
 

@@ -33,29 +33,6 @@ fn edits_of_different_lines_merge_equally_on_both_devices() {
 }
 
 #[test]
-fn a_later_save_does_not_close_a_conflict_and_sync_shows_the_way_back() {
-    let (a, b) = Directory::pair(&["doc"]);
-    a.shell("echo \" a's chapter\" >> doc && hub record");
-    b.shell("echo \" b's line\" >> doc && hub sync && echo \"b's next line\" >> doc && hub sync");
-    let report = a.run(&["sync"]);
-    let other = report
-        .lines()
-        .find_map(|line| line.trim().strip_prefix("other side:"))
-        .unwrap();
-    let both = a.read("doc").unwrap() + &a.shell(other);
-    assert!(
-        both.contains("a's chapter") && both.contains("b's line"),
-        "{both}"
-    );
-    assert_contains(&a.run(&["log"]), "lost an open conflict");
-    b.shell("rm doc && hub sync");
-    assert_eq!(conflicts(&b), ["content"]);
-    b.run(&["resolve", "doc"]);
-    sync(&[&a]);
-    assert!(conflicts(&a).is_empty());
-}
-
-#[test]
 fn a_file_moved_into_a_deleted_directory_can_be_restored() {
     let (a, b) = Directory::pair(&["thesis"]);
     a.shell("mkdir old");

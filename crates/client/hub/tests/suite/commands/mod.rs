@@ -8,5 +8,6 @@ mod fixture;
 mod labels;
 mod merges;
 mod moves;
+mod siblings;
 mod undo;
 mod watch;

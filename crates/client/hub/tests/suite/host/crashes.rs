@@ -128,6 +128,28 @@ fn a_killed_sync_converges_with_the_next_one() {
 
 #[test]
 #[ignore = "needs strace"]
+fn a_killed_merge_leaves_exactly_one_sibling() {
+    let host = Host::start(&[]);
+    let alice = host.init("alice");
+    alice.write("list", "first\n");
+    alice.sync();
+    let bob = host.join("bob", &alice);
+    kill_repeatedly(25, |round, kill_at| {
+        bob.shell(&format!("hub sync && echo bob {round} > list && hub sync"));
+        alice.write("list", format!("alice {round}\n"));
+        let trace = trace(&alice, &["sync"], kill_at);
+        alice.sync();
+        let both = format!("alice {round}\nbob {round}\n");
+        assert_eq!(alice.shell("sort list*"), both);
+        alice.shell("rm list~*");
+        alice.sync();
+        trace
+    });
+    alice.assert_settled();
+}
+
+#[test]
+#[ignore = "needs strace"]
 fn a_killed_repair_is_completed_without_a_second_new_pack() {
     let mut old = Host::start(&[]);
     let new = Host::start(&[]);

@@ -1,7 +1,8 @@
 //! Three users change three real folders at random, with `sync` or under `watch`.
 //!
 //! The oracle is what they see. Every line that they write is unique. In the end the folders must be equal, no line
-//! may be there twice, and a line that nobody replaced or deleted must be there or in an open conflict.
+//! may be there twice unless a conflict sibling has copied it, and a line that nobody replaced or deleted must be
+//! in some file. Only a conflict with a delete may hide a line, and its commands must then bring the line back.
 //!
 //! `HUB_SEEDS=a..b` selects other seeds.
 
@@ -54,6 +55,25 @@ fn lines_below(path: &Path) -> Vec<String> {
         .flat_map(|content| content.lines())
         .map(str::to_owned)
         .collect()
+}
+
+/// The lines that merges have copied into conflict siblings, which users may have moved or edited since.
+fn sibling_lines(device: &Device) -> BTreeSet<String> {
+    let mut lines = BTreeSet::new();
+    for entry in device.run(&["log"])["entries"].as_array().unwrap() {
+        let mut changes = entry["changes"].as_array().unwrap().iter();
+        if !changes.any(|change| change["kind"] == "merged" || change["kind"] == "resolved") {
+            continue;
+        }
+        let version = device.run(&["show", &text(&entry["version"])]);
+        for change in version["changes"].as_array().unwrap() {
+            if change["kind"] == "added" {
+                let content = device.shell(&format!("hub cat --blob {}", text(&change["blob"])));
+                lines.extend(content.lines().map(str::to_owned));
+            }
+        }
+    }
+    lines
 }
 
 impl Session {
@@ -199,6 +219,8 @@ impl Session {
                     .for_each(|line| _ = counts.remove(line));
             }
         }
+        let copied = sibling_lines(device);
+        counts.retain(|line, _| !copied.contains(line));
         counts.retain(|line, count| *count > 1 && !self.ambiguous.contains(line));
         assert!(counts.is_empty(), "duplicated: {counts:?}{}", context());
 
@@ -224,7 +246,9 @@ impl Session {
                 .iter()
                 .find(|command| command.starts_with("hub restore"))
             {
-                Some(restore) if !self.wanted.is_subset(&found) => device.shell(restore),
+                Some(restore) if !self.wanted.is_subset(&found) => {
+                    device.shell(&format!("{restore} && hub sync"))
+                }
                 _ => break,
             };
         }

@@ -105,17 +105,16 @@ fn resolve_conflict(device: &Device, sides: [&str; 2]) {
         shell.args(["-c", &script]).arg(hub_binary());
         String::from_utf8(output(shell.current_dir(&device.root))).unwrap()
     };
-    let mut readable: Vec<_> = conflict["show"]
-        .as_array()
-        .unwrap()
-        .iter()
-        .map(run)
-        .collect();
+    // The sibling with the losing side is the last word of the command that deletes it.
+    let removal = &conflict["resolve"][1];
+    let command = text(&removal["command"]);
+    let sibling = command.rsplit(' ').next().unwrap().trim_matches('\'');
+    let mut readable: Vec<_> = device.read(sibling).into_iter().collect();
     readable.extend(device.read(&text(&conflict["path"])));
     for side in sides {
         assert!(readable.iter().any(|text| text == side), "{readable:?}");
     }
-    run(&conflict["resolve"][0]);
+    run(removal);
 }
 
 /// Lets the devices take turns, so that each is two commits behind when its turn begins. Returns

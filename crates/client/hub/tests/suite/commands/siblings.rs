@@ -1,0 +1,77 @@
+//! Overlapping edits leave the losing side in a sibling file.
+
+use super::fixture::{Directory, assert_contains, column, text};
+
+/// Syncs until all directories have the same version, and checks that their files are equal.
+#[track_caller]
+fn converge(directories: &[&Directory]) {
+    for directory in directories.iter().chain(directories) {
+        directory.sync();
+    }
+    for directory in directories {
+        assert_eq!(directory.files(), directories[0].files());
+    }
+}
+
+fn conflicts(directory: &Directory) -> Vec<String> {
+    column(&directory.status()["conflicts"], "path")
+}
+
+#[test]
+fn the_losing_side_becomes_a_sibling_and_the_rest_merges() {
+    let (a, b) = Directory::pair(&[]);
+    a.shell("echo '*~*' > .hubignore && seq 5 > list.sh && chmod +x list.sh");
+    converge(&[&a, &b]);
+    a.shell("sed -i s/1/one/ list.sh && echo tea >> list.sh && hub record");
+    b.shell("sed -i s/3/three/ list.sh && echo bread >> list.sh");
+    assert_contains(&b.run(&["sync"]), "The other side is in list~");
+    converge(&[&a, &b]);
+    assert_eq!(a.read("list.sh").unwrap(), "one\n2\nthree\n4\n5\nbread\n");
+    let sibling = a.shell("test -x list~*.sh && cat list~*.sh");
+    assert_eq!(sibling, "one\n2\n3\n4\n5\ntea\n");
+    assert_contains(&a.run(&["log"]), "lost an open conflict");
+
+    a.shell("echo tea >> list.sh && hub sync");
+    assert_eq!(conflicts(&a), ["list.sh"]);
+    a.shell("rm list~*.sh");
+    converge(&[&a, &b]);
+    assert_eq!(b.shell("ls"), "list.sh\n");
+    assert!(conflicts(&b).is_empty());
+}
+
+#[test]
+fn three_edits_of_a_moved_binary_file_all_stay() {
+    let (a, b) = Directory::pair(&["photo.jpg"]);
+    let c = a.sibling("third");
+    c.run(&["clone", &text(&a.status()["space"])]);
+    a.shell(r"printf 'a\0' > photo.jpg && hub record");
+    b.shell(r"printf 'b\0' > photo.jpg && hub record");
+    c.shell(r"printf 'c\0' > photo.jpg && mkdir new && mv photo.jpg new/ && hub record");
+    converge(&[&a, &b, &c]);
+    assert_eq!(a.shell("sort -z new/photo*.jpg"), "a\0b\0c\0");
+    assert_eq!(conflicts(&a), ["new/photo.jpg"; 2]);
+    a.shell("hub resolve new/photo.jpg");
+    assert!(conflicts(&a).is_empty());
+    assert_eq!(a.files().len(), 3);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_file_that_is_too_large_to_compare_gets_a_sibling() {
+    let (a, b) = Directory::pair(&["large"]);
+    a.shell("yes a | head -c 17000000 > large && hub record");
+    b.shell("yes b | head -c 17000000 > large");
+    converge(&[&b, &a]);
+    assert_eq!(a.shell("head -qn1 large* | sort"), "a\nb\n");
+}
+
+#[test]
+fn a_file_with_the_longest_name_gets_a_sibling() {
+    let name = "n".repeat(252) + ".md";
+    let (a, b) = Directory::pair(&[&name]);
+    a.write(&name, "a\n");
+    a.record();
+    b.write(&name, "b\n");
+    converge(&[&b, &a]);
+    assert_eq!(a.shell("sort *.md"), "a\nb\n");
+}
