@@ -189,10 +189,11 @@ async fn run(files: usize) -> usize {
 
     clone.sync();
     let _watchers = [ours.watch(), clone.watch()];
-    let path = numbered_path(0);
     let mut latencies = Vec::new();
     for run in 0..RUNS {
         tokio::time::sleep(Duration::from_secs(1)).await;
+        // Each run edits another file, because `watch` defers a file that keeps changing.
+        let path = numbered_path(run);
         let content = format!("watched edit {run}");
         let started = Instant::now();
         ours.write(&path, &content);

@@ -90,7 +90,7 @@ impl fmt::Display for Change {
 }
 
 /// A callback that returns whether to leave a changed file for a later recording. Its arguments are the
-/// file's path, its size in bytes, and the time since it was last written.
+/// file's path, its size in bytes, and the time since it last changed.
 pub(super) type Deferral<'a> = &'a mut dyn FnMut(&str, u64, Duration) -> bool;
 
 /// The options of recording the working directory.
@@ -157,6 +157,12 @@ impl Recording {
 #[derive(Debug, thiserror::Error)]
 #[error("nothing was recorded, because {0:?} is being saved or moved: try again in a few seconds")]
 pub(super) struct UnstablePathError(String);
+
+impl UnstablePathError {
+    pub(super) fn path(&self) -> &str {
+        &self.0
+    }
+}
 
 impl Repository {
     /// Records the changes in the working directory.

@@ -1,6 +1,6 @@
 //! Turns file system events into the moments at which `watch` scans the working directory.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashSet;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, sync_channel};
@@ -18,23 +18,16 @@ const DEBOUNCE: Duration = Duration::from_millis(50);
 const MAX_DEBOUNCE: Duration = Duration::from_millis(500);
 /// How long file system events are collected before `watch` looks at them.
 const EVENT_BATCH_DELAY: Duration = Duration::from_millis(10);
-/// The interval between periodic scans, which catch changes whose events were lost.
-const RESCAN_INTERVAL: Duration = Duration::from_secs(60);
+/// Periodic scans find the changes that cause no event, such as writes through a memory map. Their interval grows
+/// with the number of files, so that they take the same share of the time in a large folder as in a small one.
+const RESCAN_INTERVAL_PER_FILE: Duration = Duration::from_millis(20);
+const MIN_RESCAN_INTERVAL: Duration = Duration::from_secs(60);
+const MAX_RESCAN_INTERVAL: Duration = Duration::from_secs(3600);
 /// The interval between scans if the system cannot provide file system events.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// The capacity of the queue of paths from file system events. If the queue overflows, the working
 /// directory is scanned without first checking whether the queued paths have really changed.
 const MAX_PATHS: usize = 4096;
-
-/// A changed file below this size is recorded at once. A larger file must first stay unchanged for a while.
-const MIN_DEFERRED_BYTES: u64 = 256 << 10;
-/// How long a large file must stay unchanged before it is recorded. If the file is written repeatedly, the
-/// period grows with its size.
-const FIRST_QUIET_PERIOD: Duration = Duration::from_secs(1);
-const BYTES_PER_QUIET_SECOND: u64 = 1 << 20;
-const MAX_QUIET_PERIOD: Duration = Duration::from_secs(30);
-/// The longest delay before a file that keeps changing, such as a log, is recorded anyway.
-const MAX_DEFERRAL: Duration = Duration::from_secs(300);
 
 /// Collects file system events, and decides when the working directory is scanned.
 pub(super) struct Monitor {
@@ -51,7 +44,7 @@ pub(super) struct Monitor {
     not_before: Instant,
     /// The number of times that the pending scan was postponed.
     deferrals: u32,
-    /// When the next periodic scan is due.
+    /// When the next scan is due if no file changes.
     rescan_at: Instant,
 }
 
@@ -117,14 +110,20 @@ impl Monitor {
     }
 
     /// Returns whether a scan is due. Events for ignored paths and for
-    /// paths that match the index, such as those that a checkout wrote, do not count.
-    pub(super) fn is_due(&mut self, repository: &Repository) -> bool {
+    /// paths that match the index, such as those that a checkout wrote, do not count. Neither do writes to the
+    /// files that `is_deferred` accepts, because their scan is already scheduled.
+    pub(super) fn is_due(
+        &mut self,
+        repository: &Repository,
+        is_deferred: impl Fn(&str) -> bool,
+    ) -> bool {
         let paths: HashSet<PathBuf> = self.paths.try_iter().take(MAX_PATHS).collect();
         let worktree = repository.location().worktree();
         let paths: Vec<_> = paths
             .iter()
             .filter_map(|path| path.strip_prefix(worktree.root()).ok()?.to_str())
             .filter(|path| !path.is_empty())
+            .filter(|path| !(is_deferred(path) && worktree.root().join(path).is_file()))
             .collect();
         if self.has_lost_events.swap(false, Ordering::Relaxed)
             || (self.pending.is_none() && Instant::now() >= self.rescan_at)
@@ -165,20 +164,22 @@ impl Monitor {
     pub(super) fn defer(&mut self, duration: Duration) {
         self.deferrals = (self.deferrals + 1).min(5);
         let delay = duration * (1 << self.deferrals);
-        self.not_before = Instant::now() + delay.clamp(4 * DEBOUNCE, RESCAN_INTERVAL);
+        self.not_before = Instant::now() + delay.clamp(4 * DEBOUNCE, MIN_RESCAN_INTERVAL);
     }
 
-    /// Marks the pending scan as done, and schedules the next periodic scan. `has_deferred` says whether
-    /// the scan skipped files that are still being written. If so, the next scan comes early.
-    pub(super) fn scanned(&mut self, has_deferred: bool) {
+    /// Marks the pending scan as done, and schedules the next periodic scan of a folder with this number of
+    /// `files`. That scan comes early if a deferred file is due before it, at `deferred_until`.
+    pub(super) fn scanned(&mut self, files: usize, deferred_until: Option<Instant>) {
         self.deferrals = 0;
         self.pending = None;
         let interval = match self.failure.get() {
-            _ if has_deferred => FIRST_QUIET_PERIOD,
             Some(_) => POLL_INTERVAL,
-            None => RESCAN_INTERVAL,
+            None => RESCAN_INTERVAL_PER_FILE
+                .mul_f64(files as f64)
+                .clamp(MIN_RESCAN_INTERVAL, MAX_RESCAN_INTERVAL),
         };
-        self.rescan_at = Instant::now() + interval;
+        let periodic = Instant::now() + interval;
+        self.rescan_at = deferred_until.map_or(periodic, |due_at| due_at.min(periodic));
     }
 
     /// Returns a warning for the user if file system events are unavailable, so that changes are noticed
@@ -189,99 +190,5 @@ impl Monitor {
             "scanning every {} s for changes, because events failed: {cause}",
             POLL_INTERVAL.as_secs()
         ))
-    }
-}
-
-/// Decides how long a large file must stay unchanged before it is recorded. Without this delay, every
-/// intermediate state of a growing file would stay in the history.
-#[derive(Default)]
-pub(super) struct QuietPeriods {
-    files: HashMap<String, ChangingFile>,
-}
-
-struct ChangingFile {
-    written_at: Instant,
-    /// Whether more than one write was seen.
-    is_repeated: bool,
-    waiting_since: Option<Instant>,
-}
-
-impl QuietPeriods {
-    /// Returns whether to postpone recording the changed file at `path`, because it may still be being
-    /// written. `size` is its size in bytes, and `age` is the time from its last write to `now`.
-    pub(super) fn is_deferred(
-        &mut self,
-        path: &str,
-        size: u64,
-        age: Duration,
-        now: Instant,
-    ) -> bool {
-        let Some(written_at) = now
-            .checked_sub(age)
-            .filter(|_| size >= MIN_DEFERRED_BYTES && age < MAX_QUIET_PERIOD)
-        else {
-            self.files.remove(path);
-            return false;
-        };
-        let new = ChangingFile {
-            written_at,
-            is_repeated: false,
-            waiting_since: None,
-        };
-        let file = self.files.entry(path.to_owned()).or_insert(new);
-        file.is_repeated |= written_at > file.written_at + DEBOUNCE;
-        file.written_at = written_at;
-        let quiet_period = if file.is_repeated {
-            Duration::from_secs(size / BYTES_PER_QUIET_SECOND).max(2 * FIRST_QUIET_PERIOD)
-        } else {
-            FIRST_QUIET_PERIOD
-        };
-        let is_deferred =
-            age < quiet_period && now - *file.waiting_since.get_or_insert(now) < MAX_DEFERRAL;
-        file.waiting_since.take_if(|_| !is_deferred);
-        is_deferred
-    }
-
-    /// Forgets the files that have not been written for [`MAX_QUIET_PERIOD`].
-    pub(super) fn expire(&mut self, now: Instant) {
-        self.files
-            .retain(|_, file| now - file.written_at < MAX_QUIET_PERIOD);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Simulates a file of `size` bytes that is scanned once per second. `writes` lists the seconds at
-    /// which the file is written. Returns the seconds at which the file is recorded.
-    fn records(size: u64, writes: impl Iterator<Item = u64>) -> Vec<u64> {
-        let writes: Vec<_> = writes.into_iter().collect();
-        let start = Instant::now();
-        let mut quiet_periods = QuietPeriods::default();
-        let mut changed_at = None;
-        let mut records = Vec::new();
-        for second in 0..1000 {
-            changed_at = writes.contains(&second).then_some(second).or(changed_at);
-            let now = start + Duration::from_secs(second);
-            quiet_periods.expire(now);
-            let age = |at| Duration::from_secs(second - at);
-            if changed_at
-                .take_if(|at| !quiet_periods.is_deferred("file", size, age(*at), now))
-                .is_some()
-            {
-                records.push(second);
-            }
-        }
-        records
-    }
-
-    #[test]
-    fn a_file_waits_in_proportion_to_its_size_while_it_keeps_changing() {
-        assert_eq!(records(1000, 0..3), [0, 1, 2]);
-        assert_eq!(records(1 << 30, [0, 100].into_iter()), [1, 101]);
-        assert_eq!(records(4 << 20, 0..20), [23]);
-        assert_eq!(records(20 << 20, (0..100).step_by(10)), [1, 110]);
-        assert_eq!(records(1 << 30, 0..400), [300, 429]);
     }
 }

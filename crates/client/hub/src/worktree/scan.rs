@@ -201,7 +201,7 @@ impl<'a> Scan<'a> {
     }
 
     /// Leaves a new or modified file unrecorded if `is_deferred` returns true for its path, its size in
-    /// bytes and the time since its last write.
+    /// bytes and the time since its last change.
     pub fn defer(&mut self, mut is_deferred: impl FnMut(&str, u64, Duration) -> bool) {
         for (item, content) in self.listing.items.iter().zip(&mut self.contents) {
             if *content == Content::Different

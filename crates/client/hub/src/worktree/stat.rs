@@ -75,10 +75,11 @@ impl Stat {
         if racy { self.untrusted() } else { self }
     }
 
-    /// The time since the file was last modified. Returns a very long duration if the mtime is in the
-    /// future.
+    /// The time since the file last changed. This uses the ctime, because programs that copy files may set an
+    /// old mtime. Returns a very long duration if that time is in the future.
     pub(super) fn age(&self) -> Duration {
-        let age = nanoseconds(SystemTime::now()).saturating_sub(self.mtime);
+        let changed = self.ctime.unwrap_or(self.mtime);
+        let age = nanoseconds(SystemTime::now()).saturating_sub(changed);
         Duration::from_nanos(age.try_into().unwrap_or(u64::MAX))
     }
 

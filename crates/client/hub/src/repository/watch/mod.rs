@@ -11,6 +11,7 @@
 mod backoff;
 mod deletion_guard;
 mod exchanges;
+mod pacer;
 mod recorder;
 mod reporter;
 mod updater;
@@ -32,7 +33,7 @@ pub(crate) use reporter::{Event, watch_problems};
 
 use super::lock::Lock;
 use super::sync::REMOVED;
-use super::{Login, Repository};
+use super::{Login, Repository, SyncOptions};
 use crate::space::SpaceError;
 use backoff::Backoff;
 use exchanges::{Exchanges, OtherHosts};
@@ -46,8 +47,10 @@ const FETCH_TIMEOUT: Duration = Duration::from_secs(60);
 /// long for the rest of another device's change before it reports the folder as partly synced.
 const REFUSAL_DELAY: Duration = Duration::from_secs(10);
 const REOPEN_DELAY: Duration = Duration::from_secs(1);
+/// The longest time for which the sync of deferred edits delays the exit.
+const FINAL_SYNC_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Syncs until SIGINT or SIGTERM.
+/// Syncs until SIGINT or SIGTERM. Deferred edits are then synced, unless a second signal arrives.
 pub(crate) async fn watch(login: &Login, report: &dyn Fn(Event)) -> Result<()> {
     let _only_watcher = Lock::try_acquire(&login.location.state_path("watch"))?
         .context("`hub watch` is already running in this directory")?;
@@ -66,11 +69,57 @@ pub(crate) async fn watch(login: &Login, report: &dyn Fn(Event)) -> Result<()> {
         resume_backoff: Backoff::for_local_task(),
         maintenance_backoff: Backoff::for_local_task(),
     };
+    let mut stop_requested = async || {
+        tokio::select! {
+            _ = interrupt.recv() => {}
+            _ = terminate.recv() => {}
+        }
+    };
     tokio::select! {
-        result = Box::pin(watcher.run()) => result.map(drop),
-        _ = interrupt.recv() => Ok(()),
-        _ = terminate.recv() => Ok(()),
+        result = Box::pin(watcher.run()) => return result.map(drop),
+        () = stop_requested() => {}
     }
+    if !watcher.recorder.has_deferred() {
+        return Ok(());
+    }
+    drop(watcher);
+    let cause = tokio::select! {
+        result = Box::pin(sync_deferred(login, report)) => match result {
+            Ok(()) => return Ok(()),
+            Err(error) => login.console.explain(error),
+        },
+        () = tokio::time::sleep(FINAL_SYNC_TIMEOUT) => "the sync took too long".to_owned(),
+        () = stop_requested() => "the sync was interrupted".to_owned(),
+    };
+    report(Event::Problem(format!(
+        "the last edits may be only on this device until the next `hub sync` or `hub watch`: {cause}"
+    )));
+    Ok(())
+}
+
+/// Syncs once, as `hub sync` does, so that no edit stays deferred after `watch` has exited.
+async fn sync_deferred(login: &Login, report: &dyn Fn(Event)) -> Result<()> {
+    let repository = Repository::open(login).await?;
+    let (repository, synced) = Box::pin(repository.sync(&SyncOptions::default())).await?;
+    let version = repository.index.base();
+    let recording = &synced.recording;
+    if !recording.changes.is_empty() {
+        let changes = recording.changes.len();
+        report(Event::Recorded(
+            version.clone(),
+            changes,
+            recording.deleted_files,
+        ));
+    }
+    if synced.is_complete && !synced.hosts.is_empty() {
+        report(Event::Synced(version.clone()));
+    }
+    synced
+        .problems
+        .into_iter()
+        .map(Event::Problem)
+        .for_each(report);
+    Ok(())
 }
 
 /// The state of `hub watch` that outlives the open repository. `watch` closes and reopens the repository
@@ -134,6 +183,10 @@ impl Watcher<'_> {
         self.session.detach();
         self.update_hosts(&mut repository)?;
         self.reporter.ready();
+        if self.recorder.has_deferred() {
+            // The command that had the lock may have recorded the deferred files.
+            self.recorder.request_scan();
+        }
         let mut known_counts = None;
         loop {
             let started = Instant::now();

@@ -7,9 +7,10 @@ use minca_record::version::Version;
 
 use super::backoff::Backoff;
 use super::deletion_guard::{DeletionGuard, Deletions};
+use super::pacer::{Decisions, Pacer};
 use super::reporter::{Event, Reporter, Task};
 use crate::repository::changes::UnstablePathError;
-use crate::repository::monitor::{Monitor, QuietPeriods};
+use crate::repository::monitor::Monitor;
 use crate::repository::{Login, RecordOptions, Repository};
 use crate::space::SpaceError;
 use crate::worktree::SkipReason;
@@ -23,7 +24,7 @@ const PINNED: &str = "not recording while pinned: return to head with `hub check
 pub(super) enum RecordState {
     /// Every change is recorded.
     Complete,
-    /// A scan is due, or a file is still being written.
+    /// A scan is due, or a file is deferred because it keeps changing.
     Pending,
     /// Some changes stay unrecorded until the user acts.
     Incomplete,
@@ -33,7 +34,7 @@ pub(super) enum RecordState {
 
 pub(super) struct Recorder {
     monitor: Monitor,
-    quiet_periods: QuietPeriods,
+    pacer: Pacer,
     deletion_guard: DeletionGuard,
     backoff: Backoff,
     /// The state after the last scan that succeeded.
@@ -44,7 +45,7 @@ impl Recorder {
     pub(super) fn new(login: &Login) -> Recorder {
         Recorder {
             monitor: Monitor::new(login),
-            quiet_periods: QuietPeriods::default(),
+            pacer: Pacer::default(),
             deletion_guard: DeletionGuard::default(),
             backoff: Backoff::for_local_task(),
             last_scan: RecordState::Incomplete,
@@ -71,6 +72,30 @@ impl Recorder {
         self.monitor.request_scan();
     }
 
+    pub(super) fn has_deferred(&self) -> bool {
+        self.pacer.due_at().is_some()
+    }
+
+    /// Schedules the recording of the deferred files that a checkout of head would change, and returns whether
+    /// there are any. The checkout would otherwise have to skip them.
+    pub(super) fn release_outdated(&mut self, repository: &mut Repository) -> Result<bool> {
+        if !self.has_deferred() {
+            return Ok(false);
+        }
+        let head = repository.store.head().clone();
+        let projection = repository.tree(&head)?.projection();
+        let index = &repository.index;
+        let is_outdated = |path: &str| {
+            let wanted = projection.get(path).map(|entry| (entry.node, entry.blob));
+            wanted != index.node_at(path).zip(index.blob_at(path))
+        };
+        let has_released = self.pacer.release(is_outdated, Instant::now());
+        if has_released {
+            self.monitor.request_scan();
+        }
+        Ok(has_released)
+    }
+
     pub(super) fn monitor_problem(&self) -> Option<String> {
         self.monitor.problem()
     }
@@ -93,7 +118,8 @@ impl Recorder {
         repository: &mut Repository,
         reporter: &mut Reporter<'_>,
     ) -> Result<Vec<Version>> {
-        if !self.monitor.is_due(repository) {
+        let is_deferred = |path: &str| self.pacer.is_deferred(path);
+        if !self.monitor.is_due(repository, is_deferred) {
             return Ok(Vec::new());
         }
         if repository.index.is_pinned() {
@@ -106,36 +132,51 @@ impl Recorder {
         let started = Instant::now();
         let base = repository.index.base().clone();
         let recent_deletions = self.deletion_guard.recent_files(started);
-        let mut has_deferred = false;
-        self.quiet_periods.expire(started);
+        let mut decisions = Decisions::default();
         let mut deferral = |path: &str, size, age| {
-            let is_deferred = self
-                .quiet_periods
-                .is_deferred(path, size, age, Instant::now());
-            has_deferred |= is_deferred;
-            is_deferred
+            self.pacer
+                .defers(&mut decisions, path, size, age, Instant::now())
         };
         let mut options = RecordOptions::default();
         options.recent_deletions = recent_deletions;
         options.deferral = Some(&mut deferral);
         repository.adopt_files()?;
         let recording = match repository.record(options) {
-            Err(error) if error.is::<UnstablePathError>() => None,
+            Ok(recording) => recording,
             // If the account is read-only, report the error without failing, so that `watch` stays
             // connected and receives updates.
             Err(error) if matches!(error.downcast_ref(), Some(SpaceError::ReadOnly)) => {
                 reporter.error(error);
                 return Ok(Vec::new());
             }
-            recording => Some(recording?),
+            Err(error) => {
+                let unstable: UnstablePathError = error.downcast()?;
+                self.pacer.retry(
+                    &mut decisions,
+                    unstable.path(),
+                    started.elapsed(),
+                    Instant::now(),
+                );
+                self.backoff.reset();
+                self.monitor.defer(started.elapsed());
+                return Ok(Vec::new());
+            }
         };
         self.backoff.reset();
-        let Some(recording) = recording else {
-            self.monitor.defer(started.elapsed());
-            return Ok(Vec::new());
-        };
-        self.monitor.scanned(has_deferred);
-        self.last_scan = if has_deferred {
+        for skipped in &recording.skipped {
+            if skipped.reason == SkipReason::Unstable {
+                self.pacer.retry(
+                    &mut decisions,
+                    &skipped.path,
+                    started.elapsed(),
+                    Instant::now(),
+                );
+            }
+        }
+        self.pacer.note_recording(decisions, Instant::now());
+        let files = repository.index.files().count();
+        self.monitor.scanned(files, self.pacer.due_at());
+        self.last_scan = if self.has_deferred() {
             RecordState::Pending
         } else if recording.is_complete() {
             RecordState::Complete

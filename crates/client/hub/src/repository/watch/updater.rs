@@ -93,6 +93,8 @@ pub(super) struct Updater {
     backoff: Backoff,
     /// The backoff for retrying the paths that an earlier checkout could not update.
     outdated_paths_backoff: Backoff,
+    /// Whether the last checkout skipped a file with an unrecorded edit. Once recorded, that edit needs a merge.
+    has_skipped_edit: bool,
 }
 
 impl Updater {
@@ -100,6 +102,7 @@ impl Updater {
         Updater {
             backoff: Backoff::for_local_task(),
             outdated_paths_backoff: Backoff::for_local_task(),
+            has_skipped_edit: false,
         }
     }
 
@@ -121,16 +124,19 @@ impl Updater {
             || repository.is_merge_due()?;
         let index = &repository.index;
         let is_outdated = || {
-            index
-                .unmaterialized()
-                .any(|(_, reason)| reason.is_temporary())
+            self.has_skipped_edit
+                || index
+                    .unmaterialized()
+                    .any(|(_, reason)| reason.is_temporary())
         };
         if index.is_pinned()
             || recorder.delays_checkout()
             || !(is_behind || (self.outdated_paths_backoff.is_due() && is_outdated()))
             || repository.is_removed()
-            || !self.backoff.start()
         {
+            return Ok(Vec::new());
+        }
+        if recorder.release_outdated(repository)? || !self.backoff.start() {
             return Ok(Vec::new());
         }
         let (_, records) = repository.merge()?;
@@ -145,11 +151,11 @@ impl Updater {
             reporter.event(Event::Updated(repository.index.base().clone(), updated));
         }
         self.outdated_paths_backoff.start();
-        if repository
+        self.has_skipped_edit = repository
             .index
             .unmaterialized()
-            .any(|(_, reason)| reason == Reason::Unrecorded)
-        {
+            .any(|(_, reason)| reason == Reason::Unrecorded);
+        if self.has_skipped_edit {
             // The checkout found an unrecorded edit, whose file system event has probably not arrived yet.
             // Request a scan, so that the edit is recorded without waiting for that event.
             recorder.request_scan();

@@ -79,6 +79,61 @@ async fn edits_and_commands_reach_the_other_watcher() {
     assert_eq!(first.sync(), second.sync());
 }
 
+/// Appends `line` to a note that is large enough for `watch` to defer its second edit for several seconds. Returns
+/// once a scan has seen the edit, which the recording of another file shows.
+async fn append_to_note(directory: &Directory, watcher: &Watcher<'_>, line: &str) {
+    let recorded = watcher.count("recorded");
+    directory.shell(&format!("echo {line} >> note && touch {line}"));
+    eventually!(watcher.count("recorded") > recorded);
+}
+
+/// Starts `watch`, and waits until it has recorded a note and `second` has it.
+async fn watch_note<'a>(first: &'a Directory, second: &Directory) -> Watcher<'a> {
+    first.shell("seq 20000 > note");
+    let watcher = Watcher::start(first).await;
+    eventually_eq!(watcher.count("recorded"), 1);
+    eventually!({
+        second.sync();
+        second.read("note").is_some()
+    });
+    watcher
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn a_file_that_keeps_changing_is_recorded_rarely_and_delays_no_other_file() {
+    let (first, second) = Directory::pair(&[]);
+    let watcher = watch_note(&first, &second).await;
+    for save in 0..12 {
+        append_to_note(&first, &watcher, &format!("save{save}")).await;
+    }
+    eventually_eq!(first.status()["changes"], serde_json::json!([]));
+    assert!(first.run(&["cat", "note"]).ends_with("save11\n"));
+    // A stalled test machine can make the saves look like separate edits.
+    let versions = column(&first.json(&["log", "note"])["entries"], "version");
+    assert!(versions.len() <= 4, "{versions:?}");
+}
+
+#[tokio::test]
+async fn a_deferred_edit_is_merged_with_a_remote_edit_and_recorded_on_request_and_at_exit() {
+    let (first, second) = Directory::pair(&[]);
+    let watcher = watch_note(&first, &second).await;
+    append_to_note(&first, &watcher, "local").await;
+    second.shell("sed -i 1s/1/remote/ note && hub sync");
+    eventually!(first.read("note").unwrap().starts_with("remote\n"));
+    assert!(first.read("note").unwrap().ends_with("local\n"));
+
+    append_to_note(&first, &watcher, "requested").await;
+    first.record();
+    assert!(first.run(&["cat", "note"]).ends_with("requested\n"));
+
+    append_to_note(&first, &watcher, "last").await;
+    watcher.stop("TERM");
+    second.sync();
+    assert!(second.read("note").unwrap().ends_with("requested\nlast\n"));
+    assert_eq!(first.status()["conflicts"], serde_json::json!([]));
+}
+
 #[tokio::test]
 async fn a_slow_save_is_recorded_as_one_edit() {
     let (first, second) = Directory::pair(&["a"]);
