@@ -127,11 +127,15 @@ pub(super) enum Command {
     },
     /// Bring back deleted files or an earlier version, and record the result. Newer files are kept.
     Restore {
-        /// A file or directory. Defaults to the whole folder.
-        path: Option<PathBuf>,
-        /// Without this, only deletions are undone.
+        /// Files, directories or quoted wildcards. Defaults to the whole folder.
+        #[arg(value_name = "PATH")]
+        paths: Vec<PathBuf>,
+        /// The version to return to. Without this, only the latest deletion is undone.
         #[arg(long, value_name = "VERSION")]
         at: Option<String>,
+        /// Undo the earlier deletions too.
+        #[arg(long, conflicts_with = "at")]
+        all: bool,
     },
     /// Show the changed lines: unrecorded ones, those since a version, or those between two versions.
     Diff {

@@ -1,14 +1,13 @@
 //! `record`, `commit`, `checkout`, `mkdir`, `touch`, `mv`, `rm`, `resolve` and `restore`.
 
 use std::fmt;
-use std::path::Path;
 
 use anyhow::{Result, ensure};
 use serde::Serialize;
 use units::plural;
 
 use crate::console::short;
-use crate::repository::{Change, Edit, RecordOptions, Repository};
+use crate::repository::{Change, Edit, RecordOptions, Repository, RestoreSource};
 use crate::worktree::{LocalChanges, Reason};
 
 /// The maximum number of changes in the text output. The JSON output lists all changes.
@@ -21,6 +20,9 @@ pub(super) struct RecordReport {
     checkpoint: Option<String>,
     /// The number of paths that cannot be recorded.
     skipped: usize,
+    /// Sentences about the files that `restore` left out.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    notes: Vec<String>,
     pub(super) problems: Vec<String>,
 }
 
@@ -43,6 +45,9 @@ impl fmt::Display for RecordReport {
                 "Skipped {}: see `hub status`.",
                 plural(self.skipped, "path")
             )?;
+        }
+        for note in &self.notes {
+            writeln!(f, "{note}")?;
         }
         match &self.checkpoint {
             Some(message) => writeln!(f, "Created the private checkpoint {message:?}."),
@@ -68,6 +73,7 @@ pub(super) fn record(
         version: repository.index().base().id().to_string(),
         checkpoint: message.map(str::to_owned),
         skipped: recording.skipped.len(),
+        notes: Vec::new(),
         problems: recording.problems(),
         changes: recording.changes,
     })
@@ -80,13 +86,13 @@ pub(super) fn edit(repository: &mut Repository, edit: &Edit) -> Result<RecordRep
 
 pub(super) async fn restore(
     repository: &mut Repository,
-    path: &str,
-    version: Option<&str>,
+    paths: &[String],
+    source: RestoreSource,
 ) -> Result<RecordReport> {
-    let version = version.map(|name| repository.resolve(name)).transpose()?;
-    let changes = repository.restore(path, version).await?;
-    let mut report = edited(repository, changes);
-    report.problems.extend(not_downloaded(repository, path));
+    let restoration = Box::pin(repository.restore(paths, source)).await?;
+    let mut report = edited(repository, restoration.changes);
+    report.notes = restoration.notes;
+    report.problems.extend(restoration.problems);
     Ok(report)
 }
 
@@ -96,17 +102,15 @@ fn edited(repository: &Repository, changes: Vec<Change>) -> RecordReport {
         version: repository.index().base().id().to_string(),
         checkpoint: None,
         skipped: 0,
+        notes: Vec::new(),
         problems: repository.checkout_problems(),
     }
 }
 
-/// Returns a message about the first file at or below the path `scope` whose content is not downloaded yet,
-/// or `None` if there is no such file.
-fn not_downloaded(repository: &Repository, scope: &str) -> Option<String> {
+/// Returns a message about the first file whose content is not downloaded yet, or `None` if there is no such file.
+fn not_downloaded(repository: &Repository) -> Option<String> {
     let mut paths = repository.index().unmaterialized();
-    let (path, reason) = paths.find(|(path, reason)| {
-        *reason == Reason::NotDownloaded && Path::new(path).starts_with(scope)
-    })?;
+    let (path, reason) = paths.find(|(_, reason)| *reason == Reason::NotDownloaded)?;
     Some(format!(
         "{path:?} is not updated: {reason}. `hub status` lists all such files"
     ))
@@ -156,7 +160,7 @@ pub(super) async fn checkout(
         problems: repository
             .checkout_problems()
             .into_iter()
-            .chain(not_downloaded(repository, ""))
+            .chain(not_downloaded(repository))
             .collect(),
         version: repository.index().base().id().to_string(),
         pinned: repository.index().is_pinned(),

@@ -25,7 +25,8 @@ pub use args::Cli;
 
 use crate::console::Console;
 use crate::repository::{
-    AccountArgs, Edit, Location, Login, RecordOptions, Repair, Repository, SyncOptions,
+    AccountArgs, Edit, Location, Login, RecordOptions, Repair, Repository, RestoreSource,
+    SyncOptions,
 };
 use args::Command;
 
@@ -227,14 +228,22 @@ async fn dispatch(command: &Command, session: &Session<'_>) -> Result<()> {
             let to = relative(to)?;
             return edit(Edit::Move { from, to }).await;
         }
-        Command::Restore { path, at } => {
-            let path = path
-                .as_deref()
-                .map(relative)
-                .transpose()?
-                .unwrap_or_default();
-            let restore =
-                async |repository: &mut _| changes::restore(repository, &path, at.as_deref()).await;
+        Command::Restore { paths, at, all } => {
+            let mut paths: Vec<String> = paths
+                .iter()
+                .map(|path| relative(path))
+                .collect::<Result<_>>()?;
+            if paths.is_empty() {
+                paths.push(String::new());
+            }
+            let restore = async |repository: &mut Repository| {
+                let source = match at {
+                    Some(name) => RestoreSource::Version(repository.resolve(name)?),
+                    None if *all => RestoreSource::AllDeletions,
+                    None => RestoreSource::LatestDeletion,
+                };
+                changes::restore(repository, &paths, source).await
+            };
             return finish_with(session.with_hosts(restore).await?);
         }
         Command::Diff { arguments, paths } => console.print(

@@ -49,6 +49,7 @@ pub(crate) use edits::Edit;
 pub(crate) use handover::{Handover, hand_over_space};
 pub(crate) use location::{AccountArgs, IfNoAccount, Location, Login, state_from_environment};
 pub(crate) use merge::MAX_TEXT_BYTES;
+pub(crate) use restore::RestoreSource;
 pub(crate) use summary::Summary;
 pub(crate) use sync::SyncOptions;
 pub(crate) use text::unified_hunks;

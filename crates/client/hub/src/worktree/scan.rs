@@ -212,13 +212,13 @@ impl<'a> Scan<'a> {
         }
     }
 
-    /// Returns the index without the entries at or below `path` that are gone from the disk. A checkout
-    /// from the returned index writes those files again.
-    pub fn index_without_deleted(&self, path: &str) -> Index {
+    /// Returns the index without the entries that are gone from the disk and whose path `is_selected` accepts.
+    /// A checkout from the returned index writes those files again.
+    pub fn index_without_deleted(&self, is_selected: impl Fn(&str) -> bool) -> Index {
         let unseen: HashSet<_> = self.unseen.iter().map(|entry| entry.node).collect();
-        let is_inside =
-            |entry: &&Entry| path.is_empty() || ancestors(&entry.path).any(|at| at == path);
-        let missing = self.missing_entries().filter(is_inside);
+        let missing = self
+            .missing_entries()
+            .filter(|entry| is_selected(&entry.path));
         let gone: HashSet<_> = missing
             .map(|entry| entry.node)
             .filter(|node| !unseen.contains(node))

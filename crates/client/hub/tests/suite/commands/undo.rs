@@ -89,6 +89,74 @@ fn restore_brings_back_a_file_a_directory_or_everything_and_keeps_newer_files() 
 }
 
 #[test]
+fn restore_undoes_a_deletion_that_several_devices_recorded_in_steps() {
+    let (a, b) = Directory::pair(&["d/1", "d/2", "d/e/3", "d/e/4", "d/out", "other"]);
+    a.shell("rm d/1 d/e/3 other && hub record && mv d/out . && hub sync");
+    b.shell("hub sync && rm -r d/e && hub record && rm -r d && hub sync");
+    a.sync();
+    let output = a.run(&["restore", "d"]);
+    let expected = [
+        "d/1=d/1",
+        "d/2=d/2",
+        "d/e/3=d/e/3",
+        "d/e/4=d/e/4",
+        "out=d/out",
+    ];
+    assert_eq!(a.files(), expected);
+    assert_contains(&a.error(&["restore", "d"]), "no deletion to undo");
+    a.shell(quoted_command(&output, "hub restore"));
+    assert_eq!(a.read("d/out").unwrap(), "d/out");
+    assert_eq!(a.status()["conflicts"], serde_json::json!([]));
+}
+
+#[test]
+fn restore_fills_a_recreated_directory_and_reports_a_taken_path() {
+    let a = Directory::with_files(&["d/e/free", "d/taken", "d/unrecorded", "d/untracked"]);
+    a.shell(
+        "hub rm --cached d/untracked && mv d/unrecorded . && hub record && rm -r d && hub record",
+    );
+    a.shell(
+        "mkdir -p d/e && echo new > d/taken && mv unrecorded d && hub record && rm d/unrecorded",
+    );
+    let error = a.error(&["restore", "d"]);
+    assert_eq!(
+        a.files()[1..],
+        [
+            "d/e/free=d/e/free",
+            "d/taken=new\n",
+            "d/unrecorded=d/unrecorded"
+        ]
+    );
+    a.shell(quoted_command(&error, "hub restore"));
+    assert_eq!(a.read("d/taken").unwrap(), "d/taken");
+}
+
+#[test]
+fn restore_takes_several_paths_and_wildcards() {
+    let a = Directory::with_files(&["d/a.txt", "d/b.txt", "d/c.md", "d/kept", "e/[1]", "e/1"]);
+    a.shell("rm -r d/*.* e && hub record && hub restore d/*.txt 'e/[1]'");
+    assert_eq!(a.shell("echo d/* e/*"), "d/a.txt d/b.txt d/kept e/[1]\n");
+    // These are the arguments that a shell makes of `d/*`.
+    let error = a.error(&["restore", "d/a.txt", "d/b.txt", "d/kept"]);
+    a.shell(quoted_command(&error, "hub restore"));
+    assert_eq!(a.read("d/c.md").unwrap(), "d/c.md");
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn restore_counts_the_files_that_were_deleted_earlier() {
+    let a = Directory::with_files(&["d/old", "d/new"]);
+    a.shell("rm d/old && hub record");
+    tokio::time::sleep(std::time::Duration::from_secs(32)).await;
+    let output = a.shell("rm -r d && hub record && hub restore d");
+    assert_contains(&output, "1 file deleted earlier");
+    a.error(&["restore", "d"]);
+    assert_eq!(a.files(), ["d/new=d/new"]);
+    a.shell(quoted_command(&output, "hub restore"));
+    assert_eq!(a.files(), ["d/new=d/new", "d/old=d/old"]);
+}
+
+#[test]
 fn an_untracked_path_stays_on_every_device_and_no_longer_syncs() {
     let (a, b) = Directory::pair(&["build [1]/out", "kept"]);
     assert_contains(

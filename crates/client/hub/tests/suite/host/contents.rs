@@ -161,6 +161,8 @@ async fn transfers_follow_the_change_and_old_contents_are_downloaded_on_demand()
     host.stop();
     let error = failure(&mut bob.command(&["cat", "deleted", "--at", &first]));
     assert!(error.contains("cannot download it"), "{error}");
+    let error = failure(&mut bob.command(&["restore", "deleted", "--at", &first]));
+    assert!(error.contains("cannot restore \"deleted\""), "{error}");
     host.start_again();
     bob.run(&["restore", "deleted", "--at", &first]);
     assert!(std::fs::read(bob.root.join("deleted")).unwrap() == noise("deleted", 8_000_000));

@@ -1,5 +1,5 @@
-//! Kills `record`, `sync`, `sync --repair` and `checkout` just before file system changes: 250 times
-//! in total with `HOLDFAST_EXHAUSTIVE_TESTS`, and otherwise 50 times.
+//! Kills `record`, `sync`, `sync --repair`, `restore` and `checkout` just before file system changes: 275 times
+//! in total with `HOLDFAST_EXHAUSTIVE_TESTS`, and otherwise 55 times.
 //!
 //! Each test keeps using the same device, so damage from one kill would also affect later rounds.
 
@@ -189,6 +189,26 @@ fn a_killed_repair_is_completed_without_a_second_new_pack() {
     drop((replica, folder));
     old.stop();
     new.recover("next", &alice).assert_tree(&alice.tree());
+}
+
+#[test]
+#[ignore = "needs strace"]
+fn a_killed_restore_is_completed_by_the_next_one() {
+    let host = Host::start(&[]);
+    let alice = host.init("alice");
+    for path in ["d/first", "d/e/second", "d/third"] {
+        alice.write(path, path);
+    }
+    alice.sync();
+    let tree = alice.tree();
+    kill_repeatedly(25, |_, kill_at| {
+        alice.shell("rm d/first && hub record && rm -r d && hub record");
+        let trace = trace(&alice, &["restore", "d"], kill_at);
+        // The command fails if the killed one has left nothing to restore.
+        alice.shell("hub restore d || true");
+        alice.assert_tree(&tree);
+        trace
+    });
 }
 
 #[test]
