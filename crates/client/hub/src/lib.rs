@@ -9,6 +9,7 @@
 
 pub mod commands;
 mod console;
+pub mod file_time;
 pub mod fs;
 mod repository;
 pub mod space;

@@ -2,6 +2,7 @@
 //! operation, the files match the *projection* of the checked-out version, which is its mapping from paths
 //! to contents (hub §1.5).
 
+use std::collections::HashMap;
 use std::fs::File;
 use std::time::Duration;
 use std::{fmt, io};
@@ -17,7 +18,8 @@ use super::Repository;
 use super::contents::DiskSpace;
 use super::sync::REMOVED;
 use crate::console::{Progress, short_id};
-use crate::space::{BlobReader, SpaceError, check_writable};
+use crate::file_time::FileTime;
+use crate::space::{BlobReader, SpaceError, Store, check_writable};
 use crate::worktree::{
     self, BlobSource, ChangeKind, LocalChanges, MassDeletion, Reason, SkipReason, SkippedPath,
     Target,
@@ -164,6 +166,16 @@ impl UnstablePathError {
     }
 }
 
+/// The modification time that a checkout gives to a file at a new path. A file that replaces another always
+/// gets the current time.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum NewFileTime {
+    /// The time that the file had on the device that recorded it.
+    Recorded,
+    /// The current time, so that build tools notice the file.
+    Current,
+}
+
 impl Repository {
     /// Records the changes in the working directory.
     pub(crate) fn record(&mut self, options: RecordOptions<'_>) -> Result<Recording> {
@@ -239,6 +251,7 @@ impl Repository {
             }
             return Ok(recording);
         }
+        batch.set_times(recorded.times);
         let provisional = batch.provisional_id();
         let batch = self.store.seal(&mut self.replica, batch, ops)?;
         recorded
@@ -311,11 +324,31 @@ impl Repository {
         target.map_or(Ok(0), |target| self.apply(&target, LocalChanges::Keep))
     }
 
+    /// Updates the files on disk to `target`, and returns the number of files written, moved or removed. New
+    /// files get their recorded times only if the working directory follows head, as it does in a sync.
     pub(super) fn apply(&mut self, target: &Target, local_changes: LocalChanges) -> Result<usize> {
+        // `hub checkout` never passes `Keep`, but resuming an interrupted checkout does.
+        let follows_head =
+            local_changes == LocalChanges::Keep && !target.pinned && !self.index.is_pinned();
+        let new_file_time = if follows_head {
+            NewFileTime::Recorded
+        } else {
+            NewFileTime::Current
+        };
+        self.apply_with_times(target, local_changes, new_file_time)
+    }
+
+    pub(super) fn apply_with_times(
+        &mut self,
+        target: &Target,
+        local_changes: LocalChanges,
+        new_file_time: NewFileTime,
+    ) -> Result<usize> {
         let projection = self.tree(&target.version)?.projection();
         let mut blobs = Blobs {
             space: self.disk_space(),
-            size_of: &|blob| self.store.blob_size(blob).unwrap_or_default(),
+            store: &self.store,
+            new_file_time,
             reader: self.store.reader(&mut self.replica),
             progress: Progress::files("Checking out"),
         };
@@ -339,11 +372,20 @@ impl Repository {
         self.index = checkout.index;
         Ok(checkout.written + checkout.moved + checkout.removed)
     }
+
+    /// Sets the recorded modification times of the files that were created before those times arrived.
+    pub(super) fn correct_times(&self) {
+        let files = self.index.files_with_estimated_times();
+        let times = self.store.file_times(&self.replica, files);
+        let worktree = self.location().worktree();
+        worktree.correct_times(&self.index, &times);
+    }
 }
 
 struct Blobs<'a> {
     space: DiskSpace,
-    size_of: &'a dyn Fn(&BlobId) -> u64,
+    store: &'a Store,
+    new_file_time: NewFileTime,
     reader: BlobReader<'a>,
     progress: Progress,
 }
@@ -355,7 +397,7 @@ impl BlobSource for Blobs<'_> {
             .map(drop)
             .map_err(|error| match error {
                 SpaceError::NotDownloaded => {
-                    let size = (self.size_of)(&blob);
+                    let size = self.store.blob_size(&blob).unwrap_or_default();
                     // A content that does not fit on the disk is never downloaded, so report the lack of
                     // space as the cause.
                     if self.space.take(size, size) {
@@ -367,6 +409,13 @@ impl BlobSource for Blobs<'_> {
                 SpaceError::Io(error) => error.into(),
                 _ => Reason::InvalidContent,
             })
+    }
+
+    fn modification_times(&self, files: Vec<(NodeId, BlobId)>) -> HashMap<NodeId, FileTime> {
+        match self.new_file_time {
+            NewFileTime::Recorded => self.store.file_times(self.reader.replica(), files),
+            NewFileTime::Current => HashMap::new(),
+        }
     }
 
     fn progress(&mut self, done: usize, total: usize) {

@@ -8,7 +8,7 @@ use clock::UnixTime;
 use hub_core::{Draft, Frontier, Kind, NodeId, Op, OpId, Projection};
 use minca_record::version::Version;
 
-use super::changes::{RecordOptions, directory_at, split};
+use super::changes::{NewFileTime, RecordOptions, directory_at, split};
 use super::{Change, Repository, conflicts};
 use crate::space::BatchWriter;
 use crate::worktree::{IGNORE_FILE, LocalChanges, Target};
@@ -102,12 +102,13 @@ impl Repository {
     /// Checks out a version that a command has just written, and returns its changes from `before`.
     pub(super) fn show(&mut self, version: Frontier, before: &Projection) -> Result<Vec<Change>> {
         let after = self.tree(&version)?.projection();
-        self.apply(
+        self.apply_with_times(
             &Target {
                 version,
                 pinned: false,
             },
             LocalChanges::Keep,
+            NewFileTime::Current,
         )
         .context("the change was recorded, but not applied to the files")?;
         let describe = |change| match change {

@@ -163,6 +163,7 @@ impl Repository {
             let checked = self.check_hosts(exchanged, &options.repair, options.timeout);
             failure = failure.or(Box::pin(checked).await.err());
         }
+        self.correct_times();
         let summary = self.save_caches();
         if self.is_removed() {
             return Err(anyhow!(REMOVED));

@@ -22,7 +22,7 @@ use sha2::{Digest, Sha256};
 use super::Defect;
 use super::pack::{Block, MAX_BLOCK_SIZE, MIN_BLOCK_SIZE, PackFile};
 
-/// The collection of all of hub's records.
+/// The collection of the records that store batches.
 pub(super) const COLLECTION: &str = "hub.batch";
 
 /// The size limit, in bytes and exclusive, of a pack that is stored inside a record. The limit is small

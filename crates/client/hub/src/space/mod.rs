@@ -15,6 +15,7 @@ mod packer;
 mod receive;
 mod rescue;
 mod snapshot;
+mod times;
 mod upload;
 mod write;
 

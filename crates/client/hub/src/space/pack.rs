@@ -234,6 +234,11 @@ pub struct BlobReader<'a> {
 }
 
 impl<'a> BlobReader<'a> {
+    /// Returns the replica that this reader has borrowed.
+    pub fn replica(&self) -> &Replica {
+        self.replica
+    }
+
     /// Writes a blob to `out`, verifies its hash and returns its size in bytes.
     ///
     /// # Errors

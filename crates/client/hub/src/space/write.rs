@@ -1,9 +1,10 @@
 //! Writes batches of file operations to the space, and publishes checkpoints and refs.
 
+use std::collections::HashMap;
 use std::io::Read;
 
 use clock::UnixTime;
-use hub_core::{BlobId, Checkpoint, Frontier, MissingOp, Op, OpId, ReplicaId};
+use hub_core::{BlobId, Checkpoint, Frontier, MissingOp, NodeId, Op, OpId, ReplicaId};
 use minca_client::identity::randomness::random_bytes;
 use minca_client::replica::{Replica, Write, WriteError};
 use minca_client::storage::files::files_entry;
@@ -16,7 +17,9 @@ use super::format::{
 };
 use super::pack::{ChunkCache, PackFile};
 use super::packer::Packer;
+use super::times::{OpTime, assign_to_ops};
 use super::{Batch, Defect, RecordId, SpaceError, Store};
+use crate::file_time::FileTime;
 
 /// The sizes at which a writer splits its output, in bytes. Readers do not depend on them.
 #[derive(Clone, Copy)]
@@ -45,6 +48,7 @@ pub struct BatchWriter {
     counter_floor: u64,
     pub(super) packer: Packer,
     cache: ChunkCache,
+    times: HashMap<NodeId, FileTime>,
 }
 
 impl BatchWriter {
@@ -65,6 +69,12 @@ impl BatchWriter {
     pub fn set_space_limit(&mut self, bytes: u64) {
         self.packer.max_stored_bytes = bytes;
     }
+
+    /// Adds the modification times of files that the batch creates or edits. The times of other files are
+    /// ignored.
+    pub fn set_times(&mut self, times: impl IntoIterator<Item = (NodeId, FileTime)>) {
+        self.times.extend(times);
+    }
 }
 
 /// A batch whose contents are final, and which is ready to be [committed](Store::commit).
@@ -76,6 +86,7 @@ pub struct SealedBatch {
     data: Vec<u8>,
     inline: Vec<u8>,
     packs: Vec<PackFile>,
+    times: Vec<OpTime>,
 }
 
 impl SealedBatch {
@@ -99,6 +110,7 @@ impl Store {
             counter_floor: self.history.max_counter(),
             packer: Packer::new(replica, self.limits.pack_size),
             cache: ChunkCache::default(),
+            times: HashMap::new(),
         })
     }
 
@@ -133,7 +145,7 @@ impl Store {
     pub fn seal(
         &self,
         replica: &mut Replica,
-        batch: BatchWriter,
+        mut batch: BatchWriter,
         ops: Vec<Op>,
     ) -> Result<SealedBatch, SpaceError> {
         let first = ops.first().ok_or(Defect::Malformed)?;
@@ -150,8 +162,10 @@ impl Store {
         if manifest.decode_ops(batch.provisional_id())? != ops {
             return Err(Defect::Malformed.into());
         }
+        let times = assign_to_ops(std::mem::take(&mut batch.times), &ops);
         drop(ops);
-        self.seal_manifest(replica, batch, manifest)
+        let sealed = self.seal_manifest(replica, batch, manifest)?;
+        Ok(SealedBatch { times, ..sealed })
     }
 
     /// Completes a batch. Stores the file contents that `manifest.blobs` lists, fills in their locations,
@@ -177,6 +191,7 @@ impl Store {
             data,
             inline,
             packs: manifest.packs,
+            times: Vec::new(),
         })
     }
 
@@ -250,7 +265,8 @@ impl Store {
         self.commit(replica, batch, now)
     }
 
-    /// Writes a batch durably as the fewest records that fit, applies it and returns the records.
+    /// Writes a batch durably as the fewest records that fit, applies it and returns the records. They
+    /// start with the records of the batch's modification times, if it has any.
     ///
     /// # Errors
     /// [`SpaceError`]. The batch has no effect unless its last record was written.
@@ -263,6 +279,9 @@ impl Store {
         if replica.device().did() != batch.signer {
             return Err(WriteError::DeviceKeyReused.into());
         }
+        // Write the times first. A crash then leaves at most an unused record, and never a batch without
+        // its times.
+        let mut records = self.write_times(replica, batch.replica, &batch.times, now)?;
         let data = batch.data;
         let inline = batch.inline;
         let mut chunks = data.chunks(self.limits.record_size);
@@ -285,7 +304,8 @@ impl Store {
             versions.push(replica.write(write, now)?);
         }
         self.refresh(replica)?;
-        Ok(versions)
+        records.extend(versions);
+        Ok(records)
     }
 }
 

@@ -24,7 +24,9 @@ use super::index::Entry;
 use super::names::{COPY_NAME, MAX_NAME, ancestors, join, split};
 use super::plan::{Occupant, Plan, Step};
 use super::stat::Stat;
+use super::times::created_files;
 use super::{BlobSource, Checkout, Error, INDEX, Index, MARKER, Reason, Worktree};
+use crate::file_time::FileTime;
 
 const STAGING: &str = "tmp/checkout";
 /// The name that a file gets when a checkout removes it by moving it into the staging directory.
@@ -69,11 +71,13 @@ pub(super) fn apply(
     };
     if resumed || !steps.is_empty() {
         let staging = Staging::new(worktree).map_err(Error::io(".hub/tmp"))?;
+        let times = blobs.modification_times(created_files(&steps, saved, &checkout.index));
         let mut applier = Applier {
             cursor: Cursor::new(worktree.root()).map_err(Error::io("."))?,
             staging: &staging.directory,
             checkout: &mut checkout,
             modes,
+            times,
             failed: HashMap::new(),
             flush_all: resumed || steps.len() > MAX_FSYNCS,
         };
@@ -157,6 +161,8 @@ struct Applier<'a> {
     staging: &'a File,
     checkout: &'a mut Checkout,
     modes: HashMap<NodeId, u32>,
+    /// The modification times of the files that do not get the current time.
+    times: HashMap<NodeId, FileTime>,
     /// The paths whose steps failed.
     failed: HashMap<String, Reason>,
     flush_all: bool,
@@ -202,6 +208,10 @@ impl Applier<'_> {
         let mut file = File::from(openat(self.staging, position.to_string(), CREATE, mode)?);
         if let Some(blob) = entry.blob.filter(|&blob| blob != BlobId::EMPTY) {
             blobs.write_blob(blob, &mut file)?;
+        }
+        if let Some(time) = self.times.get(&entry.node) {
+            // Ignore a failure: the file system may not support setting times.
+            time.set_on(&file).ok();
         }
         if !self.flush_all {
             file.sync_all()?;
@@ -305,7 +315,9 @@ impl Applier<'_> {
         let mut copy_file = || {
             let mut copy = File::from(openat(&directory, COPY_NAME, CREATE, Mode::from(0o600))?);
             io::copy(&mut staged, &mut copy)?;
-            inherit_permissions(&copy, &staged.metadata()?, None).ok();
+            let metadata = staged.metadata()?;
+            inherit_permissions(&copy, &metadata, None).ok();
+            FileTime::of(&metadata).set_on(&copy).ok();
             copy.sync_all()?;
             // The user may have edited the destination file during the copy, so check it again before
             // replacing it.

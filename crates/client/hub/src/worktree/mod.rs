@@ -28,12 +28,14 @@ mod scan;
 mod stat;
 #[cfg(test)]
 mod tests;
+mod times;
 mod walk;
 
+use std::collections::HashMap;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
-use hub_core::{BlobId, Frontier, Projection};
+use hub_core::{BlobId, Frontier, NodeId, Projection};
 use serde::{Deserialize, Serialize};
 
 use self::apply::NextChange;
@@ -48,6 +50,7 @@ use self::plan::{Occupant, Plan};
 pub use self::record::RecordOutcome;
 pub use self::scan::{BlockedPath, Change, ChangeKind, MassDeletion, Scan};
 pub use self::walk::{IgnoredPath, SkipReason, SkippedPath};
+use crate::file_time::FileTime;
 use crate::fs::{self, StateError};
 
 /// The name of the directory, in the root, that holds hub's own files.
@@ -89,6 +92,12 @@ pub enum LocalChanges {
 pub trait BlobSource {
     /// Writes a blob to `file` and verifies its hash. Never called for the empty blob.
     fn write_blob(&mut self, blob: BlobId, file: &mut File) -> Result<(), Reason>;
+
+    /// Returns the modification times for `files`, which the checkout creates at paths that had no file. A
+    /// file that the result omits gets the current time.
+    fn modification_times(&self, _files: Vec<(NodeId, BlobId)>) -> HashMap<NodeId, FileTime> {
+        HashMap::new()
+    }
 
     /// Reports that `done` of `total` files have been read.
     fn progress(&mut self, _done: usize, _total: usize) {}

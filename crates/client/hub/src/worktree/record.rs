@@ -14,6 +14,7 @@ use super::names::{ancestors, split};
 use super::scan::Content;
 use super::stat::Stat;
 use super::{BoxError, Error, Index, Scan, SkipReason, SkippedPath, Target};
+use crate::file_time::FileTime;
 
 /// The result of [`Scan::record`].
 #[derive(Debug)]
@@ -26,6 +27,8 @@ pub struct RecordOutcome {
     pub index: Index,
     /// The paths that could not be recorded, including those that the scan had already skipped.
     pub skipped: Vec<SkippedPath>,
+    /// The modification times of the files that were recorded as new or with a new content.
+    pub times: Vec<(NodeId, FileTime)>,
 }
 
 impl Scan<'_> {
@@ -63,13 +66,18 @@ impl Scan<'_> {
                     .map(|path| SkippedPath { path, reason }),
             );
             let index = self.index.clone();
-            return Ok(RecordOutcome { index, skipped });
+            return Ok(RecordOutcome {
+                index,
+                skipped,
+                times: Vec::new(),
+            });
         }
         let root = self.worktree.root();
         let mut cursor = Cursor::new(root).map_err(Error::io("."))?;
         let items = &self.listing.items;
         let mut nodes = vec![ROOT; items.len()];
         let mut entries = Vec::with_capacity(items.len());
+        let mut times = Vec::new();
 
         // Process the items in path order, which puts parents before their children. Each directory is then
         // in its final place before anything moves into it, so no directory is moved into its own
@@ -113,6 +121,9 @@ impl Scan<'_> {
                 .and_then(|node| write_file(draft, node, old, blob, executable).map(|()| node))
                 .map_err(rejected(&item.path))?;
             nodes[position] = node;
+            if blob != old.and_then(|old| old.blob) {
+                times.push((node, stat.modified()));
+            }
             entries.push(Entry {
                 path: item.path.clone(),
                 node,
@@ -168,7 +179,11 @@ impl Scan<'_> {
             modes: Vec::new(),
         };
         index.remember_modes(self.index);
-        Ok(RecordOutcome { index, skipped })
+        Ok(RecordOutcome {
+            index,
+            skipped,
+            times,
+        })
     }
 
     /// Adds the creation or move of the scanned item at `position` to `draft`, if either is needed, and

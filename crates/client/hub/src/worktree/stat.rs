@@ -9,6 +9,8 @@ use hub_core::BlobId;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
+use crate::file_time::FileTime;
+
 const SECOND: i64 = 1_000_000_000;
 
 /// Identifies a file across renames. The birth time, where available, distinguishes reuses of an inode.
@@ -47,7 +49,7 @@ impl Stat {
                 ..Self::default()
             };
         }
-        let time = |seconds: i64, fraction| seconds.wrapping_mul(SECOND).wrapping_add(fraction);
+        let time = |seconds: i64, fraction| seconds.saturating_mul(SECOND).saturating_add(fraction);
         Self {
             identity,
             size: metadata.len(),
@@ -81,6 +83,10 @@ impl Stat {
         let changed = self.ctime.unwrap_or(self.mtime);
         let age = nanoseconds(SystemTime::now()).saturating_sub(changed);
         Duration::from_nanos(age.try_into().unwrap_or(u64::MAX))
+    }
+
+    pub(super) fn modified(&self) -> FileTime {
+        FileTime::from_nanoseconds(self.mtime)
     }
 
     pub(super) fn untrusted(self) -> Self {

@@ -241,6 +241,7 @@ impl Watcher<'_> {
         let mut records = Vec::new();
         if is_changed {
             repository.store.refresh(&repository.replica)?;
+            repository.correct_times();
             self.downloader.find_missing(repository)?;
         }
         // The next two steps, `maintain` and `resume_checkout`, may fail for lack of data from the host. A

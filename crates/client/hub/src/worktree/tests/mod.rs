@@ -3,6 +3,7 @@
 mod checkout;
 mod properties;
 mod scan;
+mod times;
 
 use std::collections::{BTreeMap, HashMap};
 use std::fs::{self, File};

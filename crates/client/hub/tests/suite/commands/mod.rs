@@ -9,5 +9,6 @@ mod labels;
 mod merges;
 mod moves;
 mod siblings;
+mod times;
 mod undo;
 mod watch;

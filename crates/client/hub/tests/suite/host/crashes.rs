@@ -67,6 +67,7 @@ fn a_killed_record_is_recorded_exactly_once() {
     let mut versions = vec![(alice.sync(), alice.tree())];
     kill_repeatedly(75, |round, kill_at| {
         change_files(&alice, "alice", round);
+        alice.shell(&format!("touch -d @{round} dated-{round}"));
         let tree = alice.tree();
         let trace = trace(&alice, &["record"], kill_at);
         alice.run(&["status"]);
@@ -81,6 +82,8 @@ fn a_killed_record_is_recorded_exactly_once() {
     let bob = host.join("bob", &alice);
     alice.assert_settled();
     assert_eq!(bob.log_length(), versions.len());
+    let list_times = "stat -c '%n %y' dated-*";
+    assert_eq!(bob.shell(list_times), alice.shell(list_times));
     for (version, tree) in &versions {
         bob.run(&["checkout", version]);
         bob.assert_tree(tree);

@@ -176,3 +176,19 @@ fn a_device_restored_from_a_backup_keeps_what_it_had_synced_since() {
         device.assert_settled();
     }
 }
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn a_watching_member_gets_the_times_of_new_files() {
+    let host = Host::start(&[]);
+    let alice = host.init("alice");
+    let bob = host.join("bob", &alice);
+    let _watcher = bob.watch();
+    alice.write("inline", "small");
+    alice.write("packed", noise("packed", 40_000));
+    alice.shell("touch -d 2015-06-01 inline packed && hub sync");
+    for path in ["inline", "packed"] {
+        let time_at = |root: &Path| root.join(path).metadata().ok()?.modified().ok();
+        eventually_eq!(time_at(&bob.root), time_at(&alice.root));
+    }
+}
