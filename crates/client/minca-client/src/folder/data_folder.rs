@@ -3,6 +3,8 @@
 use std::io;
 use std::path::{Component, Path, PathBuf};
 
+use minca_record::content_id::ContentId;
+
 use super::accounts::{self, AccountSummary};
 use super::state::DeviceState;
 use super::vault::Vault;
@@ -19,6 +21,8 @@ pub struct DataFolder {
     pub(super) root: Directory,
     state: PathBuf,
     pub(super) warnings: Warnings,
+    /// See [`manage_mirrors`](DataFolder::manage_mirrors).
+    pub(super) mirrored_space: Option<ContentId>,
 }
 
 impl DataFolder {
@@ -38,6 +42,7 @@ impl DataFolder {
             path,
             state,
             warnings: Warnings::default(),
+            mirrored_space: None,
         })
     }
 
@@ -65,6 +70,14 @@ impl DataFolder {
     /// unplugged mirror. It gets each distinct message once. Messages may quote untrusted names.
     pub fn on_warning(mut self, handler: impl Fn(&str) + Send + 'static) -> DataFolder {
         self.warnings = Warnings::new(handler);
+        self
+    }
+
+    /// Limits the extra mirrors to one space. Their failures then cause no warnings, so the caller must
+    /// report the replica's [`mirror_statuses`](crate::replica::Replica::mirror_statuses).
+    #[doc(hidden)]
+    pub fn manage_mirrors(mut self, space: ContentId) -> DataFolder {
+        self.mirrored_space = Some(space);
         self
     }
 

@@ -39,10 +39,10 @@ use crate::identity::randomness::{Randomness, RandomnessError, SystemRandomness}
 use crate::identity::{Account, Device};
 use crate::replica::Replica;
 use crate::replica::mirrors::{self, MirrorConfig};
-use crate::storage::StorageError;
 use crate::storage::directory::Directory;
 use crate::storage::files::FileMirror;
 use crate::storage::registry::{LocalKey, Registry, parse_object};
+use crate::storage::{StorageError, Warnings};
 use data_folder::resolve;
 use durable_fs::{create_folder_if_missing, write_atomic};
 use entry::SpaceEntry;
@@ -369,9 +369,15 @@ impl MemberFolder {
         if local.writer.is_retired(self.device_key.did()) {
             replica.require_key_rotation();
         }
+        let (extra, extra_warnings) = match self.data.mirrored_space {
+            None => (self.state.mirrors()?, self.data.warnings.clone()),
+            Some(space) if space == id => (self.state.mirrors()?, Warnings::default()),
+            Some(_) => (Vec::new(), Warnings::default()),
+        };
         let config = MirrorConfig {
             folder: self.blob_store(),
-            extra: self.state.mirrors()?,
+            extra,
+            extra_warnings,
             local: local.path,
             writer: local.writer,
             registry: self.registry.clone(),
@@ -401,6 +407,14 @@ impl MemberFolder {
     /// [`FolderError`] if the list cannot be read.
     pub fn mirrors(&self) -> Result<Vec<PathBuf>, FolderError> {
         Ok(self.state.mirrors()?)
+    }
+
+    /// Returns whether `path` is one of this device's extra mirrors, whether or not it is connected.
+    ///
+    /// # Errors
+    /// [`FolderError`] if the list cannot be read.
+    pub fn has_mirror(&self, path: &Path) -> Result<bool, FolderError> {
+        Ok(self.mirrors()?.contains(&resolve(path)?))
     }
 
     /// Adds a mirror for the replicas that this device opens from now on, and creates its directory

@@ -25,6 +25,8 @@ pub(crate) type Stamp = u64;
 #[derive(Clone, Debug)]
 pub(crate) struct Directory {
     root: PathBuf,
+    /// The name of a file that the root must contain.
+    marker: Option<&'static str>,
     names: Vec<String>,
 }
 
@@ -33,7 +35,17 @@ impl Directory {
     pub(crate) fn new(root: &Path) -> Directory {
         Directory {
             root: root.to_owned(),
+            marker: None,
             names: Vec::new(),
+        }
+    }
+
+    /// Like [`new`](Directory::new), but operations also fail while `root` lacks the file `marker`. If a
+    /// drive is unplugged between two operations, the second one thus leaves the mount point empty.
+    pub(crate) fn with_marker(root: &Path, marker: &'static str) -> Directory {
+        Directory {
+            marker: Some(marker),
+            ..Directory::new(root)
         }
     }
 
@@ -198,7 +210,7 @@ impl Directory {
         name: &str,
         operation: impl FnOnce(&Handle) -> io::Result<Option<T>>,
     ) -> Result<Option<T>, StorageError> {
-        let mut directory = Handle::open(&self.root).map_err(StorageError::at(&self.root))?;
+        let mut directory = self.open_root().map_err(StorageError::at(&self.root))?;
         let run = || {
             for name in &self.names {
                 match directory.child(checked(name)?)? {
@@ -211,8 +223,18 @@ impl Directory {
         run().map_err(StorageError::at(&self.path(name)))
     }
 
+    fn open_root(&self) -> io::Result<Handle> {
+        let root = Handle::open(&self.root)?;
+        if let Some(marker) = self.marker
+            && root.file_stat(marker.as_bytes())?.is_none()
+        {
+            return Err(io::Error::other(format!("{marker} is missing")));
+        }
+        Ok(root)
+    }
+
     fn open_or_create(&self) -> io::Result<Handle> {
-        let mut directory = Handle::open(&self.root)?;
+        let mut directory = self.open_root()?;
         for name in &self.names {
             let bytes = checked(name)?;
             directory = match directory.child(bytes)? {
@@ -237,5 +259,24 @@ fn checked(name: &str) -> io::Result<&[u8]> {
         Err(io::ErrorKind::InvalidFilename.into())
     } else {
         Ok(name.as_bytes())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_root_that_loses_its_marker_is_neither_filled_nor_read_as_empty() {
+        let mount_point = tempfile::tempdir().unwrap();
+        let marker = mount_point.path().join("marker");
+        std::fs::write(&marker, "").unwrap();
+        let directory = Directory::with_marker(mount_point.path(), "marker").join("space");
+        assert!(directory.files().unwrap().is_empty());
+
+        std::fs::remove_file(&marker).unwrap();
+        assert!(directory.files().is_err());
+        assert!(directory.write("segment", b"bytes").is_err());
+        assert_eq!(mount_point.path().read_dir().unwrap().count(), 0);
     }
 }

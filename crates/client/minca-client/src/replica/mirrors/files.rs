@@ -48,6 +48,14 @@ impl FileIndex {
         self.own = None;
     }
 
+    /// Returns the referenced files of which the mirror has no known copy.
+    pub(super) fn missing(&self, store: &LocalStore) -> HashSet<FileId> {
+        let referenced = store.referenced_files().copied();
+        referenced
+            .filter(|id| !self.verified.contains_key(id) && !self.listed.contains(id))
+            .collect()
+    }
+
     /// Writes the referenced files that a source has and that have no intact copy in the mirror.
     /// Tries every file, and returns the first error.
     pub(super) fn push(

@@ -36,6 +36,43 @@ pub fn is_available(path: &Path) -> bool {
     path.join(MARKER).is_file()
 }
 
+/// Returns whether the extra mirror at `path` has the space `id`.
+pub fn has_space(path: &Path, id: ContentId) -> bool {
+    is_available(path) && path.join(id.to_string()).is_dir()
+}
+
+/// Returns whether the marker of the extra mirror at `path` is known to be missing. A mirror that this user
+/// may not read is neither absent nor available.
+pub fn is_absent(path: &Path) -> bool {
+    matches!(path.join(MARKER).try_exists(), Ok(false))
+}
+
+/// What an extra mirror lacks of one space. For an absent mirror, this is what it lacked when this device
+/// last read it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct MirrorStatus {
+    /// The mirror's directory.
+    pub path: PathBuf,
+    /// Why the last [sync](Replica::sync_mirrors) with the mirror was incomplete.
+    pub failure: Option<MirrorFailure>,
+    /// The number of this device's stored versions that the mirror lacks.
+    pub missing_versions: usize,
+    /// The referenced files that the mirror lacks, including those that this device lacks too.
+    pub missing_files: HashSet<FileId>,
+}
+
+/// Why a sync with an extra mirror was incomplete. The texts may quote untrusted names.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum MirrorFailure {
+    /// The marker file is missing, for example because the drive is unplugged.
+    Absent,
+    /// The mirror may have versions that this device has not stored, for this reason.
+    Read(String),
+    /// Writing failed for this reason.
+    Write(String),
+}
+
 /// The shared locations of one space.
 pub(crate) struct MirrorConfig {
     /// The data folder's blob store.
@@ -48,6 +85,8 @@ pub(crate) struct MirrorConfig {
     /// The prefix of the registry entry that lists the space.
     pub(crate) listed_by: &'static str,
     pub(crate) warnings: Warnings,
+    /// Receives the failures of the extra mirrors.
+    pub(crate) extra_warnings: Warnings,
 }
 
 /// A replica's mirrors.
@@ -71,11 +110,16 @@ struct Mirror {
     is_pulled: bool,
     /// The store's revision at the last push, or `None` if a push is due regardless.
     pushed: Option<u64>,
+    /// Why the last pull or push of an extra mirror failed.
+    failure: Option<MirrorFailure>,
 }
 
 impl Mirror {
     fn open(extra_path: Option<&Path>, replica: &Replica, config: &MirrorConfig) -> Mirror {
-        let root = extra_path.map_or_else(|| config.folder.clone(), Directory::new);
+        let (root, warnings) = match extra_path {
+            Some(path) => (Directory::with_marker(path, MARKER), &config.extra_warnings),
+            None => (config.folder.clone(), &config.warnings),
+        };
         let hash = |path: &Path| hex::encode(&sha256(path.as_os_str().as_encoded_bytes())[..8]);
         let name = extra_path.map_or_else(|| "folder".to_owned(), hash);
         let path = config.local.join(format!("{name}.index"));
@@ -83,11 +127,35 @@ impl Mirror {
         let space = replica.space().id();
         Mirror {
             extra_path: extra_path.map(Path::to_owned),
-            segments: SegmentMirror::new(root.join(space), segments, config.warnings.clone()),
+            segments: SegmentMirror::new(root.join(space), segments, warnings.clone()),
             files: FileIndex::new(FileMirror::new(&root, space), verified),
             index,
             is_pulled: false,
             pushed: None,
+            failure: None,
+        }
+    }
+
+    /// Returns `None` for the data folder.
+    fn status(&self, store: &LocalStore) -> Option<MirrorStatus> {
+        let path = self.extra_path.clone()?;
+        let unread = || self.segments.describe_unread().map(MirrorFailure::Read);
+        Some(MirrorStatus {
+            path,
+            failure: self.failure.clone().or_else(unread),
+            missing_versions: self.segments.partition(store).1.len(),
+            missing_files: self.files.missing(store),
+        })
+    }
+
+    /// Saves the reason for a failed pull or push. An unplugged drive explains any error.
+    fn note_failure(&mut self, failure: MirrorFailure) {
+        if self.extra_path.as_deref().is_some_and(is_absent) {
+            self.failure = Some(MirrorFailure::Absent);
+            // The drive may return before the next pull, which must then cause a push.
+            self.is_pulled = false;
+        } else {
+            self.failure = Some(failure);
         }
     }
 
@@ -98,7 +166,7 @@ impl Mirror {
         pulled: &mut Vec<ContentId>,
     ) -> Result<bool, StorageError> {
         let was_pulled = std::mem::take(&mut self.is_pulled);
-        if let Some(path) = self.extra_path.as_ref().filter(|path| !is_available(path)) {
+        if let Some(path) = self.extra_path.as_ref().filter(|path| is_absent(path)) {
             let message =
                 format!("{MARKER} is missing: connect the drive, or add the mirror again");
             return Err(StorageError::at(path)(io::Error::other(message)));
@@ -170,7 +238,11 @@ impl Mirrors {
                 Ok(has_changed) => any_changed |= has_changed,
                 Err(error @ StorageError::Journal(_)) => return Err(error),
                 Err(error) if mirror.extra_path.is_none() => return Err(error),
-                Err(error) => self.config.warnings.report("a mirror was skipped", &error),
+                Err(error) => {
+                    let warnings = &self.config.extra_warnings;
+                    warnings.report("a mirror was skipped", &error);
+                    mirror.note_failure(MirrorFailure::Read(error.to_string()));
+                }
             }
         }
         for file in self.newly_cached.try_iter() {
@@ -201,16 +273,17 @@ impl Mirrors {
                 other_mirrors: others.map(|other| &other.files).collect(),
             };
             match mirror.push(&writer, &replica.store, &mut sources) {
-                Ok(()) => {}
+                Ok(()) => mirror.failure = None,
                 Err(error) if mirror.extra_path.is_none() => {
                     result = Err(error);
                     continue;
                 }
                 // A full drive is retried after the next change, not at every sync.
-                Err(error) => self
-                    .config
-                    .warnings
-                    .report("a mirror is incomplete", &error),
+                Err(error) => {
+                    let warnings = &self.config.extra_warnings;
+                    warnings.report("a mirror is incomplete", &error);
+                    mirror.note_failure(MirrorFailure::Write(error.to_string()));
+                }
             }
             mirror.pushed = Some(revision);
         }
@@ -253,6 +326,26 @@ impl Replica {
         let result = mirrors.sync(self);
         self.mirrors = Some(mirrors);
         result
+    }
+
+    /// Returns the status of each extra mirror, without accessing it.
+    #[doc(hidden)]
+    pub fn mirror_statuses(&self) -> Vec<MirrorStatus> {
+        let all = self.mirrors.iter().flat_map(|mirrors| &mirrors.all);
+        all.filter_map(|mirror| mirror.status(&self.store))
+            .collect()
+    }
+
+    /// Makes the next [sync](Replica::sync_mirrors) read all of each connected extra mirror again. That sync
+    /// then replaces damaged copies even if their size and change time are unchanged.
+    #[doc(hidden)]
+    pub fn recheck_mirrors(&mut self) {
+        let all = self.mirrors.iter_mut().flat_map(|mirrors| &mut mirrors.all);
+        for mirror in all.filter(|mirror| mirror.extra_path.is_some() && mirror.is_pulled) {
+            mirror.segments.segments.clear();
+            mirror.files.verified.clear();
+            mirror.is_pulled = false;
+        }
     }
 
     /// Attaches the mirrors, with `cache` as the local store for their files, and syncs them. A data

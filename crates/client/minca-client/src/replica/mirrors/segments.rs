@@ -68,6 +68,8 @@ pub(super) struct SegmentMirror {
     writers: Directory,
     /// The segments as of the last pull.
     pub(super) segments: Segments,
+    /// Why the last pull could not read a segment or a writer's directory.
+    read_error: Option<String>,
     warnings: Warnings,
 }
 
@@ -76,6 +78,7 @@ impl SegmentMirror {
         SegmentMirror {
             writers,
             segments,
+            read_error: None,
             warnings,
         }
     }
@@ -89,6 +92,7 @@ impl SegmentMirror {
     ) -> Result<bool, StorageError> {
         let mut has_changed = false;
         for _ in 0..MAX_PULL_PASSES {
+            self.read_error = None;
             let listed = self.list()?;
             let known_count = self.segments.len();
             self.segments
@@ -117,7 +121,7 @@ impl SegmentMirror {
                     }
                     // Its writer compacted it into a segment that the listing may have missed.
                     Ok(None) => any_vanished = true,
-                    Err(error) => self.warnings.report("a segment was skipped", &error),
+                    Err(error) => self.skip("a segment was skipped", &error),
                 }
             }
             let mut segments = self.segments.values();
@@ -128,7 +132,51 @@ impl SegmentMirror {
         Ok(has_changed)
     }
 
-    fn list(&self) -> Result<BTreeMap<SegmentKey, Stamp>, StorageError> {
+    fn skip(&mut self, context: &str, error: &StorageError) {
+        self.warnings.report(context, error);
+        self.read_error = Some(error.to_string());
+    }
+
+    /// Returns why the mirror may have versions that the last pull did not store, or `None` if it has none.
+    pub(super) fn describe_unread(&self) -> Option<String> {
+        let describe = |(key, segment): (&SegmentKey, &Segment)| {
+            let state = match segment.status {
+                Status::Pending(_) => "depends on versions that have not arrived",
+                // A writer that finds its segment damaged writes those versions to a later segment.
+                Status::Damaged if !self.has_later_segment(key) => "is incomplete or damaged",
+                _ => return None,
+            };
+            let path = self.writers.join(&key.0).path(&key.1);
+            Some(format!(
+                "{} {state}: sync the other devices with the mirror, or else delete that file",
+                path.display()
+            ))
+        };
+        let read_error = self.read_error.clone();
+        read_error.or_else(|| self.segments.iter().find_map(describe))
+    }
+
+    fn has_later_segment(&self, key: &SegmentKey) -> bool {
+        let counter = |name: &str| SegmentName::parse(name).map(|parsed| parsed.counter);
+        let mut keys = self.segments.keys();
+        keys.any(|other| other.0 == key.0 && counter(&other.1) > counter(&key.1))
+    }
+
+    /// Splits the store's versions into those that the mirror has and those that it lacks.
+    pub(super) fn partition<'a>(
+        &self,
+        store: &'a LocalStore,
+    ) -> (Vec<&'a Version>, Vec<&'a Version>) {
+        let mirrored = self.segments.values().flat_map(|segment| &segment.versions);
+        let mirrored: HashSet<(ContentId, bool)> = mirrored.copied().collect();
+        let versions = store.versions().map(|version| &**version);
+        versions.partition(|version| {
+            mirrored.contains(&(version.id(), false))
+                || (version.is_stub() && mirrored.contains(&(version.id(), true)))
+        })
+    }
+
+    fn list(&mut self) -> Result<BTreeMap<SegmentKey, Stamp>, StorageError> {
         let mut listed = BTreeMap::new();
         for writer in self.writers.subdirectories()? {
             let directory = self.writers.join(&writer);
@@ -139,7 +187,7 @@ impl SegmentMirror {
             let with_writer = |(name, stamp)| ((writer.clone(), name), stamp);
             match stamps {
                 Ok(stamps) => listed.extend(stamps.into_iter().map(with_writer)),
-                Err(error) => self.warnings.report("a store writer was skipped", &error),
+                Err(error) => self.skip("a store writer was skipped", &error),
             }
         }
         Ok(listed)
@@ -207,15 +255,7 @@ impl SegmentMirror {
     /// Writes the versions that the mirror lacks, together with those of the own segments that are
     /// due for compaction, and then deletes those segments. Must follow a successful pull.
     pub(super) fn push(&mut self, writer: &str, store: &LocalStore) -> Result<(), StorageError> {
-        let mirrored = self.segments.values().flat_map(|segment| &segment.versions);
-        let mirrored: HashSet<(ContentId, bool)> = mirrored.copied().collect();
-        let is_mirrored = |version: &Version| {
-            mirrored.contains(&(version.id(), false))
-                || (version.is_stub() && mirrored.contains(&(version.id(), true)))
-        };
-        let versions = store.versions().map(|version| &**version);
-        let (others, mut versions): (Vec<&Version>, Vec<_>) =
-            versions.partition(|version| is_mirrored(version));
+        let (others, mut versions) = self.partition(store);
         let mut obsolete = self.due_for_compaction(writer, store, !versions.is_empty());
         // Versions that other writers have are rewritten too, since those may be compacting as well.
         let rewritten = obsolete.iter().filter_map(|key| self.segments.get(key));
