@@ -120,6 +120,8 @@ impl Console {
             .replace(&qualified, "`hub member ")
             .replace("`hub member sync`", "`hub sync`")
             .replace("`hub member ", &qualified)
+            // With the flags, this command would manage the account's mirrors, not the working directory's.
+            .replace(&format!("{qualified}mirror "), "`hub member mirror ")
     }
 }
 

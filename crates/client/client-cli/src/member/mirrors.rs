@@ -11,7 +11,7 @@ use minca_client::replica::mirrors::is_available;
 
 /// `holdfast member mirror …`
 #[derive(Clone, Debug, Subcommand)]
-pub(super) enum MirrorCommand {
+pub enum MirrorCommand {
     /// Sync all spaces with a directory, now and whenever a command opens them.
     ///
     /// A mirror contains versions and files, but no keys.

@@ -17,6 +17,7 @@ mod unlock;
 pub use access::invites::parse_lifetime;
 pub use hints::{add_hint, take_messages};
 pub use hosts::HostChange;
+pub use mirrors::MirrorCommand;
 pub use output::{escape_control, format_error};
 pub use program::{set_default_space, set_program};
 pub use unlock::FolderArgs;
@@ -60,6 +61,14 @@ impl MemberArgs {
     pub fn host_change(&self) -> Option<HostChange> {
         match &self.command {
             Command::Host(command) => command.change(),
+            _ => None,
+        }
+    }
+
+    /// Returns the subcommand if the command is `mirror`.
+    pub fn mirror_command(&self) -> Option<&MirrorCommand> {
+        match &self.command {
+            Command::Mirror(command) => Some(command),
             _ => None,
         }
     }

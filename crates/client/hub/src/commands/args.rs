@@ -46,6 +46,9 @@ pub(super) enum Command {
         /// Subscribe to this host, such as `https://host.example`.
         #[arg(long, value_name = "URL")]
         host: Option<String>,
+        /// Sync through this directory, for example on a USB drive. It gets only encrypted data.
+        #[arg(long, value_name = "DIR")]
+        mirror: Option<PathBuf>,
         /// The folder's name in `hub folders`. Defaults to that of the directory.
         #[arg(long)]
         name: Option<String>,
@@ -59,6 +62,9 @@ pub(super) enum Command {
         source: String,
         /// Defaults to the current directory, if that is empty.
         dir: Option<PathBuf>,
+        /// Get the folder from this directory, for example on a USB drive, and keep syncing through it.
+        #[arg(long, value_name = "DIR")]
+        mirror: Option<PathBuf>,
     },
     /// Sync, then print a link with which someone else can clone this folder.
     Invite {
@@ -72,18 +78,21 @@ pub(super) enum Command {
         #[arg(long, value_name = "DURATION", conflicts_with = "long", value_parser = parse_lifetime)]
         expires: Option<Duration>,
     },
-    /// Record changes, exchange them with the hosts, and update the files.
+    /// Record changes, exchange them with the hosts and mirrors, and update the files.
     Sync {
         /// First subscribe to this host, and store the current files there.
         #[arg(long, value_name = "URL")]
         host: Option<String>,
+        /// From now on, also sync through this directory, for example on a USB drive.
+        #[arg(long, value_name = "DIR")]
+        mirror: Option<PathBuf>,
         /// Give up on a host that makes no progress for this long.
         #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = units::seconds_with_optional_unit(1..=units::DAY))]
         timeout: Duration,
         /// Record the deletion of most files, or of those that a changed mount hides.
         #[arg(long)]
         confirm_deletions: bool,
-        /// Store the current files again that a host lacks. The new copies count towards the quota for good.
+        /// Store the current files again that a host or a mirror lacks. The new copies count towards the quota for good.
         #[arg(long)]
         repair: bool,
     },

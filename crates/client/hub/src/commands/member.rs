@@ -8,8 +8,8 @@ use anyhow::Result;
 use clap::Parser;
 use client_cli::member::{self, FolderArgs, HostChange, MemberArgs};
 
-use super::Session;
 use super::hosts::{self, Departure};
+use super::{Session, mirrors};
 use crate::repository::Location;
 
 /// Manage the account: its members, keys, hosts and recovery.
@@ -51,6 +51,10 @@ pub(super) async fn run(session: &Session<'_>, arguments: &[OsString]) -> Result
             account,
             None,
         ));
+    }
+    if let (Some(command), Some(location)) = (args.mirror_command(), &location) {
+        let location = location.clone();
+        return Box::pin(mirrors::run(session, args.folder(), location, command)).await;
     }
     match (args.host_change(), location) {
         (Some(HostChange::Use { url }), Some(location)) => {

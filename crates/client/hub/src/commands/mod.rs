@@ -10,6 +10,7 @@ mod history;
 mod hosts;
 mod labels;
 mod member;
+mod mirrors;
 mod setup;
 mod status;
 mod sync;
@@ -117,6 +118,7 @@ async fn finish<T>(
     command: impl AsyncFnOnce(&mut Repository) -> Result<T>,
 ) -> Result<T> {
     let result = command(&mut repository).await;
+    repository.flush_mirrors();
     let saved = repository.save_caches();
     result.and_then(|result| saved.map(|_| result))
 }
@@ -149,13 +151,34 @@ async fn dispatch(command: &Command, session: &Session<'_>) -> Result<()> {
         };
     }
     let printed = match command {
-        Command::Init { dir, host, name } => {
-            let init = setup::init(session, dir.as_deref(), host.as_deref(), name.as_deref());
+        Command::Init {
+            dir,
+            host,
+            mirror,
+            name,
+        } => {
+            let init = setup::init(
+                session,
+                dir.as_deref(),
+                host.as_deref(),
+                mirror.as_deref(),
+                name.as_deref(),
+            );
             console.print(&Box::pin(init).await?)
         }
         Command::Folders => console.print(&Box::pin(folders::list(session)).await?),
-        Command::Clone { source, dir } => {
-            let report = Box::pin(setup::clone(session, source, dir.as_deref())).await?;
+        Command::Clone {
+            source,
+            dir,
+            mirror,
+        } => {
+            let report = Box::pin(setup::clone(
+                session,
+                source,
+                dir.as_deref(),
+                mirror.as_deref(),
+            ))
+            .await?;
             console.print(&report)?;
             return fail_for(&report.problems);
         }
@@ -163,9 +186,10 @@ async fn dispatch(command: &Command, session: &Session<'_>) -> Result<()> {
             view,
             long,
             expires,
-        } => console.print(&sync::invite(session, *view, *long, *expires).await?),
+        } => console.print(&Box::pin(sync::invite(session, *view, *long, *expires)).await?),
         Command::Sync {
             host,
+            mirror,
             timeout,
             confirm_deletions,
             repair,
@@ -180,7 +204,13 @@ async fn dispatch(command: &Command, session: &Session<'_>) -> Result<()> {
                     Repair::NoHost
                 },
             };
-            let report = sync::sync(session, host.as_deref(), options).await?;
+            let report = Box::pin(sync::sync(
+                session,
+                host.as_deref(),
+                mirror.as_deref(),
+                options,
+            ))
+            .await?;
             console.print(&report)?;
             return fail_for(&report.problems);
         }

@@ -7,6 +7,7 @@ use anyhow::{Context, Result, bail, ensure};
 use client_cli::member::escape_control;
 use minca_client::MemberError;
 use minca_client::api::resolve_invite;
+use minca_client::replica::mirrors::has_space;
 use minca_client::space::Visibility;
 use minca_record::content_id::ContentId;
 use serde::Serialize;
@@ -16,7 +17,9 @@ use super::Session;
 use super::folders::SPACE_NAME;
 use super::sync::list_conflicts;
 use crate::console::{Console, short};
-use crate::repository::{ConflictReport, IfNoAccount, Location, Login, Repository, SyncOptions};
+use crate::repository::{
+    ConflictReport, IfNoAccount, Location, Login, MirrorReport, Repository, SyncOptions,
+};
 use crate::worktree::STATE_DIRECTORY;
 
 #[derive(Serialize)]
@@ -34,6 +37,8 @@ pub(super) struct SetupReport {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     hosts: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
+    mirrors: Vec<MirrorReport>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
     conflicts: Vec<ConflictReport>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) problems: Vec<String>,
@@ -48,6 +53,7 @@ impl SetupReport {
             recovery_code,
             version,
             hosts: Vec::new(),
+            mirrors: Vec::new(),
             conflicts: Vec::new(),
             problems: Vec::new(),
         })
@@ -69,6 +75,9 @@ impl fmt::Display for SetupReport {
         for host in &self.hosts {
             writeln!(f, "  host     {}", escape_control(host))?;
         }
+        for mirror in &self.mirrors {
+            writeln!(f, "  mirror   {:?}", mirror.path)?;
+        }
         list_conflicts(f, &self.conflicts)?;
         writeln!(
             f,
@@ -81,6 +90,7 @@ pub(super) async fn init(
     session: &Session<'_>,
     directory: Option<&Path>,
     host: Option<&str>,
+    mirror: Option<&Path>,
     name: Option<&str>,
 ) -> Result<SetupReport> {
     let host = super::sync::fetch_host(host).await?;
@@ -88,7 +98,12 @@ pub(super) async fn init(
     if location.known_space().is_some() {
         location.config()?;
         let root = location.root();
-        bail!("{root:?} is already a working directory; `hub sync --host URL` adds a host");
+        bail!(
+            "{root:?} is already a working directory; `hub sync --host URL` adds a host, and `hub sync --mirror DIR` a mirror"
+        );
+    }
+    if let Some(mirror) = mirror {
+        location.check_new_mirror(mirror)?;
     }
     warn_if_nested(&location, &session.console);
     let (mut login, recovery_code) = Login::for_new_directory(
@@ -105,6 +120,17 @@ pub(super) async fn init(
     let default_name = login.location().root().file_name().unwrap_or_default();
     repository.set_name(name.unwrap_or(&default_name.to_string_lossy()))?;
     repository.save_caches()?;
+    repository = repository
+        .use_mirror(mirror)
+        .await
+        .context("initialized, but without the mirror (retry with `hub sync --mirror DIR`)")?;
+    for problem in repository
+        .mirrors()
+        .iter()
+        .filter_map(MirrorReport::problem)
+    {
+        session.console.warn(problem);
+    }
     if let Some(origin) = host.as_ref().map(|host| host.origin.clone()) {
         let options = SyncOptions {
             host,
@@ -121,6 +147,7 @@ pub(super) async fn init(
     }
     Ok(SetupReport {
         hosts: repository.account_hosts()?,
+        mirrors: repository.mirrors().to_vec(),
         ..SetupReport::new(&login, recovery_code, None)?
     })
 }
@@ -129,6 +156,7 @@ pub(super) async fn clone(
     session: &Session<'_>,
     source: &str,
     directory: Option<&Path>,
+    mirror: Option<&Path>,
 ) -> Result<SetupReport> {
     // Resolve the source first, so that a bad invite leaves no directory or account behind.
     let (space, invite) = match ContentId::parse(source) {
@@ -149,7 +177,27 @@ pub(super) async fn clone(
             Err(error) => bail!("{error}"),
         },
     };
+    if let Some(mirror) = mirror {
+        ensure!(
+            has_space(mirror, space),
+            "{mirror:?} does not have this folder, or cannot be read: connect the drive, and name the \
+             directory that the other device synced with"
+        );
+    } else if invite
+        .as_ref()
+        .is_some_and(|entry| entry.invited_nodes.is_empty())
+    {
+        // A working directory that is cloned again already has its mirrors.
+        let root = directory.unwrap_or(Path::new(".")).canonicalize();
+        ensure!(
+            root.is_ok_and(|root| Location::new(root).known_space().is_some()),
+            "this invite names no host: add `--mirror DIR`, with the directory that the inviter synced with"
+        );
+    }
     let location = Location::new(create_directory(directory)?);
+    if let Some(mirror) = mirror {
+        location.check_new_mirror(mirror)?;
+    }
     let root = location.root();
     match location.known_space() {
         Some(known) => ensure!(
@@ -183,7 +231,7 @@ pub(super) async fn clone(
         Ok(space)
     })
     .await?;
-    let repository = Repository::open(&login).await?;
+    let repository = Repository::open(&login).await?.use_mirror(mirror).await?;
     let synced = Box::pin(repository.sync(&SyncOptions::default())).await;
     let (mut repository, synced) =
         synced.context("the clone is incomplete (finish it with `hub sync`)")?;
@@ -206,6 +254,7 @@ pub(super) async fn clone(
     let version = synced.summary.target.version.id().to_string();
     Ok(SetupReport {
         conflicts: synced.summary.conflicts().cloned().collect(),
+        mirrors: repository.mirrors().to_vec(),
         problems: synced.problems,
         ..SetupReport::new(&login, recovery_code, Some(version))?
     })

@@ -8,9 +8,10 @@ use serde::Serialize;
 use units::plural;
 
 use super::Session;
+use super::mirrors::list_mirrors;
 use crate::console::{short, short_id};
 use crate::repository::{
-    Change, ConflictReport, Location, Repository, Summary, UnsentFile, watch_problems,
+    Change, ConflictReport, Location, MirrorReport, Repository, Summary, UnsentFile, watch_problems,
 };
 
 const MAX_WITHDRAWN_LISTED: usize = 10;
@@ -24,6 +25,7 @@ pub(super) struct Status {
     behind: bool,
     pinned: bool,
     has_host: bool,
+    mirrors: Vec<MirrorReport>,
     changes: Vec<Change>,
     unsynced: usize,
     /// The files that may not be uploaded yet. Either a host has reported a file's content as missing, or
@@ -79,8 +81,12 @@ impl Display for Status {
             }
             _ => writeln!(f, "At head ({version}).")?,
         }
-        if !self.has_host {
-            writeln!(f, "There is no host: add one with `hub sync --host URL`.")?;
+        list_mirrors(f, &self.mirrors)?;
+        if !self.has_host && self.mirrors.is_empty() {
+            writeln!(
+                f,
+                "There is no host: add one with `hub sync --host URL`, or use `hub sync --mirror DIR`."
+            )?;
         } else if self.unsynced > 0 && !self.removed {
             writeln!(
                 f,
@@ -93,6 +99,10 @@ impl Display for Status {
         }
         section(f, "Unrecorded changes", &self.changes)?;
         section(f, "Contents not on the host yet", &self.unsent)?;
+        for mirror in &self.mirrors {
+            let title = format!("Contents not on the mirror {:?} yet", mirror.path);
+            section(f, &title, &mirror.missing_files)?;
+        }
         section(f, "Not written to disk", &self.unmaterialized)?;
         section(
             f,
@@ -164,6 +174,8 @@ pub(super) async fn status(session: &Session<'_>, list_ignored: bool) -> Result<
         format!("{path:?} stays ignored although no rule matches it: save any change to .hubignore to sync it, or add a rule")
     }));
     warnings.extend(watch_problems(&location));
+    let mirrors = MirrorReport::load(&location);
+    warnings.extend(mirrors.iter().filter_map(|mirror| mirror.failure.clone()));
     if !matches!(worktree.interrupted_checkout(), Ok(None)) {
         let warning =
             "a checkout has not finished, and some changes may be its own: run `hub checkout`";
@@ -183,6 +195,7 @@ pub(super) async fn status(session: &Session<'_>, list_ignored: bool) -> Result<
         behind: summary.head != *index.base(),
         pinned: index.is_pinned(),
         has_host: summary.has_host,
+        mirrors,
         changes: scan.changes().into_iter().map(Change::from).collect(),
         unsynced: summary.unsynced,
         waiting: summary.waiting.len(),

@@ -1,9 +1,10 @@
 //! `sync`, `watch`, `invite` and `reid`.
 
 use std::fmt;
+use std::path::Path;
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, bail, ensure};
 use client_cli::member::escape_control;
 use hub_core::Frontier;
 use minca_client::api::{DEFAULT_LINK_LIFETIME, HostInfo};
@@ -14,7 +15,7 @@ use units::plural;
 
 use super::Session;
 use crate::console::short;
-use crate::repository::{self, ConflictReport, Event, Repository, SyncOptions};
+use crate::repository::{self, ConflictReport, Event, MirrorReport, Repository, SyncOptions};
 
 /// The name of the role with write access, which [`Member::found`] defines in every new space.
 const EDITOR: &str = "editor";
@@ -23,8 +24,8 @@ const MAX_LISTED_CONFLICTS: usize = 5;
 
 #[derive(Serialize)]
 pub(super) struct SyncReport {
-    /// Whether the sync is complete. This requires at least one host, and that all hosts and this device
-    /// have every change and every current file.
+    /// Whether the sync is complete. This requires at least one host or mirror, and that all of them and
+    /// this device have every change and every current file.
     synced: bool,
     version: String,
     recorded: usize,
@@ -40,6 +41,7 @@ pub(super) struct SyncReport {
     conflicts: usize,
     waiting: usize,
     hosts: Vec<String>,
+    mirrors: Vec<MirrorReport>,
     #[serde(rename = "openConflicts")]
     open_conflicts: Vec<ConflictReport>,
     pub(super) problems: Vec<String>,
@@ -50,8 +52,11 @@ impl fmt::Display for SyncReport {
         let recorded = plural(self.recorded, "change");
         let updated = plural(self.updated, "file");
         let version = short(&self.version);
-        let outcome = if self.hosts.is_empty() {
+        let is_alone = self.hosts.is_empty() && self.mirrors.is_empty();
+        let outcome = if is_alone {
             "Only on this device"
+        } else if self.hosts.is_empty() && !self.mirrors.iter().any(|mirror| mirror.connected) {
+            "Not synced"
         } else if self.synced {
             "Synced"
         } else {
@@ -80,11 +85,15 @@ impl fmt::Display for SyncReport {
                 plural(self.skipped, "path")
             )?;
         }
-        if self.hosts.is_empty() {
+        if is_alone {
             writeln!(
                 f,
-                "No other device can sync yet: add a host with `hub sync --host URL`."
+                "No other device can sync yet: add a host with `hub sync --host URL`, or a directory such as a USB \
+                 drive with `hub sync --mirror DIR`."
             )?;
+        }
+        for mirror in self.mirrors.iter().filter(|mirror| mirror.is_current()) {
+            writeln!(f, "The mirror {:?} is up to date.", mirror.path)?;
         }
         list_conflicts(f, &self.open_conflicts)
     }
@@ -129,6 +138,7 @@ pub(super) async fn fetch_host(url: Option<&str>) -> Result<Option<HostInfo>> {
 pub(super) async fn sync(
     session: &Session<'_>,
     host: Option<&str>,
+    mirror: Option<&Path>,
     options: SyncOptions,
 ) -> Result<SyncReport> {
     let login = session.login()?;
@@ -136,10 +146,12 @@ pub(super) async fn sync(
         host: fetch_host(host).await?,
         ..options
     };
-    let (repository, synced) = Box::pin(Repository::open(&login).await?.sync(&options)).await?;
+    let repository = Repository::open(&login).await?.use_mirror(mirror).await?;
+    let (repository, synced) = Box::pin(repository.sync(&options)).await?;
+    let mirrors = repository.mirrors().to_vec();
     let summary = &synced.summary;
     Ok(SyncReport {
-        synced: synced.is_complete && !synced.hosts.is_empty(),
+        synced: synced.is_complete && !(synced.hosts.is_empty() && mirrors.is_empty()),
         version: summary.target.version.id().to_string(),
         recorded: synced.recording.changes.len(),
         deleted: synced.recording.deleted_files,
@@ -153,6 +165,7 @@ pub(super) async fn sync(
         conflicts: summary.conflicts().count(),
         waiting: summary.waiting.len(),
         hosts: synced.hosts,
+        mirrors,
     })
 }
 
@@ -262,13 +275,22 @@ pub(super) async fn invite(
     let space = login.space()?;
     let role = (!view_only).then_some(EDITOR);
     let (repository, synced) = Box::pin(Repository::open(&login).await?.sync(&options)).await?;
+    let has_host = !synced.hosts.is_empty();
+    if !has_host {
+        ensure!(
+            !repository.mirrors().is_empty(),
+            "an invite needs a host or a mirror: add one with `hub sync --host URL` or `hub sync --mirror \
+             DIR`. On this device, `hub clone {space} DIR` works without one"
+        );
+        ensure!(
+            expires.is_none(),
+            "only a host can make an invite expire: omit --expires, and close the invite later with `hub \
+             member invite close`"
+        );
+        require_current_mirror(&repository)?;
+    }
     ensure!(
-        !synced.hosts.is_empty(),
-        "an invite needs a host: add one with `hub sync --host URL`. On this device, `hub clone \
-         {space} DIR` works without one"
-    );
-    ensure!(
-        !view_only || repository.has_own_host()?,
+        !view_only || !has_host || repository.has_own_host()?,
         "an invite can name only a host that this account subscribes to: add one with `hub sync --host \
          URL`, or ask the folder's founder for an invite"
     );
@@ -278,7 +300,7 @@ pub(super) async fn invite(
         .for_each(|problem| console.warn(problem));
     let lifetime = expires.unwrap_or(DEFAULT_LINK_LIFETIME);
     let create = async |member: &mut Member| {
-        if !long {
+        if has_host && !long {
             match Box::pin(member.invite_link(space, role, lifetime)).await {
                 // Fall back to a long (self-contained) invite only if no expiry was requested, because a
                 // long invite cannot expire.
@@ -303,13 +325,18 @@ pub(super) async fn invite(
     let (invite, is_link) = created?;
     let mut failure = None;
     if !is_link {
-        // A long (self-contained) invite works only once the host has the record that authorizes it, so
+        // A long (self-contained) invite works only once a host or a mirror has the record that authorizes it, so
         // upload that record now.
         (repository, failure) = repository.exchange_records(&options).await?;
     }
     repository.save_caches()?;
     if let Some(failure) = failure {
         return Err(failure);
+    }
+    let mut command = "hub clone INVITE DIR";
+    if !has_host {
+        require_current_mirror(&repository)?;
+        command = "hub clone INVITE DIR --mirror MIRROR";
     }
     let power = if view_only { "read" } else { "read and change" };
     let validity = if is_link {
@@ -318,13 +345,23 @@ pub(super) async fn invite(
         "It does not expire".to_owned()
     };
     console.notify(&format!(
-        "Keep this secret: anyone can {power} the folder with `hub clone INVITE DIR`. {validity}."
+        "Keep this secret: anyone can {power} the folder with `{command}`. {validity}."
     ));
     Ok(Invite {
         invite: invite.text,
         role,
         is_link,
     })
+}
+
+/// Fails unless a mirror has everything that a clone needs.
+fn require_current_mirror(repository: &Repository) -> Result<()> {
+    let mirrors = repository.mirrors();
+    if mirrors.iter().any(MirrorReport::is_current) {
+        return Ok(());
+    }
+    let problems: Vec<String> = mirrors.iter().filter_map(MirrorReport::problem).collect();
+    bail!("an invite would not work yet: {}", problems.join(". "))
 }
 
 #[derive(Serialize)]

@@ -141,7 +141,7 @@ impl HostUploader<'_> {
 
     /// Downloads from the host `source` the parts of `packs` that this device lacks, and adds each
     /// completed pack to `borrowed`.
-    async fn borrow(
+    pub(super) async fn borrow(
         &mut self,
         source: &str,
         packs: &[FileRef],
@@ -191,7 +191,11 @@ impl HostUploader<'_> {
 
     /// Returns the packs in `missing` that a host needs in order to serve the file contents `blobs`. A
     /// content needs none of them if it also has a complete copy in other packs.
-    fn packs_to_supply(&self, blobs: &HashSet<BlobId>, missing: &HashSet<FileId>) -> Vec<FileRef> {
+    pub(super) fn packs_to_supply(
+        &self,
+        blobs: &HashSet<BlobId>,
+        missing: &HashSet<FileId>,
+    ) -> Vec<FileRef> {
         let affected = blobs
             .iter()
             .filter(|blob| self.store.depends_on(blob, missing));

@@ -293,8 +293,12 @@ impl Login {
     /// directory's lock.
     pub(super) fn member(&self) -> Result<Member> {
         let console = self.console.clone();
-        let data = DataFolder::new(&self.config.folder, &self.location.state_path("state"))?
+        let mut data = DataFolder::new(&self.config.folder, &self.location.state_path("state"))?
             .on_warning(move |message| console.warn(message));
+        // The space is unknown while `hub init` or `hub clone` creates the working directory.
+        if let Ok(space) = self.space() {
+            data = data.manage_mirrors(space);
+        }
         let summary = data.select(Some(&self.config.account))?;
         Ok(Member::new(data.open(&summary, self.account.clone())?))
     }

@@ -6,7 +6,8 @@
 //! labels              private checkpoints and refs
 //! snapshot, summary   caches, which are rebuilt when damaged
 //! missing-packs       the packs that each host lacked when it was last asked
-//! state/              this working directory's device key, journal and file cache
+//! mirror-status       what each mirror lacked when it was last used
+//! state/              this working directory's device key, journal, file cache and list of mirrors
 //! queue, lock, watch  lock files
 //! watch-problems      what a running `watch` cannot do
 //! tmp/                files being staged
@@ -23,6 +24,7 @@ mod labels;
 mod location;
 mod lock;
 mod merge;
+mod mirrors;
 mod monitor;
 mod restore;
 mod summary;
@@ -49,6 +51,7 @@ pub(crate) use edits::Edit;
 pub(crate) use handover::{Handover, hand_over_space};
 pub(crate) use location::{AccountArgs, IfNoAccount, Location, Login, state_from_environment};
 pub(crate) use merge::MAX_TEXT_BYTES;
+pub(crate) use mirrors::MirrorReport;
 pub(crate) use restore::RestoreSource;
 pub(crate) use summary::Summary;
 pub(crate) use sync::SyncOptions;
@@ -59,6 +62,7 @@ use crate::space::{Store, Warning, folder_name, set_folder_name};
 use crate::worktree::{self, Index, Target};
 use completeness::MissingPacks;
 use lock::Lock;
+use mirrors::CheckedMirrors;
 
 /// An open, locked working directory.
 pub(crate) struct Repository {
@@ -73,6 +77,7 @@ pub(crate) struct Repository {
     /// because they exceed the quota.
     refused: HashSet<FileId>,
     missing_packs: MissingPacks,
+    mirrors: CheckedMirrors,
     /// Whether the host denied this account access to the space during a sync, and no sync has succeeded
     /// since.
     is_denied: bool,
@@ -166,6 +171,7 @@ impl Repository {
             },
             refused: summary.iter().flat_map(Summary::refused_packs).collect(),
             missing_packs: MissingPacks::load(location),
+            mirrors: CheckedMirrors::default(),
             is_denied: summary.as_ref().is_some_and(|summary| summary.is_shut_out),
             merged_head: None,
             summary,

@@ -76,13 +76,15 @@ impl Summary {
 }
 
 impl Repository {
-    /// Saves the cache files in `.hub` (`summary`, `snapshot` and `missing-packs`) if they need an update,
-    /// and returns the current summary. A failure to write only causes a warning.
+    /// Saves the cache files in `.hub` (`summary`, `snapshot`, `missing-packs` and `mirror-status`) if they
+    /// need an update, and returns the current summary. A failure to write only causes a warning.
     pub(crate) fn save_caches(&mut self) -> Result<Summary> {
         self.print_notices();
         let summary = self.summarize()?;
         let nodes = self.nodes()?;
         let mut saved = self.missing_packs.save(&self.login.location, &nodes);
+        self.check_mirrors()?;
+        saved = saved.and(self.mirrors.save(&self.login.location));
         saved = saved.and(self.store.save_snapshot().map(drop));
         if self.summary.as_ref() != Some(&summary) {
             let path = self.location().state_path(FILE);

@@ -16,7 +16,7 @@ use units::plural;
 
 use super::completeness::ExchangeOutcome;
 use super::hosts::{ids, with_upload_progress};
-use super::{RecordOptions, Recording, Repair, Repository, Summary};
+use super::{MirrorReport, RecordOptions, Recording, Repair, Repository, Summary};
 use crate::space::Warning;
 use crate::worktree::{IGNORE_FILE, LocalChanges, Reason};
 
@@ -66,8 +66,8 @@ pub(crate) struct SyncResult {
     pub(crate) rescued: usize,
     /// A sentence for each failure that affects only some paths.
     pub(crate) problems: Vec<String>,
-    /// Whether `problems` is empty, every local change is recorded, and the checkout has updated every
-    /// file.
+    /// Whether `problems` is empty, every local change is recorded, the checkout has updated every file,
+    /// and every mirror is current.
     pub(crate) is_complete: bool,
     pub(crate) hosts: Vec<String>,
     pub(crate) summary: Summary,
@@ -92,6 +92,9 @@ impl Repository {
             .filter(|_| options.repair == Repair::NoHost)
         {
             options.repair = self.repair_for_added(host.node());
+        }
+        if options.repair == Repair::AllHosts {
+            self.replica.recheck_mirrors();
         }
         let mut exchanged = ExchangeOutcome::Nothing;
         for round in 0..MAX_ROUNDS {
@@ -145,6 +148,11 @@ impl Repository {
             if refusal.is_some() || options.repair == Repair::AllHosts {
                 failure = failure.or(Box::pin(self.repack(&options.repair)).await.err());
             }
+            // If a host is unreachable, wait for it again only if the user asked for a repair.
+            if failure.is_none() || options.repair == Repair::AllHosts {
+                let supplied = self.supply_mirrors(&options.repair, options.timeout);
+                failure = failure.or(Box::pin(supplied).await.err());
+            }
             let dispensable = self.dispensable_packs()?;
             let must_upload = round == 0 && !unawaited.is_subset(&dispensable);
             if self.replica.store().len() == known && !must_upload {
@@ -164,12 +172,14 @@ impl Repository {
             failure = failure.or(Box::pin(checked).await.err());
         }
         self.correct_times();
+        self.flush_mirrors();
         let summary = self.save_caches();
         if self.is_removed() {
             return Err(anyhow!(REMOVED));
         }
         synced.problems = [synced.recording.problems(), self.checkout_problems()].concat();
         synced.problems.extend(self.describe_unreceived());
+        synced.problems.extend(self.mirror_problems()?);
         let unsent = self.unsent()?;
         match &failure {
             // Report only the files that this device cannot upload. The failed sync already explains why
@@ -212,8 +222,10 @@ impl Repository {
         updated?;
         self.replica.sync_mirrors()?;
         (synced.hosts, synced.summary) = (self.nodes()?, summary?);
-        synced.is_complete =
-            synced.problems.is_empty() && synced.recording.is_complete() && self.is_checked_out();
+        synced.is_complete = synced.problems.is_empty()
+            && synced.recording.is_complete()
+            && self.is_checked_out()
+            && self.mirrors().iter().all(MirrorReport::is_current);
         Ok((self, synced))
     }
 
@@ -301,6 +313,11 @@ impl Repository {
                 repository.is_denied |= error.is_admission_denied() || error.is_former_member()
             }
             None => repository.is_denied = false,
+        }
+        if (error.is_some() || repository.nodes()?.is_empty())
+            && let Some(notice) = repository.maintain_through_mirrors()?
+        {
+            repository.login.console.notify(&notice.to_string());
         }
         let is_incomplete = repository.member.notices().iter().any(Notice::is_failure);
         error.take_if(|error| is_incomplete && is_refusal(error));

@@ -21,7 +21,7 @@ pub enum SpaceError {
     #[error("the content {0} is not in this repository")]
     UnknownBlob(BlobId),
     /// This device has not downloaded all of the file content.
-    #[error("the content has not been downloaded, and no host that was reached has it")]
+    #[error("the content has not been downloaded, and no host or mirror that was reached has it")]
     NotDownloaded,
     /// A stored file content cannot be decoded or does not match its hash.
     #[error("stored content does not match its hash")]

@@ -33,7 +33,7 @@ pub(crate) use reporter::{Event, watch_problems};
 
 use super::lock::Lock;
 use super::sync::REMOVED;
-use super::{Login, Repository, SyncOptions};
+use super::{Login, MirrorReport, Repository, SyncOptions};
 use crate::space::SpaceError;
 use backoff::Backoff;
 use exchanges::{Exchanges, OtherHosts};
@@ -46,6 +46,8 @@ const FETCH_TIMEOUT: Duration = Duration::from_secs(60);
 /// An upload counts as refused once the host has requested no chunk for this long. `watch` also waits this
 /// long for the rest of another device's change before it reports the folder as partly synced.
 const REFUSAL_DELAY: Duration = Duration::from_secs(10);
+/// The interval between exchanges with the mirrors. Plugging in a drive causes no file system event.
+const MIRROR_INTERVAL: Duration = Duration::from_secs(5);
 const REOPEN_DELAY: Duration = Duration::from_secs(1);
 /// The longest time for which the sync of deferred edits delays the exit.
 const FINAL_SYNC_TIMEOUT: Duration = Duration::from_secs(10);
@@ -68,6 +70,7 @@ pub(crate) async fn watch(login: &Login, report: &dyn Fn(Event)) -> Result<()> {
         uploader: Uploader::new(),
         resume_backoff: Backoff::for_local_task(),
         maintenance_backoff: Backoff::for_local_task(),
+        folder_synced_at: Instant::now(),
     };
     let mut stop_requested = async || {
         tokio::select! {
@@ -137,6 +140,8 @@ struct Watcher<'a> {
     resume_backoff: Backoff,
     /// The backoff for [`Watcher::maintain`].
     maintenance_backoff: Backoff,
+    /// When [`Watcher::sync_folder`] last ran.
+    folder_synced_at: Instant,
 }
 
 /// How the repository has changed since the last pass.
@@ -150,7 +155,7 @@ enum Change {
 
 /// The reason that `watch` woke up.
 enum Wake {
-    /// The data folder must be synced.
+    /// The data folder and the mirrors must be synced.
     Folder,
     Session(SessionEvent),
     /// A file has changed, or a timer has expired.
@@ -302,7 +307,7 @@ impl Watcher<'_> {
     /// Returns the records that it wrote.
     fn maintain(&mut self, repository: &mut Repository) -> Result<Vec<Version>> {
         let mut records = Vec::new();
-        if self.is_connected(repository) {
+        if self.is_connected(repository) || repository.has_connected_mirror() {
             let mut entry = repository.member.folder().space(self.login.space()?)?;
             let written = repository
                 .member
@@ -319,10 +324,14 @@ impl Watcher<'_> {
         Ok(records)
     }
 
-    /// Exchanges records with the data folder, where another process may also have added a host.
+    /// Exchanges records with the mirrors and the data folder, where another process may also have added a host.
     fn sync_folder(&mut self, repository: &mut Repository) -> Result<()> {
         if !repository.replica.sync_mirrors()?.is_empty() {
             self.session.announce(&mut repository.replica);
+        }
+        self.folder_synced_at = Instant::now();
+        if repository.have_mirrors_changed() {
+            repository.save_caches()?;
         }
         self.update_hosts(repository)
     }
@@ -433,9 +442,12 @@ impl Watcher<'_> {
         folder: &mut FolderMonitor,
         deadline: Instant,
     ) -> Result<Wake> {
+        let has_mirrors = !repository.mirrors().is_empty();
+        let mirrors_due_at = self.folder_synced_at + MIRROR_INTERVAL;
         Ok(tokio::select! {
             biased;
             () = folder.sync_due() => Wake::Folder,
+            () = tokio::time::sleep_until(mirrors_due_at.into()), if has_mirrors => Wake::Folder,
             event = next_news(&mut self.session, repository) => Wake::Session(event?),
             () = self.recorder.changed() => Wake::Work,
             () = tokio::time::sleep_until(deadline.into()) => Wake::Work,
@@ -444,12 +456,24 @@ impl Watcher<'_> {
 
     /// Reports the folder as synced or partly synced, if no work is in progress.
     fn report_outcome(&mut self, repository: &Repository) {
-        if !self.is_connected(repository) {
-            return;
-        }
-        let Some(host_problems) = self.uploader.problems() else {
+        let mirrors = repository.mirrors();
+        let failures = mirrors.iter().filter_map(MirrorReport::describe_failure);
+        self.reporter.set_mirror_failures(failures.collect());
+        let mut upload_problems = if self.is_connected(repository) {
+            let Some(problems) = self.uploader.problems() else {
+                return;
+            };
+            problems.to_vec()
+        } else if self.session.host_count() == 0 && mirrors.iter().any(|mirror| mirror.connected) {
+            if repository.is_removed() {
+                self.reporter.error_message(REMOVED.to_owned());
+                return;
+            }
+            Vec::new()
+        } else {
             return;
         };
+        upload_problems.extend(mirrors.iter().filter_map(MirrorReport::describe_missing));
         let other_hosts = if self.session.host_count() > 1 {
             self.exchanges.update_other_hosts(repository)
         } else {
@@ -464,7 +488,8 @@ impl Watcher<'_> {
         } else {
             self.recorder.state()
         };
-        let is_complete = host_problems.is_empty()
+        let is_complete = upload_problems.is_empty()
+            && mirrors.iter().all(MirrorReport::is_current)
             && other_hosts == OtherHosts::Current
             && recording == RecordState::Complete
             && repository.is_checked_out()
@@ -472,8 +497,7 @@ impl Watcher<'_> {
         if !is_complete && self.uploader.has_recent_change() {
             return;
         }
-        self.reporter
-            .set_problems(Task::Upload, host_problems.to_vec());
+        self.reporter.set_problems(Task::Upload, upload_problems);
         if recording == RecordState::Pending {
             return;
         }

@@ -41,6 +41,7 @@ pub(super) enum Task {
     Monitor,
     Record,
     Connect,
+    Mirror,
     Upload,
     Receive,
     Update,
@@ -143,6 +144,19 @@ impl<'a> Reporter<'a> {
                 Outcome::PartlySynced(version) => Event::PartlySynced(version),
             });
         }
+    }
+
+    /// Replaces the reasons why mirrors cannot be used. After a change, the next outcome is reported even if it
+    /// is the same, so that the user learns when a drive that has returned is synced.
+    pub(super) fn set_mirror_failures(&mut self, failures: Vec<String>) {
+        if self
+            .problems
+            .get(&Task::Mirror)
+            .is_some_and(|old| *old != failures)
+        {
+            self.outcome = None;
+        }
+        self.set_problems(Task::Mirror, failures);
     }
 
     /// Replaces the open conflicts, and reports the new ones.

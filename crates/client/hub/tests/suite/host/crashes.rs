@@ -153,6 +153,33 @@ fn a_killed_merge_leaves_exactly_one_sibling() {
 
 #[test]
 #[ignore = "needs strace"]
+fn a_sync_that_is_killed_while_it_writes_a_mirror_is_completed_by_the_next_one() {
+    let directory = tempfile::tempdir().unwrap();
+    let base = directory.path().canonicalize().unwrap();
+    let alice = Device::new(base.join("alice"));
+    // The trace covers only Alice's home directory.
+    let drive = alice.home.join("drive").display().to_string();
+    alice.run(&["init", "--mirror", &drive]);
+    change_files(&alice, "alice", 0);
+    let bob = Device::new(base.join("bob"));
+    bob.run(&["clone", &alice.invite(), "--mirror", &drive]);
+    change_files(&bob, "bob", 0);
+    kill_repeatedly(50, |round, kill_at| {
+        change_files(&alice, "alice", round);
+        let trace = trace(&alice, &["sync"], kill_at);
+        // Bob gets the drive in the state that the kill left.
+        change_files(&bob, "bob", round);
+        for device in [&bob, &alice, &bob] {
+            assert_eq!(device.run(&["sync"])["synced"], true);
+        }
+        bob.assert_tree(&alice.tree());
+        assert!(bob.read(&format!("alice/renamed-{round}")).is_some());
+        trace
+    });
+}
+
+#[test]
+#[ignore = "needs strace"]
 fn a_killed_repair_is_completed_without_a_second_new_pack() {
     let mut old = Host::start(&[]);
     let new = Host::start(&[]);

@@ -8,6 +8,7 @@ mod fixture;
 mod full_disk;
 mod hostile;
 mod members;
+mod mirrors;
 mod random;
 mod replay;
 mod setup;
