@@ -111,13 +111,18 @@ impl Console {
     }
 
     /// Rewrites the `holdfast member` commands that a message suggests into `hub` commands for this working
-    /// directory's account. Rewriting a message twice does not change it further.
+    /// directory's account, and its advice to delete data, which frees nothing without a prune. Rewriting a message twice does not change it further.
     fn adapt(&self, message: &str) -> String {
         let flags = self.member_flags.get().map_or("", String::as_str);
         let qualified = format!("`hub member {flags}");
         message
             .replace("`holdfast member ", "`hub member ")
             .replace(&qualified, "`hub member ")
+            .replace("Delete data, or", "Delete files and run `hub prune`, or")
+            .replace(
+                "or remove data before",
+                "or delete files and run `hub prune` before",
+            )
             .replace("`hub member sync`", "`hub sync`")
             .replace("`hub member ", &qualified)
             // With the flags, this command would manage the account's mirrors, not the working directory's.

@@ -98,7 +98,15 @@ pub(super) enum Command {
     },
     /// Sync continuously until interrupted.
     Watch,
-    /// Show unrecorded changes, conflicts and warnings.
+    /// Free the space that the history takes, by continuing the folder in a new space.
+    ///
+    /// The founder runs this first. Every other device then runs it to move there, with its unsynced changes.
+    Prune {
+        /// Do not ask before giving up the history.
+        #[arg(short, long)]
+        yes: bool,
+    },
+    /// Show unrecorded changes, conflicts, warnings and sizes.
     Status {
         /// Also list ignored paths.
         #[arg(long)]

@@ -11,6 +11,7 @@ mod hosts;
 mod labels;
 mod member;
 mod mirrors;
+mod prune;
 mod setup;
 mod status;
 mod sync;
@@ -30,6 +31,7 @@ use crate::repository::{
     SyncOptions,
 };
 use args::Command;
+use prune::Consent;
 
 /// Runs a command and prints its result or its error. `-C` changes the process's directory.
 pub fn run(cli: &Cli) -> ExitCode {
@@ -224,6 +226,10 @@ async fn dispatch(command: &Command, session: &Session<'_>) -> Result<()> {
             std::fs::create_dir_all(to).and_then(|()| clap_mangen::generate_to(Cli::command(), to))
         }
         Command::Watch => return sync::watch(session).await,
+        Command::Prune { yes } => {
+            let consent = if *yes { Consent::Given } else { Consent::Ask };
+            console.print(&Box::pin(prune::prune(session, consent)).await?)
+        }
         Command::Reid { rescue, dry_run } => {
             print_locked!(|repository| sync::reid(repository, *rescue, *dry_run))
         }

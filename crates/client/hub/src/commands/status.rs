@@ -9,10 +9,12 @@ use units::plural;
 
 use super::Session;
 use super::mirrors::list_mirrors;
+use super::prune::describe_sizes;
 use crate::console::{short, short_id};
 use crate::repository::{
     Change, ConflictReport, Location, MirrorReport, Repository, Summary, UnsentFile, watch_problems,
 };
+use crate::space::Sizes;
 
 const MAX_WITHDRAWN_LISTED: usize = 10;
 
@@ -42,6 +44,7 @@ pub(super) struct Status {
     tracked_but_ignored: Vec<String>,
     conflicts: Vec<ConflictReport>,
     warnings: Vec<String>,
+    sizes: Sizes,
 }
 
 #[derive(Serialize)]
@@ -94,6 +97,7 @@ impl Display for Status {
                 plural(self.unsynced, "record")
             )?;
         }
+        writeln!(f, "{}", describe_sizes(self.sizes))?;
         if self.changes.is_empty() {
             writeln!(f, "Nothing to record.")?;
         }
@@ -217,6 +221,7 @@ pub(super) async fn status(session: &Session<'_>, list_ignored: bool) -> Result<
             .collect::<Vec<_>>(),
         conflicts: summary.conflicts().cloned().collect(),
         warnings,
+        sizes: summary.sizes,
         removed: summary.is_shut_out,
         kept_directories: index.kept_directories().to_vec(),
         unsent: summary.unsent_files,

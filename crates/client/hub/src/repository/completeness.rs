@@ -17,6 +17,7 @@ use serde::{Deserialize, Serialize};
 use units::{describe_size, plural};
 
 use super::hosts::{HostUploader, address, contents_of, ids};
+use super::prune::MOVED;
 use super::{Location, Repository};
 use crate::fs::{StateError, read_state, write_state};
 use crate::space::{MissingInput, Store};
@@ -121,8 +122,8 @@ impl UnsentReport {
         if !self.offered.is_empty() {
             problems.push(format!(
                 "the host has not stored {}: the subscription is over its quota, or its uploads are slowed. Other \
-                 changes are synced. Remove or shrink the file, or see `hub member host status`. If deleted files \
-                 still hold it back, run `hub sync --repair`",
+                 changes are synced. Free the space that the history takes with `hub prune`, remove or shrink the \
+                 file, or see `hub member host status`. If deleted files still hold it back, run `hub sync --repair`",
                 name_files(&self.offered, 1)
             ));
         }
@@ -342,6 +343,9 @@ impl Repository {
     /// Returns a sentence for each reason why this device lacks changes or contents of other devices.
     pub(super) fn describe_unreceived(&self) -> Vec<String> {
         let mut problems = Vec::new();
+        if self.has_moved() {
+            problems.push(MOVED.to_owned());
+        }
         let waiting = self.store.waiting();
         let unknown = waiting
             .iter()
@@ -394,7 +398,7 @@ pub(super) fn files_where(
 
 /// Formats a list of files for a message: up to [`MAX_NAMED_FILES`] by name, and then the number of the
 /// rest.
-pub(super) fn list_files(files: &[UnsentFile]) -> String {
+pub(crate) fn list_files(files: &[UnsentFile]) -> String {
     name_files(files, MAX_NAMED_FILES)
 }
 

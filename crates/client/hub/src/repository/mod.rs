@@ -8,6 +8,8 @@
 //! missing-packs       the packs that each host lacked when it was last asked
 //! mirror-status       what each mirror lacked when it was last used
 //! state/              this working directory's device key, journal, file cache and list of mirrors
+//! next-space          the space that an interrupted prune was switching to
+//! earlier-spaces      the spaces whose history an unfinished prune has yet to delete
 //! queue, lock, watch  lock files
 //! watch-problems      what a running `watch` cannot do
 //! tmp/                files being staged
@@ -26,6 +28,7 @@ mod lock;
 mod merge;
 mod mirrors;
 mod monitor;
+mod prune;
 mod restore;
 mod summary;
 mod sync;
@@ -45,13 +48,14 @@ use minca_record::content_id::ContentId;
 use minca_record::files::FileId;
 
 pub(crate) use changes::{Change, RecordOptions, Recording};
-pub(crate) use completeness::{Repair, UnsentFile};
+pub(crate) use completeness::{Repair, UnsentFile, list_files};
 pub(crate) use conflicts::ConflictReport;
 pub(crate) use edits::Edit;
 pub(crate) use handover::{Handover, hand_over_space};
 pub(crate) use location::{AccountArgs, IfNoAccount, Location, Login, state_from_environment};
 pub(crate) use merge::MAX_TEXT_BYTES;
 pub(crate) use mirrors::MirrorReport;
+pub(crate) use prune::{PrunePlan, PruneStep, Role, finish_prune};
 pub(crate) use restore::RestoreSource;
 pub(crate) use summary::Summary;
 pub(crate) use sync::SyncOptions;
@@ -83,6 +87,8 @@ pub(crate) struct Repository {
     is_denied: bool,
     /// The last head whose concurrent edits this process has merged, as far as it could.
     merged_head: Option<Frontier>,
+    /// Whether a sync has found a space in which the founder continues the folder.
+    has_found_successor: bool,
     // Fields are dropped in the order of their declaration. `_lock` must stay last, so that the lock is
     // released only after `replica` and `member` are closed.
     replica: Replica,
@@ -151,6 +157,7 @@ impl Repository {
 
     async fn open_without_index(login: &Login) -> Result<Repository> {
         let lock = Lock::acquire(login).await?;
+        let login = &prune::switch::complete(login)?;
         let mut member = login.member()?;
         let replica = member.replica(login.space()?)?;
         login.save_config()?;
@@ -174,6 +181,7 @@ impl Repository {
             mirrors: CheckedMirrors::default(),
             is_denied: summary.as_ref().is_some_and(|summary| summary.is_shut_out),
             merged_head: None,
+            has_found_successor: summary.as_ref().is_some_and(Summary::has_moved),
             summary,
             replica,
             member,

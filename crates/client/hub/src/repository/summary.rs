@@ -9,17 +9,18 @@ use minca_record::files::FileId;
 use serde::{Deserialize, Serialize};
 
 use super::completeness::UnsentReport;
+use super::prune::{MOVED, UNFINISHED};
 use super::{ConflictReport, Location, Repository, UnsentFile, conflicts};
 use crate::console::NOT_ADMITTED;
 use crate::fs::{read_state, write_state};
-use crate::space::Warning;
+use crate::space::{Sizes, Warning};
 use crate::worktree::Target;
 
 const FILE: &str = "summary";
 const FORMAT: &str = "hub/summary/1";
 
-/// The version of hub, which is stored after the summary in the same file. Version 0.1.0 neither writes nor
-/// reads this value.
+/// The version of hub, which is stored after the summary in the same file, together with the sizes. Version 0.1.0
+/// neither writes nor reads these values.
 const WRITER: &str = env!("CARGO_PKG_VERSION");
 
 const MAX_PAST_VERSIONS: usize = 256;
@@ -48,6 +49,9 @@ pub(crate) struct Summary {
     /// them by id. The list has two kinds that the history cannot identify: merges, which have no operation
     /// of their own, and versions with withdrawn changes.
     pub(super) past_versions: Vec<Frontier>,
+    /// The sizes of `head` and of the history.
+    #[serde(skip)]
+    pub(crate) sizes: Sizes,
     /// Whether a different version of hub wrote the summary. That version may have derived a different
     /// state from the same records.
     #[serde(skip)]
@@ -58,12 +62,23 @@ impl Summary {
     /// Reads the cached summary. Returns `None` if the file is missing or damaged.
     pub(crate) fn load(location: &Location) -> Option<Summary> {
         let path = location.state_path(FILE);
-        let (mut summary, writer): (Summary, String) = match read_state(&path, FORMAT) {
+        let (mut summary, writer, sizes): (Summary, String, Sizes) = match read_state(&path, FORMAT)
+        {
             Ok(loaded) => loaded?,
-            Err(_) => (read_state(&path, FORMAT).ok()??, String::new()),
+            Err(_) => (
+                read_state(&path, FORMAT).ok()??,
+                String::new(),
+                Sizes::default(),
+            ),
         };
+        summary.sizes = sizes;
         summary.is_outdated = writer != WRITER;
         Some(summary)
+    }
+
+    /// Returns whether the folder was known to continue in another space.
+    pub(super) fn has_moved(&self) -> bool {
+        self.warnings.iter().any(|warning| warning == MOVED)
     }
 
     pub(super) fn refused_packs(&self) -> impl Iterator<Item = FileId> {
@@ -88,7 +103,11 @@ impl Repository {
         saved = saved.and(self.store.save_snapshot().map(drop));
         if self.summary.as_ref() != Some(&summary) {
             let path = self.location().state_path(FILE);
-            saved = saved.and(write_state(&path, FORMAT, &(&summary, WRITER)));
+            saved = saved.and(write_state(
+                &path,
+                FORMAT,
+                &(&summary, WRITER, summary.sizes),
+            ));
         }
         match saved {
             Ok(()) => self.summary = Some(summary.clone()),
@@ -104,6 +123,12 @@ impl Repository {
         let last = self.summary.clone().unwrap_or_default();
         let target = self.target();
         let head = self.store.head().clone();
+        let sizes = if last.head == head && !last.is_outdated {
+            last.sizes
+        } else {
+            let tree = self.tree(&head)?;
+            self.store.sizes(&self.replica, &tree)
+        };
         let tree_conflicts = if last.target.version == target.version {
             last.tree_conflicts
         } else {
@@ -137,6 +162,10 @@ impl Repository {
         }
         if self.is_removed() {
             warnings.push(super::sync::REMOVED.to_owned());
+        } else if self.has_moved() {
+            warnings.push(MOVED.to_owned());
+        } else if self.has_unfinished_prune() {
+            warnings.push(UNFINISHED.to_owned());
         } else if self.is_denied {
             warnings.push(format!("the host refused the last sync. {NOT_ADMITTED}"));
         }
@@ -147,7 +176,7 @@ impl Repository {
         } else {
             UnsentReport::default()
         };
-        let is_shut_out = self.is_removed() || self.is_denied;
+        let is_shut_out = self.is_removed() || self.is_denied || self.has_moved();
         if !is_shut_out {
             warnings.extend(unsent.describe_unsendable());
             // Warn about hosts that were never checked only if all records are synced. Otherwise
@@ -175,6 +204,7 @@ impl Repository {
             tree_conflicts,
             ref_conflicts,
             past_versions,
+            sizes,
             is_outdated: false,
         })
     }

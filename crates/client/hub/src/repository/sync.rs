@@ -16,6 +16,7 @@ use units::plural;
 
 use super::completeness::ExchangeOutcome;
 use super::hosts::{ids, with_upload_progress};
+use super::prune::{MOVED, UNFINISHED};
 use super::{MirrorReport, RecordOptions, Recording, Repair, Repository, Summary};
 use crate::space::Warning;
 use crate::worktree::{IGNORE_FILE, LocalChanges, Reason};
@@ -177,7 +178,13 @@ impl Repository {
         if self.is_removed() {
             return Err(anyhow!(REMOVED));
         }
+        if self.has_moved() {
+            return Err(anyhow!(MOVED));
+        }
         synced.problems = [synced.recording.problems(), self.checkout_problems()].concat();
+        if self.has_unfinished_prune() {
+            synced.problems.push(UNFINISHED.to_owned());
+        }
         synced.problems.extend(self.describe_unreceived());
         synced.problems.extend(self.mirror_problems()?);
         let unsent = self.unsent()?;
@@ -319,6 +326,7 @@ impl Repository {
         {
             repository.login.console.notify(&notice.to_string());
         }
+        Box::pin(repository.look_for_successor(error.as_ref())).await?;
         let is_incomplete = repository.member.notices().iter().any(Notice::is_failure);
         error.take_if(|error| is_incomplete && is_refusal(error));
         // Skip the messages that only repeat the returned error. They arise because an unreachable host

@@ -9,11 +9,13 @@
 mod error;
 mod fetch;
 mod format;
+mod ledger;
 mod name;
 mod pack;
 mod packer;
 mod receive;
 mod rescue;
+mod sizes;
 mod snapshot;
 mod times;
 mod upload;
@@ -34,9 +36,12 @@ use serde::{Deserialize, Serialize};
 pub use error::{Defect, MissingInput, SpaceError, WaitingBatch, Warning};
 pub use fetch::{BorrowedPack, MissingBlob};
 pub use format::{RecordId, checkpoint_author};
+pub use ledger::{Ledger, LedgerEntry, ShortId};
 pub use name::{folder_name, set_folder_name};
 pub use pack::BlobReader;
 pub use rescue::{RescuePlan, WithdrawalCause};
+pub use sizes::Sizes;
+pub(crate) use upload::open_if_equal;
 pub use write::{BatchWriter, SealedBatch};
 
 use format::Label;

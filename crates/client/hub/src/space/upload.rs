@@ -141,7 +141,7 @@ impl Store {
 /// Opens the regular file at `path`, and returns it with its size in bytes if its content has the hash
 /// `blob`. The caller uploads the file, so without the hash check it could publish an edit that the user
 /// has not recorded.
-fn open_if_equal(path: &Path, blob: &BlobId) -> Option<(File, u64)> {
+pub(crate) fn open_if_equal(path: &Path, blob: &BlobId) -> Option<(File, u64)> {
     let metadata = path.symlink_metadata().ok()?;
     let mut file = metadata.is_file().then(|| File::open(path))?.ok()?;
     let mut hasher = Sha256::new();

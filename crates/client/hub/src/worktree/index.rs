@@ -1,12 +1,12 @@
 //! The index of a working tree. It records which version of the repository is checked out. For each tracked
 //! path, it has the node (the stable identity of the file or directory) and cached file metadata.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::ops::Range;
 use std::path::Path;
 use std::{fmt, io};
 
-use hub_core::{BlobId, Frontier, NodeId, ReplicaId};
+use hub_core::{BlobId, Frontier, NodeId, Projection, ReplicaId};
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 
@@ -253,6 +253,57 @@ impl Index {
         let ids = nodes.chain(&mut base).filter(|id| id.replica == from);
         ids.for_each(|id| id.replica = to);
         self.target.version = base.into();
+    }
+
+    /// Returns the index for the same files on disk in another repository, at its version `target` with the files
+    /// `projection`. `translate` gives each node's id there, or `None` to stop tracking its path. The paths that
+    /// differ from `projection` are unmaterialized until the next checkout.
+    pub fn translate(
+        &self,
+        target: Target,
+        projection: &Projection,
+        translate: impl Fn(NodeId) -> Option<NodeId>,
+    ) -> Index {
+        let mut used = HashSet::new();
+        let mut entries = Vec::new();
+        for entry in &self.entries {
+            if let Some(node) = translate(entry.node) {
+                // No two entries may have one node, so a further entry keeps its old id.
+                let node = if used.insert(node) { node } else { entry.node };
+                entries.push(Entry {
+                    node,
+                    ..entry.clone()
+                });
+            }
+        }
+        let current: HashSet<&str> = entries
+            .iter()
+            .filter(|entry| {
+                projection.get(&entry.path).is_some_and(|wanted| {
+                    wanted.node == entry.node
+                        && wanted.blob == entry.blob.unwrap_or(BlobId::EMPTY)
+                        && wanted.executable == entry.executable
+                })
+            })
+            .map(|entry| entry.path.as_str())
+            .collect();
+        let on_disk = entries.iter().map(|entry| entry.path.as_str());
+        let paths = on_disk.chain(projection.iter().map(|(path, _)| path));
+        let outdated: BTreeSet<&str> = paths.filter(|path| !current.contains(path)).collect();
+        let unmaterialized = outdated
+            .into_iter()
+            .map(|path| (path.to_owned(), Reason::NotDownloaded))
+            .collect();
+        Index {
+            target,
+            entries,
+            unmaterialized,
+            kept: self.kept.clone(),
+            withheld: self.withheld.clone(),
+            mounts: self.mounts.clone(),
+            is_deletion_pending: self.is_deletion_pending,
+            modes: Vec::new(),
+        }
     }
 
     /// The position of the file or directory entry with this path.

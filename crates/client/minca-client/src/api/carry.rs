@@ -16,7 +16,7 @@ use crate::folder::entry::{Purpose, SpaceEntry, is_same_node};
 use crate::hosts::api::HostClient;
 use crate::hosts::passes::{close_carry_space, update_passes};
 use crate::hosts::registry::{RegisteredHost, list_hosts, remove_carrier};
-use crate::hosts::{account_spaces, links, memberships};
+use crate::hosts::{account_spaces, links, memberships, retirements};
 use crate::space::Space;
 
 /// How long to keep trying to notify a host that the account has left it (08 §10.4).
@@ -101,6 +101,9 @@ impl Member {
             if self.entry(*space)?.is_some() {
                 continue;
             }
+            written.extend(carry.write_if_changed(PASSES, &pass_key(space), None, now)?);
+        }
+        for space in &retirements::list(&registry) {
             written.extend(carry.write_if_changed(PASSES, &pass_key(space), None, now)?);
         }
         written.extend(links::copy_to_carry_space(&registry, &mut carry, now)?);

@@ -236,6 +236,20 @@ impl MemberError {
         self.disconnect_reason() == Some(DisconnectReason::Closed(Close::NotAReader.code()))
     }
 
+    /// Returns whether the error can be the result of a full quota: the host has taken the space offline for
+    /// its size, or leaves versions unconfirmed as it does at a storage ceiling (08 §17).
+    #[doc(hidden)]
+    pub fn suggests_full_quota(&self) -> bool {
+        match self {
+            MemberError::Offline { notice, .. } => notice.cause == retention::Cause::Quota,
+            MemberError::Sync {
+                unacknowledged,
+                source: ConnectionError::TimedOut { .. },
+            } => *unacknowledged > 0,
+            error => matches!(error, MemberError::FilesNotStored),
+        }
+    }
+
     /// Returns whether a host ended a sync in the way that it disconnects former members (04 §6.3).
     pub fn is_former_member(&self) -> bool {
         matches!(self, MemberError::Sync { .. })

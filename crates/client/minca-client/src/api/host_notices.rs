@@ -274,11 +274,23 @@ impl Member {
     pub(super) fn report_warnings(&mut self, origin: &str, status: &Status) {
         (self.warnings).retain(|(_, reported_at)| reported_at.elapsed() < REPEAT_INTERVAL);
         for notice in HostNotice::all(origin, status) {
+            if self.is_about_retired_spaces(&notice.warning) {
+                continue;
+            }
             if self.warnings.iter().all(|(known, _)| *known != notice) {
                 self.warnings.push((notice.clone(), Instant::now()));
                 self.notices.push(Notice::Host(notice));
             }
         }
+    }
+
+    /// Whether a warning only announces the deletion of spaces that the account has retired on purpose.
+    fn is_about_retired_spaces(&self, warning: &Warning) -> bool {
+        let Warning::Ending(StatedNotice { notice, spaces }) = warning else {
+            return false;
+        };
+        let is_retired = |space: &ContentId| self.folder.is_retired(*space).unwrap_or(false);
+        notice.cause == Cause::PassDeleted && !spaces.is_empty() && spaces.iter().all(is_retired)
     }
 
     /// Whether a warning has already said why the host at `origin` stopped serving the account.

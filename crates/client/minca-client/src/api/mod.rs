@@ -28,6 +28,7 @@ mod opening;
 mod registry;
 mod session;
 mod subscription;
+mod succession;
 mod sync;
 mod unsubscribe;
 mod watch;
@@ -40,6 +41,8 @@ pub use joining::resolve_invite;
 pub use notice::Notice;
 pub use session::{Disconnection, Session, SessionEvent};
 pub use subscription::HostInfo;
+#[doc(hidden)]
+pub use succession::{Admission, Successor};
 pub use sync::{SyncOutcome, SyncStats, nodes_to_dial};
 pub use unsubscribe::{Addresses, Unsubscribe, Unsubscribed};
 pub use watch::{PausedWatch, Watch, WatchEvent};

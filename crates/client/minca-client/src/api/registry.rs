@@ -6,7 +6,7 @@ use minca_record::derive::SpaceKey;
 use super::{Member, Notice, Result};
 use crate::folder::entry::{Purpose, SpaceEntry};
 use crate::hosts::registry::is_carrier;
-use crate::hosts::{account_spaces, memberships};
+use crate::hosts::{account_spaces, memberships, retirements};
 use crate::replica::Replica;
 
 impl Member {
@@ -34,6 +34,9 @@ impl Member {
             if let Err(error) = self.add_listed_space(listed) {
                 self.notices.push(Notice::Failed(error));
             }
+        }
+        for space in retirements::list(&registry) {
+            self.folder.retire_space(space)?;
         }
         self.follow_addresses(&registry)?;
         let mut spaces = self.user_spaces()?;

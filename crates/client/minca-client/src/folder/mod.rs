@@ -133,6 +133,8 @@ pub struct MemberFolder {
     device_key: SigningKey,
     registry: Registry,
     state: DeviceState,
+    /// See [`mirror_successor`](MemberFolder::mirror_successor).
+    mirrored_successor: Option<ContentId>,
 }
 
 impl MemberFolder {
@@ -173,6 +175,7 @@ impl MemberFolder {
             device_key,
             registry: Registry::new(entries, state.spaces(), key),
             state,
+            mirrored_successor: None,
         })
     }
 
@@ -277,7 +280,7 @@ impl MemberFolder {
         Ok(spaces::save(&self.registry, entry)?)
     }
 
-    /// Returns all spaces, sorted by id. A damaged space is left out with a warning.
+    /// Returns all spaces that are not retired, sorted by id. A damaged space is left out with a warning.
     ///
     /// # Errors
     /// [`FolderError::Storage`] if the registry cannot be listed.
@@ -291,6 +294,9 @@ impl MemberFolder {
         };
         let mut entries = Vec::new();
         for id in spaces::ids(&self.registry)? {
+            if self.is_retired(id)? {
+                continue;
+            }
             match spaces::load(&self.registry, id) {
                 Ok(entry) => entries.extend(entry.filter(is_shown)),
                 Err(error) => self.data.warnings.report("a space was skipped", &error),
@@ -323,9 +329,34 @@ impl MemberFolder {
             Removal { device, time }.save(&self.registry, id)?;
         }
         spaces::remove(&self.registry, id)?;
+        self.discard_contents(id)
+    }
+
+    /// Extends mirrors that are [limited to one space](DataFolder::manage_mirrors) to its successor `id`.
+    pub(crate) fn mirror_successor(&mut self, id: ContentId) {
+        self.mirrored_successor = Some(id);
+    }
+
+    /// Hides a space from [`spaces`](MemberFolder::spaces). It can still be opened by its id.
+    pub(crate) fn retire_space(&self, id: ContentId) -> Result<(), FolderError> {
+        Ok(self.registry.put(spaces::RETIRED, id, b"1")?)
+    }
+
+    pub(crate) fn is_retired(&self, id: ContentId) -> Result<bool, FolderError> {
+        Ok(self.registry.contains(spaces::RETIRED, id)?)
+    }
+
+    /// Deletes a space's records and files from the folder and from this device. Unlike
+    /// [`remove_space`](MemberFolder::remove_space), this keeps the space's keys, so the folder's other clients
+    /// keep their own copies and can still read them. The space's replica must not be open.
+    ///
+    /// # Errors
+    /// [`FolderError::Storage`].
+    #[doc(hidden)]
+    pub fn discard_contents(&self, id: ContentId) -> Result<(), FolderError> {
         self.blob_store().remove_tree(&id.to_string(), 1)?;
         FileMirror::delete_space(&self.blob_store(), id)?;
-        Ok(self.state.remove_space(id, device)?)
+        Ok(self.state.remove_space(id, self.device_key.did())?)
     }
 
     /// Deletes the leftovers of the spaces whose removal is recorded in the folder.
@@ -371,7 +402,9 @@ impl MemberFolder {
         }
         let (extra, extra_warnings) = match self.data.mirrored_space {
             None => (self.state.mirrors()?, self.data.warnings.clone()),
-            Some(space) if space == id => (self.state.mirrors()?, Warnings::default()),
+            Some(space) if space == id || self.mirrored_successor == Some(id) => {
+                (self.state.mirrors()?, Warnings::default())
+            }
             Some(_) => (Vec::new(), Warnings::default()),
         };
         let config = MirrorConfig {

@@ -28,10 +28,13 @@ const INVITE: &str = "spaceinvite:";
 const NODE_HINTS: &str = "spacenodes:";
 /// Outlives a removed space, so that devices can tell its removal from a file that is late.
 const REMOVAL: &str = "holdfast-removed:";
+/// Marks a space that the account no longer has hosted, and that is hidden from its lists.
+pub(super) const RETIRED: &str = "holdfast-retired:";
 /// The entries that a removal deletes, beginning with those that list the space.
-const PREFIXES: [&str; 8] = [
+const PREFIXES: [&str; 9] = [
     SPACE,
     SETTINGS,
+    RETIRED,
     KEYS,
     INVITE,
     NODE_HINTS,

@@ -8,6 +8,7 @@ use minca_record::derive::SpaceKey;
 use minca_record::json::{Object, Text, Value};
 use minca_record::url::{MAX_URLS, NodeUrl};
 
+use super::retirements;
 use crate::folder::entry::SpaceEntry;
 use crate::replica::{Replica, WriteError};
 use crate::space::Space;
@@ -19,11 +20,14 @@ const KEY_PREFIX: &str = "space:";
 /// membership's invite (03 §7.4), but a new device needs them to reach the inviter's host.
 const INVITED_NODES: &str = "inviteNodes";
 
-/// Returns the account's spaces, each with the key and nodes of its membership.
+/// Returns the account's spaces, except the retired ones, each with the key and nodes of its membership.
 pub(crate) fn list(registry: &Replica, now: UnixTime) -> Vec<SpaceEntry> {
+    let retired = retirements::list(registry);
     let records = registry.records(Some(MEMBERSHIPS)).into_iter();
     let ids = records.filter_map(|record| space_of(&record.key));
-    ids.filter_map(|id| find(registry, id, now)).collect()
+    ids.filter(|id| !retired.contains(id))
+        .filter_map(|id| find(registry, id, now))
+        .collect()
 }
 
 /// Returns the spaces that the account has left, each with the time at which it left.

@@ -7,4 +7,5 @@ pub(crate) mod links;
 pub(crate) mod memberships;
 pub mod passes;
 pub mod registry;
+pub(crate) mod retirements;
 pub mod trial;

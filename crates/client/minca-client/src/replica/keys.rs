@@ -165,7 +165,7 @@ impl Replica {
     }
 
     /// Returns the member key that `account` has published.
-    fn published_member_key(&self, account: &Did) -> Option<AgreementPublicKey> {
+    pub(super) fn published_member_key(&self, account: &Did) -> Option<AgreementPublicKey> {
         let mut dids = DidCache::default();
         let versions = self.store.versions_at(&record_keys::member_key(account));
         let standing: Vec<VerifiedVersion> = versions
@@ -207,13 +207,22 @@ impl Replica {
     /// [`WriteError`]. Nothing is written if the change itself is refused.
     pub fn change_key(&mut self, now: UnixTime) -> Result<Vec<Version>, WriteError> {
         let new = SpaceKey::new(random_bytes(&mut *self.randomness)?);
+        self.change_key_to(&new, now)
+    }
+
+    /// Like [`change_key`](Replica::change_key), with a given key.
+    pub(super) fn change_key_to(
+        &mut self,
+        new: &SpaceKey,
+        now: UnixTime,
+    ) -> Result<Vec<Version>, WriteError> {
         let change =
-            access::change_key(self.sync.gatekeeper().space(), &new, &mut *self.randomness)?;
+            access::change_key(self.sync.gatekeeper().space(), new, &mut *self.randomness)?;
         self.prepare(change.clone(), now)?;
         let mut written: Vec<Version> = self.publish_member_key(now)?.into_iter().collect();
         let account = self.device.account().did();
         let public_key = self.member_key().public();
-        written.push(self.write_box(&new, &account, &public_key, now)?);
+        written.push(self.write_box(new, &account, &public_key, now)?);
         written.push(self.write(change, now)?);
         written.extend(self.share_key(now)?);
         Ok(written)

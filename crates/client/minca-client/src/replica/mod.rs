@@ -16,6 +16,7 @@ mod profiles;
 mod records;
 mod rotation;
 mod rules;
+pub(crate) mod succession;
 mod write;
 
 pub use files::WriteFileError;

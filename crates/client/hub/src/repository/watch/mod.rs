@@ -26,12 +26,14 @@ use minca_client::api::{Disconnection, Session, SessionEvent};
 use minca_client::client::{ConnectionError, FetchError};
 use minca_client::folder::FolderMonitor;
 use minca_client::sync::SyncStatus;
+use minca_record::content_id::ContentId;
 use minca_record::version::Version;
 use tokio::signal::unix::{SignalKind, signal};
 
 pub(crate) use reporter::{Event, watch_problems};
 
 use super::lock::Lock;
+use super::prune::MOVED;
 use super::sync::REMOVED;
 use super::{Login, MirrorReport, Repository, SyncOptions};
 use crate::space::SpaceError;
@@ -61,6 +63,7 @@ pub(crate) async fn watch(login: &Login, report: &dyn Fn(Event)) -> Result<()> {
     let mut terminate = signal(SignalKind::terminate())?;
     let mut watcher = Watcher {
         login,
+        space: login.space()?,
         reporter: Reporter::new(login, report),
         session: Session::new(Vec::new()),
         exchanges: Exchanges::new(),
@@ -129,6 +132,7 @@ async fn sync_deferred(login: &Login, report: &dyn Fn(Event)) -> Result<()> {
 /// after an error, and to let another command take the lock.
 struct Watcher<'a> {
     login: &'a Login,
+    space: ContentId,
     reporter: Reporter<'a>,
     session: Session,
     exchanges: Exchanges,
@@ -184,6 +188,9 @@ impl Watcher<'_> {
     }
 
     async fn work(&mut self, mut repository: Repository) -> Result<Infallible> {
+        if self.space != repository.login.space()? {
+            self.change_space(repository.login.space()?);
+        }
         let mut folder = repository.member.folder().monitor()?;
         self.session.detach();
         self.update_hosts(&mut repository)?;
@@ -237,6 +244,17 @@ impl Watcher<'_> {
                 Wake::Work => {}
             }
         }
+    }
+
+    /// Forgets the state that belongs to the previous space, after `hub prune` has moved the working directory.
+    fn change_space(&mut self, space: ContentId) {
+        self.space = space;
+        self.session = Session::new(Vec::new());
+        self.exchanges = Exchanges::new();
+        self.recorder = Recorder::new(self.login);
+        self.downloader = Downloader::new();
+        self.updater = Updater::new();
+        self.uploader = Uploader::new();
     }
 
     /// Reacts to new records, records local changes and updates the files, as far as each is due. Queues the
@@ -308,7 +326,10 @@ impl Watcher<'_> {
     fn maintain(&mut self, repository: &mut Repository) -> Result<Vec<Version>> {
         let mut records = Vec::new();
         if self.is_connected(repository) || repository.has_connected_mirror() {
-            let mut entry = repository.member.folder().space(self.login.space()?)?;
+            let mut entry = repository
+                .member
+                .folder()
+                .space(repository.login.space()?)?;
             let written = repository
                 .member
                 .maintain(&mut entry, &mut repository.replica)?;
@@ -389,6 +410,8 @@ impl Watcher<'_> {
         }
         let cause = if repository.is_removed() {
             REMOVED.to_owned()
+        } else if repository.has_moved() {
+            MOVED.to_owned()
         } else {
             self.login.console.explain(lost.error.into())
         };
@@ -493,6 +516,7 @@ impl Watcher<'_> {
             && other_hosts == OtherHosts::Current
             && recording == RecordState::Complete
             && repository.is_checked_out()
+            && !repository.has_moved()
             && repository.store.waiting().is_empty();
         if !is_complete && self.uploader.has_recent_change() {
             return;

@@ -14,7 +14,7 @@ fn limit_storage(host: &Host) {
     set_quota(host, "1MB");
 }
 
-fn set_quota(host: &Host, quota: &str) {
+pub fn set_quota(host: &Host, quota: &str) {
     let listed = output(&mut host.command(&["admin", "subscriptions"]));
     let listed = String::from_utf8(listed).unwrap();
     let id = listed

@@ -1,5 +1,5 @@
-//! Kills `record`, `sync`, `sync --repair`, `restore` and `checkout` just before file system changes: 275 times
-//! in total with `HOLDFAST_EXHAUSTIVE_TESTS`, and otherwise 55 times.
+//! Kills `record`, `sync`, `sync --repair`, `restore`, `prune` and `checkout` just before file system changes. Each
+//! test states its number of kills with `HOLDFAST_EXHAUSTIVE_TESTS`, and otherwise makes a fifth of them.
 //!
 //! Each test keeps using the same device, so damage from one kill would also affect later rounds.
 
@@ -239,6 +239,47 @@ fn a_killed_restore_is_completed_by_the_next_one() {
         alice.assert_tree(&tree);
         trace
     });
+}
+
+#[test]
+#[ignore = "needs strace"]
+fn a_killed_prune_is_completed_by_the_next_one() {
+    let host = Host::start(&[]);
+    let alice = host.init("alice");
+    change_files(&alice, "alice", 0);
+    let bob = host.join("bob", &alice);
+    change_files(&bob, "bob", 0);
+    let model = Device::new(host.path("model"));
+    change_files(&model, "alice", 0);
+    change_files(&model, "bob", 0);
+    let mut last_round = 0;
+    for (victim, name) in [(&alice, "alice"), (&bob, "bob")] {
+        kill_repeatedly(50, |_, kill_at| {
+            last_round += 1;
+            let mut traces = Vec::new();
+            for (device, directory) in [(&alice, "alice"), (&bob, "bob")] {
+                let old_space = device.space();
+                change_files(device, directory, last_round);
+                change_files(&model, directory, last_round);
+                if directory == name {
+                    traces.push(trace(victim, &["prune", "--yes"], kill_at));
+                }
+                // A follower that has finished cannot prune again.
+                let repeated = device.command(&["prune", "--yes"]).output().unwrap();
+                let error = String::from_utf8_lossy(&repeated.stderr);
+                let has_finished = error.contains("only the folder's founder");
+                assert!(repeated.status.success() || has_finished, "{error}");
+                assert_ne!(device.space(), old_space);
+            }
+            alice.sync();
+            for device in [&alice, &bob] {
+                device.assert_tree(&model.tree());
+                device.assert_settled();
+                assert!(packs(&device.root.join(".hub")).len() <= 3);
+            }
+            traces.remove(0)
+        });
+    }
 }
 
 #[test]

@@ -9,6 +9,7 @@ mod full_disk;
 mod hostile;
 mod members;
 mod mirrors;
+mod prune;
 mod random;
 mod replay;
 mod setup;

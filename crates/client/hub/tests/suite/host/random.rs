@@ -1,4 +1,4 @@
-//! Three users change three real folders at random, with `sync` or under `watch`.
+//! Three users change three real folders at random, with `sync` or under `watch`. The first one sometimes prunes.
 //!
 //! The oracle is what they see. Every line that they write is unique. In the end the folders must be equal, no line
 //! may be there twice unless a conflict sibling has copied it, and a line that nobody replaced or deleted must be
@@ -34,6 +34,8 @@ struct Session {
     /// to such a name, and whether a file was unlinked. A move over an unlinked file looks like an editor's save.
     replacements: [(BTreeSet<OsString>, Vec<String>, bool); 3],
     ambiguous: BTreeSet<String>,
+    /// The lines that merges copied into siblings before the last prune.
+    copied: BTreeSet<String>,
     steps: Vec<String>,
 }
 
@@ -189,6 +191,31 @@ impl Session {
             .push(step.replace(device.home.parent().unwrap().to_str().unwrap(), ""));
     }
 
+    /// Syncs, after moving to the new space if the folder was pruned. Returns the resulting version.
+    fn sync(&mut self, device: &Device) -> String {
+        let arguments = ["sync", "--confirm-deletions"];
+        let attempt = device.command(&arguments).arg("--json").output().unwrap();
+        if attempt.status.success() {
+            let report: serde_json::Value = serde_json::from_slice(&attempt.stdout).unwrap();
+            return text(&report["version"]);
+        }
+        let error = String::from_utf8_lossy(&attempt.stderr);
+        assert!(error.contains("has pruned this folder"), "{error}");
+        self.prune(device);
+        text(&device.run(&arguments)["version"])
+    }
+
+    /// Prunes or follows a prune. The log then no longer shows which lines were copied into siblings.
+    fn prune(&mut self, device: &Device) {
+        self.copied.extend(sibling_lines(device));
+        device.shell("hub record --confirm-deletions; hub prune --yes");
+        let siblings =
+            device.shell("find . -name .hub -prune -o -type f -name '*~*' -exec cat {} + || true");
+        self.copied.extend(siblings.lines().map(str::to_owned));
+        self.steps
+            .push(format!("prune {:?}", device.home.file_name().unwrap()));
+    }
+
     fn check(&self, devices: &[Device; 3]) {
         let device = &devices[0];
         let context = || {
@@ -220,7 +247,7 @@ impl Session {
             }
         }
         let copied = sibling_lines(device);
-        counts.retain(|line, _| !copied.contains(line));
+        counts.retain(|line, _| !copied.contains(line) && !self.copied.contains(line));
         counts.retain(|line, count| *count > 1 && !self.ambiguous.contains(line));
         assert!(counts.is_empty(), "duplicated: {counts:?}{}", context());
 
@@ -265,6 +292,7 @@ fn run(host: &Host, seed: u64, is_live: bool) {
         unsynced: Default::default(),
         replacements: Default::default(),
         ambiguous: BTreeSet::new(),
+        copied: BTreeSet::new(),
         steps: vec![format!("seed {seed}")],
     };
     let first = host.init(&format!("{seed}/0"));
@@ -282,6 +310,9 @@ fn run(host: &Host, seed: u64, is_live: bool) {
         let user = session.random.random_range(0..3);
         let device = &devices[user];
         let is_pause = session.random.random_ratio(1, 3);
+        if session.random.random_ratio(1, 20) {
+            session.prune(&devices[0]);
+        }
         match watchers.get(user) {
             #[expect(clippy::disallowed_methods, reason = "the users are synchronous")]
             Some(_) if is_pause => {
@@ -290,7 +321,7 @@ fn run(host: &Host, seed: u64, is_live: bool) {
             // Otherwise an update between the user's read and write would make the user overwrite unseen lines.
             Some(watcher) => watcher.while_stopped(|| session.act(user, device)),
             None if is_pause => {
-                device.run(&["sync", "--confirm-deletions"]);
+                session.sync(device);
                 (session.unsynced[user], session.replacements[user]) = Default::default();
                 session.steps.push(format!("sync {user}"));
             }
@@ -305,9 +336,7 @@ fn run(host: &Host, seed: u64, is_live: bool) {
             .any(|pair| pair[0] != pair[1])
     {
         assert!(versions.len() < 15, "seed {seed} does not converge");
-        versions.push(text(
-            &devices[versions.len() % 3].run(&["sync", "--confirm-deletions"])["version"],
-        ));
+        versions.push(session.sync(&devices[versions.len() % 3]));
     }
     session.check(&devices);
     fs::remove_dir_all(host.path(&seed.to_string())).unwrap();

@@ -1,0 +1,153 @@
+//! `prune`.
+
+use std::fmt;
+use std::io::stdin;
+
+use anyhow::{Result, ensure};
+use serde::Serialize;
+use units::{describe_size, plural};
+
+use super::Session;
+use super::sync::list_conflicts;
+use crate::repository::{
+    ConflictReport, PrunePlan, PruneStep, Repository, Role, finish_prune, list_files,
+};
+use crate::space::Sizes;
+
+/// Whether the user has already agreed to give up the history.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Consent {
+    Given,
+    Ask,
+}
+
+#[derive(Serialize)]
+pub(super) struct PruneReport {
+    /// `false` if the folder had no history.
+    pruned: bool,
+    space: String,
+    sizes: Sizes,
+    conflicts: Vec<ConflictReport>,
+}
+
+impl fmt::Display for PruneReport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if !self.pruned {
+            return writeln!(f, "Nothing to prune: the folder has no earlier versions.");
+        }
+        writeln!(
+            f,
+            "Pruned. The folder continues in the space {}.",
+            self.space
+        )?;
+        writeln!(f, "{}", describe_sizes(self.sizes))?;
+        list_conflicts(f, &self.conflicts)
+    }
+}
+
+pub(super) fn describe_sizes(sizes: Sizes) -> String {
+    format!(
+        "The files take {}, and the history {}.",
+        describe_size(sizes.files),
+        describe_size(sizes.history)
+    )
+}
+
+pub(super) async fn prune(session: &Session<'_>, consent: Consent) -> Result<PruneReport> {
+    let login = session.login()?;
+    let (mut repository, mut step) = Box::pin(Repository::open(&login).await?.plan_prune()).await?;
+    if let PruneStep::Confirm(plan) = &step {
+        session.console.notify(&describe_plan(plan));
+        if consent == Consent::Ask {
+            // The answer can take long, so let `watch` and other commands run, and then look again.
+            let role = plan.role;
+            drop((step, repository));
+            ask(session)?;
+            (repository, step) = Box::pin(Repository::open(&login).await?.plan_prune()).await?;
+            ensure!(
+                role == Role::Founder
+                    || !matches!(&step, PruneStep::Confirm(plan) if plan.role == Role::Founder),
+                "another command has moved this directory meanwhile"
+            );
+        }
+    }
+    let pruned = !matches!(step, PruneStep::Nothing);
+    match step {
+        PruneStep::Confirm(plan) => {
+            Box::pin(repository.begin_prune(*plan)).await?;
+            repository = Box::pin(finish_prune(&login)).await?;
+        }
+        PruneStep::Finish => {
+            drop(repository);
+            repository = Box::pin(finish_prune(&login)).await?;
+        }
+        PruneStep::Nothing => {}
+    }
+    let summary = repository.save_caches()?;
+    Ok(PruneReport {
+        pruned,
+        conflicts: summary.conflicts().cloned().collect(),
+        sizes: summary.sizes,
+        space: summary.space,
+    })
+}
+
+fn ask(session: &Session<'_>) -> Result<()> {
+    session.console.notify("Type `yes` to continue:");
+    let mut answer = String::new();
+    stdin().read_line(&mut answer)?;
+    ensure!(
+        matches!(answer.trim(), "yes" | "y"),
+        "nothing was pruned: answer `yes`, or pass --yes"
+    );
+    Ok(())
+}
+
+fn describe_plan(plan: &PrunePlan) -> String {
+    let mut lines = vec![match plan.role {
+        Role::Founder => format!(
+            "The folder will continue in a new space, with its current files ({}) and its members.",
+            describe_size(plan.sizes.files)
+        ),
+        Role::Follower => {
+            "This directory will move to the folder's new space, with its changes.".to_owned()
+        }
+    }];
+    lines.push("These stay behind, and are deleted from this device:".to_owned());
+    lines.push(format!(
+        "  the history of {} ({}), including deleted files",
+        plural(plan.versions, "version"),
+        describe_size(plan.sizes.history)
+    ));
+    if plan.labels > 0 {
+        lines.push(format!("  checkpoints and refs ({})", plan.labels));
+    }
+    if plan.conflicts > 0 {
+        lines.push(format!(
+            "  {} (see `hub status`). A deleted file that one of them concerns returns to the folder",
+            plural(plan.conflicts, "open conflict")
+        ));
+    }
+    if !plan.unavailable.is_empty() {
+        lines.push(format!(
+            "No host has the latest content of these files, so it arrives only when a device that has it \
+             moves: {}",
+            list_files(&plan.unavailable)
+        ));
+    }
+    if plan.role == Role::Founder {
+        lines.push(
+            "The host deletes the old space after its retention period. Every other device must run `hub \
+             prune` too, and unused invites no longer add members."
+                .to_owned(),
+        );
+    }
+    if plan.exceeds_quota {
+        lines.push(
+            "warning: the current files alone exceed the quota, so the host cannot store them all. Delete \
+             files first"
+                .to_owned(),
+        );
+    }
+    lines.join("\n")
+}

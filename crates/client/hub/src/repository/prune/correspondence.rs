@@ -1,0 +1,78 @@
+//! Matches the files and directories of a folder's old space with those of its new space, by their origins.
+
+use std::collections::HashMap;
+
+use hub_core::{BlobId, Node, NodeId, Tree};
+
+use crate::space::{Ledger, LedgerEntry, ShortId};
+
+/// An index of the ledgers of both spaces.
+#[derive(Default)]
+pub(super) struct Correspondence {
+    /// The origins of the old space's nodes that an earlier prune created.
+    origins: HashMap<NodeId, Vec<ShortId>>,
+    /// The new space's nodes, by origin.
+    targets: HashMap<ShortId, Vec<NodeId>>,
+    /// The base of each omitted content that no transfer has supplied yet.
+    omissions: HashMap<(ShortId, BlobId), Option<BlobId>>,
+}
+
+impl Correspondence {
+    pub(super) fn new(old: &Ledger, new: &Ledger) -> Correspondence {
+        let mut index = Correspondence::default();
+        for entry in old.entries() {
+            if let LedgerEntry::Node { origin, node } = entry {
+                index.origins.entry(node).or_default().push(origin);
+            }
+        }
+        for entry in new.entries() {
+            match entry {
+                LedgerEntry::Node { origin, node } => {
+                    index.targets.entry(origin).or_default().push(node);
+                }
+                LedgerEntry::Omitted { origin, blob, base }
+                    if !new.contains(&LedgerEntry::Supplied { origin, blob }) =>
+                {
+                    index.omissions.insert((origin, blob), base);
+                }
+                _ => {}
+            }
+        }
+        index
+    }
+
+    /// Returns the origins of a node of the old space. There are several if `tree` shows several nodes as one.
+    pub(super) fn origins(&self, tree: &Tree, node: NodeId) -> Vec<ShortId> {
+        let nodes = tree.merged_nodes(node).into_iter();
+        nodes
+            .flat_map(|node| match self.origins.get(&node) {
+                Some(origins) => origins.clone(),
+                None => vec![ShortId::of_node(node)],
+            })
+            .collect()
+    }
+
+    /// Returns the node of the new space's `tree` that continues the node `old` with these origins. A deleted node
+    /// is returned only if there is no live one.
+    pub(super) fn target<'a>(
+        &self,
+        tree: &'a Tree,
+        old: &Node<'_>,
+        origins: &[ShortId],
+    ) -> Option<Node<'a>> {
+        let ids = origins.iter().filter_map(|origin| self.targets.get(origin));
+        ids.flatten()
+            .filter_map(|id| tree.node(tree.merged_nodes(*id)[0]))
+            // Another member may have written the entry.
+            .filter(|node| node.kind == old.kind && node.parent.is_some())
+            .min_by_key(|node| !node.live)
+    }
+
+    /// Returns the content that the new space received in place of the old space's content `blob`. That is `blob`
+    /// itself unless a transfer omitted it, and `None` if the transfer omitted the whole file.
+    pub(super) fn transferred(&self, origins: &[ShortId], blob: BlobId) -> Option<BlobId> {
+        let mut origins = origins.iter();
+        let omission = origins.find_map(|origin| self.omissions.get(&(*origin, blob)));
+        omission.copied().unwrap_or(Some(blob))
+    }
+}

@@ -1,0 +1,435 @@
+//! `hub prune`, which continues a folder in a new space without its history (decision 0025). The founder's first
+//! run creates that space, and every other working directory follows with the same command.
+//!
+//! Each step is durable, and can be repeated after a crash:
+//!
+//! 1. Sync and record in the old space, and ask the user.
+//! 2. Found the new space with the same members, or join it.
+//! 3. Transfer the changes that the new space lacks.
+//! 4. As the founder, name the successor in the old space.
+//! 5. Switch the working directory to the new space.
+//! 6. Upload, and retire the old space. Without room for both spaces, retiring comes first.
+//! 7. Delete the old history from this device, once every host has every current file.
+
+mod contents;
+mod correspondence;
+mod destination;
+pub(super) mod switch;
+mod transfer;
+
+use std::collections::HashSet;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Error, Result, anyhow, bail, ensure};
+use clock::UnixTime;
+use hub_core::BlobId;
+use minca_client::api::{Admission, nodes_to_dial};
+use minca_client::replica::Replica;
+use minca_client::{Member, MemberError};
+
+use super::completeness::{ExchangeOutcome, files_where};
+use super::hosts::contents_of;
+use super::sync::REMOVED;
+use super::{Login, RecordOptions, Repair, Repository, SyncOptions, UnsentFile};
+use crate::console::Progress;
+use crate::space::{Sizes, Store, check_writable};
+use crate::worktree::LocalChanges;
+use destination::Destination;
+use transfer::hidden_files;
+
+pub(super) const MOVED: &str = "the founder has pruned this folder, which continues in a new space: run `hub \
+    prune` to move there with this device's changes";
+
+pub(super) const UNFINISHED: &str = "a prune is unfinished, and the old history is still on this device: run \
+    `hub prune`";
+
+/// How long to wait for the old space's host. At its ceiling, a host never confirms this device's records.
+const OLD_SPACE_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// How long to wait for a host to notice the quota that the old space has freed. Hosts measure usage every minute.
+const QUOTA_TIMEOUT: Duration = Duration::from_secs(90);
+const RETRY_INTERVAL: Duration = Duration::from_secs(2);
+
+/// What this device does in a prune.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Role {
+    /// It creates the new space.
+    Founder,
+    /// It moves to a space that another device has created.
+    Follower,
+}
+
+/// What a prune would leave behind.
+pub(crate) struct PrunePlan {
+    pub(crate) role: Role,
+    pub(crate) sizes: Sizes,
+    pub(crate) versions: usize,
+    /// The number of checkpoints and refs.
+    pub(crate) labels: usize,
+    pub(crate) conflicts: usize,
+    /// The current files whose contents neither this device nor a host has. Only the founder's plan lists them.
+    pub(crate) unavailable: Vec<UnsentFile>,
+    /// Whether the current files alone would exceed the account's quota.
+    pub(crate) exceeds_quota: bool,
+    unavailable_blobs: HashSet<BlobId>,
+    /// The new space, for a follower.
+    destination: Option<Destination>,
+}
+
+/// The result of [`Repository::plan_prune`].
+pub(crate) enum PruneStep {
+    Confirm(Box<PrunePlan>),
+    /// The working directory is already in the new space, so only [`finish_prune`] remains.
+    Finish,
+    /// The folder has no history.
+    Nothing,
+}
+
+impl Repository {
+    /// Returns whether the folder continues in another space, as far as this device knows.
+    pub(super) fn has_moved(&self) -> bool {
+        self.has_found_successor || self.replica.has_named_successor()
+    }
+
+    /// Returns whether this device still has the history of a space that the working directory has left.
+    pub(super) fn has_unfinished_prune(&self) -> bool {
+        switch::earlier_spaces(&self.login).is_ok_and(|spaces| !spaces.is_empty())
+    }
+
+    /// Looks for the folder's new space after an exchange with the hosts, which ended with `error`.
+    pub(super) async fn look_for_successor(&mut self, error: Option<&MemberError>) -> Result<()> {
+        let found = self.member.find_successor(&self.replica, admission(error));
+        let is_found = Box::pin(found).await?.is_some();
+        // An unreachable host does not disprove an earlier finding.
+        self.has_found_successor = is_found || (self.has_found_successor && error.is_some());
+        Ok(())
+    }
+
+    /// Syncs and records, and finds out what a prune would do. Deletes nothing.
+    pub(crate) async fn plan_prune(self) -> Result<(Repository, PruneStep)> {
+        let (mut repository, failure) = Box::pin(self.exchange_with_old_space()).await?;
+        let step = Box::pin(repository.survey(failure)).await;
+        repository.save_caches()?;
+        Ok((repository, step?))
+    }
+
+    async fn exchange_with_old_space(self) -> Result<(Repository, Option<Error>)> {
+        let options = SyncOptions {
+            timeout: OLD_SPACE_TIMEOUT,
+            ..SyncOptions::default()
+        };
+        Box::pin(self.exchange_records(&options)).await
+    }
+
+    async fn survey(&mut self, failure: Option<Error>) -> Result<PruneStep> {
+        ensure!(!self.is_removed(), REMOVED);
+        if self.has_unfinished_prune() && !self.has_moved() {
+            return Ok(PruneStep::Finish);
+        }
+        ensure!(
+            !self.index.is_pinned(),
+            "cannot prune while pinned: return to head with `hub checkout`"
+        );
+        let cause = failure
+            .as_ref()
+            .and_then(|error| error.downcast_ref::<MemberError>());
+        let destination = Box::pin(self.join_destination(admission(cause))).await?;
+        let role = match destination {
+            Some(_) => Role::Follower,
+            None => Role::Founder,
+        };
+        if role == Role::Founder {
+            self.check_may_found(failure)?;
+        }
+        self.recover_withdrawn()?;
+        self.resume_checkout()?;
+        if check_writable(&mut self.replica).is_ok() {
+            let problems = self.record(RecordOptions::default())?.problems();
+            ensure!(problems.is_empty(), problems.join(". "));
+        }
+        if role == Role::Founder
+            && self.store.batches().count() <= 1
+            && self.store.ledger(&self.replica).is_founded()
+        {
+            return Ok(PruneStep::Nothing);
+        }
+        let downloaded = Box::pin(self.download_current_files()).await;
+        // The old space may be offline. A follower needs only its own changes, which are on this device.
+        if role == Role::Founder {
+            downloaded.context("cannot download the current files")?;
+        }
+        self.merge()?;
+
+        let tree = self.tree(&self.store.head().clone())?;
+        let sizes = self.store.sizes(&self.replica, &tree);
+        let mut unavailable_blobs = HashSet::new();
+        let mut exceeds_quota = false;
+        if role == Role::Founder {
+            unavailable_blobs.extend(self.absent_contents()?);
+            let unused = Box::pin(self.member.unused_quota()).await?;
+            exceeds_quota = unused.is_some_and(|unused| unused + i128::from(sizes.history) < 0);
+        }
+        let conflicts = tree.conflicts().iter();
+        Ok(PruneStep::Confirm(Box::new(PrunePlan {
+            role,
+            sizes,
+            versions: self.store.batches().count(),
+            labels: self
+                .label_names()
+                .map_or(0, |names| names.values().map(Vec::len).sum()),
+            conflicts: conflicts.filter(|conflict| !conflict.settled).count(),
+            unavailable: files_where(&tree, &self.store, |blob| unavailable_blobs.contains(blob)),
+            exceeds_quota,
+            unavailable_blobs,
+            destination,
+        })))
+    }
+
+    /// Joins the folder's new space. Returns `None` if there is none, or if it does not have the files yet.
+    async fn join_destination(&mut self, admission: Admission) -> Result<Option<Destination>> {
+        let found = self.member.find_successor(&self.replica, admission);
+        let Some(successor) = Box::pin(found).await? else {
+            return Ok(None);
+        };
+        let replica = Box::pin(self.member.join_successor(successor)).await?;
+        ensure!(
+            replica.space().current_key().is_some(),
+            "this account does not have the key of the folder's new space. A member gets it with the \
+             founder's next sync, and can then repeat the command. Anyone else needs a new invite"
+        );
+        let destination = Destination::open(replica)?;
+        Ok(destination.ledger().is_founded().then_some(destination))
+    }
+
+    /// Fails unless this device may create the new space. `failure` is the result of the exchange with the hosts.
+    fn check_may_found(&self, failure: Option<Error>) -> Result<()> {
+        let is_founder = self.is_founder();
+        ensure!(
+            is_founder || !self.has_moved(),
+            "the folder's new space is not available yet: repeat the command once the founder's `hub \
+             prune` has finished"
+        );
+        if let Some(failure) = failure.filter(|error| !suggests_full_quota(error)) {
+            return Err(failure.context("cannot sync the folder, and found no new space for it"));
+        }
+        ensure!(
+            is_founder,
+            "only the folder's founder can prune it. Once the founder has, this command moves this \
+             directory to the new space"
+        );
+        if let Some(waiting) = self.store.waiting().first() {
+            bail!("a change would be left behind, because it cannot be applied yet: {waiting}");
+        }
+        Ok(())
+    }
+
+    fn is_founder(&self) -> bool {
+        let account = self.replica.device().account().did();
+        self.replica.is_founder(&account)
+    }
+
+    /// Returns the contents of the current files that are neither downloaded nor in the working directory.
+    fn absent_contents(&mut self) -> Result<Vec<BlobId>> {
+        let working_files = self.working_files()?;
+        let tree = self.tree(&self.store.head().clone())?;
+        let mut blobs = contents_of(&tree);
+        blobs.extend(hidden_files(&tree).iter().map(|file| file.blob));
+        blobs.retain(|blob| !working_files.contains_key(blob));
+        let missing = self.store.missing_blobs(&mut self.replica, blobs)?;
+        Ok(missing.iter().map(|blob| blob.id).collect())
+    }
+
+    /// Downloads what the transfer of the current files and the merge of their conflicts need.
+    async fn download_current_files(&mut self) -> Result<()> {
+        let mut blobs = self.absent_contents()?;
+        blobs.extend(self.missing_contents(&self.store.head().clone())?);
+        let timeout = SyncOptions::default().timeout;
+        download_from_all_hosts(
+            &self.member,
+            &self.store,
+            &mut self.replica,
+            &blobs,
+            timeout,
+        )
+        .await
+    }
+
+    /// Transfers the files to the new space, and switches the working directory to it. [`finish_prune`] must follow.
+    pub(crate) async fn begin_prune(mut self, plan: PrunePlan) -> Result<()> {
+        let mut new = match plan.destination {
+            Some(destination) => destination,
+            None => Destination::open(self.member.found_successor(&self.replica)?)?,
+        };
+        if self.is_founder() {
+            new.replica
+                .inherit_removals(&self.replica, UnixTime::now())?;
+        }
+        Box::pin(self.transfer(&mut new, plan.role, &plan.unavailable_blobs)).await?;
+        new.replica.sync_mirrors()?;
+        let space = new.replica.space().id();
+        let index = self.index_for(&new)?;
+        drop(new);
+        if plan.role == Role::Founder {
+            // Members who pay for the old space themselves are still served there, and see only this record.
+            self.replica.name_successor(UnixTime::now())?;
+            let failure;
+            (self, failure) = Box::pin(self.exchange_with_old_space()).await?;
+            if let Some(failure) = failure.filter(|error| !suggests_full_quota(error)) {
+                return Err(failure.context("cannot tell the members of the new space"));
+            }
+        }
+        switch::begin(&self.login, space, &index)
+    }
+
+    /// Updates the files, and uploads to every host what it lacks. Returns a failure if anything is still missing
+    /// on a host or on this device.
+    async fn complete_new_space(mut self) -> Result<(Repository, Option<Error>)> {
+        let options = SyncOptions::default();
+        let mut failure;
+        (self, failure) = Box::pin(self.exchange_records(&options)).await?;
+        if !self.index.is_pinned() {
+            let missing = self.missing_contents(&self.store.head().clone())?;
+            let downloaded = Box::pin(self.download(missing, options.timeout)).await;
+            failure = failure.or(downloaded.err());
+            self.merge()?;
+            self.checkout(None, LocalChanges::Keep)?;
+        }
+        if failure.is_none() {
+            // This exchanges records with each host, and so also uploads the merges.
+            let checked =
+                self.check_hosts(ExchangeOutcome::Nothing, &Repair::NoHost, options.timeout);
+            failure = Box::pin(checked).await.err();
+        }
+        self.flush_mirrors();
+        let supplied = Box::pin(self.supply_mirrors(&Repair::NoHost, options.timeout)).await;
+        failure = failure.or(supplied.err());
+        self.flush_mirrors();
+        let has_host = self.save_caches()?.has_host;
+        let mut problems = self.describe_unreceived();
+        problems.extend(self.mirror_problems()?);
+        problems.extend(self.checkout_problems());
+        if has_host {
+            problems.extend(self.unsent()?.problems());
+        }
+        let incomplete = || (!problems.is_empty()).then(|| anyhow!(problems.join(". ")));
+        Ok((self, failure.or_else(incomplete)))
+    }
+
+    /// Retires the spaces that the working directory has left. The next exchange tells the hosts.
+    fn retire_earlier_spaces(&mut self) -> Result<()> {
+        for space in switch::earlier_spaces(&self.login)? {
+            self.member.retire(space)?;
+        }
+        Ok(())
+    }
+
+    /// Returns whether the account's quota has room for this device's uploads beside the old space.
+    async fn has_room(&mut self) -> Result<bool> {
+        let unsent = self.store.unsent_packs(&self.replica);
+        let packs = self.replica.complete_files().into_iter();
+        let packs = packs.filter(|pack| unsent.contains(&pack.id));
+        let needed: u64 = packs.map(|pack| pack.size).sum();
+        let unused = Box::pin(self.member.unused_quota()).await?;
+        Ok(unused.is_none_or(|unused| unused > i128::from(needed)))
+    }
+
+    /// Returns whether a host may be refusing the new space or its files for lack of room.
+    fn may_lack_room(&self, failure: &Error) -> bool {
+        match failure.downcast_ref::<MemberError>() {
+            Some(error) => error.is_admission_denied() || error.suggests_full_quota(),
+            None => {
+                !self.store.unsent_packs(&self.replica).is_empty()
+                    && self.nodes().is_ok_and(|nodes| !nodes.is_empty())
+            }
+        }
+    }
+}
+
+/// Completes the new space, ends the hosting of the old one, and deletes the old history from this device.
+pub(crate) async fn finish_prune(login: &Login) -> Result<Repository> {
+    const KEPT: &str = "this directory now uses the new space, but the prune is unfinished and the old \
+        history is still on this device (repeat `hub prune`)";
+    let mut repository = Repository::open(login).await?;
+    let mut deadline = None;
+    let mut lacks_room = !Box::pin(repository.has_room()).await?;
+    loop {
+        if lacks_room && deadline.is_none() {
+            repository.retire_earlier_spaces()?;
+            deadline = Some(Instant::now() + QUOTA_TIMEOUT);
+        }
+        let failure;
+        (repository, failure) = Box::pin(repository.complete_new_space()).await?;
+        let Some(failure) = failure else {
+            break;
+        };
+        lacks_room = repository.may_lack_room(&failure);
+        if !lacks_room || deadline.is_some_and(|deadline| Instant::now() > deadline) {
+            return Err(failure.context(KEPT));
+        }
+        tokio::time::sleep(RETRY_INTERVAL).await;
+    }
+    repository.retire_earlier_spaces()?;
+    let failure;
+    (repository, failure) = Box::pin(repository.exchange_records(&SyncOptions::default())).await?;
+    if let Some(failure) = failure {
+        return Err(failure.context(KEPT));
+    }
+    for space in switch::earlier_spaces(&repository.login)? {
+        repository.member.folder().discard_contents(space)?;
+    }
+    switch::forget_earlier_spaces(repository.location())?;
+    repository.replica.sync_mirrors()?;
+    Ok(repository)
+}
+
+/// Downloads each of `blobs` that any host has. Fails if a host that is asked does not answer, so a content that is
+/// still missing afterwards is on no host.
+async fn download_from_all_hosts(
+    member: &Member,
+    store: &Store,
+    replica: &mut Replica,
+    blobs: &[BlobId],
+    timeout: Duration,
+) -> Result<()> {
+    let mut entry = member.folder().space(replica.space().id())?;
+    let mut result: Result<()> = Ok(());
+    for node in nodes_to_dial(&entry, replica) {
+        let missing = store.missing_blobs(replica, blobs.iter().copied())?;
+        let missing: Vec<BlobId> = missing.iter().map(|blob| blob.id).collect();
+        if missing.is_empty() {
+            return Ok(());
+        }
+        let mut connection = match Box::pin(member.connect(&mut entry, &node, replica)).await {
+            Ok(connection) => connection,
+            Err(error) => {
+                result = Err(error.into());
+                continue;
+            }
+        };
+        let mut progress = Progress::bytes("Downloading");
+        let report = |done, total| progress.set(done, total);
+        let fetched = store.fetch_blobs(&mut connection, replica, &missing, timeout, report);
+        result = result.and(Box::pin(fetched).await.map_err(Error::from));
+        connection.close(replica).await;
+    }
+    if store
+        .missing_blobs(replica, blobs.iter().copied())?
+        .is_empty()
+    {
+        return Ok(());
+    }
+    result
+}
+
+fn admission(error: Option<&MemberError>) -> Admission {
+    if error.is_some_and(MemberError::is_admission_denied) {
+        Admission::Denied
+    } else {
+        Admission::NotDenied
+    }
+}
+
+fn suggests_full_quota(error: &Error) -> bool {
+    let cause = error.downcast_ref::<MemberError>();
+    cause.is_some_and(MemberError::suggests_full_quota)
+}

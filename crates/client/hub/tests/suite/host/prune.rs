@@ -1,0 +1,344 @@
+//! `hub prune`: the founder continues a folder in a new space, and the other devices follow.
+
+use std::fs;
+use std::path::Path;
+
+use clock::UnixTime;
+use minca_client::replica::access;
+use minca_record::content_id::ContentId;
+use testkit::eventually;
+
+use super::contents::set_quota;
+use super::fixture::{Device, Host, failure, noise, output, text};
+
+fn prune(device: &Device) {
+    assert_eq!(device.run(&["prune", "--yes"])["pruned"], true);
+}
+
+#[track_caller]
+fn assert_told_to_move(device: &Device) {
+    let error = failure(&mut device.command(&["sync"]));
+    assert!(error.contains("run `hub prune`"), "{error}");
+}
+
+fn bytes_below(directory: &Path) -> u64 {
+    let files = testkit::files_below(directory);
+    files
+        .iter()
+        .map(|file| file.metadata().unwrap().len())
+        .sum()
+}
+
+fn history_size(device: &Device) -> u64 {
+    device.run(&["status"])["sizes"]["history"]
+        .as_u64()
+        .unwrap()
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_prune_frees_a_full_quota_and_the_devices() {
+    let host = Host::start(&["--hosting-review-interval=1s"]);
+    let alice = host.init("alice");
+    let bob = host.join("bob", &alice);
+    for round in 0..4 {
+        alice.write("slides", noise(&round.to_string(), 1_000_000));
+        alice.sync();
+        bob.sync();
+    }
+    set_quota(&host, "4MB");
+    alice.shell("rm slides");
+    alice.write("photo", noise("photo", 1_000_000));
+    alice.shell("touch -d 2015-06-01 photo");
+    let error = failure(&mut alice.command(&["sync"]));
+    assert!(error.contains("`hub prune`"), "{error}");
+    assert_eq!(alice.run(&["status"])["sizes"]["files"], 1_000_000);
+    assert!(history_size(&alice) > 4_000_000);
+
+    let old = alice.space();
+    let error = failure(&mut alice.command(&["prune"]));
+    assert!(error.contains("the history of 5 versions (4"), "{error}");
+    assert_eq!(alice.space(), old);
+
+    prune(&alice);
+    assert_told_to_move(&bob);
+    assert!(bytes_below(&bob.home) > 8_000_000);
+    prune(&bob);
+    bob.assert_tree(&alice.tree());
+    for device in [&alice, &bob] {
+        assert_ne!(device.space(), old);
+        assert_eq!(device.run(&["sync"])["synced"], true);
+        assert!(history_size(device) < 100_000);
+        // The photo is in the working directory, in `.hub` and in the data folder.
+        assert!(bytes_below(&device.home) < 3_500_000);
+    }
+    assert_eq!(alice.run(&["prune", "--yes"])["pruned"], false);
+    let laptop = host.recover("laptop", &alice);
+    laptop.assert_tree(&alice.tree());
+    assert_eq!(laptop.shell("date -r photo +%F"), "2015-06-01\n");
+    assert_eq!(laptop.shell("hub folders | wc -l").trim(), "1");
+}
+
+#[test]
+#[ignore = "slow"]
+fn unsynced_changes_merge_after_two_missed_prunes() {
+    let host = Host::start(&[]);
+    let alice = host.init("alice");
+    alice.shell(
+        "mkdir d gone; printf '1\\n2\\n3\\n4\\n5\\n' > d/merged
+         for f in moved deleted revived kept private contested gone/old; do echo $f > $f; done",
+    );
+    let bob = host.join("bob", &alice);
+    bob.shell(
+        "sed -i s/5/five/ d/merged; mv moved d/; rm kept; hub record
+         echo edited >> revived; echo new > gone/new; echo bob > contested",
+    );
+    alice.shell(
+        "sed -i s/1/one/ d/merged; echo more >> kept; echo more >> moved; echo alice > contested
+         rm -r deleted revived gone; hub rm --cached private; hub prune --yes
+         mv d e; hub sync; sed -i s/3/three/ e/merged; hub prune --yes",
+    );
+
+    assert_told_to_move(&bob);
+    prune(&bob);
+    alice.sync();
+    bob.sync();
+    bob.assert_tree(&alice.tree());
+    for (path, content) in [
+        ("e/merged", Some("one\n2\nthree\n4\nfive\n")),
+        ("e/moved", Some("moved\nmore\n")),
+        ("kept", Some("kept\nmore\n")),
+        ("revived", Some("revived\nedited\n")),
+        ("gone/new", Some("new\n")),
+        ("private", Some("private\n")),
+        ("gone/old", None),
+        ("deleted", None),
+    ] {
+        assert_eq!(bob.read(path).as_deref(), content, "{path}");
+    }
+    assert_eq!(bob.shell("cat contested* | sort"), "alice\nbob\n");
+}
+
+#[test]
+#[ignore = "slow"]
+fn members_keep_their_roles_and_a_removed_member_cannot_follow() {
+    let host = Host::start(&[]);
+    let alice = host.init("alice");
+    alice.write("note", "one");
+    let [bob, carol] = ["bob", "carol"].map(|name| host.join(name, &alice));
+    // Bob misses the removal and its key change.
+    alice.sync();
+    alice.remove(&carol);
+    let viewer = Device::new(host.path("viewer"));
+    viewer.run(&["clone", &text(&alice.run(&["invite", "--view"])["invite"])]);
+    let error = failure(&mut viewer.command(&["prune", "--yes"]));
+    assert!(error.contains("only the folder's founder"), "{error}");
+    alice.shell("echo secret > note; hub prune --yes; echo more >> note; hub prune --yes");
+
+    failure(&mut carol.command(&["prune", "--yes"]));
+    assert_eq!(carol.read("note").unwrap(), "one");
+    bob.write("from-bob", "text");
+    prune(&bob);
+    prune(&viewer);
+    alice.sync();
+    assert_eq!(alice.read("from-bob").unwrap(), "text");
+    viewer.assert_tree(&alice.tree());
+    viewer.write("note", "edited");
+    let error = failure(&mut viewer.command(&["sync"]));
+    assert!(error.contains("read-only"), "{error}");
+}
+
+#[test]
+#[ignore = "slow"]
+fn changes_that_reach_an_old_space_that_is_still_served_arrive_once() {
+    let host = Host::start(&[]);
+    let alice = host.init("alice");
+    alice.write("note", "one\n");
+    let [bob, carol] = ["bob", "carol"].map(|name| host.join(name, &alice));
+    bob.run(&["sync", "--host", &host.url()]);
+    alice.shell("mkdir d; hub sync");
+    bob.sync();
+    alice.shell("rmdir d; hub prune --yes");
+    bob.shell("echo two >> note; echo late > late; echo unseen > d/unseen; hub record");
+    assert_told_to_move(&bob);
+    assert_told_to_move(&carol);
+
+    prune(&carol);
+    alice.shell("hub sync; rm late; echo three >> note; hub sync");
+    prune(&bob);
+    assert_eq!(bob.read("note").unwrap(), "one\ntwo\nthree\n");
+    assert_eq!(bob.read("late"), None);
+    assert_eq!(bob.read("d/unseen").unwrap(), "unseen\n");
+    bob.assert_settled();
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_content_that_no_host_has_arrives_with_its_author() {
+    let host = Host::start(&["--hosting-review-interval=1s"]);
+    let alice = host.init("alice");
+    alice.write("edited", "old");
+    let bob = host.join("bob", &alice);
+    set_quota(&host, "100KB");
+    bob.write("edited", noise("edited", 300_000));
+    bob.write("added", noise("added", 300_000));
+    let expected = bob.tree();
+    failure(&mut bob.command(&["sync", "--timeout=5"]));
+
+    let plan = failure(&mut alice.command(&["prune"]));
+    assert!(plan.contains("added (300 kB), edited (300 kB)"), "{plan}");
+    prune(&alice);
+    assert_eq!(alice.read("edited").unwrap(), "old");
+    set_quota(&host, "10MB");
+    prune(&bob);
+    alice.sync();
+    alice.assert_tree(&expected);
+    alice.assert_settled();
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_founders_other_devices_keep_their_history_until_they_move() {
+    let host = Host::start(&[]);
+    let alice = host.init("alice");
+    alice.shell("echo one > note; hub commit -m first; echo two > note; hub sync");
+    let laptop = host.recover("laptop", &alice);
+    // This working directory shares Alice's data folder.
+    alice.shell(&format!("hub clone {} ../second", alice.space()));
+    let second = Device {
+        home: alice.home.clone(),
+        root: alice.home.join("second"),
+    };
+    prune(&alice);
+    for (device, name) in [(&laptop, "laptop"), (&second, "second")] {
+        device.write(name, name);
+        assert_told_to_move(device);
+        assert_eq!(device.log_length(), 3);
+        prune(device);
+        assert_eq!(device.space(), alice.space());
+    }
+    alice.sync();
+    assert_eq!(alice.shell("ls"), "laptop\nnote\nsecond\n");
+}
+
+#[test]
+#[ignore = "slow"]
+fn two_prunes_at_once_reach_the_same_space() {
+    let host = Host::start(&[]);
+    let alice = host.init("alice");
+    alice.shell("mkdir d; echo one > d/note; hub record; echo two > d/note; hub sync");
+    let laptop = host.recover("laptop", &alice);
+    let expected = alice.tree();
+    let running = [&alice, &laptop].map(|device| device.command(&["prune", "-y"]).spawn().unwrap());
+    for mut process in running {
+        // One of them can find the other's upload incomplete, and is then repeated.
+        process.wait().unwrap();
+    }
+    for device in [&alice, &laptop] {
+        if !device.command(&["sync"]).output().unwrap().status.success() {
+            prune(device);
+        }
+    }
+    alice.sync();
+    assert_eq!(alice.space(), laptop.space());
+    alice.assert_tree(&expected);
+    laptop.assert_tree(&expected);
+}
+
+#[test]
+#[ignore = "slow"]
+fn an_editor_cannot_name_a_successor() {
+    let host = Host::start(&[]);
+    let alice = host.init("alice");
+    let bob = host.join("bob", &alice);
+    let (folder, mut replica) = bob.open_replica();
+    let now = UnixTime::now();
+    assert!(replica.name_successor(now).is_err());
+    let draft = replica.draft(access::succeed(ContentId::of(b"forged")), now);
+    let signed = draft.unwrap().sign(replica.device().key());
+    let forged = minca_record::version::Version::from_json(signed.into()).unwrap();
+    replica.insert_own(forged).unwrap();
+    drop((replica, folder));
+    bob.command(&["sync", "--timeout=5"]).output().unwrap();
+    assert_eq!(alice.run(&["sync"])["synced"], true);
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn watch_reports_a_prune_and_continues_in_the_new_space() {
+    let host = Host::start(&[]);
+    let alice = host.init("alice");
+    alice.write("note", "one");
+    let bob = host.join("bob", &alice);
+    let _watchers = [alice.watch(), bob.watch()];
+    prune(&alice);
+    eventually!(bob.shell("hub status").contains("run `hub prune`"));
+    prune(&bob);
+    bob.write("from-bob", "text");
+    eventually!(alice.read("from-bob").is_some());
+    assert_eq!(alice.space(), bob.space());
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_folder_without_a_host_is_pruned() {
+    let home = tempfile::tempdir().unwrap();
+    let alice = Device::new(home.path().canonicalize().unwrap());
+    alice.run(&["init"]);
+    alice.write("video", noise("video", 2_000_000));
+    alice.shell("hub record; rm video; echo text > note; hub prune --yes");
+    assert!(bytes_below(&alice.home) < 500_000);
+    fs::remove_file(alice.root.join("note")).unwrap();
+    alice.run(&["checkout", "--force"]);
+    assert_eq!(alice.read("note").unwrap(), "text\n");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_prune_travels_on_a_mirror() {
+    let directory = tempfile::tempdir().unwrap();
+    let base = directory.path().canonicalize().unwrap();
+    let drive = base.join("drive").display().to_string();
+    let alice = Device::new(base.join("alice"));
+    alice.run(&["init", "--mirror", &drive]);
+    alice.write("note", "one\ntwo\nthree\n");
+    let bob = Device::new(base.join("bob"));
+    bob.run(&["clone", &alice.invite(), "--mirror", &drive]);
+    alice.shell("sed -i s/one/1/ note; hub prune --yes");
+    bob.shell("sed -i s/three/3/ note");
+    assert_told_to_move(&bob);
+    prune(&bob);
+    alice.sync();
+    assert_eq!(alice.read("note").unwrap(), "1\ntwo\n3\n");
+    bob.assert_tree(&alice.tree());
+}
+
+/// Prints the bytes that the subscription uses and the bytes on the device. The folder has 100 MB of current files
+/// and 1 GB of deleted ones with `HOLDFAST_EXHAUSTIVE_TESTS`, and otherwise a hundredth of that.
+#[tokio::test]
+#[ignore = "slow"]
+async fn bytes_before_and_after_a_prune() {
+    let size: u64 = if testkit::is_exhaustive() {
+        100_000_000
+    } else {
+        1_000_000
+    };
+    let host = Host::start(&["--hosting-review-interval=1s"]);
+    let alice = host.init("alice");
+    set_quota(&host, "10GB");
+    for _ in 0..11 {
+        alice.shell(&format!("head -c {size} /dev/urandom > video; hub sync"));
+    }
+    let on_host = || {
+        let listed = output(&mut host.command(&["admin", "subscriptions", "--json"]));
+        let listed: serde_json::Value = serde_json::from_slice(&listed).unwrap();
+        listed["bytes"].as_u64().unwrap()
+    };
+    let on_device = || bytes_below(&alice.root.join(".hub")) + bytes_below(&alice.data_folder());
+    eventually!(on_host() > 11 * size);
+    println!("before: host {}, device {}", on_host(), on_device());
+    prune(&alice);
+    eventually!((size..2 * size).contains(&on_host()));
+    println!("after: host {}, device {}", on_host(), on_device());
+    assert!(on_device() < 3 * size);
+}

@@ -1,0 +1,272 @@
+//! Founds, finds and joins the successor of a private space, and retires the old space (03 §2.7).
+//! `replica/succession.rs` explains how the successor is derived.
+
+use std::collections::BTreeSet;
+
+use clock::UnixTime;
+use minca_record::content_id::ContentId;
+use minca_record::derive::SpaceKey;
+use minca_sync::message::Holds;
+
+use super::host_notices::offline_error;
+use super::registry::record_membership;
+use super::sync::close_after_error;
+use super::{Member, MemberError, Result, nodes_to_dial, parse_node_url};
+use crate::client::{Connection, Options};
+use crate::folder::entry::SpaceEntry;
+use crate::hosts::api::HostClient;
+use crate::hosts::{links, retirements};
+use crate::identity::randomness::SystemRandomness;
+use crate::replica::succession::{successor_key, successor_of};
+use crate::replica::{Replica, mirrors};
+use crate::space::Space;
+use crate::storage::local_store::LocalStore;
+
+/// The search for a successor ends after this many spaces in a row of which no host or mirror knows. A host
+/// may have forgotten a space that it deleted, so one such space does not prove that the chain ends there.
+const MAX_UNKNOWN_SPACES: usize = 4;
+
+/// The search ends after this many spaces in any case, whatever a host claims about them.
+const MAX_SEARCHED_SPACES: usize = 100;
+
+/// A space that continues one of the account's spaces, directly or through other successors.
+#[derive(Debug)]
+#[doc(hidden)]
+pub struct Successor {
+    entry: SpaceEntry,
+    /// The key that follows from the old space's current key, as far as this device knows that key.
+    derived_key: Option<SpaceKey>,
+}
+
+/// What a sync has shown about the space whose successor is wanted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[doc(hidden)]
+pub enum Admission {
+    /// A host denied admission, as it does after the founder has retired the space.
+    Denied,
+    /// No host denied admission.
+    NotDenied,
+}
+
+/// What the hosts say about a possible successor.
+enum Probe {
+    /// A host serves the space to this account. The replica has its access history.
+    Served(Box<Replica>),
+    /// A host has stored the space, but no longer serves it.
+    Ended,
+    Unknown,
+}
+
+impl Member {
+    /// Founds the successor of `old` with the same members and roles, or completes an interrupted attempt. This
+    /// needs no network. All devices of the founder found the same space.
+    ///
+    /// # Errors
+    /// [`MemberError::Write`] if the account is not a founder or the old space's key must be changed first, or
+    /// a local failure.
+    #[doc(hidden)]
+    pub fn found_successor(&mut self, old: &Replica) -> Result<Replica> {
+        let entry = self.successor_entry(old, successor_of(old.space())?)?;
+        let id = entry.space.id();
+        self.folder.mirror_successor(id);
+        self.add_space(entry)?;
+        let mut replica = self.replica(id)?;
+        replica.inherit_access(old, UnixTime::now())?;
+        Ok(replica)
+    }
+
+    /// Looks for the newest successor of `old` that this account can reach. Writes nothing, and asks the hosts
+    /// only if there is a sign that the space was replaced. Only the old space's founder can have founded the
+    /// result, but its contents may be incomplete.
+    ///
+    /// # Errors
+    /// [`MemberError`] for a local failure. An unreachable host is skipped.
+    #[doc(hidden)]
+    pub async fn find_successor(
+        &self,
+        old: &Replica,
+        admission: Admission,
+    ) -> Result<Option<Successor>> {
+        let is_suspected = admission == Admission::Denied
+            || old.has_named_successor()
+            || self.folder.is_retired(old.space().id())?;
+        let mirrors = self.folder.mirrors()?;
+        if !is_suspected && mirrors.is_empty() {
+            return Ok(None);
+        }
+        let mut nodes = nodes_to_dial(&self.folder.space(old.space().id())?, old);
+        nodes.retain(|_| is_suspected);
+        let mut space = old.space().clone();
+        let mut derived_key = space.current_key().cloned();
+        let mut found = None;
+        let mut unknown_spaces = 0;
+        for _ in 0..MAX_SEARCHED_SPACES {
+            let Ok(next) = successor_of(&space) else {
+                break;
+            };
+            space = next;
+            derived_key = derived_key.as_ref().map(successor_key);
+            let id = space.id();
+            let mut entry = self.successor_entry(old, space.clone())?;
+            let probe = if self.folder.is_retired(id)? {
+                Probe::Ended
+            } else {
+                Box::pin(self.probe(&space, derived_key.as_ref(), &mut nodes)).await
+            };
+            let is_local = mirrors.iter().any(|mirror| mirrors::has_space(mirror, id))
+                || (is_suspected && self.entry(id)?.is_some());
+            let mut is_newest = false;
+            match probe {
+                Probe::Served(replica) => {
+                    is_newest = !replica.has_named_successor();
+                    // A viewer is admitted only on the current key.
+                    if let Some(key) = &derived_key
+                        && replica.lists_key(&key.key_id(), &key.read_key().did())
+                    {
+                        entry.space.add_key(key.clone());
+                    }
+                }
+                Probe::Ended => {
+                    unknown_spaces = 0;
+                    continue;
+                }
+                Probe::Unknown if is_local => {}
+                Probe::Unknown => {
+                    unknown_spaces += 1;
+                    if unknown_spaces == MAX_UNKNOWN_SPACES {
+                        break;
+                    }
+                    continue;
+                }
+            }
+            unknown_spaces = 0;
+            found = Some(Successor {
+                entry,
+                derived_key: derived_key.clone(),
+            });
+            if is_newest {
+                break;
+            }
+        }
+        Ok(found)
+    }
+
+    /// Adds a successor to the account, syncs it with the hosts that serve it, and opens it. The replica may
+    /// lack records or the current key, so the caller must check its contents.
+    ///
+    /// # Errors
+    /// [`MemberError`] for a local failure.
+    #[doc(hidden)]
+    pub async fn join_successor(&mut self, successor: Successor) -> Result<Replica> {
+        let id = successor.entry.space.id();
+        self.folder.mirror_successor(id);
+        self.add_space(successor.entry)?;
+        Box::pin(self.sync(id, &[])).await?;
+        let mut replica = self.replica(id)?;
+        replica.learn_inherited_key(successor.derived_key.as_ref());
+        self.folder.update_space(id, |entry| {
+            for key in replica.space().space_keys() {
+                entry.space.add_key(key.clone());
+            }
+        })?;
+        Ok(replica)
+    }
+
+    /// Ends the hosting of a space for this account, and hides the space from the account's lists. Unlike
+    /// [`leave`](Member::leave), this deletes nothing on any device. The next sync tells the hosts, which then
+    /// retain the space for their usual period (08 §11.2).
+    ///
+    /// # Errors
+    /// [`MemberError`] for a local failure.
+    #[doc(hidden)]
+    pub fn retire(&mut self, space: ContentId) -> Result<()> {
+        if let Some(mut registry) = self.registry()? {
+            let now = UnixTime::now();
+            for link in links::list(&registry, space) {
+                link.delete(&mut registry, now)?;
+            }
+            // The other devices learn of the account's spaces only from the registry.
+            for entry in self.user_spaces()? {
+                record_membership(&mut registry, &entry, None)?;
+            }
+            retirements::add(&mut registry, space, now)?;
+        }
+        Ok(self.folder.retire_space(space)?)
+    }
+
+    /// Returns the fewest bytes that any of the account's subscriptions has left of its quota. The result is
+    /// negative if the quota is exceeded, and `None` if no host states a quota. Hosts measure usage about once
+    /// a minute.
+    ///
+    /// # Errors
+    /// [`MemberError`] if the account's registry cannot be read.
+    #[doc(hidden)]
+    pub async fn unused_quota(&mut self) -> Result<Option<i128>> {
+        let mut unused = Vec::new();
+        for host in self.active_hosts()? {
+            let client = HostClient::new(&host.url);
+            let subscription = client.subscription(host.host, host.subscription_key());
+            if let Ok(response) = subscription.status().await
+                && let Some((quota, used)) = response.status.quota.zip(response.status.bytes)
+            {
+                unused.push(i128::from(quota) - i128::from(used));
+            }
+        }
+        Ok(unused.into_iter().min())
+    }
+
+    /// Returns an entry for `successor` with the hosts of `old`.
+    fn successor_entry(&self, old: &Replica, successor: Space) -> Result<SpaceEntry> {
+        let old = self.folder.space(old.space().id())?;
+        Ok(SpaceEntry {
+            invited_nodes: old.invited_nodes,
+            ..SpaceEntry::new(successor, old.nodes)
+        })
+    }
+
+    /// Asks `nodes` for the access history of `space`, and removes the nodes that do not answer.
+    async fn probe(
+        &self,
+        space: &Space,
+        derived_key: Option<&SpaceKey>,
+        nodes: &mut Vec<String>,
+    ) -> Probe {
+        let mut space = space.clone();
+        if let Some(key) = derived_key {
+            space.add_key(key.clone());
+        }
+        let mut probe = Probe::Unknown;
+        for node in nodes.clone() {
+            match Box::pin(self.fetch_access_history(space.clone(), &node)).await {
+                Ok(replica) if replica.store().is_empty() => {}
+                Ok(replica) => return Probe::Served(replica),
+                Err(error) if error.is_admission_denied() || error.is_former_member() => {
+                    if Box::pin(offline_error(&node, space.id())).await.is_some() {
+                        probe = Probe::Ended;
+                    }
+                }
+                Err(_) => nodes.retain(|other| *other != node),
+            }
+        }
+        probe
+    }
+
+    async fn fetch_access_history(&self, space: Space, node: &str) -> Result<Box<Replica>> {
+        let device = self.folder.account().new_device(&mut SystemRandomness)?;
+        let store = LocalStore::in_memory();
+        let randomness = Box::new(SystemRandomness);
+        let holds = Holds::Only(BTreeSet::new());
+        let mut replica = Box::new(Replica::with_holds(space, device, store, randomness, holds));
+        let url = parse_node_url(node)?;
+        let opened = Box::pin(Connection::open(&url, &mut replica, Options::default())).await;
+        let mut connection = opened.map_err(MemberError::from)?;
+        if let Err(error) = connection
+            .sync_until_level(&mut replica, self.timeout)
+            .await
+        {
+            return Err(close_after_error(connection, &mut replica, error).await);
+        }
+        connection.close(&mut replica).await;
+        Ok(replica)
+    }
+}
