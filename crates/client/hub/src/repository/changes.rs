@@ -10,7 +10,7 @@ use std::{fmt, io};
 use anyhow::{Result, ensure};
 use client_cli::member::escape_control;
 use clock::UnixTime;
-use hub_core::{BlobId, Draft, Frontier, Kind, NodeId, Projection, ROOT};
+use hub_core::{BlobId, ConflictKind, Draft, Frontier, Kind, NodeId, Projection, ROOT, Tree};
 use minca_record::version::Version;
 use serde::Serialize;
 
@@ -344,8 +344,10 @@ impl Repository {
         local_changes: LocalChanges,
         new_file_time: NewFileTime,
     ) -> Result<usize> {
-        let projection = self.tree(&target.version)?.projection();
+        let tree = self.tree(&target.version)?;
+        let projection = tree.projection();
         let mut blobs = Blobs {
+            tree: &tree,
             space: self.disk_space(),
             store: &self.store,
             new_file_time,
@@ -383,6 +385,7 @@ impl Repository {
 }
 
 struct Blobs<'a> {
+    tree: &'a Tree,
     space: DiskSpace,
     store: &'a Store,
     new_file_time: NewFileTime,
@@ -416,6 +419,16 @@ impl BlobSource for Blobs<'_> {
             NewFileTime::Recorded => self.store.file_times(self.reader.replica(), files),
             NewFileTime::Current => HashMap::new(),
         }
+    }
+
+    fn sibling_originals(&self) -> HashMap<NodeId, NodeId> {
+        let mut originals = HashMap::new();
+        for conflict in self.tree.conflicts() {
+            if let ConflictKind::Sibling { sibling, .. } = conflict.kind {
+                originals.insert(sibling, self.tree.merged_nodes(conflict.node)[0]);
+            }
+        }
+        originals
     }
 
     fn progress(&mut self, done: usize, total: usize) {

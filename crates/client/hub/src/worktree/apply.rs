@@ -77,10 +77,12 @@ pub(super) fn apply(
             staging: &staging.directory,
             checkout: &mut checkout,
             modes,
+            originals: HashMap::new(),
             times,
             failed: HashMap::new(),
             flush_all: resumed || steps.len() > MAX_FSYNCS,
         };
+        applier.find_originals(&old, blobs.sibling_originals());
         applier.stage(&mut steps, blobs)?;
         for step in &steps {
             before_change(NextChange::Tree)?;
@@ -161,6 +163,8 @@ struct Applier<'a> {
     staging: &'a File,
     checkout: &'a mut Checkout,
     modes: HashMap<NodeId, u32>,
+    /// For each conflict sibling, the metadata of the file whose other side it holds.
+    originals: HashMap<NodeId, Metadata>,
     /// The modification times of the files that do not get the current time.
     times: HashMap<NodeId, FileTime>,
     /// The paths whose steps failed.
@@ -169,6 +173,33 @@ struct Applier<'a> {
 }
 
 impl Applier<'_> {
+    /// Looks up the permissions that conflict siblings inherit, so that the other side of a private file is
+    /// private too. `originals` maps each sibling to that file, and `old` describes the disk.
+    fn find_originals(&mut self, old: &Index, originals: HashMap<NodeId, NodeId>) {
+        if originals.is_empty() {
+            return;
+        }
+        let paths: HashMap<NodeId, &str> = old
+            .entries
+            .iter()
+            .map(|entry| (entry.node, entry.path.as_str()))
+            .collect();
+        for (sibling, original) in originals {
+            if paths.contains_key(&sibling) || self.modes.contains_key(&sibling) {
+                // The sibling has, or had, permissions of its own.
+                continue;
+            }
+            if let Some(path) = paths.get(&original)
+                && let Ok(metadata) = self.cursor.metadata(path)
+                && metadata.is_file()
+            {
+                self.originals.insert(sibling, metadata);
+            } else if let Some(&mode) = self.modes.get(&original) {
+                self.modes.insert(sibling, mode);
+            }
+        }
+    }
+
     /// Writes the new content of each `Step::Write` to the staging directory. If a content cannot be
     /// written, its step is removed from `steps`, and its path is recorded as failed.
     fn stage(&mut self, steps: &mut Vec<Step>, blobs: &mut impl BlobSource) -> Result<(), Error> {
@@ -212,6 +243,9 @@ impl Applier<'_> {
         if let Some(time) = self.times.get(&entry.node) {
             // Ignore a failure: the file system may not support setting times.
             time.set_on(&file).ok();
+        }
+        if let Some(original) = self.originals.get(&entry.node) {
+            inherit_permissions(&file, original, Some(entry.executable))?;
         }
         if !self.flush_all {
             file.sync_all()?;

@@ -99,6 +99,11 @@ pub trait BlobSource {
         HashMap::new()
     }
 
+    /// Returns, for each conflict sibling, the file whose other side it holds.
+    fn sibling_originals(&self) -> HashMap<NodeId, NodeId> {
+        HashMap::new()
+    }
+
     /// Reports that `done` of `total` files have been read.
     fn progress(&mut self, _done: usize, _total: usize) {}
 }

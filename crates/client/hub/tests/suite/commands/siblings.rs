@@ -40,6 +40,16 @@ fn the_losing_side_becomes_a_sibling_and_the_rest_merges() {
 }
 
 #[test]
+fn a_sibling_has_the_permissions_of_its_file_on_each_device() {
+    let (a, b) = Directory::pair(&["key"]);
+    a.shell("chmod 600 key && echo a > key && hub record");
+    b.shell("chmod 640 key && echo b > key");
+    converge(&[&b, &a]);
+    assert_eq!(a.shell("stat -c %a *"), "600\n600\n");
+    assert_eq!(b.shell("stat -c %a *"), "640\n640\n");
+}
+
+#[test]
 fn three_edits_of_a_moved_binary_file_all_stay() {
     let (a, b) = Directory::pair(&["photo.jpg"]);
     let c = a.sibling("third");
