@@ -9,9 +9,12 @@ use gix_imara_diff::{
     UnifiedDiffPrinter,
 };
 
-/// The number of lines, in both texts together, above which a comparison first excludes reordered lines.
-/// The library's cost limit still lets the time for such lines grow faster than their number.
+/// The number of lines, in both texts together, above which only [similar](are_similar) texts get a full
+/// comparison. The library's cost limit still lets the time for other texts grow faster than their length.
 const LONG_COMPARISON_LINES: usize = 100_000;
+/// The steps that [`are_similar`] may take, besides one for each line. They cover 2,000 to 3,000 changed lines
+/// in most texts.
+const MAX_SIMILARITY_STEPS: usize = 5_000_000;
 
 /// Returns whether a content is text, which means that it has no NUL byte.
 pub(super) fn is_text(content: &[u8]) -> bool {
@@ -151,6 +154,42 @@ fn missing_changes<'a>(
     missing
 }
 
+/// Returns the number of lines with which both sequences start.
+fn common_length<'a>(
+    old: impl Iterator<Item = &'a Token>,
+    new: impl Iterator<Item = &'a Token>,
+) -> usize {
+    old.zip(new).take_while(|(old, new)| old == new).count()
+}
+
+/// Returns whether Myers' search gets from `old` to `new` within [`MAX_SIMILARITY_STEPS`].
+fn are_similar(old: &[Token], new: &[Token]) -> bool {
+    let mut steps = 0;
+    // For each number of deletions among the edits so far, the furthest position in `old` that they reach.
+    let mut furthest = vec![0_usize];
+    loop {
+        let edits = furthest.len() - 1;
+        for (deletions, position) in furthest.iter_mut().enumerate() {
+            let new_position = *position - deletions + (edits - deletions);
+            let old_rest = old.get(*position..).unwrap_or_default();
+            let new_rest = new.get(new_position..).unwrap_or_default();
+            let length = common_length(old_rest.iter(), new_rest.iter());
+            if length == old_rest.len() && length == new_rest.len() {
+                return true;
+            }
+            *position += length;
+            steps += length + 1;
+            if steps > MAX_SIMILARITY_STEPS + old.len() {
+                return false;
+            }
+        }
+        furthest.push(0);
+        for deletions in (1..furthest.len()).rev() {
+            furthest[deletions] = furthest[deletions].max(furthest[deletions - 1] + 1);
+        }
+    }
+}
+
 /// Gives each distinct line of several texts a number, its token.
 #[derive(Default)]
 struct LineTable<'a> {
@@ -164,13 +203,13 @@ impl<'a> LineTable<'a> {
     }
 
     /// Compares two texts with git's default algorithm, whose cost limit counts steps and not time. At that
-    /// limit, the diff is still correct, but may be longer than necessary.
+    /// limit, or if long texts differ widely, the diff is still correct, but may be longer than necessary.
     fn diff(&self, old: &[Token], new: &[Token]) -> Diff {
         let mut diff = Diff::default();
-        let token_count = self.lines.num_tokens() + 1;
-        if old.len() + new.len() > LONG_COMPARISON_LINES {
-            let masked = self.mask_reordered(old, new);
-            diff.compute_with(Algorithm::Myers, old, &masked, token_count);
+        let token_count = self.lines.num_tokens() + 2;
+        if old.len() + new.len() > LONG_COMPARISON_LINES && !are_similar(old, new) {
+            let (masked_old, masked_new) = self.mask_differences(old, new);
+            diff.compute_with(Algorithm::Myers, &masked_old, &masked_new, token_count);
         } else {
             diff.compute_with(Algorithm::Myers, old, new, token_count);
         }
@@ -178,13 +217,38 @@ impl<'a> LineTable<'a> {
         diff
     }
 
-    /// Returns `new` with an unused token in place of each reordered line, so that a diff does not search
-    /// for a match of that line. A line is reordered if it occurs once in each text, and is not in the
-    /// longest sequence of such lines that has the same order in both.
-    fn mask_reordered(&self, old: &[Token], new: &[Token]) -> Vec<Token> {
+    /// Returns both texts with only the [anchors](Self::anchors), and the equal lines next to an anchor or at
+    /// either end. All other lines become tokens that the other text lacks, so a diff does not search for them.
+    fn mask_differences(&self, old: &[Token], new: &[Token]) -> (Vec<Token>, Vec<Token>) {
+        let mut masked_old = old.to_vec();
+        let mut masked_new = new.to_vec();
+        let mut anchors = self.anchors(old, new);
+        anchors.push((old.len(), new.len()));
+        let mut old_start = 0;
+        let mut new_start = 0;
+        for (old_end, new_end) in anchors {
+            let prefix = common_length(
+                old[old_start..old_end].iter(),
+                new[new_start..new_end].iter(),
+            );
+            let old_gap = &mut masked_old[old_start + prefix..old_end];
+            let new_gap = &mut masked_new[new_start + prefix..new_end];
+            let suffix = common_length(old_gap.iter().rev(), new_gap.iter().rev());
+            for (gap, offset) in [(old_gap, 0), (new_gap, 1)] {
+                let length = gap.len() - suffix;
+                gap[..length].fill(Token(self.lines.num_tokens() + offset));
+            }
+            old_start = old_end + 1;
+            new_start = new_end + 1;
+        }
+        (masked_old, masked_new)
+    }
+
+    /// Returns the old and the new positions of the longest sequence of lines that occur once in each text,
+    /// and have the same order in both.
+    fn anchors(&self, old: &[Token], new: &[Token]) -> Vec<(usize, usize)> {
         let old_positions = self.unique_positions(old);
         let new_positions = self.unique_positions(new);
-        let mut masked = new.to_vec();
         // For each length, the old and the new position of the last line of the best sequence so far.
         let mut ends: Vec<(usize, usize)> = Vec::new();
         let mut predecessors = vec![None; new.len()];
@@ -193,20 +257,19 @@ impl<'a> LineTable<'a> {
             if let Some(old_position) = old_positions[index]
                 && let Some(position) = new_positions[index]
             {
-                masked[position] = Token(self.lines.num_tokens());
                 let length = ends.partition_point(|end| end.0 < old_position);
-                predecessors[position] = ends[..length].last().map(|end| end.1);
+                predecessors[position] = ends[..length].last().copied();
                 match ends.get_mut(length) {
                     Some(end) => *end = (old_position, position),
                     None => ends.push((old_position, position)),
                 }
             }
         }
-        let last = ends.last().map(|end| end.1);
-        for position in std::iter::successors(last, |&position| predecessors[position]) {
-            masked[position] = new[position];
-        }
-        masked
+        let last = ends.last().copied();
+        let mut anchors: Vec<_> =
+            std::iter::successors(last, |anchor| predecessors[anchor.1]).collect();
+        anchors.reverse();
+        anchors
     }
 
     /// Returns, for each token, its position in `text` if it occurs there exactly once.
@@ -329,6 +392,8 @@ impl UnifiedDiffPrinter for LineTable<'_> {
 
 #[cfg(test)]
 mod tests {
+    use std::hash::{Hash, Hasher};
+
     use super::*;
 
     /// Builds a text with one line for each character of `letters`. A final `!` removes the last line
@@ -413,6 +478,42 @@ mod tests {
                 assert!(keys.into_iter().eq(0..rows));
             }
         }
+    }
+
+    /// Builds a long text of the lines `0` and `1`, in an order that depends on `seed`.
+    fn labels(seed: u8) -> Vec<u8> {
+        let label = |row: usize| {
+            let mut hasher = std::hash::DefaultHasher::new();
+            (seed, row).hash(&mut hasher);
+            [b'0' + u8::from(hasher.finish().is_multiple_of(2)), b'\n']
+        };
+        (0..LONG_COMPARISON_LINES).flat_map(label).collect()
+    }
+
+    #[test]
+    fn long_texts_of_repeated_lines_in_another_order_are_not_searched() {
+        let old = labels(1);
+        let new = labels(2);
+        let mut table = LineTable::default();
+        let old = table.add(&old);
+        let new = table.add(&new);
+        let changes = table.changes(&old, &new);
+        assert_eq!(changes.len(), 1);
+        assert!(apply(&old, 0..old.len(), &changes) == new);
+    }
+
+    #[test]
+    fn a_few_edits_of_a_long_text_of_repeated_lines_merge() {
+        let edited = |rows: &[usize]| {
+            let mut text = labels(1);
+            for &row in rows {
+                text[2 * row] = b'x';
+            }
+            text
+        };
+        let merged = merge(&edited(&[]), &edited(&[10, 90_000]), &edited(&[50_000]));
+        assert!(!merged.has_overlap);
+        assert!(merged.content == edited(&[10, 50_000, 90_000]));
     }
 
     #[test]
