@@ -201,7 +201,7 @@ impl Repository {
         Ok(gone)
     }
 
-    /// Describes the files that were deleted earlier or moved elsewhere.
+    /// Describes the files that were deleted earlier, superseded or moved elsewhere.
     fn describe_left(&self, paths: &[String], outcome: &Outcome) -> Vec<String> {
         let mut notes = Vec::new();
         if outcome.earlier > 0 {
@@ -209,6 +209,20 @@ impl Repository {
                 "Left out {} deleted earlier. `hub restore --all {}` brings back every deleted file.",
                 plural(outcome.earlier, "file"),
                 self.arguments(paths)
+            ));
+        }
+        for (path, version) in outcome.superseded.iter().take(MAX_LISTED_TAKEN) {
+            notes.push(format!(
+                "Left out an earlier file that was also named {path:?}. `hub restore {} --at {}` brings it back, \
+                 and replaces a newer file's content.",
+                self.argument(path),
+                short_id(version)
+            ));
+        }
+        if outcome.superseded.len() > MAX_LISTED_TAKEN {
+            notes.push(format!(
+                "Left out {} for the same reason. `hub log PATH` lists the versions of a path.",
+                plural(outcome.superseded.len() - MAX_LISTED_TAKEN, "more file")
             ));
         }
         let moved: Vec<_> = outcome

@@ -36,6 +36,9 @@ pub(super) struct Outcome {
     pub(super) earlier: usize,
     /// The files that stay deleted because something else has their path or that of their directory.
     pub(super) taken: BTreeMap<String, Frontier>,
+    /// The files that stay deleted because a later file or directory had the same path, apart from those in
+    /// `taken`. Each content of a path is listed once, the latest first.
+    pub(super) superseded: Vec<(String, Frontier)>,
     /// The old paths of the files and directories that were moved out of the scope during the series, oldest first.
     pub(super) moved_out: Vec<(String, Frontier)>,
 }
@@ -167,6 +170,24 @@ pub(super) fn undelete(
             outcome.restored.push(path.clone());
         } else if last.kind == Kind::File {
             outcome.earlier += 1;
+        }
+        if is_back || is_selected {
+            let mut covered: HashSet<_> = same_path
+                .iter()
+                .filter(|deletion| revived.contains(&deletion.node.id))
+                .map(|deletion| (deletion.node.kind, deletion.node.blob))
+                .collect();
+            covered.extend(current.get(path).map(|entry| (entry.kind, entry.blob)));
+            if outcome.taken.contains_key(path) {
+                covered.insert((last.kind, last.blob));
+            }
+            for Deletion { node, batch, .. } in same_path {
+                if node.kind == Kind::File && covered.insert((node.kind, node.blob)) {
+                    outcome
+                        .superseded
+                        .push((path.clone(), batch.base().clone()));
+                }
+            }
         }
     }
     Ok(outcome)

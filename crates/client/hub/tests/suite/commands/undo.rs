@@ -157,6 +157,20 @@ async fn restore_counts_the_files_that_were_deleted_earlier() {
 }
 
 #[test]
+fn restore_names_the_earlier_files_that_had_the_same_path() {
+    for arguments in ["d/f", "d", "--all ."] {
+        let a = Directory::with_files(&["d/f"]);
+        a.shell("rm d/f && hub record");
+        a.shell("for i in 1 2; do echo new > d/f && hub record && rm d/f && hub record; done");
+        let output = a.shell(&format!("hub restore {arguments}"));
+        assert_eq!(a.read("d/f").unwrap(), "new\n");
+        assert_eq!(output.matches("also named").count(), 1, "{output}");
+        a.shell(quoted_command(&output, "hub restore"));
+        assert_eq!(a.files(), ["d/f=d/f"]);
+    }
+}
+
+#[test]
 fn an_untracked_path_stays_on_every_device_and_no_longer_syncs() {
     let (a, b) = Directory::pair(&["build [1]/out", "kept"]);
     assert_contains(
