@@ -160,7 +160,7 @@ impl Repository {
     /// Makes `path` a mirror of this working directory, and exchanges the recorded changes with it.
     pub(crate) async fn add_mirror(self, path: &Path) -> Result<Repository> {
         self.location().check_new_mirror(path)?;
-        self.member.folder().add_mirror(path)?;
+        self.member.folder().add_shared_mirror(path)?;
         Box::pin(self.reopen_mirrors()).await
     }
 
@@ -207,16 +207,6 @@ impl Repository {
 
     fn report_mirror(&mut self, status: &MirrorStatus) -> Result<MirrorReport> {
         let path = &status.path;
-        let failure = match &status.failure {
-            None | Some(MirrorFailure::Absent) => None,
-            Some(MirrorFailure::Read(cause)) => {
-                Some(format!("cannot read all of the mirror {path:?}: {cause}"))
-            }
-            Some(MirrorFailure::Write(cause)) => Some(format!(
-                "cannot write to the mirror {path:?}: {cause}. Nothing is lost: make sure that its drive is \
-                 writable and has room, and sync again"
-            )),
-        };
         let mut missing_files = Vec::new();
         if !status.missing_files.is_empty() {
             let tree = self.tree(&self.store.head().clone())?;
@@ -225,6 +215,21 @@ impl Repository {
                 store.depends_on(blob, &status.missing_files)
             });
         }
+        let lacks_only_earlier_contents = !status.missing_files.is_empty()
+            && missing_files.is_empty()
+            && status.missing_versions == 0;
+        let failure = match &status.failure {
+            None | Some(MirrorFailure::Absent) => None,
+            // Otherwise, a file that is too large for the drive would fail every sync even after its deletion.
+            Some(MirrorFailure::Write(_)) if lacks_only_earlier_contents => None,
+            Some(MirrorFailure::Read(cause)) => {
+                Some(format!("cannot read all of the mirror {path:?}: {cause}"))
+            }
+            Some(MirrorFailure::Write(cause)) => Some(format!(
+                "cannot write to the mirror {path:?}: {cause}. Nothing is lost: make sure that its drive is \
+                 writable and has room, and sync again. If the history does not fit, see `hub prune --help`"
+            )),
+        };
         Ok(MirrorReport {
             path: path.clone(),
             connected: is_connected(status),

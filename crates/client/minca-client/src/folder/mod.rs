@@ -39,12 +39,12 @@ use crate::identity::randomness::{Randomness, RandomnessError, SystemRandomness}
 use crate::identity::{Account, Device};
 use crate::replica::Replica;
 use crate::replica::mirrors::{self, MirrorConfig};
-use crate::storage::directory::Directory;
+use crate::storage::directory::{Access, Directory};
 use crate::storage::files::FileMirror;
 use crate::storage::registry::{LocalKey, Registry, parse_object};
 use crate::storage::{StorageError, Warnings};
 use data_folder::resolve;
-use durable_fs::{create_folder_if_missing, write_atomic};
+use durable_fs::write_atomic;
 use entry::SpaceEntry;
 use spaces::Removal;
 use state::DeviceState;
@@ -456,15 +456,26 @@ impl MemberFolder {
     /// # Errors
     /// [`FolderError::InvalidMirror`] or [`FolderError::Storage`].
     pub fn add_mirror(&self, path: &Path) -> Result<(), FolderError> {
+        self.add_mirror_with_access(path, Access::Owner)
+    }
+
+    /// Like [`add_mirror`](Self::add_mirror), but every Unix user who can enter a new mirror can read it and
+    /// add to it. This suits a drive that moves between machines, where user ids differ. An existing
+    /// mirror keeps its permissions.
+    ///
+    /// # Errors
+    /// [`FolderError::InvalidMirror`] or [`FolderError::Storage`].
+    pub fn add_shared_mirror(&self, path: &Path) -> Result<(), FolderError> {
+        self.add_mirror_with_access(path, Access::AllUsers)
+    }
+
+    fn add_mirror_with_access(&self, path: &Path, access: Access) -> Result<(), FolderError> {
         let path = resolve(path)?;
         let mut mirrors = self.mirrors()?;
         if path.starts_with(&self.data.path) || path.to_str().is_none() {
             return Err(FolderError::InvalidMirror(path));
         }
-        create_folder_if_missing(&path).map_err(StorageError::at(&path))?;
-        if !mirrors::is_available(&path) {
-            Directory::new(&path).write(mirrors::MARKER, &[])?;
-        }
+        mirrors::create(&path, access)?;
         if !mirrors.contains(&path) {
             mirrors.push(path);
         }

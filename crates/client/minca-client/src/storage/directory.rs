@@ -3,20 +3,67 @@
 //! Every operation resolves the path from the root, one name at a time and with `O_NOFOLLOW`.
 //! Symbolic links and special files count as absent. No handle stays open, so a drive can be
 //! unplugged between operations.
+//!
+//! New entries are private to their owner, unless every user may read the root's marker file.
 
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Read, Write};
+use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 
 use durable_fs::{Directory as Handle, ignore_not_found};
 use minca_record::hex;
-use rustix::fs::FileType;
+use rustix::fs::{FileType, Mode, fchmod, fstat};
 
 use super::StorageError;
 use crate::identity::randomness::{SystemRandomness, random_bytes};
 
 const TEMP_SUFFIX: &str = ".tmp";
+
+const SHARED_FILE_MODE: Mode = Mode::RUSR
+    .union(Mode::WUSR)
+    .union(Mode::RGRP)
+    .union(Mode::ROTH);
+/// As in `/tmp`, every user can add entries, but cannot remove those of other users.
+const SHARED_DIRECTORY_MODE: Mode = Mode::RWXU
+    .union(Mode::RWXG)
+    .union(Mode::RWXO)
+    .union(Mode::SVTX);
+
+/// The Unix users who can use new files and directories.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Access {
+    Owner,
+    /// Every user who can enter the root.
+    AllUsers,
+}
+
+impl Access {
+    /// Sets the mode of a file that was just created.
+    pub(crate) fn apply_to_file(self, file: &File) {
+        self.set_mode(file, SHARED_FILE_MODE);
+    }
+
+    /// Sets the mode of a directory that is still private and empty. Such a directory was just created,
+    /// possibly by a process that then crashed.
+    pub(crate) fn apply_to_directory(self, directory: &Handle) -> io::Result<()> {
+        if self == Access::AllUsers
+            && !Mode::from_raw_mode(fstat(directory)?.st_mode).intersects(Mode::RWXG | Mode::RWXO)
+            && directory.all_entries()?.is_empty()
+        {
+            self.set_mode(directory, SHARED_DIRECTORY_MODE);
+        }
+        Ok(())
+    }
+
+    fn set_mode(self, entry: impl AsFd, mode: Mode) {
+        if self == Access::AllUsers {
+            // File systems without permissions, such as FAT, refuse this and do not need it.
+            let _ = fchmod(entry, mode);
+        }
+    }
+}
 
 /// A fingerprint of a file's size and change time. While it stays the same, so does the content.
 pub(crate) type Stamp = u64;
@@ -139,8 +186,9 @@ impl Directory {
             let temp = format!("{name}.{unique}{TEMP_SUFFIX}");
             let name = checked(name)?;
             let temp = temp.as_bytes();
-            let directory = self.open_or_create()?;
+            let (directory, access) = self.open_or_create()?;
             let mut file = directory.create_file(temp)?;
+            access.apply_to_file(&file);
             let written = fill(&mut file)
                 .and_then(|()| file.sync_all())
                 .and_then(|()| directory.rename(temp, &directory, name));
@@ -210,7 +258,7 @@ impl Directory {
         name: &str,
         operation: impl FnOnce(&Handle) -> io::Result<Option<T>>,
     ) -> Result<Option<T>, StorageError> {
-        let mut directory = self.open_root().map_err(StorageError::at(&self.root))?;
+        let (mut directory, _) = self.open_root().map_err(StorageError::at(&self.root))?;
         let run = || {
             for name in &self.names {
                 match directory.child(checked(name)?)? {
@@ -223,18 +271,24 @@ impl Directory {
         run().map_err(StorageError::at(&self.path(name)))
     }
 
-    fn open_root(&self) -> io::Result<Handle> {
+    fn open_root(&self) -> io::Result<(Handle, Access)> {
         let root = Handle::open(&self.root)?;
-        if let Some(marker) = self.marker
-            && root.file_stat(marker.as_bytes())?.is_none()
-        {
+        let Some(marker) = self.marker else {
+            return Ok((root, Access::Owner));
+        };
+        let Some(stat) = root.file_stat(marker.as_bytes())? else {
             return Err(io::Error::other(format!("{marker} is missing")));
-        }
-        Ok(root)
+        };
+        let access = if Mode::from_raw_mode(stat.st_mode).contains(Mode::ROTH) {
+            Access::AllUsers
+        } else {
+            Access::Owner
+        };
+        Ok((root, access))
     }
 
-    fn open_or_create(&self) -> io::Result<Handle> {
-        let mut directory = self.open_root()?;
+    fn open_or_create(&self) -> io::Result<(Handle, Access)> {
+        let (mut directory, access) = self.open_root()?;
         for name in &self.names {
             let bytes = checked(name)?;
             directory = match directory.child(bytes)? {
@@ -248,8 +302,9 @@ impl Directory {
                 }
                 None => directory.ensure_child(bytes)?,
             };
+            access.apply_to_directory(&directory)?;
         }
-        Ok(directory)
+        Ok((directory, access))
     }
 }
 
@@ -264,17 +319,42 @@ fn checked(name: &str) -> io::Result<&[u8]> {
 
 #[cfg(test)]
 mod tests {
+    use std::fs::{self, Permissions};
+    use std::os::unix::fs::PermissionsExt;
+
     use super::*;
+
+    #[test]
+    fn the_mode_of_the_marker_decides_who_can_use_new_entries() {
+        for (file_mode, directory_mode) in [(0o600, 0o700), (0o644, 0o1777)] {
+            let root = tempfile::tempdir().unwrap();
+            let path = |name: &str| root.path().join(name);
+            let mode = |name: &str| path(name).metadata().unwrap().permissions().mode() & 0o1777;
+            fs::write(path("marker"), "").unwrap();
+            fs::set_permissions(path("marker"), Permissions::from_mode(file_mode)).unwrap();
+            durable_fs::create_folder(&path("left-by-a-crash")).unwrap();
+            durable_fs::create_folder(&path("private/content")).unwrap();
+
+            let directory = Directory::with_marker(root.path(), "marker");
+            for name in ["new", "left-by-a-crash", "private"] {
+                directory.join(name).write("segment", b"bytes").unwrap();
+            }
+            assert_eq!(mode("new/segment"), file_mode);
+            assert_eq!(mode("new"), directory_mode);
+            assert_eq!(mode("left-by-a-crash"), directory_mode);
+            assert_eq!(mode("private"), 0o700);
+        }
+    }
 
     #[test]
     fn a_root_that_loses_its_marker_is_neither_filled_nor_read_as_empty() {
         let mount_point = tempfile::tempdir().unwrap();
         let marker = mount_point.path().join("marker");
-        std::fs::write(&marker, "").unwrap();
+        fs::write(&marker, "").unwrap();
         let directory = Directory::with_marker(mount_point.path(), "marker").join("space");
         assert!(directory.files().unwrap().is_empty());
 
-        std::fs::remove_file(&marker).unwrap();
+        fs::remove_file(&marker).unwrap();
         assert!(directory.files().is_err());
         assert!(directory.write("segment", b"bytes").is_err());
         assert_eq!(mount_point.path().read_dir().unwrap().count(), 0);

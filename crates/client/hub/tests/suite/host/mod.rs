@@ -4,6 +4,7 @@ mod completeness;
 mod confidentiality;
 mod contents;
 mod crashes;
+mod drives;
 mod fixture;
 mod full_disk;
 mod hostile;

@@ -15,7 +15,7 @@ use minca_record::hash::sha256;
 use minca_record::hex;
 
 use super::Replica;
-use crate::storage::directory::Directory;
+use crate::storage::directory::{Access, Directory};
 use crate::storage::files::{DiskFileStore, FileMirror, MirroredFileStore};
 use crate::storage::local_store::LocalStore;
 use crate::storage::registry::Registry;
@@ -26,10 +26,32 @@ use index::IndexFile;
 use segments::SegmentMirror;
 
 /// The file that distinguishes an extra mirror from the empty mount point of an unplugged drive.
-pub(crate) const MARKER: &str = ".holdfast-mirror";
+const MARKER: &str = ".holdfast-mirror";
 
 /// The warning for a data folder that cannot be read or written.
 const FOLDER_NOT_SYNCED: &str = "the data folder was not synced";
+
+/// Makes `path` an extra mirror, unless it is one. A directory that already exists keeps its mode, and thus
+/// limits `access`.
+pub(crate) fn create(path: &Path, access: Access) -> Result<(), StorageError> {
+    if is_available(path) {
+        return Ok(());
+    }
+    if !path.is_dir() {
+        durable_fs::Directory::open_root(path)
+            .and_then(|root| access.apply_to_directory(&root))
+            .map_err(StorageError::at(path))?;
+    }
+    Directory::new(path).write_with(MARKER, |marker| {
+        access.apply_to_file(marker);
+        Ok(())
+    })?;
+    match access {
+        Access::Owner => Ok(()),
+        // Other users may be unable to create entries in the root, such as that of a drive.
+        Access::AllUsers => FileMirror::create_directory(&Directory::with_marker(path, MARKER)),
+    }
+}
 
 /// Returns whether the extra mirror at `path` is present.
 pub fn is_available(path: &Path) -> bool {

@@ -32,6 +32,11 @@ impl FileMirror {
         }
     }
 
+    /// Creates the directory for the files of all spaces.
+    pub(crate) fn create_directory(root: &Directory) -> Result<(), StorageError> {
+        root.join(FILES).create()
+    }
+
     /// Deletes every writer's files of a space.
     pub(crate) fn delete_space(root: &Directory, space: ContentId) -> Result<(), StorageError> {
         root.join(FILES).remove_tree(&space.to_string(), 1)
