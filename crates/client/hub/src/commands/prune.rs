@@ -128,6 +128,12 @@ fn describe_plan(plan: &PrunePlan) -> String {
             plural(plan.conflicts, "open conflict")
         ));
     }
+    if plan.withdrawn > 0 {
+        lines.push(format!(
+            "  {} of this device, which `hub reid --rescue` would restore",
+            plural(plan.withdrawn, "withdrawn change")
+        ));
+    }
     if !plan.unavailable.is_empty() {
         lines.push(format!(
             "No host has the latest content of these files, so it arrives only when a device that has it \

@@ -144,6 +144,36 @@ impl Replica {
         Ok(())
     }
 
+    /// Revokes the keys that this account has revoked in the predecessor `old`. No other account can do that.
+    /// What such a key has already written here stays, because it may include the founding of this space.
+    ///
+    /// # Errors
+    /// [`WriteError`] if the account is not a member, or a version cannot be stored.
+    #[doc(hidden)]
+    pub fn inherit_revocations(&mut self, old: &Replica, now: UnixTime) -> Result<(), WriteError> {
+        let account = self.device.account().did();
+        let account_text = Text::from(account.to_string());
+        let revocations = old.gatekeeper().history().revokes();
+        for (key, owner, _) in revocations {
+            if owner == account_text
+                && let Some(key) = key.as_str().and_then(|did| Did::parse(did).ok())
+                && !self.is_revoked(&key)
+            {
+                let cutoff = cutoff::for_key(self, &key);
+                self.write(access::revoke(&key, &account, cutoff), now)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns whether this account has revoked `key` in this space.
+    #[doc(hidden)]
+    pub fn is_revoked(&self, key: &Did) -> bool {
+        let account = self.device.account().did();
+        let revocations = self.gatekeeper().history().revoked(key, &account);
+        !revocations.is_empty()
+    }
+
     /// Learns the key that the founder derived from the predecessor: from `derived` if the history lists that
     /// key, and from this account's welcome.
     pub(crate) fn learn_inherited_key(&mut self, derived: Option<&SpaceKey>) {

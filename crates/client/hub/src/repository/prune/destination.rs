@@ -80,6 +80,8 @@ impl Repository {
             );
             return Ok(());
         }
+        new.replica
+            .inherit_revocations(&self.replica, UnixTime::now())?;
         self.transfer_names(new)?;
         let working_files = self.working_files()?;
         let theirs = new.head_tree()?;

@@ -67,6 +67,8 @@ pub(crate) struct PrunePlan {
     /// The number of checkpoints and refs.
     pub(crate) labels: usize,
     pub(crate) conflicts: usize,
+    /// The number of this device's withdrawn batches, which only the old history has.
+    pub(crate) withdrawn: usize,
     /// The current files whose contents neither this device nor a host has. Only the founder's plan lists them.
     pub(crate) unavailable: Vec<UnsentFile>,
     /// Whether the current files alone would exceed the account's quota.
@@ -141,6 +143,12 @@ impl Repository {
         if role == Role::Founder {
             self.check_may_found(failure)?;
         }
+        let key = self.replica.device().did();
+        let is_revoked_there = |new: &Destination| new.replica.is_revoked(&key);
+        ensure!(
+            !self.replica.is_revoked(&key) && !destination.as_ref().is_some_and(is_revoked_there),
+            "this device's key was revoked: run `hub reid --rescue`, and repeat the command"
+        );
         self.recover_withdrawn()?;
         self.resume_checkout()?;
         if check_writable(&mut self.replica).is_ok() {
@@ -178,6 +186,7 @@ impl Repository {
                 .label_names()
                 .map_or(0, |names| names.values().map(Vec::len).sum()),
             conflicts: conflicts.filter(|conflict| !conflict.settled).count(),
+            withdrawn: self.store.rescue_plan(&self.replica).batches.len(),
             unavailable: files_where(&tree, &self.store, |blob| unavailable_blobs.contains(blob)),
             exceeds_quota,
             unavailable_blobs,

@@ -247,6 +247,38 @@ fn two_prunes_at_once_reach_the_same_space() {
 
 #[test]
 #[ignore = "slow"]
+fn a_revoked_key_stays_revoked_and_its_withdrawn_changes_are_not_lost() {
+    let host = Host::start(&[]);
+    let alice = host.init("alice");
+    alice.write("note", "one");
+    alice.sync();
+    let [informed, absent] = ["informed", "absent"].map(|name| host.recover(name, &alice));
+    informed.shell("echo text > work; hub record");
+    for device in [&informed, &absent] {
+        let key = text(&device.run(&["reid", "--dry-run"])["device"]);
+        alice.member(&["key", "revoke", &key, "--space", &alice.space()]);
+    }
+    alice.sync();
+    informed.sync();
+    assert_eq!(informed.read("work"), None);
+    prune(&alice);
+
+    // Only the new space can tell the absent device of its revocation.
+    for device in [&informed, &absent] {
+        let error = failure(&mut device.command(&["prune", "--yes"]));
+        assert!(error.contains("key was revoked"), "{error}");
+    }
+    informed.run(&["reid"]);
+    let plan = failure(&mut informed.command(&["prune"]));
+    assert!(plan.contains("1 withdrawn change of this device"), "{plan}");
+    informed.run(&["reid", "--rescue"]);
+    prune(&informed);
+    alice.sync();
+    assert_eq!(alice.read("work").unwrap(), "text\n");
+}
+
+#[test]
+#[ignore = "slow"]
 fn an_editor_cannot_name_a_successor() {
     let host = Host::start(&[]);
     let alice = host.init("alice");
