@@ -129,9 +129,10 @@ impl Repository {
                 self.save_caches().ok();
             }
             // Skip the checkout if the account was removed from the space. The latest version then lacks
-            // the account's last changes, so a checkout would undo them.
+            // the account's last changes, so a checkout would undo them. Also skip it after a prune. The old
+            // space does not learn of later removals, so this device would build on a removed member's changes.
             let is_behind = round == 0 || self.index.base() != self.store.head();
-            if is_behind && !self.index.is_pinned() && !self.is_removed() {
+            if is_behind && !self.index.is_pinned() && !self.is_removed() && !self.has_moved() {
                 let head = self.store.head().clone();
                 let missing = self.missing_contents(&head)?;
                 failure = failure.or(Box::pin(self.download(missing, options.timeout))

@@ -216,7 +216,7 @@ impl Repository {
         ensure!(
             is_founder || !self.has_moved(),
             "the folder's new space is not available yet: repeat the command once the founder's `hub \
-             prune` has finished"
+             prune` has finished. A removed member, or a viewer whose access has ended, needs a new invite"
         );
         if let Some(failure) = failure.filter(|error| !suggests_full_quota(error)) {
             return Err(failure.context("cannot sync the folder, and found no new space for it"));

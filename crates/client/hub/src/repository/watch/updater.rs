@@ -133,6 +133,7 @@ impl Updater {
             || recorder.delays_checkout()
             || !(is_behind || (self.outdated_paths_backoff.is_due() && is_outdated()))
             || repository.is_removed()
+            || repository.has_moved()
         {
             return Ok(Vec::new());
         }

@@ -279,6 +279,33 @@ fn a_revoked_key_stays_revoked_and_its_withdrawn_changes_are_not_lost() {
 
 #[test]
 #[ignore = "slow"]
+fn a_member_who_is_removed_after_a_prune_cannot_write_through_another() {
+    let host = Host::start(&[]);
+    let alice = host.init("alice");
+    alice.write("note", "one");
+    let [bob, carol] = ["bob", "carol"].map(|name| host.join(name, &alice));
+    // Carol's subscription keeps the old space hosted.
+    carol.run(&["sync", "--host", &host.url()]);
+    alice.write("other", "text");
+    prune(&alice);
+    alice.remove(&carol);
+    alice.sync();
+    carol.shell("rm note; echo text > from-carol");
+    assert_told_to_move(&carol);
+    assert_told_to_move(&bob);
+    bob.write("from-bob", "text");
+
+    // The first attempt publishes the member key to which Alice's sync seals the new space key.
+    failure(&mut bob.command(&["prune", "--yes"]));
+    alice.sync();
+    prune(&bob);
+    alice.sync();
+    assert_eq!(alice.shell("ls"), "from-bob\nnote\nother\n");
+    bob.assert_tree(&alice.tree());
+}
+
+#[test]
+#[ignore = "slow"]
 fn an_editor_cannot_name_a_successor() {
     let host = Host::start(&[]);
     let alice = host.init("alice");
