@@ -144,7 +144,8 @@ fn describe_plan(plan: &PrunePlan) -> String {
     if plan.role == Role::Founder {
         lines.push(
             "The host deletes the old space after its retention period. Every other device must run `hub \
-             prune` too, and unused invites no longer add members."
+             prune` too. Unused invites no longer add members, but can give read access until you run `hub \
+             member key change`."
                 .to_owned(),
         );
     }

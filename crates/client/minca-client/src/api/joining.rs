@@ -112,6 +112,8 @@ async fn check_link(entry: &SpaceEntry) -> Result<()> {
             Ok(()) => {
                 return match find_invite(entry, &replica) {
                     Some((_, false)) => Err(MemberError::LinkExpired),
+                    // A retirement deletes the space's links, but another member may keep the space hosted.
+                    _ if replica.has_named_successor() => Err(MemberError::LinkExpired),
                     _ => Ok(()),
                 };
             }

@@ -306,6 +306,21 @@ fn a_member_who_is_removed_after_a_prune_cannot_write_through_another() {
 
 #[test]
 #[ignore = "slow"]
+fn a_link_ends_with_a_prune_although_the_old_space_is_served() {
+    let host = Host::start(&[]);
+    let alice = host.init("alice");
+    alice.write("note", "one");
+    let bob = host.join("bob", &alice);
+    bob.run(&["sync", "--host", &host.url()]);
+    let link = alice.invite();
+    prune(&alice);
+    let late = Device::new(host.path("late"));
+    let error = failure(&mut late.command(&["clone", &link]));
+    assert!(error.contains("ask for a new one"), "{error}");
+}
+
+#[test]
+#[ignore = "slow"]
 fn an_editor_cannot_name_a_successor() {
     let host = Host::start(&[]);
     let alice = host.init("alice");
