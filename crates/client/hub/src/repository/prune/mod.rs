@@ -278,12 +278,17 @@ impl Repository {
         let space = new.replica.space().id();
         let index = self.index_for(&new)?;
         drop(new);
-        if plan.role == Role::Founder {
+        // After a crash, the founder can find its own new space on a mirror, and then continues as a follower.
+        if plan.role == Role::Founder || (self.is_founder() && !self.replica.has_named_successor())
+        {
             // Members who pay for the old space themselves are still served there, and see only this record.
             self.replica.name_successor(UnixTime::now())?;
             let failure;
             (self, failure) = Box::pin(self.exchange_with_old_space()).await?;
-            if let Some(failure) = failure.filter(|error| !suggests_full_quota(error)) {
+            // For a follower, the old space may already be offline.
+            if plan.role == Role::Founder
+                && let Some(failure) = failure.filter(|error| !suggests_full_quota(error))
+            {
                 return Err(failure.context("cannot tell the members of the new space"));
             }
         }
