@@ -496,6 +496,10 @@ impl Watcher<'_> {
         } else {
             return;
         };
+        // No disconnection reports the prune while a host or a mirror still has the old space.
+        if repository.has_moved() {
+            self.reporter.error_message(MOVED.to_owned());
+        }
         upload_problems.extend(mirrors.iter().filter_map(MirrorReport::describe_missing));
         let other_hosts = if self.session.host_count() > 1 {
             self.exchanges.update_other_hosts(repository)

@@ -355,6 +355,20 @@ async fn watch_reports_a_prune_and_continues_in_the_new_space() {
 
 #[test]
 #[ignore = "slow"]
+fn watch_reports_a_prune_while_the_old_space_is_served() {
+    let host = Host::start(&[]);
+    let alice = host.init("alice");
+    alice.write("note", "one");
+    let bob = host.join("bob", &alice);
+    bob.run(&["sync", "--host", &host.url()]);
+    let watcher = bob.watch();
+    alice.write("note", "two");
+    prune(&alice);
+    assert!(watcher.wait_for("error").contains("run `hub prune`"));
+}
+
+#[test]
+#[ignore = "slow"]
 fn a_folder_without_a_host_is_pruned() {
     let home = tempfile::tempdir().unwrap();
     let alice = Device::new(home.path().canonicalize().unwrap());
