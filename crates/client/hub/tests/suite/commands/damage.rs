@@ -95,14 +95,14 @@ fn status_does_not_trust_the_summary_of_an_earlier_release() {
     second.record();
     assert_eq!(first.status()["behind"], false);
 
-    // Version 0.1.0 wrote the same file, without the final string that names the writer.
+    // Version 0.1.0 wrote the same file, without the string that names the writer and what follows it.
     let path = first.root.join(".hub/summary");
     let current = fs::read(&path).unwrap();
-    let suffix = 1 + env!("CARGO_PKG_VERSION").len() + Sha256::output_size();
-    let body = &current[..current.len() - suffix];
+    let writer = env!("CARGO_PKG_VERSION").as_bytes();
+    let find_writer = |file: &[u8]| file.windows(writer.len()).rposition(|part| part == writer);
+    // One byte gives the length of the string.
+    let body = &current[..find_writer(&current).unwrap() - 1];
     fs::write(&path, [body, &Sha256::digest(body)[..]].concat()).unwrap();
     assert_eq!(first.status()["behind"], true);
-    let rewritten = fs::read(&path).unwrap();
-    let body = &rewritten[..rewritten.len() - Sha256::output_size()];
-    assert!(body.ends_with(env!("CARGO_PKG_VERSION").as_bytes()));
+    assert!(find_writer(&fs::read(&path).unwrap()).is_some());
 }

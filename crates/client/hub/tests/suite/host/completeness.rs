@@ -77,9 +77,9 @@ fn a_device_with_partial_packs_moves_the_files_and_the_history_to_another_host()
     }
 }
 
-#[test]
+#[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
-fn a_folder_follows_its_host_to_a_new_address() {
+async fn a_folder_follows_its_host_to_a_new_address() {
     let host = Host::start(&[]);
     let proxy = TcpProxy::start(host.address());
     let alice = host.init_through("alice", proxy.address());

@@ -160,8 +160,10 @@ fn a_drive_that_takes_no_contents_fails_the_sync_on_both_sides_until_it_does() {
     let contents = Path::new(&setup.drive).join("files");
     fs::rename(&contents, setup.path("aside")).unwrap();
     symlink("nowhere", &contents).unwrap();
-    alice.write("large", noise("large", 50_000));
+    // A small recording keeps its contents in the record.
     alice.write("small", "small");
+    alice.run(&["record"]);
+    alice.write("large", noise("large", 50_000));
     assert_contains(
         &failure(&mut alice.command(&["sync"])),
         "cannot write to the mirror",
@@ -224,7 +226,7 @@ fn a_repair_stores_contents_again_that_only_the_working_directory_has() {
     }
     assert_contains(
         &failure(&mut alice.command(&["sync"])),
-        "lacks 1 current file: photo",
+        "lacks 2 current files: photo",
     );
     assert_eq!(alice.run(&["sync", "--repair"])["synced"], true);
     setup
