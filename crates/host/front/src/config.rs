@@ -127,7 +127,7 @@ pub struct Timeouts {
     pub close: Duration,
     /// Timeout for a graceful shutdown, including a [drain](crate::FrontHandle::drain) before it.
     pub drain: Duration,
-    /// The `Retry-After` of `503` and `429` responses.
+    /// The `Retry-After` of `503` and `429` responses at a limit.
     pub retry_after: Duration,
 }
 

@@ -41,6 +41,10 @@ use tower::ServiceExt as _;
 /// overtake the response.
 const LINGER: Duration = Duration::from_secs(1);
 
+/// The `Retry-After` during a shutdown. It is short because another process, or this one after its restart, will
+/// soon accept the client.
+const SHUTDOWN_RETRY_AFTER: Duration = Duration::from_secs(1);
+
 /// A connection that was upgraded.
 pub(crate) struct Upgrade<S> {
     pub(crate) io: S,
@@ -352,7 +356,11 @@ impl Connection {
         let mut response = refusal(status);
         let extensions = response.extensions_mut();
         extensions.insert(ReasonPhrase::from_static(reason.as_bytes()));
-        let seconds = self.shared.timeouts.retry_after.as_secs();
+        let delay = match rejection {
+            Rejection::Full if !self.accepted.predates_shutdown => SHUTDOWN_RETRY_AFTER,
+            Rejection::Full | Rejection::Address => self.shared.timeouts.retry_after,
+        };
+        let seconds = delay.as_secs();
         response
             .headers_mut()
             .insert(RETRY_AFTER, HeaderValue::from(seconds));

@@ -46,6 +46,7 @@ async fn health_and_new_upgrades_get_503_during_shutdown() {
     assert!(response.ends_with(r#"{"ok":false}"#), "{response}");
     let response = http_request(host.address, upgrade_request("/peer?space=x").as_bytes()).await;
     assert!(response.starts_with("HTTP/1.1 503 Node full"), "{response}");
+    assert!(response.contains("retry-after: 1\r\n"), "{response}");
     unresponsive.send(FIN | CLOSE, &close).await;
     timeout(TIMEOUT, shutdown).await.unwrap().unwrap();
 }
