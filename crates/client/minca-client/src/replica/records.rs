@@ -2,11 +2,13 @@
 
 use minca_access::history::Verdict;
 use minca_record::content_id::ContentId;
+use minca_record::did::Did;
 use minca_record::json::Text;
 use minca_record::version::Version;
 
 use super::Replica;
 use crate::space::OpenedBody;
+use crate::sync::gatekeeper::author_account;
 
 /// A record with its decrypted body.
 #[derive(Clone, Debug, PartialEq)]
@@ -19,7 +21,11 @@ pub struct Record {
     pub collection: String,
     /// The version's sequence number, 0 for the first.
     pub seq: u64,
-    /// The writer's timestamp.
+    /// The account that signed the current version, on any of its devices. After an edit this is the editor, who
+    /// need not be the creator. [`Replica::profiles`] has the display names.
+    pub author: Did,
+    /// When the current version was written, according to its author's clock. The usual form is
+    /// `2026-01-01T00:00:00.000Z`, which sorts by time, but an author can write any text.
     pub created_at: Text,
     /// The content.
     pub body: OpenedBody,
@@ -27,7 +33,8 @@ pub struct Record {
 
 impl Replica {
     /// Returns the records of one collection or of all, ordered by key. Each is the latest version
-    /// that stands (03 §5). Deleted records are omitted.
+    /// that stands (03 §5). Deleted records are omitted. Generated keys do not follow the order of
+    /// writing; sort by [`Record::created_at`] for that.
     pub fn records(&self, collection: Option<&str>) -> Vec<Record> {
         self.store
             .current_versions()
@@ -49,11 +56,15 @@ impl Replica {
         };
         // A current stub has a successor that is missing or was refused. Show the last known body.
         let version = latest(current.is_stub()).or_else(|| latest(false))?;
-        (!version.deleted()).then(|| Record {
+        if version.deleted() {
+            return None;
+        }
+        Some(Record {
             id: version.id(),
             key: version.key().to_owned(),
             collection: version.collection().to_owned(),
             seq: version.seq(),
+            author: author_account(version)?,
             created_at: version.created_at().clone(),
             body: self.space().open(version),
         })

@@ -49,6 +49,19 @@ fn only_an_accounts_own_standing_version_is_its_profile() {
 }
 
 #[test]
+fn a_records_author_is_the_account_that_wrote_its_current_version() {
+    let [mut founder, mut editor] = founder_and_editor(Visibility::Private);
+    let created = founder.create("app.note", "first".into(), at(20)).unwrap();
+    let key = created.key();
+    sync_pair(&mut founder, &mut editor);
+    assert_eq!(editor.record(key).unwrap().author, account_did(&founder));
+
+    editor.edit(key, "second".into(), at(21)).unwrap();
+    sync_pair(&mut founder, &mut editor);
+    assert_eq!(founder.record(key).unwrap().author, account_did(&editor));
+}
+
+#[test]
 fn renaming_keeps_the_avatar_and_its_file() {
     let [mut founder, _] = founder_and_editor(Visibility::Private);
     let key = founder.set_profile("Ada", at(20)).unwrap().key().to_owned();
