@@ -100,6 +100,22 @@ async fn a_member_downloads_from_the_next_host_and_then_needs_none() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_file_that_a_watch_attaches_reaches_another_watch() {
+    let kit = Kit::start_with(FREE_HOSTING).await;
+    let pair = Box::pin(Pair::new(&[kit.http_url()])).await;
+    let space = pair.space;
+    let mut alice = pair.alice.watch().unwrap();
+    let mut bob = pair.bob.watch().unwrap();
+
+    let written = alice.write_file(space, "app.file", "film", &mut content().as_slice());
+    let (version, file) = written.unwrap();
+    wait_for_key(&mut bob, version.key()).await;
+    let download = timeout(TIMEOUT, bob.download_file(space, file.reference));
+    download.await.unwrap().unwrap();
+    assert_readable(&bob, space, &file);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_file_that_no_host_has_is_an_error_that_names_the_host() {
     let kit = Kit::start_with(FREE_HOSTING).await;
     let mut pair = Box::pin(Pair::new(&[kit.http_url()])).await;

@@ -14,7 +14,7 @@
 //! | Use a host | [`HostInfo::fetch`], [`Member::subscribe`], [`Member::unsubscribe`] |
 //! | Sync once | [`Member::sync`], [`Member::sync_all`] |
 //! | Stay in sync, and see changes as they arrive | [`Member::watch`] |
-//! | Attach and download [`files`] | [`Replica::write_file`], [`Member::download_file`], [`Watch::download_file`] |
+//! | Attach and download [`files`] | [`Watch::write_file`], [`Watch::download_file`], or [`Replica::write_file`], [`Member::download_file`] |
 //! | Share a space | [`Member::invite_link`], [`Member::join`], [`Member::close_invite`] |
 //! | End a membership | [`Member::leave`], [`Replica::remove_member`] |
 //! | Define roles and collections | [`Replica::write`], with a change from [`access`] |
@@ -104,14 +104,10 @@ pub mod error {
 /// use std::fs::File;
 ///
 /// use minca_client::files::content_length;
-/// use minca_client::{ContentId, Member, Record, UnixTime, Watch};
+/// use minca_client::{ContentId, Member, Record, Watch};
 ///
-/// async fn attach(member: &mut Member, space: ContentId) -> Result<(), Box<dyn Error>> {
-///     let mut photo = File::open("cat.jpg")?;
-///     member.replica(space)?.write_file("app.photo", "cat.jpg", &mut photo, UnixTime::now())?;
-///     for outcome in member.sync(space, &[]).await? {
-///         outcome.result?;
-///     }
+/// fn attach(watch: &mut Watch, space: ContentId) -> Result<(), Box<dyn Error>> {
+///     watch.write_file(space, "app.photo", "cat.jpg", &mut File::open("cat.jpg")?)?;
 ///     Ok(())
 /// }
 ///

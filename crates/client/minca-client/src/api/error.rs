@@ -17,7 +17,7 @@ use crate::hosts::api::CallError;
 use crate::identity::randomness::RandomnessError;
 use crate::replica::WriteError;
 use crate::space::SpaceError;
-use crate::storage::files::OpenError;
+use crate::storage::files::{FileError, OpenError};
 use crate::storage::local_store::JournalError;
 use crate::sync::TransferError;
 
@@ -111,6 +111,9 @@ pub enum MemberError {
     /// The transfer of a file failed.
     #[error(transparent)]
     Transfer(#[from] TransferError),
+    /// A new attachment cannot be read or stored.
+    #[error(transparent)]
+    AddFile(FileError),
     /// A file is not on this device, or cannot be decrypted or written out.
     #[error(transparent)]
     ReadFile(#[from] OpenError),

@@ -33,7 +33,7 @@ use tokio::task::{AbortHandle, JoinHandle};
 pub use events::WatchEvent;
 
 use super::{Member, Result};
-use crate::replica::{Record, Replica, WriteError};
+use crate::replica::{Record, Replica, WriteError, WriteFileError};
 use crate::storage::files::{OpenError, SealedFile, chunks_for_range};
 use driver::{Driver, Selection};
 
@@ -182,6 +182,27 @@ impl Watch {
     /// The errors of [`write`](Watch::write).
     pub fn delete(&mut self, space: ContentId, key: &str) -> Result<Version> {
         self.write(space, |replica| replica.delete(key, UnixTime::now()))
+    }
+
+    /// Creates a record with an attached file, as [`Replica::write_file`] does. This blocks the calling thread,
+    /// and syncing waits, until `content` has been read and stored.
+    ///
+    /// # Errors
+    /// [`MemberError::AddFile`](super::MemberError::AddFile), or the errors of [`write`](Watch::write).
+    pub fn write_file(
+        &mut self,
+        space: ContentId,
+        collection: &str,
+        name: &str,
+        content: &mut dyn io::Read,
+    ) -> Result<(Version, SealedFile)> {
+        let written = self.driver.lock().with_replica(space, |replica| {
+            replica.write_file(collection, name, content, UnixTime::now())
+        })?;
+        written.map_err(|error| match error {
+            WriteFileError::File(error) => super::MemberError::AddFile(error),
+            WriteFileError::Write(error) => super::MemberError::Write(error),
+        })
     }
 
     /// Calls `read` with a space's replica. Syncing waits meanwhile.
