@@ -16,9 +16,12 @@
 //! | Stay in sync, and see changes as they arrive | [`Member::watch`] |
 //! | Attach and download [`files`] | [`Watch::write_file`], [`Watch::download_file`], or [`Replica::write_file`], [`Member::download_file`] |
 //! | Share a space | [`Member::invite_link`], [`Member::join`], [`Member::close_invite`] |
+//! | Show members and their names | [`Replica::readers`], [`Replica::set_profile`], [`Replica::profiles`], [`Record::author`] |
 //! | End a membership | [`Member::leave`], [`Replica::remove_member`] |
 //! | Define roles and collections | [`Replica::write`], with a change from [`access`] |
 //! | Restore an account on a new device | [`Account::recovery_code`], [`Account::from_recovery_code`], [`Member::recover`] |
+//!
+//! While a [`Watch`] runs, [`Watch::read`] and [`Watch::write`] lend a [`Replica`], and [`Watch::pause`] lends the [`Member`].
 //!
 //! The library's API is what this documentation shows. The source has further public items for
 //! Holdfast's own programs. They are hidden, and may change in any release.

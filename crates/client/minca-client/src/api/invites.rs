@@ -79,6 +79,11 @@ impl Member {
     /// Creates a short link for `role`, or a view-only one, and syncs so that it works while this
     /// device is offline. It ends after `lifetime` or at the next key change.
     ///
+    /// For a viewer, pass `None`. A viewer gets the space's key but is not a member: it cannot write, has no
+    /// profile, and is not listed in [`readers`](crate::Replica::readers). Viewers cannot be removed one by one.
+    /// **Every [key change](crate::Replica::change_key), including the one after a member's removal, ends all
+    /// viewers' access**, and they then need a new link.
+    ///
     /// # Errors
     /// The errors of [`invite`](Member::invite), a sync error, or [`MemberError::NoMailbox`] if none
     /// of the space's hosts and relays stores the link.

@@ -132,7 +132,8 @@ impl Member {
         self.uploaded.subscribe()
     }
 
-    /// Founds a space with one role, `editor`. The next sync uploads it to the account's hosts.
+    /// Founds a space with one role, `editor`, which can also edit and delete other members' records. The next
+    /// sync uploads it to the account's hosts.
     ///
     /// # Errors
     /// [`MemberError::Space`] for a name over 100 code points, or [`MemberError::Folder`].

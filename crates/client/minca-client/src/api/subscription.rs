@@ -140,7 +140,32 @@ impl Member {
     }
 
     /// Downloads the account's registry from a host that it subscribes to, and then every space that
-    /// the registry lists. Files are fetched when they are read.
+    /// the registry lists. Files must be [downloaded](Member::download_file) separately.
+    ///
+    /// A mistyped code is another account, which only the host can detect. Use a new directory for each attempt,
+    /// because [`open_or_create`](Member::open_or_create) cannot open one with two accounts.
+    ///
+    /// ```no_run
+    /// use std::error::Error;
+    /// use std::path::Path;
+    ///
+    /// use minca_client::{Account, DataFolder, HostInfo, Member};
+    ///
+    /// async fn restore(directory: &Path, code: &str, host: &HostInfo) -> Result<Member, Box<dyn Error>> {
+    ///     let account = Account::from_recovery_code(code)?;
+    ///     // This fails if the directory exists, so the cleanup below cannot delete other data.
+    ///     std::fs::create_dir(directory)?;
+    ///     // Later starts open this layout with `Member::open_or_create(directory, None)`.
+    ///     let data = DataFolder::new(&directory.join("data"), &directory.join("state"))?;
+    ///     let mut member = Member::new(data.create("Me", account, None)?);
+    ///     if let Err(error) = member.recover(host).await {
+    ///         drop(member);
+    ///         std::fs::remove_dir_all(directory)?;
+    ///         return Err(error.into());
+    ///     }
+    ///     Ok(member)
+    /// }
+    /// ```
     ///
     /// # Errors
     /// [`MemberError::AccountNotFound`] or a sync error.

@@ -25,8 +25,10 @@ const MEMBERSHIP_COLLECTIONS: [&str; 3] = ["sys.assign", "sys.remove", "sys.step
 
 impl Replica {
     /// Closes the invites that an account joined with, if this account may, and removes it. Then
-    /// changes a private space's key if this device [can](Replica::can_change_key). Versions covered by `cutoff` keep standing. Returns the new
-    /// versions in order.
+    /// changes a private space's key if this device [can](Replica::can_change_key). Returns the new versions in order.
+    ///
+    /// The account's versions that `cutoff` covers stay, and its others are withdrawn. To keep all that this device
+    /// has, pass [`cutoff::for_account(replica, account)`](crate::cutoff::for_account).
     ///
     /// # Errors
     /// [`WriteError`]. If only the key change failed, the next sync retries it.

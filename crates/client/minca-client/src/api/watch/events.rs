@@ -70,7 +70,8 @@ pub enum WatchEvent {
         retry_in: Duration,
     },
     /// Follows the first `Disconnected` by which a host denies access: the account was removed from the space,
-    /// or the host does not serve the space. The records stay readable, and the watch keeps trying.
+    /// or the host does not serve the space. The records stay readable, and the watch keeps trying. Writes may
+    /// still succeed locally, but this host does not get them, so an app should disable its input.
     #[non_exhaustive]
     AccessDenied {
         /// The space.
