@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use hub_core::{BlobId, Node, NodeId, Tree};
+use hub_core::{BlobId, Kind, Node, NodeId, Tree};
 
 use crate::space::{Ledger, LedgerEntry, ShortId};
 
@@ -66,6 +66,17 @@ impl Correspondence {
             // Another member may have written the entry.
             .filter(|node| node.kind == old.kind && node.parent.is_some())
             .min_by_key(|node| !node.live)
+    }
+
+    /// Returns the files of `ours` that `theirs` has deleted, each with its last content in `theirs`.
+    pub(super) fn deleted_files(&self, ours: &Tree, theirs: &Tree) -> HashMap<NodeId, BlobId> {
+        let files = ours.nodes().filter(|node| node.kind == Kind::File);
+        files
+            .filter_map(|file| {
+                let target = self.target(theirs, &file, &self.origins(ours, file.id))?;
+                (!target.live).then_some((file.id, target.blob))
+            })
+            .collect()
     }
 
     /// Returns the content that the new space received in place of the old space's content `blob`. That is `blob`

@@ -85,14 +85,24 @@ impl Repository {
         self.transfer_names(new)?;
         let working_files = self.working_files()?;
         let theirs = new.head_tree()?;
-        if !versions.blobs.is_empty() {
-            Box::pin(self.download_for_merges(new, &theirs, &working_files)).await?;
-        }
-
         let old_ledger = self.store.ledger(&self.replica);
         let correspondence = Correspondence::new(&old_ledger, &ledger);
-        let base = self.store.history().tree(&versions.base)?;
         let ours = self.tree(&versions.ours)?;
+        let deleted = correspondence.deleted_files(&ours, &theirs);
+        if !versions.blobs.is_empty() {
+            let live = theirs.nodes().filter(|node| node.live);
+            let mut blobs: Vec<BlobId> = live.map(|node| node.blob).collect();
+            for file in ours.nodes() {
+                if versions.blobs.contains(&file.blob) {
+                    blobs.extend(deleted.get(&file.id));
+                }
+            }
+            blobs.retain(|blob| !working_files.contains_key(blob));
+            Box::pin(self.download_for_merges(new, blobs)).await?;
+        }
+
+        let deleted_unedited = self.files_that_had(&deleted, &versions.ours)?;
+        let base = self.store.history().tree(&versions.base)?;
         let paths = ours.projection();
         let fallbacks = self.index.files();
         let fallbacks = fallbacks.filter(|(_, blob)| versions.blobs.contains(blob));
@@ -104,6 +114,7 @@ impl Repository {
             theirs: &theirs,
             correspondence: &correspondence,
             fallbacks: &fallbacks,
+            deleted_unedited: &deleted_unedited,
         };
         let mut batch = new.store.begin(&mut new.replica, theirs.version())?;
         batch.set_space_limit(self.disk_space().for_packs());
@@ -268,6 +279,22 @@ impl Repository {
         })
     }
 
+    /// Returns the files of `contents` that had their content at some point in the history of `version`.
+    fn files_that_had(
+        &self,
+        contents: &HashMap<NodeId, BlobId>,
+        version: &Frontier,
+    ) -> Result<HashSet<NodeId>> {
+        let ops = self.store.history().closure(version)?;
+        let files = ops.iter().filter_map(|op| match op.payload {
+            Payload::SetContent { node, blob, .. } if contents.get(&node) == Some(&blob) => {
+                Some(node)
+            }
+            _ => None,
+        });
+        Ok(files.collect())
+    }
+
     /// Copies the folder's name and this account's display name, unless the new space has them.
     fn transfer_names(&self, new: &mut Destination) -> Result<()> {
         if let Some(name) = self.name()
@@ -284,19 +311,8 @@ impl Repository {
         Ok(())
     }
 
-    /// Downloads the new space's contents that may have to be merged with this device's edits. The checkout needs
-    /// them in any case.
-    async fn download_for_merges(
-        &self,
-        new: &mut Destination,
-        theirs: &Tree,
-        working_files: &HashMap<BlobId, PathBuf>,
-    ) -> Result<()> {
-        let blobs = theirs
-            .nodes()
-            .filter(|node| node.live)
-            .map(|node| node.blob);
-        let blobs = blobs.filter(|blob| !working_files.contains_key(blob));
+    /// Downloads those of the new space's `blobs` that are small enough to be merged with this device's edits.
+    async fn download_for_merges(&self, new: &mut Destination, blobs: Vec<BlobId>) -> Result<()> {
         let missing = new.store.missing_blobs(&mut new.replica, blobs)?;
         let small = missing.iter().filter(|blob| blob.size <= MAX_TEXT_BYTES);
         let small: Vec<BlobId> = small.map(|blob| blob.id).collect();

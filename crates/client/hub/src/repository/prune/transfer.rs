@@ -4,7 +4,8 @@
 //! - *ours* is the old space's latest version on this device.
 //! - *theirs* is the new space's latest version, on which the draft builds.
 //!
-//! As in a sync, an edit prevails over a delete, and edits that do not merge become a conflict.
+//! As in a sync, an edit prevails over a delete, and edits that do not merge become a conflict. The edit restores
+//! the deleted node, because another device's concurrent edit can revive that node, and the two must then merge.
 
 use std::collections::{HashMap, HashSet};
 use std::iter::successors;
@@ -32,6 +33,8 @@ pub(super) struct Trees<'a> {
     /// The checked-out content of each file, if the new space lacks the edit that wrote it. It is transferred if
     /// the file's latest content is not on this device.
     pub(super) fallbacks: &'a HashMap<NodeId, BlobId>,
+    /// The files of `ours` that the new space has deleted with a content that they once had in the old space.
+    pub(super) deleted_unedited: &'a HashSet<NodeId>,
 }
 
 /// The result of a transfer, apart from its operations.
@@ -146,10 +149,9 @@ impl<'a, 'b> Transfer<'a, 'b> {
         let trees = self.trees;
         let origins = trees.correspondence.origins(trees.ours, node.id);
         let target = trees.correspondence.target(trees.theirs, node, &origins);
-        let target = target.filter(|target| target.live);
         let mut merged = trees.ours.merged_nodes(node.id).into_iter();
         let base = merged.find_map(|id| trees.base.node(id).filter(|base| base.live));
-        if let Some(target) = &target {
+        if let Some(target) = target.as_ref().filter(|target| target.live) {
             self.targets.insert(node.id, target.id);
             if let Some(base) = &base {
                 self.transfer_attributes(path, node, base, target)?;
@@ -207,7 +209,7 @@ impl<'a, 'b> Transfer<'a, 'b> {
         if base == Some(node.blob) {
             return Ok(());
         }
-        let is_present = target.is_some_and(|target| target.blob == node.blob);
+        let is_present = target.is_some_and(|target| target.live && target.blob == node.blob);
         if !is_present {
             let Some(content) = self.old.open(node.blob)? else {
                 // If base already has the content, the ledger already lists it as omitted.
@@ -256,16 +258,19 @@ impl<'a, 'b> Transfer<'a, 'b> {
         Ok(())
     }
 
-    /// Applies `content`, which is an edit of `base`, to the file `target`. Creates the file if there is none.
+    /// Applies `content`, which is an edit of `base`, to the file `target`. Restores the file if it is deleted, and
+    /// creates it if there is none.
     fn write(
         &mut self,
         path: &str,
         node: &Node<'_>,
         mut content: Content,
-        base: Option<BlobId>,
+        mut base: Option<BlobId>,
         target: Option<Node<'_>>,
     ) -> Result<()> {
         let blob = content.id();
+        // Two old files can have one deleted target, which only the first of them restores.
+        let target = target.filter(|target| target.live || !self.parents.contains_key(&target.id));
         let Some(target) = target else {
             self.new.add(content)?;
             let created = self.create(path, node.id, Kind::File)?;
@@ -278,6 +283,13 @@ impl<'a, 'b> Transfer<'a, 'b> {
             self.drafted.written.insert(node.id, (created, blob));
             return Ok(());
         };
+        if !target.live {
+            self.restore(path, node, &target)?;
+            // A file that returned in the old space has no base, but its earlier content needs no merge.
+            if self.trees.deleted_unedited.contains(&node.id) {
+                base = base.or(Some(target.blob));
+            }
+        }
         if target.blob == blob {
             return Ok(());
         }
@@ -305,6 +317,19 @@ impl<'a, 'b> Transfer<'a, 'b> {
             self.draft
                 .derive_content(target.id, merged.content, vec![target.blob])?;
         }
+        Ok(())
+    }
+
+    /// Brings back the deleted file `target` at the path of `node`.
+    fn restore(&mut self, path: &str, node: &Node<'_>, target: &Node<'_>) -> Result<()> {
+        let (parent, name) = split(path);
+        let parent = self.directory(parent)?;
+        self.draft.move_to(target.id, parent, name)?;
+        if node.executable != target.executable {
+            self.draft.set_executable(target.id, node.executable)?;
+        }
+        self.targets.insert(node.id, target.id);
+        self.parents.insert(target.id, parent);
         Ok(())
     }
 

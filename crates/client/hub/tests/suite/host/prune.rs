@@ -119,6 +119,64 @@ fn unsynced_changes_merge_after_two_missed_prunes() {
     assert_eq!(bob.shell("cat contested* | sort"), "alice\nbob\n");
 }
 
+/// Bob moves with an edit of a file that Carol has deleted in the new space. Alice has not seen that delete when
+/// she changes the file. Returns Alice's device after all have synced.
+fn move_with_an_edit_of_a_deleted_file(host: &Host, by_carol: &str, by_alice: &str) -> Device {
+    let alice = host.init("alice");
+    alice.shell("mkdir d; seq 5 > d/note");
+    let [bob, carol] = ["bob", "carol"].map(|name| host.join(name, &alice));
+    alice.write("other", "text");
+    prune(&alice);
+    prune(&carol);
+    carol.shell(&format!("{by_carol}; hub sync --confirm-deletions"));
+    bob.shell("sed -i s/5/five/ d/note");
+    prune(&bob);
+    alice.shell(&format!("{by_alice}; hub record"));
+    alice.sync();
+    bob.sync();
+    bob.assert_tree(&alice.tree());
+    alice
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_moved_edit_of_a_deleted_file_merges_with_a_concurrent_edit() {
+    let host = Host::start(&[]);
+    let alice = move_with_an_edit_of_a_deleted_file(&host, "rm d/note", "sed -i s/1/one/ d/note");
+    assert_eq!(alice.shell("cat d/*"), "one\n2\n3\n4\nfive\n");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_moved_edit_of_a_deleted_file_merges_across_renames() {
+    let host = Host::start(&[]);
+    let alice = move_with_an_edit_of_a_deleted_file(
+        &host,
+        "sed -i s/3/three/ d/note; hub record; mv d/note d/carols; hub record; rm d/carols",
+        "mv d/note d/alices; hub record; sed -i s/1/one/ d/alices",
+    );
+    assert_eq!(alice.shell("cat d/*"), "one\n2\nthree\n4\nfive\n");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_file_that_an_edit_revives_in_the_old_space_returns_without_a_sibling() {
+    let host = Host::start(&[]);
+    let alice = host.init("alice");
+    alice.write("note", "one\n");
+    let [bob, carol] = ["bob", "carol"].map(|name| host.join(name, &alice));
+    // Bob's subscription keeps the old space hosted, so he receives Carol's delete there.
+    bob.run(&["sync", "--host", &host.url()]);
+    alice.write("other", "text");
+    prune(&alice);
+    carol.shell("rm note; hub record --confirm-deletions");
+    assert_told_to_move(&carol);
+    prune(&carol);
+    bob.write("note", "two\n");
+    prune(&bob);
+    assert_eq!(bob.shell("cat note*"), "two\n");
+}
+
 #[test]
 #[ignore = "slow"]
 fn members_keep_their_roles_and_a_removed_member_cannot_follow() {
