@@ -136,16 +136,27 @@ fn describe_plan(plan: &PrunePlan) -> String {
     }
     if !plan.unavailable.is_empty() {
         lines.push(format!(
-            "No host has the latest content of these files, so it arrives only when a device that has it \
-             moves: {}",
+            "The latest content of these files is not available, so it arrives only when a device that has \
+             it moves: {}",
             list_files(&plan.unavailable)
         ));
     }
     if plan.role == Role::Founder {
+        if plan.has_host {
+            lines.push("The host deletes the old space after its retention period.".to_owned());
+        }
+        if plan.has_mirror {
+            lines.push("A mirror keeps the old space until you delete it there.".to_owned());
+        }
         lines.push(
-            "The host deletes the old space after its retention period. Every other device must run `hub \
-             prune` too. Unused invites no longer add members, but can give read access until you run `hub \
-             member key change`."
+            "Every other device must run `hub prune` too. Unused invites no longer add members, but can give \
+             read access until you run `hub member key change`."
+                .to_owned(),
+        );
+    } else if plan.is_founder {
+        lines.push(
+            "If you have run `hub member key change` here since the prune, it changed only the old space's \
+             key. Repeat it after this move."
                 .to_owned(),
         );
     }

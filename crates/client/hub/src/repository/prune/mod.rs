@@ -62,6 +62,10 @@ pub(crate) enum Role {
 /// What a prune would leave behind.
 pub(crate) struct PrunePlan {
     pub(crate) role: Role,
+    /// Whether the account is the folder's founder. Its other devices are followers.
+    pub(crate) is_founder: bool,
+    pub(crate) has_host: bool,
+    pub(crate) has_mirror: bool,
     pub(crate) sizes: Sizes,
     pub(crate) versions: usize,
     /// The number of checkpoints and refs.
@@ -177,9 +181,14 @@ impl Repository {
             let unused = Box::pin(self.member.unused_quota()).await?;
             exceeds_quota = unused.is_some_and(|unused| unused + i128::from(sizes.history) < 0);
         }
+        let has_host = !self.nodes()?.is_empty();
+        let has_mirror = !self.member.folder().mirrors()?.is_empty();
         let conflicts = tree.conflicts().iter();
         Ok(PruneStep::Confirm(Box::new(PrunePlan {
             role,
+            is_founder: self.is_founder(),
+            has_host,
+            has_mirror,
             sizes,
             versions: self.store.batches().count(),
             labels: self

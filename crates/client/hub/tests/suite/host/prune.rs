@@ -272,6 +272,8 @@ fn the_founders_other_devices_keep_their_history_until_they_move() {
         device.write(name, name);
         assert_told_to_move(device);
         assert_eq!(device.log_length(), 3);
+        let plan = failure(&mut device.command(&["prune"]));
+        assert!(plan.contains("only the old space's key"), "{plan}");
         prune(device);
         assert_eq!(device.space(), alice.space());
     }
@@ -450,7 +452,9 @@ fn a_prune_travels_on_a_mirror() {
     alice.write("note", "one\ntwo\nthree\n");
     let bob = Device::new(base.join("bob"));
     bob.run(&["clone", &alice.invite(), "--mirror", &drive]);
-    alice.shell("sed -i s/one/1/ note; hub prune --yes");
+    let plan = alice.shell("sed -i s/one/1/ note; hub prune --yes 2>&1");
+    assert!(plan.contains("A mirror keeps the old space"), "{plan}");
+    assert!(!plan.contains("The host"), "{plan}");
     bob.shell("sed -i s/three/3/ note");
     assert_told_to_move(&bob);
     prune(&bob);
