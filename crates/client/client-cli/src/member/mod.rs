@@ -19,7 +19,7 @@ pub use hints::{add_hint, take_messages};
 pub use hosts::HostChange;
 pub use mirrors::MirrorCommand;
 pub use output::{escape_control, format_error};
-pub use program::{set_default_space, set_program};
+pub use program::{set_default_space, set_program, set_working_state};
 pub use unlock::FolderArgs;
 
 use anyhow::Result;

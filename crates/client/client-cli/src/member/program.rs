@@ -1,10 +1,12 @@
 //! The settings of the binary that mounts these commands: its name in advice, and its default space.
 
 use std::fmt;
+use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
 static PROGRAM: OnceLock<&'static str> = OnceLock::new();
 static DEFAULT_SPACE: OnceLock<String> = OnceLock::new();
+static WORKING_STATE: OnceLock<PathBuf> = OnceLock::new();
 
 /// The prefix of every command.
 pub(super) const MEMBER: Advice = Advice("holdfast member");
@@ -22,6 +24,16 @@ pub fn set_default_space(id: String) {
 
 pub(super) fn default_space() -> Option<&'static String> {
     DEFAULT_SPACE.get()
+}
+
+/// Names the state directory of the current working directory, whose own device key `access` then shows.
+/// Only the first call has an effect.
+pub fn set_working_state(path: PathBuf) {
+    WORKING_STATE.get_or_init(|| path);
+}
+
+pub(super) fn working_state() -> Option<&'static Path> {
+    WORKING_STATE.get().map(PathBuf::as_path)
 }
 
 /// Text that mentions `holdfast member`.

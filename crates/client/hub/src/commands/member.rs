@@ -44,6 +44,7 @@ pub(super) async fn run(session: &Session<'_>, arguments: &[OsString]) -> Result
         // run the command on the wrong account.
         let config = location.config()?;
         member::set_default_space(config.space);
+        member::set_working_state(location.state_path("state"));
         let account = (!args.adds_account()).then_some(config.account);
         args = args.or(FolderArgs::new(
             Some(config.folder),

@@ -27,6 +27,7 @@ use clock::UnixTime;
 use minca_record::base64url;
 use minca_record::content_id::ContentId;
 use minca_record::derive::{account_key, hkdf};
+use minca_record::did::Did;
 use minca_record::json::Object;
 use minca_record::signing::SigningKey;
 use thiserror::Error;
@@ -188,6 +189,18 @@ impl MemberFolder {
     #[doc(hidden)]
     pub fn device(&self) -> Device {
         Device::with_key(self.account.clone(), self.device_key.clone())
+    }
+
+    /// Returns the DID of this account's device key in another state directory, which may be in
+    /// use. Returns `None` if that directory has no such key.
+    ///
+    /// # Errors
+    /// [`FolderError::Storage`] if the key cannot be read or is damaged.
+    #[doc(hidden)]
+    pub fn device_in(&self, state: &Path) -> Result<Option<Did>, FolderError> {
+        let path = state.join(self.summary.id());
+        let key = DeviceState::device_key_at(&path, &LocalKey::new(&self.account))?;
+        Ok(key.map(|key| Device::with_key(self.account.clone(), key).did()))
     }
 
     /// Returns this device's state directory for the account.

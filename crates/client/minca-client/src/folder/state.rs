@@ -124,9 +124,17 @@ impl DeviceState {
     }
 
     pub(super) fn device_key(&self) -> Result<Option<SigningKey>, StorageError> {
+        DeviceState::device_key_at(&self.path, &self.key)
+    }
+
+    /// Reads the device key from the state directory at `path`, without locking it.
+    pub(super) fn device_key_at(
+        path: &Path,
+        key: &LocalKey,
+    ) -> Result<Option<SigningKey>, StorageError> {
         let remedy = "delete it, and this device will generate a new key";
-        read_parsed(&self.path.join(DEVICE_KEY), remedy, |sealed| {
-            let scalar = self.key.open(DEVICE_KEY_ENTRY, sealed)?;
+        read_parsed(&path.join(DEVICE_KEY), remedy, |sealed| {
+            let scalar = key.open(DEVICE_KEY_ENTRY, sealed)?;
             SigningKey::from_scalar(scalar.as_slice().try_into().ok()?).ok()
         })
     }

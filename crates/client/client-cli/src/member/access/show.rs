@@ -6,12 +6,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::Result;
 use minca_access::history::{RoleState, State};
 use minca_record::content_id::ContentId;
+use minca_record::did::Did;
 use minca_record::json::{Object, Text, Value};
 
 use crate::member::args::CommonArgs;
 use crate::member::output::{
     Output, display_name, escape_control, print_json, visibility_label, warn_if_key_due,
 };
+use crate::member::program::working_state;
 use minca_client::folder::MemberFolder;
 use minca_client::folder::entry::SpaceEntry;
 use minca_client::replica::Replica;
@@ -21,8 +23,16 @@ pub(crate) fn show(folder: &MemberFolder, args: &CommonArgs, out: Output<'_>) ->
     let replica = folder.replica(&entry)?;
     let state = replica.gatekeeper().history().current();
     let known_spaces = folder.spaces()?;
+    let working_key = match working_state() {
+        Some(path) => folder.device_in(path)?,
+        None => None,
+    };
     if args.json {
-        return print_json(out, &to_json(&replica, &state, &known_spaces));
+        let mut json = to_json(&replica, &state, &known_spaces);
+        if let Some(key) = working_key {
+            json.insert("workingDirectory", key.to_string());
+        }
+        return print_json(out, &json);
     }
     writeln!(
         out,
@@ -35,7 +45,7 @@ pub(crate) fn show(folder: &MemberFolder, args: &CommonArgs, out: Output<'_>) ->
     print_roles(&state, out)?;
     print_invites(&state, out)?;
     print_space_keys(&state, &replica, out)?;
-    print_signing_keys(&replica, out)?;
+    print_signing_keys(&replica, working_key, out)?;
     print_network(&state, out)?;
     print_successors(&state, &replica, &known_spaces, out)?;
     print_revocations_and_forks(&replica, out)?;
@@ -236,11 +246,20 @@ fn signing_keys(replica: &Replica) -> BTreeSet<String> {
     keys
 }
 
-fn print_signing_keys(replica: &Replica, out: Output<'_>) -> Result<()> {
+/// `working_key` is the key with which the current hub working directory signs its changes.
+fn print_signing_keys(replica: &Replica, working_key: Option<Did>, out: Output<'_>) -> Result<()> {
     print_heading(out, "Signing keys of this account", false)?;
     let device = replica.device().did().to_string();
-    for key in signing_keys(replica) {
-        let marker = if key == device { "  (this device)" } else { "" };
+    let working_key = working_key.map(|key| key.to_string());
+    let mut keys = signing_keys(replica);
+    keys.extend(working_key.clone());
+    for key in keys {
+        let marker = match &working_key {
+            Some(working_key) if key == *working_key => "  (this working directory)",
+            Some(_) if key == device => "  (`hub member` commands on this device)",
+            None if key == device => "  (this device)",
+            _ => "",
+        };
         writeln!(out, "  {key}{marker}")?;
     }
     Ok(())

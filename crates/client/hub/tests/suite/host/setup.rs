@@ -1,6 +1,6 @@
 //! Joining with existing files, finding folders by name, and the limits of a guest's account.
 
-use super::fixture::{Device, Host, failure, noise, packs};
+use super::fixture::{Device, Host, failure, noise, packs, text};
 
 #[test]
 #[ignore = "slow"]
@@ -73,4 +73,16 @@ fn a_guest_is_told_what_needs_a_subscription_and_is_removed_without_naming_the_s
     bob.write("late", "late");
     failure(&mut bob.command(&["sync"]));
     assert!(!bob.shell("hub status").contains("run `hub sync`"));
+}
+
+#[test]
+fn access_marks_the_key_that_signs_the_working_directorys_changes() {
+    let home = tempfile::tempdir().unwrap();
+    let alice = Device::new(home.path().canonicalize().unwrap());
+    alice.run(&["init"]);
+    let key = text(&alice.run(&["reid", "--dry-run"])["device"]);
+    let access = alice.shell("hub member access");
+    let line = format!("{key}  (this working directory)");
+    assert!(access.contains(&line), "{access}");
+    assert!(!access.contains("(this device)"), "{access}");
 }
