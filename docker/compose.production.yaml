@@ -24,6 +24,7 @@ services:
       - "443:4440" # The certificate authority validates the domain on port 443.
       - "127.0.0.1:${CONSOLE_PORT:-4442}:4442" # The console has no TLS.
     volumes: ["data:/data"]
+    init: true # As process 1, the host would miss a SIGTERM that arrives in its first moments.
     read_only: true
     tmpfs: ["/tmp:mode=1777"]
     cap_drop: [ALL]

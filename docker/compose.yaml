@@ -6,6 +6,7 @@ name: holdfast
 x-holdfast: &holdfast
   image: ${HOLDFAST_IMAGE:-localhost/holdfast:dev}
   pull_policy: never # The `key` service builds or pulls the image.
+  init: true # As process 1, the host would miss a SIGTERM that arrives in its first moments.
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]

@@ -50,6 +50,9 @@ pub async fn run(args: &ServeArgs, matches: &ArgMatches) -> Result<bool> {
 }
 
 async fn serve(args: &ServeArgs, mut loaded: LoadedConfig) -> Result<bool> {
+    // Register the handlers first, because a container's process 1 ignores a signal that has none.
+    let mut terminate = signal(SignalKind::terminate())?;
+    let mut interrupt = signal(SignalKind::interrupt())?;
     let mut hangup = signal(SignalKind::hangup())?;
     let limits = loaded.fit(Resources::detect()).map(|(_, report)| report);
     let limits = limits.into_iter().collect::<Result<Vec<_>, _>>()?;
@@ -59,8 +62,6 @@ async fn serve(args: &ServeArgs, mut loaded: LoadedConfig) -> Result<bool> {
             "ignoring an environment variable that is not a setting"
         );
     }
-    let mut terminate = signal(SignalKind::terminate())?;
-    let mut interrupt = signal(SignalKind::interrupt())?;
     let status = StatusMonitor::new(&loaded.config);
     let mut notifier = Notifier::start(status.clone());
     let mut host = tokio::select! {
