@@ -60,8 +60,10 @@ fn deleting_a_file_that_the_drive_cannot_take_ends_the_failure() {
     // Permissions would not stop root, but hub never writes through a link.
     fs::remove_dir_all(drive.join("files")).unwrap();
     symlink("nowhere", drive.join("files")).unwrap();
-    alice.write("large", noise("large", 50_000));
+    // A separate recording keeps the small file out of the large one's pack.
     alice.write("small", "small");
+    alice.run(&["record"]);
+    alice.write("large", noise("large", 50_000));
     let error = failure(&mut alice.command(&["sync"]));
     assert!(error.contains("cannot write to the mirror"), "{error}");
 
