@@ -112,13 +112,15 @@ async fn the_default_host_rejects_remote_requests_and_serves_a_local_browser() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn paid_hosts_and_hosts_for_named_accounts_accept_remote_requests() {
     let named = format!("--hosting-accounts={}", identity_key(&[7; 32]).did());
-    for flag in ["--hosting-enabled=true", &named] {
+    for (earlier_hosts, flag) in ["--hosting-enabled=true", &named].into_iter().enumerate() {
         let kit = Kit::start_with(&[flag]).await;
         for rest in REMOTE {
             assert_eq!(send(&kit, DESCRIBE, rest).await.status, 200, "{rest}");
         }
         let warnings = kit.finish_with_warnings().await;
-        assert_eq!(warnings.len(), 1, "{warnings:?}");
-        assert!(warnings[0].contains("`proxy.addresses`"), "{warnings:?}");
+        // Each host warns once, and the hosts of this process share one log.
+        assert_eq!(warnings.len(), earlier_hosts + 1, "{warnings:?}");
+        let warning = &warnings[earlier_hosts];
+        assert!(warning.contains("`proxy.addresses`"), "{warnings:?}");
     }
 }
