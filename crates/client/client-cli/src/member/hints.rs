@@ -43,9 +43,11 @@ pub fn take_messages(member: &mut Member) -> Vec<String> {
 /// Formats a notice with its remedy.
 pub(super) fn describe_notice(notice: &Notice) -> String {
     match notice {
-        Notice::Failed(MemberError::DetachFailed(_) | MemberError::DepartureUnconfirmed(_)) => {
-            escape_control(&notice.to_string())
-        }
+        Notice::Failed(
+            MemberError::PaidTimeUnknown(_)
+            | MemberError::DetachFailed(_)
+            | MemberError::DepartureUnconfirmed(_),
+        ) => escape_control(&notice.to_string()),
         Notice::Host(warning) => escape_control(&format!("{notice} {}.", Advice(&remedy(warning)))),
         Notice::Failed(error) => with_hint(&notice.to_string(), error),
         _ => escape_control(&notice.to_string()),
@@ -185,6 +187,13 @@ fn hint(error: &MemberError) -> Option<String> {
         }
         MemberError::NoOtherAddressAnswers(_) => {
             "To end the subscription, use `--all-addresses`. To remove only this address, use `--force`".to_owned()
+        }
+        MemberError::PaidTimeUnknown(cause) => {
+            let retry = hint(cause).unwrap_or_else(|| "Try again later".to_owned());
+            format!(
+                "{retry}. If the host has moved, first run `holdfast member host use` with its new \
+                 address. Use `--force` to leave anyway, although paid time is not refunded"
+            )
         }
         MemberError::DetachFailed(cause) => {
             let retry = hint(cause).unwrap_or_else(|| "Try again later".to_owned());

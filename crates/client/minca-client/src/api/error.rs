@@ -161,6 +161,9 @@ pub enum MemberError {
     /// Unsubscribing would leave the time until this Unix second unused.
     #[error("the subscription has paid time left, which is not refunded")]
     PaidTimeRemains(u64),
+    /// The status request that precedes unsubscribing failed.
+    #[error("could not check whether the subscription has paid time left: {0}")]
+    PaidTimeUnknown(#[source] Box<MemberError>),
     /// Leaving an address would leave the subscription only with addresses that do not answer, such as
     /// this one.
     #[error(

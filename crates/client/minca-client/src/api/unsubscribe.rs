@@ -57,8 +57,8 @@ impl Member {
     ///
     /// # Errors
     /// [`MemberError::UnknownHost`], [`MemberError::NoOtherAddressAnswers`],
-    /// [`MemberError::PaidTimeRemains`] or [`MemberError::DetachFailed`]. The account keeps its
-    /// addresses in these cases.
+    /// [`MemberError::PaidTimeRemains`], [`MemberError::PaidTimeUnknown`] or
+    /// [`MemberError::DetachFailed`]. The account keeps its addresses in these cases.
     pub async fn unsubscribe(&mut self, url: &str, options: Unsubscribe) -> Result<Unsubscribed> {
         let host = self.host(url)?;
         let remaining = self.remaining_addresses(url, options.addresses)?;
@@ -90,7 +90,14 @@ impl Member {
         let reached = reached.unwrap_or(&host);
         let client = HostClient::new(&reached.url);
         if !options.give_up_paid_time {
-            Box::pin(check_no_paid_time(&client, &ending)).await?;
+            for subscription in &ending {
+                match Box::pin(self.check_no_paid_time(&client, subscription)).await {
+                    Err(error @ MemberError::PaidTimeUnknown(_)) if options.force => {
+                        self.notices.push(Notice::Failed(error));
+                    }
+                    checked => checked?,
+                }
+            }
         }
         let mut is_unconfirmed = false;
         for subscription in &ending {
@@ -205,6 +212,24 @@ impl Member {
         None
     }
 
+    /// Fails unless the host confirms that the subscription of `host` has no paid time. A host also
+    /// signs a status for a subscription that it does not know, and that status has no paid time.
+    async fn check_no_paid_time(
+        &mut self,
+        client: &HostClient,
+        host: &RegisteredHost,
+    ) -> Result<()> {
+        let subscription = client.subscription(host.host, host.subscription_key());
+        let response = subscription.status().await;
+        let response = response.map_err(|error| {
+            MemberError::PaidTimeUnknown(Box::new(self.call_error(host, error)))
+        })?;
+        if response.status.paid_until > UnixTime::now().seconds() {
+            return Err(MemberError::PaidTimeRemains(response.status.paid_until));
+        }
+        Ok(())
+    }
+
     /// Ends the subscription of `host` through `client`, and checks that the host confirms it.
     async fn detach(&mut self, client: &HostClient, host: &RegisteredHost) -> Result<Status> {
         let subscription = client.subscription(host.host, host.subscription_key());
@@ -266,17 +291,4 @@ impl Member {
         }
         Ok(())
     }
-}
-
-/// Fails if the host reports paid time for one of `subscriptions`.
-async fn check_no_paid_time(client: &HostClient, subscriptions: &[RegisteredHost]) -> Result<()> {
-    for host in subscriptions {
-        let subscription = client.subscription(host.host, host.subscription_key());
-        if let Ok(response) = subscription.status().await
-            && response.status.paid_until > UnixTime::now().seconds()
-        {
-            return Err(MemberError::PaidTimeRemains(response.status.paid_until));
-        }
-    }
-    Ok(())
 }

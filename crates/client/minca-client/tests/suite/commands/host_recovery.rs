@@ -183,6 +183,37 @@ async fn leave_resumes_after_any_failed_call() {
 }
 
 #[tokio::test]
+async fn leave_needs_force_if_the_paid_time_is_unknown() {
+    let (_temp_dir, folder) = device_with_notes().await;
+    let host = SubscriptionHost::start().await;
+    run_ok(&folder, &["host", "use", &host.url]).await;
+    // Each fault applies to one request, and each command requests the status several times.
+    for _ in 0..50 {
+        host.inject_fault(Call::Status, Fault::Reject(503, None));
+    }
+    let error_text = run_err(&folder, &["host", "leave", &host.url]).await;
+    for part in ["paid time", "HTTP 503", "--force"] {
+        assert!(error_text.contains(part), "{error_text}");
+    }
+    assert_eq!(host.attached().len(), 1);
+
+    let output = run_ok(&folder, &["host", "leave", &host.url, "--force"]).await;
+    assert!(output.contains("paid time"), "{output}");
+    assert!(host.attached().is_empty());
+    assert_left(&folder).await;
+}
+
+#[tokio::test]
+async fn leave_needs_no_force_if_the_host_does_not_know_the_subscription() {
+    let (_temp_dir, folder) = device_with_notes().await;
+    let host = SubscriptionHost::start().await;
+    run_ok(&folder, &["host", "use", &host.url]).await;
+    host.reset();
+    run_ok(&folder, &["host", "leave", &host.url]).await;
+    assert_left(&folder).await;
+}
+
+#[tokio::test]
 async fn later_sync_notifies_a_host_that_was_left_by_force() {
     let (_temp_dir, folder) = device_with_notes().await;
     let host = SubscriptionHost::start().await;
