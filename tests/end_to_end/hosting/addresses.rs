@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use axum::Router;
 use axum::routing::{any, get};
 use minca_client::Member;
-use minca_client::api::Unsubscribe;
+use minca_client::api::{Notice, Unsubscribe};
 use minca_client::hosts::account_spaces;
 use minca_client::hosts::api::HostClient;
 use minca_client::hosts::registry::{RegisteredHost, save_host};
@@ -197,7 +197,7 @@ async fn leaving_all_addresses_reaches_the_host_if_the_named_one_is_dead() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn leaving_reports_the_end_if_another_device_has_left_the_other_address() {
+async fn the_subscription_survives_two_devices_leaving_different_addresses() {
     let host = Move::start().await;
     let second = host.second_device().await;
     member(&host.device, &["host", "use", &host.new]).await;
@@ -207,7 +207,24 @@ async fn leaving_reports_the_end_if_another_device_has_left_the_other_address() 
     // The command would sync first, and so learn of the other device's change.
     let mut unaware = Member::new(open_folder(&host.device));
     let left = Box::pin(unaware.unsubscribe(&host.old, Unsubscribe::default())).await;
-    assert_eq!(left.unwrap().continues_at, None);
+    assert_eq!(left.unwrap().continues_at.as_ref(), Some(&host.new));
+    let notices = unaware.take_notices();
+    let is_warning = |notice: &Notice| matches!(notice, Notice::AllAddressesLeft(_));
+    assert!(notices.iter().any(is_warning), "{notices:?}");
+    drop(unaware);
+    assert!(host.is_carrying().await);
+
+    // The second device receives the other removal, but not yet the restored address.
+    let synced = member(&second, &["sync"]).await;
+    assert!(synced.contains("has not left the host"), "{synced}");
+    assert!(host.is_carrying().await);
+    assert_eq!(addresses(&second).await, [host.old.as_str()]);
+    assert_eq!(addresses(&host.device).await, [host.new.as_str()]);
+    assert_syncs(&host.device).await;
+    assert_syncs(&second).await;
+
+    let leave = ["host", "leave", &host.new, "--all-addresses"];
+    member(&host.device, &leave).await;
     assert!(!host.is_carrying().await);
     host.kit.finish().await;
 }

@@ -49,6 +49,13 @@ pub(super) fn describe_notice(notice: &Notice) -> String {
             | MemberError::DepartureUnconfirmed(_),
         ) => escape_control(&notice.to_string()),
         Notice::Host(warning) => escape_control(&format!("{notice} {}.", Advice(&remedy(warning)))),
+        Notice::AllAddressesLeft(url) => {
+            let remedy = format!(
+                "To keep the host, run `holdfast member host use {url}`. To end the subscription, run \
+                 `holdfast member host leave {url}`"
+            );
+            escape_control(&format!("{notice} {}.", Advice(&remedy)))
+        }
         Notice::Failed(error) => with_hint(&notice.to_string(), error),
         _ => escape_control(&notice.to_string()),
     }

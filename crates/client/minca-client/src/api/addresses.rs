@@ -1,12 +1,17 @@
 //! Chooses between the addresses of one host, and follows the account's changes of address.
 //!
 //! The registry has one record for each address. Only the user adds or removes one, because an address
-//! that answers with a host's key may be a stranger who forwards requests to that host.
+//! that answers with a host's key may be a stranger who forwards requests to that host. The
+//! exception is a subscription without any address: a device then restores the one that it already uses.
+
+use clock::UnixTime;
 
 use super::host_notices::origin_of;
-use super::{Member, Result};
-use crate::folder::entry::{Purpose, has_same_pin};
-use crate::hosts::registry::{RegisteredHost, has_left, list_hosts};
+use super::{Member, Notice, Result};
+use crate::folder::entry::{Purpose, SpaceEntry, has_same_pin};
+use crate::hosts::registry::{
+    RegisteredHost, find_host, has_left, host_from_carrier, list_hosts, save_host,
+};
 use crate::replica::Replica;
 
 impl Member {
@@ -39,6 +44,34 @@ impl Member {
             if may_move && entry.set_address(node) {
                 self.folder.save_space(&entry)?;
             }
+        }
+        Ok(())
+    }
+
+    /// Registers the address at which this device syncs `carry` again, and tells the user. A subscription
+    /// loses all of its addresses if devices concurrently leave different ones.
+    pub(super) async fn restore_address(&mut self, carry: &SpaceEntry) -> Result<()> {
+        let Some(node) = carry.nodes.first() else {
+            return Ok(());
+        };
+        let Some(origin) = origin_of(node) else {
+            return Ok(());
+        };
+        let mut registry = self.open_registry()?;
+        // The account now uses a host with another key at this address. Do not overwrite its record.
+        if find_host(&registry, &origin).is_some() {
+            return Ok(());
+        }
+        let host = host_from_carrier(&registry, &carry.space.id(), &origin, node);
+        self.notices.push(Notice::AllAddressesLeft(origin));
+        let Some(host) = host else {
+            return Ok(());
+        };
+        save_host(&mut registry, &host, UnixTime::now())?;
+        drop(registry);
+        // Syncs skip a host until its record has a receipt.
+        if let Err(error) = self.host_status(&host).await {
+            self.notices.push(Notice::Failed(error));
         }
         Ok(())
     }

@@ -15,7 +15,7 @@ use super::{Member, MemberError, Notice, Result};
 use crate::folder::entry::{Purpose, SpaceEntry, is_same_node};
 use crate::hosts::api::HostClient;
 use crate::hosts::passes::{close_carry_space, update_passes};
-use crate::hosts::registry::{RegisteredHost, list_hosts, remove_carrier};
+use crate::hosts::registry::{RegisteredHost, is_current_carrier, list_hosts, remove_carrier};
 use crate::hosts::{account_spaces, links, memberships, retirements};
 use crate::space::Space;
 
@@ -186,6 +186,10 @@ impl Member {
 
     /// Closes the carry spaces that no current subscription uses. These remain after a device leaves
     /// an unreachable host, or after two devices subscribe concurrently.
+    ///
+    /// Closing a carry space ends its subscription, so a missing address is not enough. The device on
+    /// which the user leaves the host also removes the carrier. Without that removal, this call
+    /// [restores an address](Member::restore_address) instead.
     pub(super) async fn close_unused_carry_spaces(&mut self) -> Result<()> {
         let Some(mut registry) = self.registry()? else {
             return Ok(());
@@ -200,10 +204,16 @@ impl Member {
         let mut unused = self.folder.spaces()?;
         unused
             .retain(|entry| entry.purpose == Purpose::Carry && !in_use.contains(&entry.space.id()));
+        let (without_address, unused): (Vec<SpaceEntry>, Vec<SpaceEntry>) = unused
+            .into_iter()
+            .partition(|carry| is_current_carrier(&registry, &carry.space.id()));
         for carry in &unused {
             remove_carrier(&mut registry, &carry.space.id(), UnixTime::now())?;
         }
         drop(registry);
+        for carry in &without_address {
+            Box::pin(self.restore_address(carry)).await?;
+        }
         let used: Vec<String> = hosts.iter().filter_map(RegisteredHost::node).collect();
         for mut carry in unused {
             for node in &carry.nodes {

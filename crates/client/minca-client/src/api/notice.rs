@@ -34,6 +34,9 @@ pub enum Notice {
     SpaceLeft(ContentId),
     /// A space that the account has left still has a monthly payment at the host with this URL.
     SpaceRenews(String),
+    /// Devices concurrently left all addresses of the host at this URL, but none left the host itself. To
+    /// keep the host, subscribe at the URL. To end the subscription, unsubscribe from it.
+    AllAddressesLeft(String),
     /// Neither a host nor this device has this many of a space's files.
     FilesMissing(ContentId, usize),
     /// A host warns of a loss of service or data.
@@ -97,6 +100,11 @@ impl fmt::Display for Notice {
                 f,
                 "Leaving does not cancel the space's monthly payment. If you set it up, cancel it on \
                  the host's page, {origin}, or through its operator."
+            ),
+            Notice::AllAddressesLeft(origin) => write!(
+                f,
+                "Warning: devices of this account left different addresses of the host at {origin} at \
+                 the same time. The account has not left the host, and any monthly payment may continue."
             ),
             Notice::FilesMissing(space, count) => write!(
                 f,

@@ -115,25 +115,8 @@ impl Member {
                 }
             }
         }
-        let mut continues_at = None;
         match successor {
-            Some(successor) => {
-                Box::pin(self.leave_address(&host, successor)).await?;
-                if self.hosts()?.iter().any(|other| other.host == host.host) {
-                    continues_at = Some(successor.url.clone());
-                } else {
-                    // Another device has left the remaining address meanwhile. A sync closes a carry
-                    // space that has no address, so the subscription ends in any case.
-                    match Box::pin(self.detach(&client, successor)).await {
-                        Ok(status) => self.report_warnings(&successor.url, &status),
-                        Err(error) => {
-                            let error = MemberError::DetachFailed(Box::new(error));
-                            self.notices.push(Notice::Failed(error));
-                            is_unconfirmed = true;
-                        }
-                    }
-                }
-            }
+            Some(successor) => Box::pin(self.leave_address(&host, successor)).await?,
             None => {
                 self.leave_host(&host, &leaving, reached)?;
                 if !is_unconfirmed {
@@ -144,7 +127,7 @@ impl Member {
             }
         }
         Ok(Unsubscribed {
-            continues_at,
+            continues_at: successor.map(|successor| successor.url.clone()),
             is_unconfirmed,
         })
     }
@@ -259,7 +242,14 @@ impl Member {
         successor: &RegisteredHost,
     ) -> Result<()> {
         self.prefer_address(&successor.node().ok_or(MemberError::NoSyncEndpoint)?)?;
-        remove_host(&mut self.open_registry()?, &host.url, UnixTime::now())?;
+        let now = UnixTime::now();
+        let account = self.folder.account();
+        let carry = account_spaces::carry_space(account, &host.host, host.generation)?.id();
+        let mut registry = self.open_registry()?;
+        // Another device may be removing the successor's record, which has the only other copy of the seed.
+        keep_seed(&mut registry, &carry, successor, now)?;
+        remove_host(&mut registry, &host.url, now)?;
+        drop(registry);
         self.sync_account().await?;
         Ok(())
     }

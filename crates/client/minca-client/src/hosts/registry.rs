@@ -222,7 +222,47 @@ pub(crate) fn save_carrier(
     if host.generation > 0 {
         body.insert("gen", host.generation);
     }
-    registry.write_if_changed(CARRIERS, &carrier_key(carry_space), Some(body.into()), now)
+    let key = carrier_key(carry_space);
+    if let Some(record) = registry.record(&key)
+        && let Some(seed) = record
+            .body
+            .as_object()
+            .and_then(|known| known.str_member("seed"))
+    {
+        body.insert("seed", seed.to_owned());
+    }
+    registry.write_if_changed(CARRIERS, &key, Some(body.into()), now)
+}
+
+/// Returns the record of a carrier, unless it was removed or has a later generation.
+fn current_carrier(registry: &Replica, carry_space: &ContentId) -> Option<Object> {
+    let record = registry.record(&carrier_key(carry_space))?;
+    let body = record.body.as_object()?;
+    let host = Did::parse(body.str_member("did")?).ok()?;
+    let generation = body.get("gen").and_then(Value::as_u64).unwrap_or(0);
+    // The removal of a carrier also advances the host's generation.
+    (generation == carry_generation(registry, &host)).then(|| body.clone())
+}
+
+/// Returns whether the account has a carrier for this carry space that no device has removed or replaced.
+pub(crate) fn is_current_carrier(registry: &Replica, carry_space: &ContentId) -> bool {
+    current_carrier(registry, carry_space).is_some()
+}
+
+/// Rebuilds a host's record, without a receipt, for the address `origin` and its sync endpoint `node`.
+/// Returns `None` unless the carrier is current and [has the seed](keep_seed).
+pub(crate) fn host_from_carrier(
+    registry: &Replica,
+    carry_space: &ContentId,
+    origin: &str,
+    node: &str,
+) -> Option<RegisteredHost> {
+    let mut body = current_carrier(registry, carry_space)?;
+    let host = body.str_member("did")?.to_owned();
+    body.insert("host", host);
+    body.insert("url", origin.to_owned());
+    body.insert("peer", node.to_owned());
+    RegisteredHost::from_json(registry, &body)
 }
 
 /// Saves the subscription's seed in its carrier's record, which outlives the host's record.
