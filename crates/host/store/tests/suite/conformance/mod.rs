@@ -171,6 +171,7 @@ macro_rules! conformance_tests {
             passes::a_pass_is_queued_again_when_its_body_arrives,
             passes::a_version_that_is_not_current_is_listed_and_queues_its_pass,
             passes::a_pass_whose_key_another_collection_took_is_queued,
+            passes::a_displaced_pass_without_a_body_or_a_row_is_queued_again,
             passes::passes_are_queued_again_when_access_changes,
             passes::applying_a_pass_requires_a_current_lease_and_an_attached_space,
             references_model::random_reference_changes_match_the_model,

@@ -162,6 +162,57 @@ pub(crate) async fn a_pass_whose_key_another_collection_took_is_queued(store: &S
     assert_eq!(queued_passes(store, &lease).await, []);
 }
 
+pub(crate) async fn a_displaced_pass_without_a_body_or_a_row_is_queued_again(store: &Store) {
+    let lease = attach_and_lease(store, 1, 2).await;
+    let carry_space = space(2);
+    // Commits a pass without a body, supersedes it with `current`, and processes it without adding a row.
+    let supersede = async |passed: u32, number: u64, current: VersionRow| {
+        let stub_pass = VersionRow {
+            body: None,
+            ..pass_version(passed, number)
+        };
+        for row in [stub_pass, current] {
+            commit(store, &lease, carry_space, insert_batch(vec![row])).await;
+        }
+        for changed in queued_passes(store, &lease).await {
+            apply_pass(store, &lease, &changed, None).await;
+        }
+        assert_eq!(queued_passes(store, &lease).await, []);
+    };
+
+    let deletion = VersionRow {
+        seq: 1,
+        deleted: true,
+        ..pass_version(8, 2)
+    };
+    supersede(8, 1, deletion).await;
+    store.queue_unrecorded_passes(&carry_space).await.unwrap();
+    assert_eq!(
+        queued_passes(store, &lease).await,
+        [],
+        "a deleted pass needs no row"
+    );
+
+    let usurper = VersionRow {
+        collection: "sys.other".to_owned(),
+        seq: 1,
+        ..pass_version(7, 4)
+    };
+    supersede(7, 3, usurper).await;
+    store.queue_unrecorded_passes(&carry_space).await.unwrap();
+    let expected = [changed_pass(2, 8, 2), changed_pass(2, 7, 4)];
+    assert_eq!(queued_passes(store, &lease).await, expected);
+
+    apply_pass(store, &lease, &expected[0], None).await;
+    apply_pass(store, &lease, &expected[1], Some(pass_target(7))).await;
+    store.queue_unrecorded_passes(&carry_space).await.unwrap();
+    assert_eq!(
+        queued_passes(store, &lease).await,
+        [],
+        "the displaced pass has a row again"
+    );
+}
+
 pub(crate) async fn passes_are_queued_again_when_access_changes(store: &Store) {
     let (carry_space, lease) = host_space(store, 2).await;
     // The queue is ordered by timestamp, not by insertion.

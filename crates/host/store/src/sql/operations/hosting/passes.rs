@@ -73,12 +73,20 @@ pub(crate) const QUEUE_ALL: Sql = Sql::PerDatabase {
 };
 
 /// Whether an attached carry space has a record in the collection `$2` without a row in `passes`.
+///
+/// A version without a body counts only if its record's current version is in another collection. Such a
+/// version can still be the account's pass, because any writer can take a record key.
 const HAS_UNRECORDED: &str = "SELECT EXISTS (
     SELECT 1 FROM spaces s
     INNER JOIN carry_spaces attached ON attached.carry_space = s.id
     INNER JOIN collections c ON c.space = s.space AND c.name = $2
     INNER JOIN versions v ON v.space = c.space AND v.collection = c.collection
-    WHERE s.id = $1 AND NOT v.deleted AND v.body IS NOT NULL
+    WHERE s.id = $1 AND NOT v.deleted
+        AND (v.body IS NOT NULL OR v.collection <> (
+            SELECT head.collection FROM versions head WHERE head.space = v.space AND head.no = (
+                SELECT r.current FROM records r WHERE r.space = v.space AND r.key = v.key
+            )
+        ))
         AND (SELECT true FROM passes p WHERE p.carry_space = s.id
             AND p.key = /*postgres*/ encode(v.key, 'escape') /*sqlite CAST(v.key AS TEXT)*/) IS NULL
 )";
