@@ -105,6 +105,12 @@ pub(super) fn print_outcome(
     )?;
     if let Some(error) = error {
         writeln!(out, "  status request failed: {error}")?;
+        if status.is_some() {
+            writeln!(
+                out,
+                "  This is the last saved status, which may be out of date:"
+            )?;
+        }
     }
     match status {
         Some(status) => print_status(host, status, now, out),

@@ -204,6 +204,7 @@ async fn status_falls_back_to_the_last_receipt_if_the_host_fails() {
         "{output}"
     );
     assert!(output.contains("just now"), "{output}");
+    assert!(!output.contains("out of date"), "{output}");
     let json =
         json_lines(&run_ok(&first, &["host", "status", &host.url, "--json"]).await).remove(0);
     assert_eq!(str_field(&json, "state"), "active");
@@ -215,6 +216,10 @@ async fn status_falls_back_to_the_last_receipt_if_the_host_fails() {
     assert!(result.unwrap_err().to_string().contains("1 of 1 hosts"));
     assert!(
         output.contains("in 20 s") && output.contains("active"),
+        "{output}"
+    );
+    assert!(
+        output.contains("may be out of date:\n  state    active"),
         "{output}"
     );
     let unknown = run_err(&first, &["host", "status", "https://other.example"]).await;
