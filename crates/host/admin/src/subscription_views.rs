@@ -5,8 +5,8 @@ use minca_hosting::allowances::Traffic;
 use minca_hosting::limits_report::LimitsReport;
 use minca_hosting::policy::Policy;
 use minca_hosting::quota::{BlockingLimit, PassState, QuotaReport};
-use minca_hosting::retention::Notice;
-use minca_hosting::subscription::Subscription;
+use minca_hosting::retention::{Cause, Notice};
+use minca_hosting::subscription::{State, Subscription};
 use serde::{Deserialize, Serialize};
 use store::Usage;
 use utoipa::ToSchema;
@@ -20,6 +20,9 @@ pub struct SubscriptionView {
     pub id: String,
     /// `active`, `grace` or `lapsed`.
     pub state: String,
+    /// The text and CSS class of the console's badge. The API omits this field.
+    #[serde(skip)]
+    pub(crate) badge: String,
     /// `free` or `paid`; null unless the free tier applies.
     pub plan: Option<String>,
     /// The later of the date that the operator set and the date when the balance runs out, in
@@ -74,9 +77,11 @@ impl SubscriptionView {
             delete_at: notice.delete_at,
             text: notice.describe(now, u64::date),
         };
+        let state = subscription.state(policy, now);
         SubscriptionView {
             id: subscription.id.to_string(),
-            state: subscription.state(policy, now).as_str().to_owned(),
+            state: state.as_str().to_owned(),
+            badge: badge(subscription, state).to_owned(),
             plan: subscription
                 .plan(policy, now)
                 .map(|plan| plan.as_str().to_owned()),
@@ -93,6 +98,19 @@ impl SubscriptionView {
             delete_at: retention.delete_at(),
             notices: retention.notices().map(view).collect(),
         }
+    }
+}
+
+/// Returns why a subscription is out of service, or else its payment state `state`. The payment state
+/// alone would mislead, because it stays `active` during a suspension and after the account has left.
+fn badge(subscription: &Subscription, state: State) -> &'static str {
+    if subscription.lifecycle.is_on_hold() {
+        return "suspended";
+    }
+    match subscription.lifecycle.ending() {
+        Some(ending) if ending.cause == Cause::Left => "left",
+        Some(_) if state != State::Lapsed => "stopped",
+        _ => state.as_str(),
     }
 }
 

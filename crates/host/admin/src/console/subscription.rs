@@ -72,7 +72,6 @@ struct SubscriptionPage {
     reminder_addresses: Option<Vec<String>>,
     /// The note on the admission of the account that the subscription names.
     admission_note: Option<String>,
-    is_suspended: bool,
     /// Whether the subscription itself is suspended, as opposed to its account. For a self-funded space's
     /// subscription, whether the space is suspended.
     has_own_suspension: bool,
@@ -218,10 +217,6 @@ impl SubscriptionPage {
             suspended_account: suspended_account.map(|did| did.to_string()),
             layout,
             query,
-            is_suspended: details
-                .usage
-                .as_ref()
-                .is_some_and(|usage| usage.is_suspended),
             subscription: details.subscription,
             usage: details.usage,
             limits: details.limits,

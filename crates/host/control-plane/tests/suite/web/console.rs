@@ -305,3 +305,35 @@ async fn the_overview_reports_problems_and_caches_its_totals() {
     ];
     session.get("/console").await.assert_page(200, &problems);
 }
+
+#[tokio::test]
+async fn the_badge_is_active_only_while_a_subscription_is_in_service() {
+    let port = AdminPort::start(priced(), || NOW).await;
+    let id = port.subscribe(1, NOW).await;
+    let path = format!("/console/subscriptions/{id}");
+    let session = port.log_in().await;
+    let assert_badge = async |name: &str| {
+        let badge = format!("<span class=\"badge {name}\">{name}</span>");
+        for path in ["/console/subscriptions", path.as_str()] {
+            let page = session.get(path).await;
+            page.assert_page(200, &[&badge]);
+            assert_eq!(page.text.contains("badge active"), name == "active");
+        }
+    };
+    assert_badge("lapsed").await;
+    port.credit(&id.to_string(), "5", "one").await.json();
+    assert_badge("active").await;
+    session.submit(&path, &[("action", "suspend")]).await;
+    assert_badge("suspended").await;
+    session.submit(&path, &[("action", "resume")]).await;
+    assert_badge("active").await;
+
+    let store = &port.host.store;
+    let mut subscription = store.subscription(&id).await.unwrap().unwrap();
+    let replaces = Some(subscription.revision);
+    subscription.lifecycle.left_at = Some(NOW);
+    subscription.revision += 1;
+    let change = store::SubscriptionChange::new(&subscription, replaces);
+    store.write_subscription(&change).await.unwrap();
+    assert_badge("left").await;
+}
