@@ -1,9 +1,11 @@
 //! Injects faults in rounds. The seed determines their kinds, targets, order and spacing.
 //!
 //! A round begins with five faults: one cuts a worker off until its leases are taken over, three
-//! others overlap with it, and one changes the number of workers. Then the database has a fault, and
-//! then one worker or the bucket, possibly intermittently or together with a fault of all workers. Service must return after each of the three parts. Kinds are dealt
-//! from shuffled decks, so each occurs within twelve rounds.
+//! others overlap with it, and one changes the number of workers. Then the database has a fault.
+//! Finally, two workers in turn have a lasting partition. If only one worker runs, the bucket loses
+//! objects instead. Service must return after each of these parts.
+//!
+//! Kinds are dealt from shuffled decks, so each occurs within six rounds.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,10 +22,11 @@ use super::database_faults::{DATABASE_FAULTS, DatabaseFault};
 use super::load::Load;
 use super::{log, until};
 
-pub const FAULTS_PER_ROUND: u64 = 7;
+/// A round that ends with several workers has one more.
+pub const MIN_FAULTS_PER_ROUND: u64 = 7;
 
 /// Enough for every kind of fault.
-pub const MIN_FAULTS: u64 = 12 * FAULTS_PER_ROUND;
+pub const MIN_FAULTS: u64 = 6 * MIN_FAULTS_PER_ROUND;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Fault {
@@ -86,7 +89,12 @@ const DELETED_KINDS: [&str; 5] = [
 ];
 
 /// The number of workers after each round. It starts at 3.
-const WORKER_COUNTS: [usize; 4] = [1, 4, 2, 3];
+///
+/// In this order, five of the first six rounds end with several workers, which is enough for all
+/// of [`LASTING_FAULTS`].
+const WORKER_COUNTS: [usize; 4] = [4, 2, 3, 1];
+
+const LASTING_FAULTS_PER_ROUND: usize = 2;
 
 pub struct Nemesis {
     rng: StdRng,
@@ -131,16 +139,19 @@ impl Nemesis {
         let mut running = self.workers.to_vec();
         running.retain(|&id| cluster[id].is_running());
         // A single worker has nobody to hand over to.
-        let fault = match running.len() {
-            1 => Fault::DeleteObjects,
-            _ => deal(&mut self.lasting_deck, &LASTING_FAULTS, &mut self.rng),
-        };
-        self.record(fault, &cluster[running[0]].process_name());
-        match fault {
-            Fault::DeleteObjects => self.delete_objects(cluster).await,
-            _ => Box::pin(isolate(cluster, fault, &running, audit, load)).await,
+        if running.len() == 1 {
+            self.record(Fault::DeleteObjects, "");
+            self.delete_objects(cluster).await;
+            self.until_recovered(cluster, load).await;
+            return;
         }
-        self.until_recovered(cluster, load).await;
+        for _ in 0..LASTING_FAULTS_PER_ROUND {
+            let fault = deal(&mut self.lasting_deck, &LASTING_FAULTS, &mut self.rng);
+            self.record(fault, &cluster[running[0]].process_name());
+            Box::pin(isolate(cluster, fault, &running, audit, load)).await;
+            self.until_recovered(cluster, load).await;
+            running.rotate_left(1);
+        }
     }
 
     /// Waits until service has returned, with no action but the end of the faults.

@@ -32,7 +32,7 @@ use super::audit::Audit;
 use super::database_faults::DatabaseFault;
 use super::device::Device;
 use super::load::{Load, SPACES, assert_readable, disconnects};
-use super::nemesis::{FAULTS_PER_ROUND, MIN_FAULTS, Nemesis};
+use super::nemesis::{MIN_FAULTS, MIN_FAULTS_PER_ROUND, Nemesis};
 use super::staging::Staging;
 use super::team::{Team, subscribe};
 use super::{TIMEOUT, log, until};
@@ -78,7 +78,12 @@ async fn start(cluster: &mut Cluster) -> ([NodeId; 2], [NodeId; 4]) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn random_faults_break_no_invariant() {
     let seed = variable("CHAOS_SEED", 1);
-    let faults = variable("CHAOS_FAULTS", MIN_FAULTS).max(MIN_FAULTS);
+    let default_faults = if testkit::is_exhaustive() {
+        2 * MIN_FAULTS
+    } else {
+        MIN_FAULTS
+    };
+    let faults = variable("CHAOS_FAULTS", default_faults).max(MIN_FAULTS);
     log(format_args!("CHAOS_SEED={seed} CHAOS_FAULTS={faults}"));
     let mut cluster = Cluster::on_patroni(BINARY, &["--bucket-flush-interval=20s"]).await;
     let audit = Audit::install(&mut cluster);
@@ -94,7 +99,7 @@ async fn random_faults_break_no_invariant() {
     let mut receipts = Vec::new();
     let mut load_disconnects = 0;
     let mut loads = 0;
-    let all_rounds: Vec<_> = (0..faults.div_ceil(FAULTS_PER_ROUND)).collect();
+    let all_rounds: Vec<_> = (0..faults.div_ceil(MIN_FAULTS_PER_ROUND)).collect();
     for batch in all_rounds.chunks(ROUNDS_PER_LOAD) {
         let mut load = Load::start(&cluster, &fronts, 180 * batch.len() as u64).await;
         for _ in batch {
