@@ -1,18 +1,20 @@
 //! A cluster under load moves to another release and back. The scripts in `tests/upgrade` build the
 //! other releases.
 
+mod hub;
+
 use std::path::{Path, PathBuf};
 
-use testkit::cluster::Cluster;
+use testkit::cluster::{Cluster, NodeId};
 
-use super::{reattachments, restart_in_turn, start};
+use super::{flush, reattachments, restart_in_turn, start};
 use crate::cluster::audit::Audit;
 use crate::cluster::device::{Device, idle_during, settle};
 use crate::cluster::load::{Load, SPACES, disconnects};
 use crate::cluster::log;
 use crate::cluster::members::{add_member, assert_cut_off, remove_member};
 use crate::cluster::team::{Team, subscribe};
-use crate::support::BINARY;
+use crate::support::{BINARY, output_text};
 
 /// The version of the stand-in for the next release.
 const NEXT_VERSION: &str = "99.0.0";
@@ -91,6 +93,7 @@ async fn mix_with_first_release() {
     restart_in_turn(&mut cluster, &mut load, workers).await;
     Box::pin(team.cycle()).await;
     restart_in_turn(&mut cluster, &mut load, &fronts).await;
+    verify(&cluster, workers[0]).await;
 
     log("rollback: the workers first, so that sockets with tickets meet old workers");
     let (account, space) = Box::pin(subscribe(&cluster[fronts[0]])).await;
@@ -124,6 +127,12 @@ async fn mix_with_first_release() {
     assert_cut_off(&mut leaver, secret).await;
     restart_in_turn(&mut cluster, &mut load, &fronts).await;
 
+    // This release verifies first, because a repair by 0.1.0 could hide real damage.
+    cluster.set_binary(BINARY);
+    verify(&cluster, workers[0]).await;
+    cluster.set_binary(first_release());
+    verify_with_first_release(&cluster, workers[0]).await;
+
     log("upgrade: the front-ends first, so that old workers serve new front-ends");
     cluster.set_binary(BINARY);
     restart_in_turn(&mut cluster, &mut load, &fronts).await;
@@ -137,6 +146,30 @@ async fn mix_with_first_release() {
     audit.assert_durable(team.acknowledged()).await;
     Box::pin(team.assert_converges()).await;
     Box::pin(team.assert_served()).await;
+    flush(&cluster, fronts[0]).await;
+    verify(&cluster, workers[0]).await;
     audit.check_terms().await.unwrap();
     cluster.assert_healthy();
+}
+
+/// Asserts that the database and the bucket agree.
+async fn verify(cluster: &Cluster, node: NodeId) {
+    let report = cluster.run(node, "verify").await;
+    assert!(report.contains("No differences found."), "{report}");
+    log(report.trim());
+}
+
+/// Release 0.1.0 can report intact versions as missing from the bucket. The upgrade guide promises that its
+/// repair ends these reports.
+async fn verify_with_first_release(cluster: &Cluster, node: NodeId) {
+    let output = cluster.command(node, "verify").output().await.unwrap();
+    let report = output_text(&output);
+    log(report.trim());
+    if output.status.success() {
+        return;
+    }
+    let side_effect = "missing from the bucket; repairable from the database";
+    assert!(report.contains(side_effect), "{report}");
+    log(cluster.run(node, "verify --repair").await);
+    verify(cluster, node).await;
 }

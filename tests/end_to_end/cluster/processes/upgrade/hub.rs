@@ -1,0 +1,132 @@
+//! hub 0.1.0 and the current hub share a folder through a current host.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use super::first_release;
+use crate::support::{BINARY, RunningHost};
+
+/// A device with its own account and one working directory.
+struct Device {
+    program: PathBuf,
+    home: PathBuf,
+}
+
+impl Device {
+    fn new(program: PathBuf, home: PathBuf) -> Device {
+        fs::create_dir_all(home.join("tree")).unwrap();
+        Device { program, home }
+    }
+
+    fn tree(&self) -> PathBuf {
+        self.home.join("tree")
+    }
+
+    /// Runs hub in the working directory, asserts that it succeeds, and returns its standard output.
+    #[track_caller]
+    fn run(&self, line: &str) -> String {
+        let output = Command::new(&self.program)
+            .args(line.split(' '))
+            .current_dir(self.tree())
+            .env("XDG_DATA_HOME", self.home.join("data"))
+            .env("XDG_STATE_HOME", self.home.join("state"))
+            .env("HOLDFAST_PASSPHRASE", "")
+            .output()
+            .unwrap();
+        assert!(output.status.success(), "hub {line}: {output:?}");
+        String::from_utf8(output.stdout).unwrap()
+    }
+
+    fn write(&self, name: &str, text: &str) {
+        fs::write(self.tree().join(name), text).unwrap();
+    }
+
+    fn remove(&self, name: &str) {
+        fs::remove_file(self.tree().join(name)).unwrap();
+    }
+
+    /// The contents of the working directory's files, by name.
+    fn files(&self) -> BTreeMap<String, String> {
+        let mut files = BTreeMap::new();
+        for entry in fs::read_dir(self.tree()).unwrap() {
+            let entry = entry.unwrap();
+            if entry.path().is_file() {
+                let name = entry.file_name().into_string().unwrap();
+                files.insert(name, fs::read_to_string(entry.path()).unwrap());
+            }
+        }
+        files
+    }
+}
+
+/// Syncs both devices twice, asserts that their files are equal, and returns those files.
+/// `second` is the first device to see the changes of both.
+#[track_caller]
+fn exchange(first: &Device, second: &Device) -> BTreeMap<String, String> {
+    for device in [first, second, first, second] {
+        device.run("sync");
+    }
+    let files = first.files();
+    assert_eq!(files, second.files());
+    files
+}
+
+/// The sorted contents of the file `{stem}.txt` and its siblings.
+fn sides<'a>(files: &'a BTreeMap<String, String>, stem: &str) -> Vec<&'a str> {
+    let matching = files.iter().filter(|(name, _)| name.starts_with(stem));
+    let mut contents: Vec<_> = matching.map(|(_, text)| text.as_str()).collect();
+    contents.sort_unstable();
+    contents
+}
+
+#[test]
+fn hub_0_1_0_shares_a_folder_with_this_release_and_is_upgraded() {
+    let root = tempfile::tempdir().unwrap();
+    let host = RunningHost::start(&root.path().join("host"), &[]);
+    let old_hub = first_release().with_file_name("hub");
+    let new_hub = Path::new(BINARY).with_file_name("hub");
+    let mut old = Device::new(old_hub, root.path().join("old"));
+    let new = Device::new(new_hub, root.path().join("new"));
+
+    old.run(&format!("init . --host http://{}", host.address));
+    old.write("merged.txt", "1\n2\n3\n4\n5\n");
+    for stem in ["first", "second", "deleted-by-old", "deleted-by-new"] {
+        old.write(&format!("{stem}.txt"), "base\n");
+    }
+    old.run("sync");
+    new.run(&format!("clone {} .", old.run("invite").trim()));
+    assert_eq!(new.files(), old.files());
+
+    // The current hub sees this conflict first.
+    old.write("merged.txt", "old\n2\n3\n4\n5\n");
+    new.write("merged.txt", "1\n2\n3\n4\nnew\n");
+    for (device, name) in [(&old, "old"), (&new, "new")] {
+        device.write("first.txt", &format!("{name}\n"));
+        device.write(&format!("added-by-{name}.txt"), name);
+        device.remove(&format!("deleted-by-{name}.txt"));
+    }
+    let files = exchange(&old, &new);
+    assert_eq!(files["merged.txt"], "old\n2\n3\n4\nnew\n");
+    assert_eq!(sides(&files, "first"), ["new\n", "old\n"]);
+    assert_eq!(sides(&files, "added"), ["new", "old"]);
+    assert!(sides(&files, "deleted").is_empty(), "{files:?}");
+
+    // hub 0.1.0 sees this conflict first. It creates no sibling, but receives one.
+    old.write("second.txt", "old\n");
+    new.write("second.txt", "new\n");
+    let mut expected = exchange(&new, &old);
+    assert_eq!(sides(&expected, "second"), ["new\n", "old\n"]);
+
+    // The upgraded device has a change that it has not sent, and one that it has not recorded.
+    old.write("unsent.txt", "unsent\n");
+    old.run("record");
+    old.write("unrecorded.txt", "unrecorded\n");
+    old.program.clone_from(&new.program);
+    for stem in ["unsent", "unrecorded"] {
+        expected.insert(format!("{stem}.txt"), format!("{stem}\n"));
+    }
+    assert_eq!(exchange(&old, &new), expected);
+    assert!(host.stop());
+}
