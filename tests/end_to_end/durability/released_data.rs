@@ -4,18 +4,26 @@
 //! add those of the current version. The clients remember their host's URL and their own paths, so each
 //! database's test has a fixed port and a fixed folder.
 
+use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::{Duration, SystemTime};
 
 use testkit::postgres_server::Server;
 
-use crate::support::{BINARY, LOG, Process, RunningHost, expect_success};
+use crate::support::{BINARY, LOG, Process, RunningHost, expect_failure, expect_success};
 
 const FIXTURES: &str = concat!(
     env!("CARGO_MANIFEST_DIR"),
     "/../../../tests/upgrade/fixtures"
 );
 const SUSPENDED_ADDRESS: &str = "192.0.2.7";
+const ADMITTED_ACCOUNT: &str = "did:key:zDnaehFyiTT3e8PesbbZ7fFQapqMZ58BALHck7LpHUEGyXtA9";
+const PRIVATE_HOST: &str = "--hosting-approval=true";
+/// A body whose members are not sorted.
+const ORDERED_BODY: &str = r#"{"zebra":1,"apple":2}"#;
+/// A file's modification time, since the Unix epoch.
+const MODIFIED: Duration = Duration::from_secs(1_700_000_000);
 
 /// A host and its users' devices, in one folder that is removed on drop.
 struct Site {
@@ -90,11 +98,38 @@ impl Site {
         }
     }
 
+    /// Restores an account on a new device, with the recovery code in the file `code`.
+    fn recover(&self, device: &str, code: &str) {
+        let mut recover = self.command(device, &format!("holdfast member recover {}", self.url()));
+        expect_success(recover.stdin(File::open(self.root.join(code)).unwrap()));
+    }
+
+    /// `owner` invites `guest` to the hub folder `source`, and `guest` clones it to `target`.
+    fn share(&self, owner: &str, source: &str, guest: &str, target: &str) {
+        let mut invite = self.command(owner, &format!("hub -C {source} invite"));
+        let output = invite.output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        let link = String::from_utf8(output.stdout).unwrap();
+        self.run(guest, &format!("hub clone {} {target}", link.trim()));
+    }
+
     /// Uses every kind of stored data. A change here must keep [`Site::check`] true for the old archives.
     fn populate(&self, archive: &Path) {
         self.migrate();
-        let prices = ["--billing-price-per-gb=0.10", "--free-tier-enabled=true"];
-        let host = self.serve(&prices);
+        let flags = [
+            "--billing-price-per-gb=0.10",
+            "--free-tier-enabled=true",
+            "--hosting-new-subscriptions-per-day=100",
+        ];
+        // Only a private host admits accounts.
+        let host = self.serve(&[&flags[..], &[PRIVATE_HOST]].concat());
+        self.run(
+            "host",
+            &format!("holdfast admin allow {ADMITTED_ACCOUNT} --note neighbour"),
+        );
+        assert!(host.stop());
+
+        let host = self.serve(&flags);
         let url = self.url();
         let member = |line: &str| self.run("alice", &format!("holdfast member {line}"));
         let created = member("init");
@@ -125,6 +160,8 @@ impl Site {
         }
         self.write("tree/recorded.txt", "not yet sent\n");
         self.run("bob", "hub -C tree record");
+        self.populate_accounts();
+        self.populate_pruned_folder();
 
         self.run(
             "host",
@@ -147,6 +184,97 @@ impl Site {
         tar.args(["--numeric-owner", "--exclude=*.sock", "-czf"])
             .arg(archive);
         expect_success(tar.arg(".").current_dir(&self.root));
+    }
+
+    /// Since 0.2.0: a public body in member order, a subscription with two addresses, and the former spaces
+    /// of an account that has left the host and returned.
+    fn populate_accounts(&self) {
+        let url = self.url();
+        let dana = |line: &str| self.run("dana", &format!("holdfast member {line}"));
+        let code = word_after(&dana("init"), "Recovery code:");
+        self.write("dana-recovery-code", &code);
+        dana("found board --public");
+        dana(&format!("write app.note {ORDERED_BODY}"));
+        dana(&format!("host use {url}"));
+        dana(&format!("host use http://localhost:{}", self.port));
+
+        let gina = |line: &str| self.run("gina", &format!("holdfast member {line}"));
+        gina("init");
+        gina("found diary");
+        gina(&format!("host use {url}"));
+        gina("leave --force");
+        gina("sync");
+        gina(&format!("host leave {url}"));
+        gina(&format!("host use {url}"));
+    }
+
+    /// No command shows the former spaces, so only `restore` and `verify` read them.
+    fn check_accounts(&self) {
+        self.recover("tablet", "dana-recovery-code");
+        let records = self.run("tablet", "holdfast member list");
+        assert!(records.contains(ORDERED_BODY), "{records}");
+        let status = self.run("tablet", "holdfast member host status");
+        assert!(status.contains("with the same subscription"), "{status}");
+    }
+
+    /// Since 0.2.0: a pruned hub folder with its ledger, a modification time, a sibling, a mirror, and a
+    /// device that has not moved yet.
+    fn populate_pruned_folder(&self) {
+        self.run("erin", &format!("hub init pruned --host {}", self.url()));
+        self.write("pruned/edited.txt", "base\n");
+        self.write("pruned/dated.txt", "dated\n");
+        let dated = File::open(self.root.join("pruned/dated.txt")).unwrap();
+        dated
+            .set_modified(SystemTime::UNIX_EPOCH + MODIFIED)
+            .unwrap();
+        self.run("erin", "hub -C pruned sync");
+        self.share("erin", "pruned", "fred", "unmoved");
+        self.run("erin", "hub -C pruned prune --yes");
+
+        // The device learns of the prune now, so that it does not depend on the old space's retention.
+        let refusal = expect_failure(&mut self.command("fred", "hub -C unmoved sync"));
+        assert!(refusal.contains("hub prune"), "{refusal}");
+        self.write("unmoved/late.txt", "late\n");
+        self.run("fred", "hub -C unmoved record");
+
+        self.share("erin", "pruned", "erin", "second");
+        self.write("pruned/edited.txt", "one\n");
+        self.write("second/edited.txt", "two\n");
+        self.run("erin", "hub -C pruned sync");
+        self.run("erin", "hub -C second sync");
+        let mirror = self.root.join("drive");
+        self.run(
+            "erin",
+            &format!("hub -C pruned sync --mirror {}", mirror.display()),
+        );
+    }
+
+    fn check_pruned_folder(&self) {
+        self.run("fred", "hub -C unmoved prune --yes");
+        let synced = self.run("erin", "hub -C pruned sync");
+        assert!(synced.contains("drive\" is up to date"), "{synced}");
+        assert!(synced.contains("The other side is in edited~"), "{synced}");
+
+        self.share("erin", "pruned", "hana", "pruned-copy");
+        let copy = self.root.join("pruned-copy");
+        let mut contents: Vec<_> = std::fs::read_dir(&copy)
+            .unwrap()
+            .map(|entry| entry.unwrap().path())
+            .filter(|path| path.is_file())
+            .map(|path| std::fs::read_to_string(path).unwrap())
+            .collect();
+        contents.sort();
+        assert_eq!(contents, ["dated\n", "late\n", "one\n", "two\n"]);
+        let dated = std::fs::metadata(copy.join("dated.txt")).unwrap();
+        assert_eq!(dated.modified().unwrap(), SystemTime::UNIX_EPOCH + MODIFIED);
+    }
+
+    /// Since 0.2.0: the note on an admission.
+    fn check_admission(&self) {
+        let host = self.serve(&[PRIVATE_HOST]);
+        let accounts = self.run("host", "holdfast admin accounts");
+        assert!(accounts.contains("(neighbour)"), "{accounts}");
+        assert!(host.stop());
     }
 
     /// Serves an archive from its database, or else from its bucket alone.
@@ -176,7 +304,6 @@ impl Site {
         );
         // Hosting is free here, so that the archive's subscriptions do not lapse as it ages.
         let host = self.serve(&[]);
-        let url = self.url();
         let ledger = self.run(
             "host",
             &format!("holdfast admin ledger {}", self.read("subscription")),
@@ -192,10 +319,7 @@ impl Site {
         );
 
         // A new device can get the records and the file only from the host.
-        let mut recover = self.command("laptop", &format!("holdfast member recover {url}"));
-        expect_success(
-            recover.stdin(std::fs::File::open(self.root.join("recovery-code")).unwrap()),
-        );
+        self.recover("laptop", "recovery-code");
         let records = self.run("laptop", "holdfast member list");
         assert!(
             records.contains("edited") && !records.contains("obsolete"),
@@ -218,23 +342,22 @@ impl Site {
             "{records}"
         );
         self.write("tree/later.txt", "later\n");
-        let invite = self
-            .command("bob", "hub -C tree invite")
-            .output()
-            .unwrap()
-            .stdout;
-        self.run(
-            "carol",
-            &format!(
-                "hub clone {} copy",
-                String::from_utf8(invite).unwrap().trim()
-            ),
-        );
+        self.share("bob", "tree", "carol", "copy");
         let files =
             ["todo", "recorded", "later"].map(|name| self.read(&format!("copy/{name}.txt")));
         assert_eq!(files, ["second\n", "not yet sent\n", "later\n"]);
+
+        let name = archive.file_name().unwrap().to_string_lossy();
+        let is_after_first_release = !name.starts_with("0.1.0-");
+        if is_after_first_release {
+            self.check_accounts();
+            self.check_pruned_folder();
+        }
         assert!(host.stop());
         self.run("host", "holdfast verify");
+        if is_after_first_release {
+            self.check_admission();
+        }
     }
 }
 
