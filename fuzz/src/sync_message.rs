@@ -39,7 +39,7 @@ pub fn run(data: &[u8]) {
 fn check_envelope_round_trip(envelope: &Envelope) {
     let payload = &envelope.payload;
     let written = match envelope.kind {
-        Kind::Sync => write_sync(&FROM, |out| payload.write_canonical(out)),
+        Kind::Sync => write_sync(&*FROM, |out| payload.write_canonical(out)),
         Kind::Live => {
             let _ = is_within_size_limit(payload);
             write_live(&FROM, payload)
