@@ -1,13 +1,9 @@
 //! Injects faults in rounds. The seed determines their kinds, targets, order and spacing.
 //!
-//! A round begins with five faults: one cuts a worker off until its leases are taken over, three
-//! others overlap with it, and one changes the number of workers. Then the database has a fault.
-//! Finally, two workers in turn have a lasting partition. If only one worker runs, the bucket loses
-//! objects instead. Service must return after each of these parts.
-//!
-//! Kinds are dealt from shuffled decks, so each occurs within six rounds.
+//! A [`Campaign`] selects the kinds. They are dealt from shuffled decks, so each occurs within a fixed
+//! number of rounds. Service must return after each part of a round.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::TryStreamExt;
@@ -22,11 +18,34 @@ use super::database_faults::{DATABASE_FAULTS, DatabaseFault};
 use super::load::Load;
 use super::{log, until};
 
-/// A round that ends with several workers has one more.
-pub const MIN_FAULTS_PER_ROUND: u64 = 7;
+/// The kinds of fault that one test injects. Both campaigns also change the number of workers, and
+/// delete objects from the bucket.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Campaign {
+    /// A round begins with five faults: one cuts a worker off until its leases are taken over, three
+    /// others overlap with it, and one changes the number of workers. Then the database has a fault.
+    Outages,
+    /// In each round, one worker has a partition until the others serve its spaces.
+    Partitions,
+}
 
-/// Enough for every kind of fault.
-pub const MIN_FAULTS: u64 = 6 * MIN_FAULTS_PER_ROUND;
+impl Campaign {
+    pub fn min_faults_per_round(self) -> u64 {
+        match self {
+            Campaign::Outages => 6,
+            Campaign::Partitions => 1,
+        }
+    }
+
+    /// Enough for every kind of fault.
+    pub fn min_faults(self) -> u64 {
+        let rounds = match self {
+            Campaign::Outages => DATABASE_FAULTS.len(),
+            Campaign::Partitions => LASTING_FAULTS.len(),
+        };
+        rounds as u64 * self.min_faults_per_round()
+    }
+}
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Fault {
@@ -88,15 +107,14 @@ const DELETED_KINDS: [&str; 5] = [
     "host/revisions/",
 ];
 
-/// The number of workers after each round. It starts at 3.
-///
-/// In this order, five of the first six rounds end with several workers, which is enough for all
-/// of [`LASTING_FAULTS`].
-const WORKER_COUNTS: [usize; 4] = [4, 2, 3, 1];
+/// The number of workers after each round of outages. It starts at 3.
+const WORKER_COUNTS: [usize; 4] = [1, 4, 2, 3];
 
-const LASTING_FAULTS_PER_ROUND: usize = 2;
+/// The number of workers during each round of partitions. A single worker would have nobody to hand over to.
+const PARTITION_WORKER_COUNTS: [usize; LASTING_FAULTS.len()] = [4, 4, 4, 4, 3, 3, 3, 2, 2];
 
 pub struct Nemesis {
+    campaign: Campaign,
     rng: StdRng,
     fronts: [NodeId; 2],
     workers: [NodeId; 4],
@@ -109,8 +127,14 @@ pub struct Nemesis {
 }
 
 impl Nemesis {
-    pub fn new(seed: u64, fronts: [NodeId; 2], workers: [NodeId; 4]) -> Nemesis {
+    pub fn new(
+        campaign: Campaign,
+        seed: u64,
+        fronts: [NodeId; 2],
+        workers: [NodeId; 4],
+    ) -> Nemesis {
         Nemesis {
+            campaign,
             rng: StdRng::seed_from_u64(seed),
             fronts,
             workers,
@@ -125,6 +149,13 @@ impl Nemesis {
 
     /// Injects one round of faults and heals them.
     pub async fn run_round(&mut self, cluster: &mut Cluster, audit: &Audit, load: &mut Load) {
+        match self.campaign {
+            Campaign::Outages => Box::pin(self.run_outages(cluster, audit, load)).await,
+            Campaign::Partitions => Box::pin(self.run_partition(cluster, audit, load)).await,
+        }
+    }
+
+    async fn run_outages(&mut self, cluster: &mut Cluster, audit: &Audit, load: &mut Load) {
         Box::pin(self.disturb_processes(cluster, audit)).await;
         self.until_recovered(cluster, load).await;
 
@@ -136,21 +167,40 @@ impl Nemesis {
         }
         self.until_recovered(cluster, load).await;
 
-        let mut running = self.workers.to_vec();
-        running.retain(|&id| cluster[id].is_running());
-        // A single worker has nobody to hand over to.
-        if running.len() == 1 {
-            self.record(Fault::DeleteObjects, "");
+        if self.rounds % WORKER_COUNTS.len() == 1 {
             self.delete_objects(cluster).await;
             self.until_recovered(cluster, load).await;
-            return;
         }
-        for _ in 0..LASTING_FAULTS_PER_ROUND {
-            let fault = deal(&mut self.lasting_deck, &LASTING_FAULTS, &mut self.rng);
-            self.record(fault, &cluster[running[0]].process_name());
-            Box::pin(isolate(cluster, fault, &running, audit, load)).await;
+    }
+
+    async fn run_partition(&mut self, cluster: &mut Cluster, audit: &Audit, load: &mut Load) {
+        let step = self.rounds % PARTITION_WORKER_COUNTS.len();
+        let worker_count = PARTITION_WORKER_COUNTS[step];
+        self.rounds += 1;
+
+        let (mut running, mut spare): (Vec<NodeId>, Vec<NodeId>) = self
+            .workers
+            .into_iter()
+            .partition(|&id| cluster[id].is_running());
+        if worker_count != running.len() {
+            self.record(Fault::ScaleTo(worker_count), "");
+            spare.truncate(worker_count.saturating_sub(running.len()));
+            cluster.start_all(&spare).await;
+            running.extend(spare);
+            cluster.stop_all(&running.split_off(worker_count)).await;
             self.until_recovered(cluster, load).await;
-            running.rotate_left(1);
+        }
+
+        // The workers take turns, because one that fails again soon waits longer before it takes shards.
+        running.rotate_left(step % worker_count);
+        let fault = deal(&mut self.lasting_deck, &LASTING_FAULTS, &mut self.rng);
+        self.record(fault, &cluster[running[0]].process_name());
+        Box::pin(isolate(cluster, fault, &running, audit, load)).await;
+        self.until_recovered(cluster, load).await;
+
+        if step == 1 {
+            self.delete_objects(cluster).await;
+            self.until_recovered(cluster, load).await;
         }
     }
 
@@ -169,6 +219,7 @@ impl Nemesis {
 
     /// Deletes objects as a lifecycle rule would. The missing owner record is what starts a scrub early.
     async fn delete_objects(&mut self, cluster: &Cluster) {
+        self.record(Fault::DeleteObjects, "");
         let bucket = cluster.bucket();
         let objects: Vec<_> = bucket.list(None).try_collect().await.unwrap();
         for kind in DELETED_KINDS {
@@ -252,20 +303,24 @@ impl Nemesis {
         *self.injected.entry(format!("{fault:?}")).or_default() += 1;
     }
 
-    /// Asserts that at least `count` faults were injected, including every kind.
+    /// Asserts that at least `count` faults were injected, including every kind of the campaign.
     pub fn assert_coverage(&self, count: u64) {
         let total: u64 = self.injected.values().sum();
         log(format_args!("{total} faults: {:?}", self.injected));
         assert!(total >= count);
-        assert_eq!(
-            self.injected.len(),
-            LEASE_FAULTS.len()
-                + OTHER_FAULTS.len()
-                + WORKER_COUNTS.len()
-                + DATABASE_FAULTS.len()
-                + LASTING_FAULTS.len()
-                + 1
-        );
+        let kinds = match self.campaign {
+            Campaign::Outages => {
+                LEASE_FAULTS.len()
+                    + OTHER_FAULTS.len()
+                    + WORKER_COUNTS.len()
+                    + DATABASE_FAULTS.len()
+            }
+            Campaign::Partitions => {
+                LASTING_FAULTS.len() + BTreeSet::from(PARTITION_WORKER_COUNTS).len()
+            }
+        };
+        // The other kind is `DeleteObjects`.
+        assert_eq!(self.injected.len(), kinds + 1);
     }
 }
 

@@ -32,7 +32,7 @@ use super::audit::Audit;
 use super::database_faults::DatabaseFault;
 use super::device::Device;
 use super::load::{Load, SPACES, assert_readable, disconnects};
-use super::nemesis::{MIN_FAULTS, MIN_FAULTS_PER_ROUND, Nemesis};
+use super::nemesis::{Campaign, Nemesis};
 use super::staging::Staging;
 use super::team::{Team, subscribe};
 use super::{TIMEOUT, log, until};
@@ -77,13 +77,23 @@ async fn start(cluster: &mut Cluster) -> ([NodeId; 2], [NodeId; 4]) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn random_faults_break_no_invariant() {
+    Box::pin(check_invariants_during(Campaign::Outages)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn random_partitions_break_no_invariant() {
+    Box::pin(check_invariants_during(Campaign::Partitions)).await;
+}
+
+async fn check_invariants_during(campaign: Campaign) {
     let seed = variable("CHAOS_SEED", 1);
+    let min_faults = campaign.min_faults();
     let default_faults = if testkit::is_exhaustive() {
-        2 * MIN_FAULTS
+        2 * min_faults
     } else {
-        MIN_FAULTS
+        min_faults
     };
-    let faults = variable("CHAOS_FAULTS", default_faults).max(MIN_FAULTS);
+    let faults = variable("CHAOS_FAULTS", default_faults).max(min_faults);
     log(format_args!("CHAOS_SEED={seed} CHAOS_FAULTS={faults}"));
     let mut cluster = Cluster::on_patroni(BINARY, &["--bucket-flush-interval=20s"]).await;
     let audit = Audit::install(&mut cluster);
@@ -95,11 +105,11 @@ async fn random_faults_break_no_invariant() {
     }
 
     let staging = Staging::start(&mut cluster);
-    let mut nemesis = Nemesis::new(seed, fronts, workers);
+    let mut nemesis = Nemesis::new(campaign, seed, fronts, workers);
     let mut receipts = Vec::new();
     let mut load_disconnects = 0;
     let mut loads = 0;
-    let all_rounds: Vec<_> = (0..faults.div_ceil(MIN_FAULTS_PER_ROUND)).collect();
+    let all_rounds: Vec<_> = (0..faults.div_ceil(campaign.min_faults_per_round())).collect();
     for batch in all_rounds.chunks(ROUNDS_PER_LOAD) {
         let mut load = Load::start(&cluster, &fronts, 180 * batch.len() as u64).await;
         for _ in batch {
@@ -159,7 +169,9 @@ async fn random_faults_break_no_invariant() {
     assert_eq!(written, SPACES * loads);
     assert!(terms > 2 * i64::from(SHARDS));
     // A killed front-end disconnects its devices, but a change of worker keeps the quiet ones.
-    assert!(load_disconnects >= SPACES as u64 / 2);
+    if campaign == Campaign::Outages {
+        assert!(load_disconnects >= SPACES as u64 / 2);
+    }
     assert!(reattachments(&cluster, &fronts, "attached").await > 0);
 
     // SIGKILL, so that the restore depends on the flush above and not on a clean shutdown.
