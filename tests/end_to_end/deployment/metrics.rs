@@ -82,7 +82,8 @@ async fn a_write_and_outages_move_the_metrics_of_each_role_in_a_cluster() {
 
     cluster[worker].proxy(Route::Bucket).reset();
     tenant.write(&cluster[front].url(), "two").await;
-    let failed = r#"bucket_operations_total{operation="put",result="error"}"#;
+    // A flush reads the checkpoint before it writes, so no write is attempted during the outage.
+    let failed = r#"bucket_operations_total{operation="get",result="error"}"#;
     until_positive(&cluster, worker, failed).await;
 
     for node in [front, worker] {
