@@ -161,7 +161,7 @@ def run(names, arguments):
         started = time.monotonic()
         has_passed, details = action()
         verdict = "passed" if has_passed else "FAILED"
-        summaries.append((has_passed, f"{name:<13}{verdict}{duration(started):>8}  {details}"))
+        summaries.append((has_passed, f"{name:<15}{verdict}{duration(started):>8}  {details}"))
         print(f"== {summaries[-1][1]}")
 
     if any("tests" in GROUPS[name] for name in names):
