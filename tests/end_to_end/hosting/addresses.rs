@@ -10,12 +10,15 @@ use minca_client::hosts::account_spaces;
 use minca_client::hosts::api::HostClient;
 use minca_client::hosts::registry::{RegisteredHost, save_host};
 use minca_hosting::constants::{DESCRIPTION_PATH, HOST_FORMAT};
+use minca_hosting::device::hosting_key;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use testkit::tcp_proxy::TcpProxy;
 use tokio::net::TcpListener;
 
-use crate::support::{FREE_HOSTING, Kit, member, now, open_folder, try_member};
+use crate::support::{
+    FREE_HOSTING, Kit, edit_space, member, now, open_folder, recover, try_member,
+};
 
 /// A device that has subscribed at the host's old address, which is a proxy.
 struct Move {
@@ -214,11 +217,10 @@ async fn the_subscription_survives_two_devices_leaving_different_addresses() {
     drop(unaware);
     assert!(host.is_carrying().await);
 
-    // The second device receives the other removal, but not yet the restored address.
-    let synced = member(&second, &["sync"]).await;
-    assert!(synced.contains("has not left the host"), "{synced}");
+    // The second device receives the restored address together with the other removal.
+    assert_syncs(&second).await;
     assert!(host.is_carrying().await);
-    assert_eq!(addresses(&second).await, [host.old.as_str()]);
+    assert_eq!(addresses(&second).await, [host.new.as_str()]);
     assert_eq!(addresses(&host.device).await, [host.new.as_str()]);
     assert_syncs(&host.device).await;
     assert_syncs(&second).await;
@@ -226,6 +228,31 @@ async fn the_subscription_survives_two_devices_leaving_different_addresses() {
     let leave = ["host", "leave", &host.new, "--all-addresses"];
     member(&host.device, &leave).await;
     assert!(!host.is_carrying().await);
+    host.kit.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn recovery_restores_an_address_if_the_subscription_has_none() {
+    let host = Move::start().await;
+    member(&host.device, &["host", "use", &host.new]).await;
+    member(&host.device, &["host", "leave", &host.new]).await;
+
+    // Remove the last address, as a device that concurrently leaves it does.
+    let folder = open_folder(&host.device);
+    let registry = account_spaces::registry(folder.account()).unwrap().id();
+    let key = hosting_key(&host.old);
+    edit_space(&host.kit, &folder, registry, |replica| {
+        let removed = replica.write_if_changed("sys.hosting", &key, None, now());
+        assert!(removed.unwrap().is_some());
+    })
+    .await;
+
+    let recovered = host.temporary.path().join("recovered");
+    let code = folder.account().recovery_code();
+    recover(&recovered, &host.new, &code).await.unwrap();
+    assert_eq!(addresses(&recovered).await, [host.new.as_str()]);
+    assert_syncs(&recovered).await;
+    assert!(host.is_carrying().await);
     host.kit.finish().await;
 }
 

@@ -8,6 +8,7 @@ use minca_client::client::{Connection, Options};
 use minca_client::folder::MemberFolder;
 use minca_client::hosts::account_spaces;
 use minca_client::replica::Replica;
+use minca_record::content_id::ContentId;
 
 use super::BINARY;
 use super::kit::Kit;
@@ -103,9 +104,19 @@ pub fn register_secrets(kit: &mut Kit, folder: &Path) {
 pub async fn edit_carry_space(kit: &Kit, device: &Path, edit: impl FnOnce(&mut Replica)) {
     let folder = open_folder(device);
     let carry = account_spaces::carry_space(folder.account(), &kit.host().did(), 0).unwrap();
-    let mut carry = folder.replica(&folder.space(carry.id()).unwrap()).unwrap();
-    edit(&mut carry);
-    let mut connection = Connection::open(&kit.url(), &mut carry, Options::default())
+    edit_space(kit, &folder, carry.id(), edit).await;
+}
+
+/// Changes a space and sends the result to the host, without the other steps of a sync.
+pub async fn edit_space(
+    kit: &Kit,
+    folder: &MemberFolder,
+    space: ContentId,
+    edit: impl FnOnce(&mut Replica),
+) {
+    let mut replica = folder.replica(&folder.space(space).unwrap()).unwrap();
+    edit(&mut replica);
+    let mut connection = Connection::open(&kit.url(), &mut replica, Options::default())
         .await
         .unwrap();
     let is_stored = |replica: &Replica| {
@@ -114,6 +125,9 @@ pub async fn edit_carry_space(kit: &Kit, device: &Path, edit: impl FnOnce(&mut R
             .unconfirmed(&replica.device().did())
             .is_empty()
     };
-    connection.drive(&mut carry, WAIT, is_stored).await.unwrap();
-    connection.close(&mut carry).await;
+    connection
+        .drive(&mut replica, WAIT, is_stored)
+        .await
+        .unwrap();
+    connection.close(&mut replica).await;
 }

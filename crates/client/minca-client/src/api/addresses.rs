@@ -7,10 +7,11 @@
 use clock::UnixTime;
 
 use super::host_notices::origin_of;
-use super::{Member, Notice, Result};
+use super::{HostInfo, Member, Notice, Result};
 use crate::folder::entry::{Purpose, SpaceEntry, has_same_pin};
+use crate::hosts::account_spaces;
 use crate::hosts::registry::{
-    RegisteredHost, find_host, has_left, host_from_carrier, list_hosts, save_host,
+    RegisteredHost, carry_generation, find_host, has_left, host_from_carrier, list_hosts, save_host,
 };
 use crate::replica::Replica;
 
@@ -72,6 +73,27 @@ impl Member {
         // Syncs skip a host until its record has a receipt.
         if let Err(error) = self.host_status(&host).await {
             self.notices.push(Notice::Failed(error));
+        }
+        // Upload the record now, because a 0.1.0 device that finds no address ends the subscription.
+        if let Err(error) = Box::pin(self.fetch_registry(node)).await {
+            self.notices.push(Notice::Failed(error));
+        }
+        Ok(())
+    }
+
+    /// Adds the host's carry space to a recovered device if the subscription has no address. The next
+    /// sync then [restores the address](Member::restore_address) of `info`.
+    pub(super) fn add_carry_space_without_address(&mut self, info: &HostInfo) -> Result<()> {
+        let did = info.description.did;
+        let registry = self.open_registry()?;
+        if list_hosts(&registry).iter().any(|host| host.host == did) {
+            return Ok(());
+        }
+        let generation = carry_generation(&registry, &did);
+        let carry = account_spaces::carry_space(self.folder.account(), &did, generation)?;
+        let node = info.node();
+        if let Some(host) = host_from_carrier(&registry, &carry.id(), &info.origin, &node) {
+            self.carry_entry(&host, &node)?;
         }
         Ok(())
     }

@@ -178,6 +178,7 @@ impl Member {
         self.follow_registry().await?;
         self.prefer_address(&node)?;
         self.add_node_to_spaces(&node)?;
+        self.add_carry_space_without_address(info)?;
         self.sync_all().await
     }
 
