@@ -22,6 +22,10 @@ const ADMISSION_DENIED: &str = "The account may have been removed, or its invite
     `holdfast member host status`) or is still restoring it, or this device's clock is wrong. The \
     copy on this device is not affected";
 
+/// The remedy for a host that syncs only the space's access history.
+const NOT_HELD: &str = "No subscription at that host covers this space. A member must subscribe with \
+    `holdfast member host use`. The copy on this device is not affected";
+
 /// Appends the remedy to a command's error, if it is one of the library's.
 pub fn add_hint(error: anyhow::Error) -> anyhow::Error {
     let Some(cause) = error.downcast_ref::<MemberError>() else {
@@ -230,6 +234,7 @@ fn hint(error: &MemberError) -> Option<String> {
             "This account is no longer a member. The copy on this device remains readable".to_owned()
         }
         error if error.is_admission_denied() => ADMISSION_DENIED.to_owned(),
+        error if error.is_not_served() => NOT_HELD.to_owned(),
         _ => return None,
     })
 }

@@ -242,6 +242,19 @@ impl MemberError {
         self.disconnect_reason() == Some(DisconnectReason::Closed(Close::NotAReader.code()))
     }
 
+    /// Returns whether a host does not keep the space's records for this device: it denied admission, or it
+    /// syncs only some collections.
+    pub fn is_not_served(&self) -> bool {
+        let is_not_held = matches!(
+            self,
+            MemberError::Sync {
+                source: ConnectionError::NotHeld { .. },
+                ..
+            }
+        );
+        is_not_held || self.is_admission_denied()
+    }
+
     /// Returns whether the error can be the result of a full quota: the host has taken the space offline for
     /// its size, or leaves versions unconfirmed as it does at a storage ceiling (08 §17).
     #[doc(hidden)]

@@ -489,6 +489,7 @@ impl Link {
         replica: &mut Replica,
         alarm: &mut Alarm,
     ) -> Poll<Result<(), ConnectionError>> {
+        self.connection.check_holds(replica)?;
         let status = replica.sync().status(&self.connection.node());
         self.hellos.observe(status, Instant::now());
         while alarm.poll_until(context, self.hellos.due_at()).is_ready() {

@@ -35,9 +35,9 @@ const ROOM_CHECK_DELAY: Duration = Duration::from_secs(4);
 /// Whether a host is expected to know a space already.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum PassAge {
-    /// A denied admission is final.
+    /// A host that does not serve the space is not asked again.
     Established,
-    /// The space's pass is new, so a denied admission is retried for a while.
+    /// The space's pass is new, so a host that does not serve the space is asked again for a while.
     New,
 }
 
@@ -312,19 +312,35 @@ impl Member {
         let deadline = Instant::now() + patience;
         let backoff = ExponentialBuilder::new().with_min_delay(INITIAL_RETRY_DELAY);
         let mut delays = backoff.without_max_times().build();
-        let mut connection = loop {
+        loop {
             let delay = delays.next().unwrap_or(patience);
-            match self.connect(entry, node, replica).await {
-                Err(error) if error.is_admission_denied() && Instant::now() + delay < deadline => {
+            match Box::pin(self.pull_once(entry, node, replica)).await {
+                Err(error) if error.is_not_served() && Instant::now() + delay < deadline => {
                     tokio::time::sleep(delay).await;
                 }
-                other => break other?,
+                result => return result,
             }
-        };
-        match connection.sync_until_level(replica, self.timeout).await {
-            Ok(()) => Ok(connection),
-            Err(error) => Err(close_after_error(connection, replica, error).await),
         }
+    }
+
+    async fn pull_once(
+        &self,
+        entry: &mut SpaceEntry,
+        node: &str,
+        replica: &mut Replica,
+    ) -> Result<Connection> {
+        let mut connection = self.connect(entry, node, replica).await?;
+        let Err(source) = connection.sync_until_level(replica, self.timeout).await else {
+            return Ok(connection);
+        };
+        let error = close_after_error(connection, replica, source).await;
+        if !error.is_not_served() {
+            return Err(error);
+        }
+        // A host that retains the space's records states their deletion date.
+        let space = entry.space.id();
+        let stated = Box::pin(offline_error(node, space)).await;
+        Err(self.explain_denial(node, space, stated.unwrap_or(error)))
     }
 
     /// Uploads versions that were written after [`pull`](Member::pull) and the files that the host

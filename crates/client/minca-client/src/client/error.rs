@@ -159,6 +159,15 @@ pub enum ConnectionError {
     /// The host keeps requesting data without reading it.
     #[error("the host is not reading: more than {MAX_QUEUED_BYTES} bytes are queued")]
     SendQueueFull,
+    /// The host syncs the space's access history, but does not hold a collection that this device has. A host
+    /// serves a carry space in this way.
+    #[error(
+        "the host does not store this space's records: it does not hold the collection {collection:?}"
+    )]
+    NotHeld {
+        /// One of the collections that the host does not hold.
+        collection: Box<str>,
+    },
     /// The awaited condition was not met in time. The connection remains usable.
     #[error("timed out after {} s ({status})", .elapsed.as_secs_f32())]
     TimedOut {

@@ -290,7 +290,8 @@ impl Connection {
     ///
     /// # Errors
     /// The errors of [`drive`](Connection::drive). A timeout with [`SyncStatus::Unacknowledged`]
-    /// means that the host is not accepting some versions.
+    /// means that the host is not accepting some versions. [`ConnectionError::NotHeld`] is returned once the
+    /// collections that the host does hold are level.
     pub async fn sync_until_level(
         &mut self,
         replica: &mut Replica,
@@ -300,9 +301,12 @@ impl Connection {
         let deadline = Instant::now() + timeout;
         loop {
             let remaining = deadline.saturating_duration_since(Instant::now());
-            let is_level = |replica: &Replica| replica.sync().status(&node) == SyncStatus::Level;
+            let has_ended = |replica: &Replica| {
+                let status = replica.sync().status(&node);
+                matches!(status, SyncStatus::Level | SyncStatus::NotHeld)
+            };
             match self
-                .drive(replica, remaining.min(HELLO_RETRY_INTERVAL), is_level)
+                .drive(replica, remaining.min(HELLO_RETRY_INTERVAL), has_ended)
                 .await
             {
                 Err(ConnectionError::TimedOut { status, .. }) => {
@@ -316,8 +320,22 @@ impl Connection {
                         self.send_hello(replica);
                     }
                 }
-                result => return result,
+                Err(error) => return Err(error),
+                Ok(()) => return self.check_holds(replica),
             }
+        }
+    }
+
+    /// Fails with [`ConnectionError::NotHeld`] if the status is [`SyncStatus::NotHeld`].
+    pub(crate) fn check_holds(&self, replica: &Replica) -> Result<(), ConnectionError> {
+        let sync = replica.sync();
+        match sync.collection_not_held(&self.node) {
+            Some(collection) if sync.status(&self.node) == SyncStatus::NotHeld => {
+                Err(ConnectionError::NotHeld {
+                    collection: collection.into(),
+                })
+            }
+            _ => Ok(()),
         }
     }
 

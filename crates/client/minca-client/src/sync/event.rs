@@ -141,7 +141,11 @@ pub enum SyncStatus {
     InProgress,
     /// Nothing is in flight, but the peer has not acknowledged this many versions.
     Unacknowledged(usize),
-    /// No differences are known and everything sent was acknowledged.
+    /// The collections that both sides hold are level, but this device has a collection that the peer does not
+    /// hold (05 §6.2). The peer does not keep that collection's versions.
+    NotHeld,
+    /// The peer holds every collection that this device has, no differences are known, and everything sent
+    /// was acknowledged.
     Level,
 }
 
@@ -151,6 +155,7 @@ impl std::fmt::Display for SyncStatus {
             SyncStatus::NoHello => f.write_str("no hello from the peer"),
             SyncStatus::InProgress => f.write_str("sync in progress"),
             SyncStatus::Unacknowledged(count) => write!(f, "{count} versions unacknowledged"),
+            SyncStatus::NotHeld => f.write_str("the peer does not hold every collection"),
             SyncStatus::Level => f.write_str("records in sync"),
         }
     }

@@ -214,6 +214,11 @@ impl SyncMachine {
         peer.map_or(SyncStatus::NoHello, |peer| peer.records.status())
     }
 
+    /// Returns a collection that this device has and that a peer does not hold, if there is one.
+    pub(crate) fn collection_not_held(&self, peer: &Did) -> Option<&str> {
+        self.peers.get(peer)?.records.collection_not_held()
+    }
+
     /// Returns the versions sent to a peer on this connection that it has not acknowledged.
     pub fn unacknowledged(&self, peer: &Did) -> Vec<ContentId> {
         let peer = self.peers.get(peer);

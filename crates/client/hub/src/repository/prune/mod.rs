@@ -359,7 +359,7 @@ impl Repository {
     /// Returns whether a host may be refusing the new space or its files for lack of room.
     fn may_lack_room(&self, failure: &Error) -> bool {
         match failure.downcast_ref::<MemberError>() {
-            Some(error) => error.is_admission_denied() || error.suggests_full_quota(),
+            Some(error) => error.is_not_served() || error.suggests_full_quota(),
             None => {
                 !self.store.unsent_packs(&self.replica).is_empty()
                     && self.nodes().is_ok_and(|nodes| !nodes.is_empty())
@@ -445,7 +445,7 @@ async fn download_from_all_hosts(
 }
 
 fn admission(error: Option<&MemberError>) -> Admission {
-    if error.is_some_and(MemberError::is_admission_denied) {
+    if error.is_some_and(MemberError::is_not_served) {
         Admission::Denied
     } else {
         Admission::NotDenied

@@ -404,7 +404,7 @@ impl Watcher<'_> {
 
     fn handle_disconnection(&mut self, lost: Disconnection, repository: &Repository) {
         self.exchanges.note_disconnected();
-        if lost.error.is_admission_denied() {
+        if lost.error.is_not_served() {
             // The host may lack the pass with the space's new key, which an exchange sends.
             self.exchanges.request(lost.retry_in);
         }

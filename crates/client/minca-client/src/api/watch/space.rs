@@ -358,7 +358,7 @@ impl WatchedSpace {
             Some(member) => member.explain_denial(&url, space, lost.error),
             None => lost.error,
         };
-        let is_denied = error.is_admission_denied();
+        let is_denied = error.is_not_served();
         turn.events.push(WatchEvent::Disconnected {
             space,
             url: url.clone(),

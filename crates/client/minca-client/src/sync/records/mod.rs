@@ -39,6 +39,8 @@ const ACK_TIMEOUT_MS: u64 = 5_000;
 pub(super) struct RecordSync {
     /// The collections that the peer holds. `None` before its first hello.
     holds: Option<Holds>,
+    /// A collection that this device has and that the peer does not hold.
+    not_held: Option<Box<str>>,
     /// Collections that are known to differ.
     differing: BTreeSet<Box<str>>,
     /// Collections whose session, or the requests that follow it, have not finished.
@@ -62,9 +64,14 @@ impl RecordSync {
             _ if self.holds.is_none() => SyncStatus::NoHello,
             _ if !is_idle || !self.differing.is_empty() => SyncStatus::InProgress,
             _ if !self.aborted.is_empty() => SyncStatus::InProgress,
+            0 if self.not_held.is_some() => SyncStatus::NotHeld,
             0 => SyncStatus::Level,
             count => SyncStatus::Unacknowledged(count),
         }
+    }
+
+    pub(super) fn collection_not_held(&self) -> Option<&str> {
+        self.not_held.as_deref()
     }
 
     pub(super) fn unacknowledged(&self) -> Vec<ContentId> {
@@ -93,6 +100,8 @@ impl RecordSync {
             .is_none_or(|holds| holds.includes(collection));
         if is_held {
             self.unacknowledged.insert(version.id(), collection.into());
+        } else {
+            self.not_held = Some(collection.into());
         }
         is_held
     }
@@ -116,6 +125,13 @@ impl RecordSync {
             sums.any(|sum| hello.sums.get(name) == Some(&Some(sum.fingerprint())))
         });
         self.confirm_level(level, store, cx)?;
+        self.not_held = store
+            .sums()
+            .find(|(name, sum)| sum.count() > 0 && !hello.holds.includes(name))
+            .map(|(name, _)| Box::from(name));
+        // The peer never acknowledges a version of a collection that it does not hold.
+        self.unacknowledged
+            .retain(|_, collection| hello.holds.includes(collection));
         self.holds = Some(hello.holds);
         // Sessions in progress continue regardless of the new sums.
         self.differing = differing;

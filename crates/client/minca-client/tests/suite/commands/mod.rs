@@ -6,4 +6,5 @@ mod basic;
 mod files;
 mod host_recovery;
 mod hosts;
+mod partial_hosts;
 mod registry;

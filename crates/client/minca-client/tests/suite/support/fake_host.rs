@@ -2,6 +2,7 @@
 //! machine. It has no space keys, shares no code with the real host, and fetches the files that
 //! versions reference.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -134,6 +135,15 @@ impl FakeHost {
     pub(crate) async fn host_space(&self, space: Value) {
         let constitution = Constitution::check(space).unwrap();
         *self.space.lock().await = Some(HostedSpace::new(constitution, self.node));
+    }
+
+    /// Makes the host sync only `sys.*` from the next connection on, as it does for a carry space.
+    pub(crate) async fn hold_only_the_access_history(&self) {
+        let mut hosted = self.space.lock().await;
+        let hosted = hosted.as_mut().unwrap();
+        let space = hosted.sync.gatekeeper().space().clone();
+        let gatekeeper = Gatekeeper::new(space, &hosted.store);
+        hosted.sync = SyncMachine::new(self.node, gatekeeper, Holds::Only(BTreeSet::new()));
     }
 
     pub(crate) fn url(&self) -> String {
