@@ -17,7 +17,7 @@ use crate::folder::entry::SpaceEntry;
 use crate::hosts::api::HostClient;
 use crate::hosts::{links, retirements};
 use crate::identity::randomness::SystemRandomness;
-use crate::replica::succession::{successor_key, successor_of};
+use crate::replica::succession::{is_by_founder, successor_key, successor_of};
 use crate::replica::{Replica, mirrors};
 use crate::space::Space;
 use crate::storage::local_store::LocalStore;
@@ -42,9 +42,9 @@ pub struct Successor {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[doc(hidden)]
 pub enum Admission {
-    /// A host denied admission, as it does after the founder has retired the space.
+    /// A host does not serve the space, as happens after the founder has retired the space.
     Denied,
-    /// No host denied admission.
+    /// No host refused to serve the space.
     NotDenied,
 }
 
@@ -76,8 +76,8 @@ impl Member {
     }
 
     /// Looks for the newest successor of `old` that this account can reach. Writes nothing, and asks the hosts
-    /// only if there is a sign that the space was replaced. Only the old space's founder can have founded the
-    /// result, but its contents may be incomplete.
+    /// only if there is a sign that the space was replaced. A space counts only if it has a version that the
+    /// founder has signed, because former members can derive its id. Its contents may be incomplete.
     ///
     /// # Errors
     /// [`MemberError`] for a local failure. An unreachable host is skipped.
@@ -91,7 +91,14 @@ impl Member {
             || old.has_named_successor()
             || self.folder.is_retired(old.space().id())?;
         let mirrors = self.folder.mirrors()?;
-        if !is_suspected && mirrors.is_empty() {
+        let mut blob_stores: Vec<_> = mirrors
+            .iter()
+            .map(|path| mirrors::blob_store(path))
+            .collect();
+        if is_suspected {
+            blob_stores.push(self.folder.blob_store());
+        }
+        if blob_stores.is_empty() {
             return Ok(None);
         }
         let mut nodes = nodes_to_dial(&self.folder.space(old.space().id())?, old);
@@ -113,8 +120,10 @@ impl Member {
             } else {
                 Box::pin(self.probe(&space, derived_key.as_ref(), &mut nodes)).await
             };
-            let is_local = mirrors.iter().any(|mirror| mirrors::has_space(mirror, id))
-                || (is_suspected && self.entry(id)?.is_some());
+            let is_local = || {
+                let mut roots = blob_stores.iter();
+                roots.any(|root| mirrors::has_founders_version(root, &space))
+            };
             let mut is_newest = false;
             match probe {
                 Probe::Served(replica) => {
@@ -130,7 +139,7 @@ impl Member {
                     unknown_spaces = 0;
                     continue;
                 }
-                Probe::Unknown if is_local => {}
+                Probe::Unknown if is_local() => {}
                 Probe::Unknown => {
                     unknown_spaces += 1;
                     if unknown_spaces == MAX_UNKNOWN_SPACES {
@@ -238,8 +247,15 @@ impl Member {
         let mut probe = Probe::Unknown;
         for node in nodes.clone() {
             match Box::pin(self.fetch_access_history(space.clone(), &node)).await {
-                Ok(replica) if replica.store().is_empty() => {}
-                Ok(replica) => return Probe::Served(replica),
+                Ok(replica) => {
+                    let is_founded = replica
+                        .store()
+                        .versions()
+                        .any(|version| is_by_founder(version, &space));
+                    if is_founded {
+                        return Probe::Served(replica);
+                    }
+                }
                 Err(error) if error.is_admission_denied() || error.is_former_member() => {
                     if Box::pin(offline_error(&node, space.id())).await.is_some() {
                         probe = Probe::Ended;

@@ -513,7 +513,7 @@ impl MemberFolder {
             .contains(spaces::listed_by(entry), entry.space.id())
     }
 
-    fn blob_store(&self) -> Directory {
+    pub(crate) fn blob_store(&self) -> Directory {
         self.summary.stores(&self.data.root).join("spaces")
     }
 }

@@ -17,6 +17,7 @@ use minca_record::derive::{self, SpaceKey, hkdf};
 use minca_record::did::Did;
 use minca_record::json::{MAX_MESSAGE_DEPTH, Text, Value, from_slice};
 use minca_record::time::parse_date_time;
+use minca_record::version::Version;
 
 use super::access::{self, Grant, RoleDraft};
 use super::{Replica, Write, WriteError, cutoff};
@@ -54,6 +55,12 @@ pub(crate) fn successor_of(space: &Space) -> Result<Space, SpaceError> {
     let created_at = created_at.and_then(parse_date_time).unwrap_or_default();
     let created_at = UnixTime::from_milliseconds(u64::try_from(created_at).unwrap_or_default());
     Space::found_deterministic(constitution, Some(key), created_at, nonce)
+}
+
+/// Returns whether the constitution of `space` lists the author of a verified version as a founder.
+pub(crate) fn is_by_founder(version: &Version, space: &Space) -> bool {
+    let founders = space.constitution().founders();
+    author_account(version).is_some_and(|author| founders.contains(&Text::from(author.to_string())))
 }
 
 impl Replica {

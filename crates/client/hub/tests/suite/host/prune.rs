@@ -463,6 +463,37 @@ fn a_prune_travels_on_a_mirror() {
     bob.assert_tree(&alice.tree());
 }
 
+#[test]
+fn only_a_version_that_the_founder_has_signed_shows_a_prune_on_a_mirror() {
+    let directory = tempfile::tempdir().unwrap();
+    let base = directory.path().canonicalize().unwrap();
+    let drive = base.join("drive");
+    let alice = Device::new(base.join("alice"));
+    alice.run(&["init", "--mirror", drive.to_str().unwrap()]);
+    alice.shell("echo 1 > note; hub sync; echo 2 > note; hub sync");
+    let bob = Device::new(base.join("bob"));
+    bob.run(&[
+        "clone",
+        &alice.invite(),
+        "--mirror",
+        drive.to_str().unwrap(),
+    ]);
+    let old = alice.space();
+
+    // Alice prunes on a copy of the drive, which gives the successor's id and its versions.
+    alice.shell("cp -a ../../drive ../../before; hub prune --yes");
+    let new = alice.space();
+    alice.shell("cd ../.. && mv drive after && mv before drive");
+
+    std::fs::create_dir(drive.join(&new)).unwrap();
+    bob.sync();
+    // The founder's versions of another space prove nothing.
+    bob.shell(&format!("cp -a ../../drive/{old}/. ../../drive/{new}"));
+    bob.sync();
+    bob.shell(&format!("cp -a ../../after/{new}/. ../../drive/{new}"));
+    assert_told_to_move(&bob);
+}
+
 /// Prints the bytes that the subscription uses and the bytes on the device. The folder has 100 MB of current files
 /// and 1 GB of deleted ones with `HOLDFAST_EXHAUSTIVE_TESTS`, and otherwise a hundredth of that.
 #[tokio::test]

@@ -12,9 +12,11 @@ use std::sync::mpsc::{Receiver, channel};
 use minca_record::content_id::ContentId;
 use minca_record::files::FileId;
 use minca_record::hash::sha256;
-use minca_record::hex;
+use minca_record::{hex, version};
 
 use super::Replica;
+use super::succession::is_by_founder;
+use crate::space::Space;
 use crate::storage::directory::{Access, Directory};
 use crate::storage::files::{DiskFileStore, FileMirror, MirroredFileStore};
 use crate::storage::local_store::LocalStore;
@@ -23,7 +25,7 @@ use crate::storage::writer::WriterState;
 use crate::storage::{StorageError, Warnings};
 use files::{FileIndex, FileSources};
 use index::IndexFile;
-use segments::SegmentMirror;
+use segments::{SegmentMirror, Segments};
 
 /// The file that distinguishes an extra mirror from the empty mount point of an unplugged drive.
 const MARKER: &str = ".holdfast-mirror";
@@ -49,7 +51,7 @@ pub(crate) fn create(path: &Path, access: Access) -> Result<(), StorageError> {
     match access {
         Access::Owner => Ok(()),
         // Other users may be unable to create entries in the root, such as that of a drive.
-        Access::AllUsers => FileMirror::create_directory(&Directory::with_marker(path, MARKER)),
+        Access::AllUsers => FileMirror::create_directory(&blob_store(path)),
     }
 }
 
@@ -58,7 +60,23 @@ pub fn is_available(path: &Path) -> bool {
     path.join(MARKER).is_file()
 }
 
-/// Returns whether the extra mirror at `path` has the space `id`.
+/// Returns the blob store of the extra mirror at `path`.
+pub(crate) fn blob_store(path: &Path) -> Directory {
+    Directory::with_marker(path, MARKER)
+}
+
+/// Returns whether the blob store `root` has a version of `space` that one of its founders has signed. Nothing
+/// else in a mirror shows that a space exists, because anyone may be able to write there.
+pub(crate) fn has_founders_version(root: &Directory, space: &Space) -> bool {
+    let writers = root.join(space.id());
+    let mut segments = SegmentMirror::new(writers, Segments::new(), Warnings::default());
+    segments.any_entry(|entry| {
+        version::check(entry, space.id())
+            .is_ok_and(|verified| is_by_founder(&verified.version, space))
+    })
+}
+
+/// Returns whether the extra mirror at `path` has a directory for the space `id`.
 pub fn has_space(path: &Path, id: ContentId) -> bool {
     is_available(path) && path.join(id.to_string()).is_dir()
 }
@@ -139,7 +157,7 @@ struct Mirror {
 impl Mirror {
     fn open(extra_path: Option<&Path>, replica: &Replica, config: &MirrorConfig) -> Mirror {
         let (root, warnings) = match extra_path {
-            Some(path) => (Directory::with_marker(path, MARKER), &config.extra_warnings),
+            Some(path) => (blob_store(path), &config.extra_warnings),
             None => (config.folder.clone(), &config.warnings),
         };
         let hash = |path: &Path| hex::encode(&sha256(path.as_os_str().as_encoded_bytes())[..8]);

@@ -132,6 +132,16 @@ impl SegmentMirror {
         Ok(has_changed)
     }
 
+    /// Returns whether a readable segment has an entry that satisfies `predicate`. The entries are unchecked.
+    pub(super) fn any_entry(&mut self, mut predicate: impl FnMut(Value) -> bool) -> bool {
+        let listed = self.list().unwrap_or_default();
+        listed.keys().any(|(writer, name)| {
+            let read = self.writers.join(writer).read(name, MAX_SEGMENT_BYTES);
+            let bytes = read.ok().flatten().unwrap_or_default();
+            segment_versions(&bytes).into_iter().any(&mut predicate)
+        })
+    }
+
     fn skip(&mut self, context: &str, error: &StorageError) {
         self.warnings.report(context, error);
         self.read_error = Some(error.to_string());
