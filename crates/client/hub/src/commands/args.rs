@@ -142,6 +142,17 @@ pub(super) enum Command {
         #[arg(long)]
         cached: bool,
     },
+    /// Accept changes that make this device sync files that it has ignored so far.
+    ///
+    /// An ignore rule that another device removes or negates stays in force here. `hub status` lists such rules.
+    Unignore {
+        /// Rules or paths, as `hub status` prints them.
+        #[arg(value_name = "RULE", required_unless_present = "all")]
+        names: Vec<String>,
+        /// Accept all of them.
+        #[arg(long, conflicts_with = "names")]
+        all: bool,
+    },
     /// Bring back deleted files or an earlier version, and record the result. Newer files are kept.
     Restore {
         /// Files, directories or quoted wildcards. Defaults to the whole folder.

@@ -90,7 +90,10 @@ pub(super) async fn sync_records(member: &mut Member, session: &Session<'_>) -> 
 /// directory's configuration, unless the command line has `--folder`.
 fn account_flags(session: &Session<'_>) -> Result<FolderArgs> {
     let flags = session.account;
-    let location = Location::discover().ok().filter(|_| flags.folder.is_none());
+    let location = match flags.folder {
+        Some(_) => None,
+        None => Location::find()?,
+    };
     let config = location.map(|location| location.config()).transpose()?;
     let (folder, state, account) = config.map_or_else(Default::default, |config| {
         (Some(config.folder), config.state, Some(config.account))

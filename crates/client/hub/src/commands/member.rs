@@ -38,7 +38,11 @@ pub(super) async fn run(session: &Session<'_>, arguments: &[OsString]) -> Result
         flags.account.clone(),
         flags.passphrase_file.clone(),
     ));
-    let location = Location::discover().ok().filter(|_| !args.has_folder());
+    let location = if args.has_folder() {
+        None
+    } else {
+        Location::find()?
+    };
     if let Some(location) = &location {
         // Fail if the working directory's configuration is damaged. A fallback to the default account could
         // run the command on the wrong account.

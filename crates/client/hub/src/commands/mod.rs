@@ -15,6 +15,7 @@ mod prune;
 mod setup;
 mod status;
 mod sync;
+mod unignore;
 
 use std::io::{self, ErrorKind, Write};
 use std::path::Path;
@@ -234,6 +235,14 @@ async fn dispatch(command: &Command, session: &Session<'_>) -> Result<()> {
             print_locked!(|repository| sync::reid(repository, *rescue, *dry_run))
         }
         Command::Status { ignored } => console.print(&status::status(session, *ignored).await?),
+        Command::Unignore { names, all } => {
+            let selection = if *all {
+                unignore::Selection::All
+            } else {
+                unignore::Selection::Named(names)
+            };
+            print_locked!(|repository| unignore::unignore(repository, selection))
+        }
         Command::Warnings => print_locked!(status::warnings),
         Command::Record {
             message,

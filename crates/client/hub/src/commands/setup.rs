@@ -94,7 +94,7 @@ pub(super) async fn init(
     name: Option<&str>,
 ) -> Result<SetupReport> {
     let host = super::sync::fetch_host(host).await?;
-    let location = Location::new(create_directory(directory)?);
+    let location = Location::open(create_directory(directory)?)?;
     if location.known_space().is_some() {
         location.config()?;
         let root = location.root();
@@ -189,12 +189,13 @@ pub(super) async fn clone(
     {
         // A working directory that is cloned again already has its mirrors.
         let root = directory.unwrap_or(Path::new(".")).canonicalize();
+        let location = root.ok().map(Location::open).transpose()?;
         ensure!(
-            root.is_ok_and(|root| Location::new(root).known_space().is_some()),
+            location.is_some_and(|location| location.known_space().is_some()),
             "this invite names no host: add `--mirror DIR`, with the directory that the inviter synced with"
         );
     }
-    let location = Location::new(create_directory(directory)?);
+    let location = Location::open(create_directory(directory)?)?;
     if let Some(mirror) = mirror {
         location.check_new_mirror(mirror)?;
     }
@@ -282,11 +283,10 @@ async fn folder_named(session: &Session<'_>, name: &str) -> Result<Option<Conten
 }
 
 fn warn_if_nested(location: &Location, console: &Console) {
-    if let Some(outer) = location.root().parent().and_then(Location::containing) {
+    if let Some(outer) = location.root().parent().and_then(Location::root_above) {
         console.warn(format!(
-            "the enclosing working directory {:?} also syncs these files, unless its .hubignore \
-             excludes them",
-            outer.root()
+            "the enclosing working directory {outer:?} also syncs these files, unless its .hubignore \
+             excludes them"
         ));
     }
 }

@@ -40,6 +40,8 @@ pub(super) struct Status {
     skipped: Vec<PathProblem>,
     /// The paths that the ignore rules exclude. The list is empty unless `--ignored` is given.
     ignored: Vec<String>,
+    /// The paths that are ignored only until the user accepts a change of the rules.
+    still_ignored: Vec<String>,
     hidden_by_defaults: usize,
     tracked_but_ignored: Vec<String>,
     conflicts: Vec<ConflictReport>,
@@ -119,6 +121,11 @@ impl Display for Status {
             "Tracked although ignored (`hub rm --cached PATH` stops that)",
             &self.tracked_but_ignored,
         )?;
+        section(
+            f,
+            "Still ignored on this device (see the warnings)",
+            &self.still_ignored,
+        )?;
         section(f, "Ignored", &self.ignored)?;
         if self.hidden_by_defaults > 0 && self.ignored.is_empty() {
             let files = plural(self.hidden_by_defaults, "editor or system file");
@@ -174,9 +181,7 @@ pub(super) async fn status(session: &Session<'_>, list_ignored: bool) -> Result<
     let scan = worktree.scan(&index)?;
     let mut warnings = [&summary.waiting[..], &summary.warnings[..]].concat();
     warnings.extend(scan.mass_deletion(0).map(|deletion| deletion.to_string()));
-    warnings.extend(scan.formerly_ignored().map(|path| {
-        format!("{path:?} stays ignored although no rule matches it: save any change to .hubignore to sync it, or add a rule")
-    }));
+    warnings.extend(scan.relaxations().iter().map(ToString::to_string));
     warnings.extend(watch_problems(&location));
     let mirrors = MirrorReport::load(&location);
     warnings.extend(mirrors.iter().filter_map(|mirror| mirror.failure.clone()));
@@ -209,6 +214,7 @@ pub(super) async fn status(session: &Session<'_>, list_ignored: bool) -> Result<
         skipped: skipped
             .map(|skipped| PathProblem::new(&skipped.path, skipped.reason))
             .collect::<Vec<_>>(),
+        still_ignored: scan.formerly_ignored().map(str::to_owned).collect(),
         hidden_by_defaults: ignored.clone().filter(|path| path.by_default).count(),
         ignored: ignored
             .filter(|_| list_ignored)

@@ -143,7 +143,7 @@ impl Recording {
         let failed = self
             .skipped
             .iter()
-            .filter(|skipped| skipped.reason == SkipReason::NoSpace);
+            .filter(|skipped| matches!(skipped.reason, SkipReason::NoSpace | SkipReason::Withheld));
         let failed =
             failed.map(|skipped| format!("{:?} is not recorded: {}", skipped.path, skipped.reason));
         self.withheld
@@ -361,6 +361,13 @@ impl Repository {
         let console = &self.login.console;
         for path in &checkout.set_aside {
             console.warn(format!("kept an unrecorded edit as {path:?}"));
+        }
+        match checkout.relaxations.as_slice() {
+            [] => {}
+            [relaxation] => console.warn(relaxation),
+            _ => console.warn(
+                "this device keeps ignoring some paths that the folder would now sync: see `hub status`",
+            ),
         }
         let kept = checkout.index.kept_directories();
         for path in kept

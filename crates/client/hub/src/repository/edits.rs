@@ -126,7 +126,7 @@ impl Repository {
         let is_directory = existing(&self.base_tree()?.projection(), path)?.kind == Kind::Directory;
         ensure!(path != IGNORE_FILE, "{IGNORE_FILE} cannot be untracked");
         let worktree = self.location().worktree();
-        if worktree.ignores(&self.index, path, is_directory) {
+        if worktree.ignores(&self.index, path, is_directory)? {
             return Ok(());
         }
         let escape = |c: char| match c {

@@ -1,5 +1,6 @@
 //! Finds a working directory, reads its configuration and unlocks its account.
 
+use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
 use std::{env, fs, io};
 
@@ -18,6 +19,10 @@ use crate::console::{Console, shell_word};
 use crate::worktree::{STATE_DIRECTORY, Worktree};
 
 const CONFIG: &str = "config";
+
+/// The environment variable that lists, separated by colons, the working directories that hub trusts whoever owns
+/// their `.hub`.
+const SAFE_DIRECTORY: &str = "HUB_SAFE_DIRECTORY";
 
 /// The flags that locate and unlock the account.
 #[derive(Debug, Args)]
@@ -58,26 +63,64 @@ pub(crate) struct Location {
 }
 
 impl Location {
-    /// Creates the location of the working directory at `root`, which must be an absolute, canonical path.
-    pub(crate) fn new(root: PathBuf) -> Location {
-        Location {
+    /// Returns the location of the working directory at `root`, which must be an absolute, canonical path.
+    /// Fails if `root` has a `.hub` that this user cannot trust.
+    pub(crate) fn open(root: PathBuf) -> Result<Location> {
+        let location = Location {
             worktree: Worktree::new(root),
-        }
+        };
+        location.check_owner()?;
+        Ok(location)
     }
 
     /// Finds the working directory that contains the current directory.
     pub(crate) fn discover() -> Result<Location> {
-        let current = env::current_dir().context("cannot find the current directory")?;
-        Location::containing(&current)
-            .context("not in a hub working directory: run `hub init` or `hub clone`")
+        Location::find()?.context("not in a hub working directory: run `hub init` or `hub clone`")
     }
 
-    /// Finds the innermost working directory at or above `path`.
-    pub(crate) fn containing(path: &Path) -> Option<Location> {
-        let root = path
-            .ancestors()
-            .find(|path| path.join(STATE_DIRECTORY).is_dir())?;
-        Some(Location::new(root.to_owned()))
+    /// Like [`discover`](Location::discover), but returns `None` outside a working directory.
+    pub(crate) fn find() -> Result<Option<Location>> {
+        let current = env::current_dir().context("cannot find the current directory")?;
+        let root = Location::root_above(&current).map(Path::to_owned);
+        root.map(Location::open).transpose()
+    }
+
+    /// Returns the root of the innermost working directory at or above `path`.
+    pub(crate) fn root_above(path: &Path) -> Option<&Path> {
+        path.ancestors()
+            .find(|path| path.join(STATE_DIRECTORY).is_dir())
+    }
+
+    /// Fails if another user owns `.hub` or can write to it, unless [`SAFE_DIRECTORY`] lists the root. Whoever
+    /// writes `.hub` chooses which of the user's folders hub decrypts into this directory.
+    pub(super) fn check_owner(&self) -> Result<()> {
+        let directory = self.state_directory();
+        let link = match fs::symlink_metadata(&directory) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+            result => result.with_context(|| format!("cannot read {directory:?}"))?,
+        };
+        let target = fs::metadata(&directory);
+        let target = target.with_context(|| format!("cannot read {directory:?}"))?;
+        let user = rustix::process::geteuid().as_raw();
+        let problem = if link.uid() != user || target.uid() != user {
+            "belongs to another user".to_owned()
+        } else if target.mode() & 0o022 != 0 {
+            let path = shell_word(&directory.to_string_lossy());
+            format!("is writable by other users (`chmod go-w {path}` changes that)")
+        } else {
+            return Ok(());
+        };
+        let listed = env::var_os(SAFE_DIRECTORY).unwrap_or_default();
+        let is_listed = env::split_paths(&listed)
+            .filter(|path| path.is_absolute())
+            .any(|path| path.canonicalize().is_ok_and(|path| path == self.root()));
+        ensure!(
+            is_listed,
+            "{directory:?} {problem}, so hub does not trust it. If you created it, for example on a disk \
+             that stores no owners, run `export {SAFE_DIRECTORY}={}` and repeat the command",
+            shell_word(&self.root().to_string_lossy())
+        );
+        Ok(())
     }
 
     pub(crate) fn worktree(&self) -> &Worktree {

@@ -3,6 +3,7 @@
 //! ```text
 //! config              the data folder, the account and the space
 //! index, base         the version that the files show
+//! ignore-rules        the ignore rules that stay in force until the user accepts their end
 //! labels              private checkpoints and refs
 //! snapshot, summary   caches, which are rebuilt when damaged
 //! missing-packs       the packs that each host lacked when it was last asked
@@ -112,6 +113,7 @@ impl Repository {
         let directory = login.location.state_directory();
         let created = durable_fs::create_folder_if_missing(&directory);
         created.with_context(|| format!("cannot create {directory:?}"))?;
+        login.location.check_owner()?;
         let _lock = Lock::acquire(login).await?;
         login.set_space(add_space(&mut login.member()?)?);
         if login.location.known_space().is_none() {

@@ -15,11 +15,13 @@ use std::time::SystemTime;
 
 use hub_core::{BlobId, NodeId};
 use rustix::fs::{
-    AtFlags, Mode, OFlags, RenameFlags, fsync, mkdirat, openat, renameat, renameat_with, unlinkat,
+    AtFlags, FileType, Mode, OFlags, RenameFlags, fsync, mkdirat, openat, renameat, renameat_with,
+    unlinkat,
 };
 use rustix::io::Errno;
 
 use super::directory::{Cursor, MAX_FSYNCS, READ, flush_file_system, is_absent, rename_new};
+use super::ignore_rules::IgnoreRules;
 use super::index::Entry;
 use super::names::{COPY_NAME, MAX_NAME, ancestors, join, split};
 use super::plan::{Occupant, Plan, Step};
@@ -49,6 +51,7 @@ pub(super) enum NextChange {
 /// tree or of the state files, and must write the checkout marker before the first change of the tree.
 pub(super) fn apply(
     worktree: &Worktree,
+    rules: &mut IgnoreRules<'_>,
     saved: &Index,
     plan: Plan,
     blobs: &mut impl BlobSource,
@@ -68,6 +71,7 @@ pub(super) fn apply(
         removed: 0,
         moved: 0,
         set_aside: Vec::new(),
+        relaxations: Vec::new(),
     };
     if resumed || !steps.is_empty() {
         let staging = Staging::new(worktree).map_err(Error::io(".hub/tmp"))?;
@@ -76,6 +80,7 @@ pub(super) fn apply(
             cursor: Cursor::new(worktree.root()).map_err(Error::io("."))?,
             staging: &staging.directory,
             checkout: &mut checkout,
+            rules,
             modes,
             originals: HashMap::new(),
             times,
@@ -97,6 +102,7 @@ pub(super) fn apply(
     keep_old_entries(&mut checkout, &old, &outdated);
     checkout.index.remember_modes(&old);
     before_change(NextChange::StateFile)?;
+    rules.finish_checkout(&checkout.index)?;
     if checkout.index != *saved || !worktree.state_path(INDEX).exists() {
         worktree.save_index(&checkout.index)?;
     }
@@ -158,10 +164,11 @@ impl Drop for Staging {
     }
 }
 
-struct Applier<'a> {
+struct Applier<'a, 'w> {
     cursor: Cursor,
     staging: &'a File,
     checkout: &'a mut Checkout,
+    rules: &'a mut IgnoreRules<'w>,
     modes: HashMap<NodeId, u32>,
     /// For each conflict sibling, the metadata of the file whose other side it holds.
     originals: HashMap<NodeId, Metadata>,
@@ -172,7 +179,7 @@ struct Applier<'a> {
     flush_all: bool,
 }
 
-impl Applier<'_> {
+impl Applier<'_, '_> {
     /// Looks up the permissions that conflict siblings inherit, so that the other side of a private file is
     /// private too. `originals` maps each sibling to that file, and `old` describes the disk.
     fn find_originals(&mut self, old: &Index, originals: HashMap<NodeId, NodeId>) {
@@ -397,8 +404,15 @@ impl Applier<'_> {
     fn set_aside(&mut self, path: &str) -> Result<(), Reason> {
         let (parent, name) = split(path);
         let stem = &name[..name.floor_char_boundary(MAX_NAME - 32)];
+        let is_directory = self.cursor.file_type(path)?.is_some_and(FileType::is_dir);
         for attempt in 1u64.. {
             let aside = join(parent, &format!("{stem}.unrecorded-{attempt}"));
+            if self.cursor.file_type(&aside)?.is_some() {
+                continue;
+            }
+            self.rules
+                .follow_rename(path, &aside, is_directory)
+                .map_err(|_| Errno::IO)?;
             match self.cursor.rename(path, &aside) {
                 Err(Errno::EXIST) => continue,
                 Err(Errno::NOENT) => {}

@@ -19,6 +19,11 @@ pub enum Error {
         "the index is missing or damaged; run `hub checkout` to rebuild it, which overwrites no file"
     )]
     DamagedIndex,
+    /// The file with the ignore rules that stay in force on this device is invalid.
+    #[error(
+        ".hub/ignore-rules is damaged. Check that .hubignore covers every file that must stay on this device, and run `hub unignore --all`"
+    )]
+    DamagedIgnoreRules,
     /// The operating system reported an error.
     #[error("cannot access {path:?}")]
     Io {

@@ -148,9 +148,8 @@ pub struct Index {
     pub(super) unmaterialized: Vec<(String, Reason)>,
     /// The deleted directories that a checkout could not remove because they were not empty. Sorted.
     pub(super) kept: Vec<String>,
-    /// The untracked paths that `.hubignore` has ignored since it was last edited on this device, sorted.
-    /// They stay ignored until the next local edit. This keeps them from being synced by accident if
-    /// `.hubignore` is lost, or if another device changes its rules.
+    /// The ignored paths, as hub listed them before 0.3.0. A new index leaves this empty, because
+    /// `.hub/ignore-rules` has replaced it.
     pub(super) withheld: Vec<String>,
     /// The directories that were mount points when recorded.
     pub(super) mounts: Vec<String>,

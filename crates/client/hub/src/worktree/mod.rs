@@ -8,8 +8,6 @@
 //! - Deleting a directory also deletes the children whose names this device cannot hold. They remain in the history.
 //! - If a checkout changes paths below a directory that a symlink has replaced, they become unmaterialized, and
 //!   moving the directory back records it as new.
-//! - A path normally stays ignored after its ignore rule is lost. It may stop being ignored if the index is
-//!   rebuilt, or if a parent directory is renamed on this device.
 //! - A symlink that replaces a directory during a scan can expose names outside the tree, but no contents.
 //! - Recording many changes at once syncs only the root's file system to disk, not those mounted below it.
 
@@ -41,8 +39,8 @@ use serde::{Deserialize, Serialize};
 use self::apply::NextChange;
 use self::directory::Cursor;
 pub use self::error::{BoxError, Error};
-pub use self::ignore_rules::FILE_NAME as IGNORE_FILE;
 use self::ignore_rules::IgnoreRules;
+pub use self::ignore_rules::{FILE_NAME as IGNORE_FILE, Relaxation};
 pub use self::index::{Index, Reason};
 use self::moves::RenamedTree;
 pub(crate) use self::names::fold_case;
@@ -121,6 +119,8 @@ pub struct Checkout {
     pub moved: usize,
     /// The new paths of files that were renamed because they changed just before being replaced or removed.
     pub set_aside: Vec<String>,
+    /// The changes of the ignore rules that this checkout brought, and that the user has yet to accept.
+    pub relaxations: Vec<Relaxation>,
 }
 
 /// A directory tree with a `.hub` directory in its root.
@@ -227,7 +227,9 @@ impl Worktree {
 
     /// Whether a scan would find no change at any of `paths`. Much cheaper than a scan, and `false` if in doubt.
     pub fn matches_index(&self, index: &Index, paths: &[&str]) -> bool {
-        let rules = IgnoreRules::load(&self.root, index);
+        let Ok(rules) = IgnoreRules::load(self, index) else {
+            return false;
+        };
         let Ok(mut cursor) = Cursor::new(&self.root) else {
             return false;
         };
@@ -253,8 +255,27 @@ impl Worktree {
     }
 
     /// Whether the ignore rules match `path` or one of its directories.
-    pub fn ignores(&self, index: &Index, path: &str, is_directory: bool) -> bool {
-        IgnoreRules::load(&self.root, index).ignores(path, is_directory)
+    pub fn ignores(&self, index: &Index, path: &str, is_directory: bool) -> Result<bool, Error> {
+        Ok(IgnoreRules::load(self, index)?.ignores(path, is_directory))
+    }
+
+    /// Returns the changes of the ignore rules that the user has not accepted, sorted.
+    pub fn relaxations(&self, index: &Index) -> Result<Vec<Relaxation>, Error> {
+        Ok(IgnoreRules::load(self, index)?.relaxations())
+    }
+
+    /// Accepts some of the [`relaxations`](Self::relaxations).
+    pub fn accept(&self, index: &Index, relaxations: &[Relaxation]) -> Result<(), Error> {
+        let mut rules = IgnoreRules::load(self, index)?;
+        for relaxation in relaxations {
+            rules.accept(relaxation);
+        }
+        rules.save()
+    }
+
+    /// Recovers from [`Error::DamagedIgnoreRules`]. Only `.hubignore` and the default rules apply afterwards.
+    pub fn discard_former_rules(&self) -> Result<(), Error> {
+        IgnoreRules::discard_state(self)
     }
 
     /// Returns the reason why `path` cannot exist in this working tree, or `None` if it can. The names of
@@ -318,9 +339,13 @@ impl Worktree {
         if interrupted.is_some_and(|marker| marker.version != wanted.target.version) {
             return Err(Error::CheckoutInterrupted);
         }
+        let mut rules = IgnoreRules::load(self, index)?;
+        rules.save()?;
+        let earlier_relaxations = rules.relaxations();
         if local_changes == LocalChanges::Refuse && !is_resumed {
             let unmoved = RenamedTree::none(index, projection);
-            let refused = Plan::new(self, unmoved, wanted, local_changes, is_resumed)?.refused();
+            let refused =
+                Plan::new(self, &rules, unmoved, wanted, local_changes, is_resumed)?.refused();
             if !refused.is_empty() {
                 return Err(Error::UnrecordedChanges(refused));
             }
@@ -333,15 +358,22 @@ impl Worktree {
             }
             between_steps()
         };
-        let moved =
-            RenamedTree::none(index, projection).apply(self, wanted, is_resumed, &mut || {
-                before_change(NextChange::Tree)
-            })?;
+        let moved = RenamedTree::none(index, projection).apply(
+            self,
+            &mut rules,
+            wanted,
+            is_resumed,
+            &mut || before_change(NextChange::Tree),
+        )?;
         let renames = moved.count;
-        let plan = Plan::new(self, moved, wanted, local_changes, is_resumed)?;
-        let checkout = apply::apply(self, index, plan, blobs, &mut before_change)?;
+        rules.follow_checkout(index, &moved.index, wanted)?;
+        let plan = Plan::new(self, &rules, moved, wanted, local_changes, is_resumed)?;
+        let checkout = apply::apply(self, &mut rules, index, plan, blobs, &mut before_change)?;
+        let mut relaxations = rules.relaxations();
+        relaxations.retain(|relaxation| earlier_relaxations.binary_search(relaxation).is_err());
         Ok(Checkout {
             moved: renames,
+            relaxations,
             ..checkout
         })
     }

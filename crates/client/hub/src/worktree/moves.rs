@@ -14,10 +14,11 @@ use rustix::fs::{Mode, mkdirat};
 use rustix::io::Errno;
 
 use super::directory::{Cursor, is_absent};
+use super::ignore_rules::{FILE_NAME as IGNORE_FILE, IgnoreRules};
 use super::index::Entry;
 use super::names::{MAX_NAME, ancestors, join, split};
 use super::stat::Stat;
-use super::{Error, Index, Reason, Worktree};
+use super::{Error, Index, Reason, STATE_DIRECTORY, Worktree};
 
 /// The state of the tree after the first phase of a checkout, which renames files and directories.
 pub(super) struct RenamedTree {
@@ -52,6 +53,7 @@ impl RenamedTree {
     pub(super) fn apply(
         mut self,
         worktree: &Worktree,
+        rules: &mut IgnoreRules<'_>,
         wanted: &Index,
         is_resumed: bool,
         before_change: &mut dyn FnMut() -> Result<(), Error>,
@@ -68,7 +70,9 @@ impl RenamedTree {
         for (entry, same) in self.index.paired_with(wanted) {
             changed_paths.extend(same.is_none().then_some(entry.path.as_str()));
         }
+        let nested_rules = nested_ignore_files(&mut cursor, &changed_paths);
         self.blocked = changed_mounts(worktree, &self.index, &mut cursor, changed_paths);
+        self.blocked.extend(nested_rules);
         let is_moving = |(entry, same): (&Entry, Option<&Entry>)| {
             arriving.contains(&entry.node) && same.is_none_or(|same| same.node != entry.node)
         };
@@ -86,6 +90,7 @@ impl RenamedTree {
             wanted,
             wanted_nodes: wanted.entries.iter().map(|entry| entry.node).collect(),
             cursor,
+            rules,
             is_resumed,
             before_change,
             changed: Vec::new(),
@@ -98,9 +103,22 @@ impl RenamedTree {
         mover.cursor.flush(&changed).map_err(Error::io("."))?;
         mover.moved.index.entries = mover.entries.into_values().collect();
         mover.moved.index.kept.sort();
-        mover.moved.index.withheld.sort();
         Ok(mover.moved)
     }
+}
+
+/// Returns the `changed` paths that hold the ignore rules of a nested working directory. A checkout must skip them,
+/// because that working directory would take the change for its user's edit.
+fn nested_ignore_files(cursor: &mut Cursor, changed: &HashSet<&str>) -> Vec<(String, Reason)> {
+    let nested = changed.iter().filter(|path| {
+        let (parent, name) = split(path);
+        !parent.is_empty()
+            && name.starts_with(IGNORE_FILE)
+            && cursor.metadata(&join(parent, STATE_DIRECTORY)).is_ok()
+    });
+    nested
+        .map(|&path| (path.to_owned(), Reason::ReservedName))
+        .collect()
 }
 
 /// Returns the directories at or above the `changed` paths where a file system was mounted or unmounted. A
@@ -132,13 +150,14 @@ fn changed_mounts(
         .collect()
 }
 
-struct Mover<'a> {
+struct Mover<'a, 'w> {
     /// The index entries, keyed by their paths after the renames performed so far.
     entries: BTreeMap<String, Entry>,
     paths: HashMap<NodeId, String>,
     wanted: &'a Index,
     wanted_nodes: HashSet<NodeId>,
     cursor: Cursor,
+    rules: &'a mut IgnoreRules<'w>,
     is_resumed: bool,
     before_change: &'a mut dyn FnMut() -> Result<(), Error>,
     /// The changed paths, which must be synced to disk.
@@ -146,7 +165,7 @@ struct Mover<'a> {
     moved: RenamedTree,
 }
 
-impl Mover<'_> {
+impl Mover<'_, '_> {
     fn visit(&mut self, target: &Entry) -> Result<(), Error> {
         let to = &target.path;
         let from = self.paths.get(&target.node);
@@ -287,6 +306,7 @@ impl Mover<'_> {
         };
         if is_present {
             (self.before_change)()?;
+            self.rules.follow_rename(from, to, entry.is_directory())?;
             let time = std::time::SystemTime::now();
             if let Err(error) = self.cursor.rename(from, to) {
                 return Ok(Err(error));
@@ -325,16 +345,8 @@ impl Mover<'_> {
             self.paths.insert(entry.node, entry.path.clone());
             self.entries.insert(entry.path.clone(), entry);
         }
-        let Index {
-            kept,
-            withheld,
-            mounts,
-            ..
-        } = &mut self.moved.index;
-        [kept, withheld, mounts]
-            .into_iter()
-            .flatten()
-            .for_each(relocate);
+        let Index { kept, mounts, .. } = &mut self.moved.index;
+        kept.iter_mut().chain(mounts).for_each(relocate);
         let blocked = self.moved.blocked.drain().map(|(mut path, reason)| {
             relocate(&mut path);
             (path, reason)

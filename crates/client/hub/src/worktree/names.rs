@@ -28,6 +28,14 @@ pub(super) fn join(parent: &str, name: &str) -> String {
     }
 }
 
+/// Returns `path` relative to `directory`, which is empty for the root, or `None` unless the path is below it.
+pub(super) fn strip_directory<'a>(path: &'a str, directory: &str) -> Option<&'a str> {
+    if directory.is_empty() {
+        return Some(path);
+    }
+    path.strip_prefix(directory)?.strip_prefix('/')
+}
+
 /// The path and its ancestors, innermost first, without the root.
 pub(super) fn ancestors(path: &str) -> impl Iterator<Item = &str> {
     std::iter::successors(Some(path), |path| Some(split(path).0))

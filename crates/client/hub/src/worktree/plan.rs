@@ -13,7 +13,7 @@ use hub_core::{BlobId, Kind, NodeId, Projection};
 use rustix::fs::FileType;
 
 use super::directory::Cursor;
-use super::ignore_rules::{FILE_NAME, IgnoreRules};
+use super::ignore_rules::IgnoreRules;
 use super::index::Entry;
 use super::moves::RenamedTree;
 use super::names::{self, ancestors, fold_case, split};
@@ -70,6 +70,7 @@ impl Plan {
     /// from [`wanted_index`].
     pub(super) fn new(
         worktree: &Worktree,
+        rules: &IgnoreRules<'_>,
         moved: RenamedTree,
         wanted: &Index,
         local_changes: LocalChanges,
@@ -79,17 +80,11 @@ impl Plan {
         let index = &moved.index;
         let force = local_changes == LocalChanges::Discard;
         let forced = force.then(|| index_of_disk(worktree, index)).transpose()?;
-        let mut withheld = index.withheld.clone();
-        if wanted.blob_at(FILE_NAME) != index.blob_at(FILE_NAME) {
-            withheld.extend(walk(root, index)?.withheld);
-            withheld.sort();
-            withheld.dedup();
-        }
         let is_obstructed = |(_, reason): &(&str, Reason)| *reason == Reason::Obstructed;
         let mut planner = Planner {
             old: forced.as_ref().unwrap_or(index),
             cursor: Cursor::new(root).map_err(Error::io("."))?,
-            rules: IgnoreRules::load(root, index),
+            rules,
             obstructed: index
                 .unmaterialized()
                 .filter(is_obstructed)
@@ -102,7 +97,6 @@ impl Plan {
                 index: Index {
                     target: wanted.target.clone(),
                     unmaterialized: wanted.unmaterialized.clone(),
-                    withheld,
                     mounts: index.mounts.clone(),
                     is_deletion_pending: index.is_deletion_pending,
                     ..Index::default()
@@ -213,7 +207,10 @@ pub(super) fn rebuild_index(
     projection: &Projection,
 ) -> Result<Index, Error> {
     let mut index = wanted_index(worktree.root(), target, projection, worktree.folds_case());
-    let listing = walk(worktree.root(), &index)?;
+    let mut rules = IgnoreRules::load(worktree, &index)?;
+    // The caller removes the marker of an interrupted checkout, which may have changed `.hubignore`.
+    rules.save()?;
+    let listing = walk(worktree.root(), &index, &rules)?;
     let mut stats = vec![None; index.entries.len()];
     for item in listing.items {
         if let Some(entry) = item.tracked {
@@ -285,7 +282,7 @@ enum Action {
 struct Planner<'a> {
     old: &'a Index,
     cursor: Cursor,
-    rules: IgnoreRules<'a>,
+    rules: &'a IgnoreRules<'a>,
     /// The paths that the last checkout could not write because an ignored or untracked file was in the
     /// way.
     obstructed: HashSet<&'a str>,

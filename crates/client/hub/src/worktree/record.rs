@@ -173,12 +173,14 @@ impl Scan<'_> {
             entries,
             unmaterialized: self.index.unmaterialized.clone(),
             kept: self.listing.kept.clone(),
-            withheld: self.listing.withheld.clone(),
+            withheld: Vec::new(),
             mounts,
             is_deletion_pending: self.withholds_deletions,
             modes: Vec::new(),
         };
         index.remember_modes(self.index);
+        self.rules
+            .finish_recording(&self.listing.withheld, &index)?;
         Ok(RecordOutcome {
             index,
             skipped,

@@ -7,7 +7,7 @@ use std::{fmt, io};
 use hub_core::{BlobId, NodeId};
 
 use super::directory::open_regular;
-use super::ignore_rules::is_being_saved;
+use super::ignore_rules::{IgnoreRules, Relaxation, is_being_saved};
 use super::index::Entry;
 use super::matching::Matching;
 use super::names::{ancestors, fold_case, join, split};
@@ -90,6 +90,7 @@ impl fmt::Display for MassDeletion {
 pub struct Scan<'a> {
     pub(super) worktree: &'a Worktree,
     pub(super) index: &'a Index,
+    pub(super) rules: IgnoreRules<'a>,
     pub(super) started: SystemTime,
     pub(super) listing: Listing,
     pub(super) matching: Matching,
@@ -108,11 +109,13 @@ pub struct Scan<'a> {
 impl<'a> Scan<'a> {
     pub(super) fn new(worktree: &'a Worktree, index: &'a Index) -> Result<Self, Error> {
         let started = SystemTime::now();
-        let listing = walk(worktree.root(), index)?;
+        let rules = IgnoreRules::load(worktree, index)?;
+        let listing = walk(worktree.root(), index, &rules)?;
         let matching = Matching::new(index, &listing.items, |item| hash(worktree, item).ok());
         let mut scan = Self {
             worktree,
             index,
+            rules,
             started,
             listing,
             matching,
@@ -122,6 +125,7 @@ impl<'a> Scan<'a> {
             withholds_deletions: false,
         };
         scan.compare_contents();
+        scan.skip_withheld_contents();
         scan.classify_missing_entries();
         scan.listing.skipped.sort_by(|a, b| a.path.cmp(&b.path));
         Ok(scan)
@@ -264,6 +268,11 @@ impl<'a> Scan<'a> {
         former.map(|ignored| ignored.path.as_str())
     }
 
+    /// The changes of the ignore rules that the user has not accepted, sorted.
+    pub fn relaxations(&self) -> Vec<Relaxation> {
+        self.rules.relaxations()
+    }
+
     /// The tracked paths that match an ignore rule, sorted.
     pub fn tracked_but_ignored(&self) -> Vec<&str> {
         let items = self.listing.items.iter().filter(|item| item.rule.is_some());
@@ -392,6 +401,24 @@ impl<'a> Scan<'a> {
                     Content::Skipped
                 }
             };
+        }
+    }
+
+    fn skip_withheld_contents(&mut self) {
+        for position in 0..self.listing.items.len() {
+            let path = &self.listing.items[position].path;
+            let is_withheld = self.entry(position).is_some_and(|entry| {
+                self.rules.is_withheld(path) || self.rules.is_withheld(&entry.path)
+            });
+            if !is_withheld {
+                continue;
+            }
+            let path = path.clone();
+            if self.contents[position] == Content::Different {
+                self.contents[position] = Content::Skipped;
+                self.listing.skip(path.clone(), SkipReason::Withheld);
+            }
+            self.listing.withheld.push(path);
         }
     }
 

@@ -19,8 +19,7 @@ pub struct IgnoredPath {
     pub path: String,
     /// Whether a default rule ignores the path, rather than a rule in `.hubignore`.
     pub by_default: bool,
-    /// Whether the path is ignored only because it was ignored before: its rule is gone, or no longer
-    /// matches because a directory was renamed.
+    /// Whether the path is ignored only until the user accepts a [`Relaxation`](super::Relaxation).
     pub is_former: bool,
 }
 
@@ -54,6 +53,9 @@ pub enum SkipReason {
     NoSpace,
     /// The path is `.hubignore`, and its rules cannot be used, so all untracked paths are ignored.
     UnusableRules,
+    /// The file has changed, but another device added its path to the folder while it was ignored here. Its
+    /// last recorded state is kept.
+    Withheld,
 }
 
 impl fmt::Display for SkipReason {
@@ -67,6 +69,9 @@ impl fmt::Display for SkipReason {
             Self::Unstable => formatter.write_str("changed while being read; record again"),
             Self::MountChanged => formatter.write_str(MOUNT_CHANGED),
             Self::NoSpace => write!(formatter, "{}", Reason::NoSpace),
+            Self::Withheld => formatter.write_str(
+                "it is ignored here, and another device added it; see `hub status` to sync it, or run `hub rm --cached` on it",
+            ),
             Self::UnusableRules => write!(
                 formatter,
                 "unreadable, too complex or over {MAX_RULES} bytes; all new files are ignored until it is corrected"
@@ -97,20 +102,19 @@ pub(super) struct Listing {
     /// The paths that cannot be recorded. A tracked path at or below a skipped path does not count as
     /// deleted.
     pub(super) skipped: Vec<SkippedPath>,
-    /// The ignored paths that must stay ignored even if their rule disappears. They become the next
-    /// [`Index::withheld`].
+    /// The paths that stay ignored although the user has renamed them or their directory.
     pub(super) withheld: Vec<String>,
     /// The deleted directories that a checkout could not remove, and that still contain nothing to record.
     /// They are not in `items`.
     pub(super) kept: Vec<String>,
 }
 
-pub(super) fn walk(root: &Path, index: &Index) -> Result<Listing, Error> {
+pub(super) fn walk(root: &Path, index: &Index, rules: &IgnoreRules<'_>) -> Result<Listing, Error> {
     let directories = index.entries.iter().filter(|entry| entry.is_directory());
     let walker = Walker {
         root,
         index,
-        rules: IgnoreRules::load(root, index),
+        rules,
         directories: directories
             .map(|entry| (entry.stat.identity, entry.path.as_str()))
             .collect(),
@@ -135,17 +139,14 @@ pub(super) fn walk(root: &Path, index: &Index) -> Result<Listing, Error> {
             all.items.extend(listing.items);
             all.ignored.extend(listing.ignored);
             all.skipped.extend(listing.skipped);
+            all.withheld.extend(listing.withheld);
         }
     }
     if !index.kept.is_empty() {
         all.hide_kept_directories(index);
     }
     all.ignored.sort();
-    if walker.rules.are_usable() {
-        let by_user = all.ignored.iter().filter(|ignored| !ignored.by_default);
-        all.withheld = by_user.map(|ignored| ignored.path.clone()).collect();
-    } else {
-        all.withheld.clone_from(&index.withheld);
+    if !rules.are_usable() {
         all.skip(FILE_NAME.to_owned(), SkipReason::UnusableRules);
     }
     Ok(all)
@@ -181,7 +182,7 @@ impl Listing {
 struct Walker<'a> {
     root: &'a Path,
     index: &'a Index,
-    rules: IgnoreRules<'a>,
+    rules: &'a IgnoreRules<'a>,
     /// The path that each tracked directory has in the index, keyed by the directory's inode.
     directories: HashMap<Identity, &'a str>,
 }
@@ -227,12 +228,18 @@ impl Walker<'_> {
             Some(join(old_directory, name.to_str()?))
         };
         let was_tracked = || self.index.find(&old_path()?, is_directory);
-        let was_ignored =
-            || tracked.is_none() && old_path().is_some_and(|old| self.rules.is_withheld(&old));
-        let rule = directory
+        let was_ignored = || {
+            tracked.or_else(was_tracked).is_none()
+                && old_path()
+                    .is_some_and(|old| old != path && self.rules.ignores(&old, is_directory))
+        };
+        let mut rule = directory
             .and_then(|item| item.rule)
-            .or_else(|| self.rules.rule(&path, is_directory))
-            .or_else(|| was_ignored().then_some(Rule::Former));
+            .or_else(|| self.rules.rule(&path, is_directory));
+        if rule.is_none() && was_ignored() {
+            rule = Some(Rule::Former);
+            listing.withheld.push(path.clone());
+        }
         if rule.is_some() && tracked.or_else(was_tracked).is_none() {
             listing.ignored.push(IgnoredPath {
                 path,

@@ -1,19 +1,28 @@
-//! `.hubignore` and the default ignore rules (hub §1.6).
+//! Decides which paths are ignored: by `.hubignore`, by default (hub §1.6), or by a [former](former) rule.
 
+mod clause;
+mod former;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::{self, Read};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::UNIX_EPOCH;
 
-use hub_core::BlobId;
 use ignore::Match;
 use ignore::gitignore::{Gitignore, GitignoreBuilder};
 
-use super::Index;
+use self::clause::Clause;
+pub use self::former::Relaxation;
+use self::former::{Cause, FormerRules};
 use super::directory::open_regular;
-use super::names::{ancestors, join, split};
+use super::names::{ancestors, join, split, strip_directory};
+use super::{Error, Index, Worktree};
+use crate::fs::StateError;
 
+const STATE: &str = "ignore-rules";
+const STATE_FORMAT: &str = "hub/ignore-rules/1";
 /// The name of the file, in the root, that has the ignore rules.
 pub const FILE_NAME: &str = ".hubignore";
 const DEFAULTS: [&str; 14] = [
@@ -35,6 +44,8 @@ const DEFAULTS: [&str; 14] = [
     // listing it as skipped.
     ".git",
 ];
+/// The names that [`IgnoreRules::is_editor_file`] examines.
+const EDITOR_NAMES: [&str; 4] = ["4913", "*~", "#*#", ".#*"];
 const MAX_EMACS_LOCK: u64 = 256;
 /// The size limit of `.hubignore`, in bytes.
 pub(super) const MAX_RULES: u64 = 64 * 1024;
@@ -47,19 +58,68 @@ const MAX_SAVE_SECONDS: u64 = 2;
 pub(super) enum Rule {
     Default,
     User,
-    /// No rule matches the path any more, but it stays ignored. See [`Index::withheld`].
+    /// The path is ignored only until the user accepts a [`Relaxation`].
     Former,
 }
 
+/// The rules in force in one working tree.
 pub(super) struct IgnoreRules<'a> {
-    root: &'a Path,
+    worktree: &'a Worktree,
     /// `None` if `.hubignore` is unreadable, too large or too complex.
     patterns: Option<Gitignore>,
-    withheld: &'a [String],
+    former: FormerRules,
+    former_patterns: Vec<FormerPatterns>,
+    /// The contents of the state file, or `None` if the file is missing.
+    saved: Option<FormerRules>,
+}
+
+/// The compiled form of the former clauses that have the same base and exceptions.
+struct FormerPatterns {
+    base: String,
+    has_defaults: bool,
+    /// `None` if the patterns are too complex. They then match every path.
+    patterns: Option<Gitignore>,
 }
 
 impl<'a> IgnoreRules<'a> {
-    pub(super) fn load(root: &'a Path, index: &'a Index) -> Self {
+    /// Reads the rules. A change of `.hubignore` counts as the user's edit, unless a checkout was interrupted.
+    pub(super) fn load(worktree: &'a Worktree, index: &Index) -> Result<Self, Error> {
+        let saved: Option<FormerRules> =
+            match crate::fs::read_state(&worktree.state_path(STATE), STATE_FORMAT) {
+                Err(StateError::Damaged { .. }) => return Err(Error::DamagedIgnoreRules),
+                result => result?,
+            };
+        let mut rules = Self {
+            worktree,
+            patterns: None,
+            former: saved.clone().unwrap_or_default(),
+            former_patterns: Vec::new(),
+            saved,
+        };
+        // Before 0.3.0, the index listed the ignored paths instead, and no rules were remembered.
+        let is_first_use = rules.saved.is_none();
+        let is_interrupted = !matches!(worktree.interrupted_checkout(), Ok(None));
+        rules.read_lines(if is_interrupted && !is_first_use {
+            Cause::Other
+        } else {
+            Cause::Edit
+        });
+        for path in index.withheld.iter().filter(|_| is_first_use) {
+            if !rules.matches_at_or_above(path, worktree.root().join(path).is_dir()) {
+                rules.former.add_path(path.clone());
+            }
+        }
+        Ok(rules)
+    }
+
+    /// Deletes the state file, which ends every former rule.
+    pub(super) fn discard_state(worktree: &Worktree) -> Result<(), Error> {
+        Ok(crate::fs::remove(&worktree.state_path(STATE))?)
+    }
+
+    /// Reads `.hubignore`, and compiles its rules and the former ones.
+    fn read_lines(&mut self, mut cause: Cause) {
+        let root = self.worktree.root();
         let file = root.join(FILE_NAME);
         let bytes = match read(&file, MAX_RULES) {
             Err(error) if error.kind() == io::ErrorKind::NotFound || file.is_dir() => {
@@ -67,17 +127,51 @@ impl<'a> IgnoreRules<'a> {
             }
             result => result.ok(),
         };
-        // Detect a local edit of `.hubignore`. An empty file does not count as edited, because an editor
-        // may have truncated it in the middle of a save.
-        let edited = bytes.as_ref().is_some_and(|bytes| {
-            !bytes.is_empty() && index.blob_at(FILE_NAME) != Some(BlobId::of(bytes))
-        });
-        let text = bytes.map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
-        Self {
-            root,
-            patterns: text.and_then(|text| patterns(&(text + &colliding_rules(root)))),
-            withheld: if edited { &[] } else { &index.withheld },
+        let own_text = String::from_utf8_lossy(bytes.as_deref().unwrap_or_default());
+        let mut text = own_text.trim_start_matches('\u{feff}').to_owned() + &colliding_rules(root);
+        self.patterns = bytes.as_ref().and_then(|_| compile(true, text.lines()));
+        if self.patterns.is_none() {
+            text.clear();
         }
+        // An editor may have removed or truncated the file in the middle of a save.
+        if own_text.is_empty() || self.patterns.is_none() {
+            cause = Cause::Other;
+        }
+        self.former.observe(&text, cause);
+        self.compile_former();
+    }
+
+    fn compile_former(&mut self) {
+        let mut groups: BTreeMap<(&str, &BTreeSet<String>), Vec<Option<&str>>> = BTreeMap::new();
+        for clause in self.former.clauses() {
+            let group = groups.entry((&clause.base, &clause.exceptions));
+            group.or_default().push(clause.pattern.as_deref());
+        }
+        self.former_patterns.clear();
+        for ((base, exceptions), patterns) in groups {
+            let has_defaults = patterns.contains(&None);
+            let negations: Vec<String> = exceptions
+                .iter()
+                .map(|negated| format!("!{negated}"))
+                .collect();
+            let lines = patterns.into_iter().flatten();
+            let lines = lines.chain(negations.iter().map(String::as_str));
+            self.former_patterns.push(FormerPatterns {
+                base: base.to_owned(),
+                has_defaults,
+                patterns: compile(has_defaults, lines),
+            });
+        }
+    }
+
+    /// Writes the state file if its contents have changed. The caller must hold the repository's lock.
+    pub(super) fn save(&mut self) -> Result<(), Error> {
+        if self.saved.as_ref() != Some(&self.former) {
+            let path = self.worktree.state_path(STATE);
+            crate::fs::write_state(&path, STATE_FORMAT, &self.former)?;
+            self.saved = Some(self.former.clone());
+        }
+        Ok(())
     }
 
     /// Returns whether `.hubignore` could be read and compiled. If not, every path except `.hubignore` is
@@ -90,24 +184,11 @@ impl<'a> IgnoreRules<'a> {
     /// Returns the kind of rule that ignores `path`, or `None` if no rule does. The caller must check
     /// separately whether a parent directory is ignored.
     pub(super) fn rule(&self, path: &str, is_directory: bool) -> Option<Rule> {
-        let Some(patterns) = &self.patterns else {
-            return (path != FILE_NAME).then_some(Rule::User);
-        };
-        match patterns.matched(path, is_directory) {
-            Match::Ignore(glob) if glob.from().is_some() => Some(Rule::User),
-            _ if self.is_withheld(path) => Some(Rule::Former),
-            Match::Ignore(_) => Some(Rule::Default),
-            Match::None if !is_directory && self.is_editor_file(path) => Some(Rule::Default),
-            Match::None | Match::Whitelist(_) => None,
+        if self.are_usable() {
+            self.matching_rule(path, is_directory)
+        } else {
+            (path != FILE_NAME).then_some(Rule::User)
         }
-    }
-
-    /// Whether `.hubignore` has ignored `path` at any time since the user last edited that file on this
-    /// device. Such a path stays ignored even if no rule matches it now.
-    pub(super) fn is_withheld(&self, path: &str) -> bool {
-        self.withheld
-            .binary_search_by(|withheld| withheld.as_str().cmp(path))
-            .is_ok()
     }
 
     /// Whether a rule ignores `path` or one of its ancestors.
@@ -115,12 +196,161 @@ impl<'a> IgnoreRules<'a> {
         ancestors(path).any(|at| self.rule(at, at != path || is_directory).is_some())
     }
 
+    /// Whether the content of `path` must stay on this device, even if the path is tracked.
+    pub(super) fn is_withheld(&self, path: &str) -> bool {
+        self.former.has_path(path)
+    }
+
+    /// Returns the changes that the user has not accepted, sorted.
+    pub(super) fn relaxations(&self) -> Vec<Relaxation> {
+        self.former.relaxations()
+    }
+
+    /// Accepts one of the [`relaxations`](Self::relaxations).
+    pub(super) fn accept(&mut self, relaxation: &Relaxation) {
+        self.former.accept(relaxation);
+        self.compile_former();
+    }
+
+    /// Saves the rules of a scan whose changes are being recorded. `withheld` are the paths that the user's own
+    /// renames have taken out of a rule's reach.
+    pub(super) fn finish_recording(&self, withheld: &[String], index: &Index) -> Result<(), Error> {
+        let mut former = self.former.clone();
+        for path in withheld {
+            former.add_path(path.clone());
+        }
+        former.remove_vanished(|path| index.node_at(path).is_some() || self.exists(path));
+        if self.saved.as_ref() != Some(&former) {
+            crate::fs::write_state(&self.worktree.state_path(STATE), STATE_FORMAT, &former)?;
+        }
+        Ok(())
+    }
+
+    /// Keeps everything at and below `from` as ignored as it is, once a checkout has renamed it to `to`. Call this
+    /// before the rename.
+    pub(super) fn follow_rename(
+        &mut self,
+        from: &str,
+        to: &str,
+        is_directory: bool,
+    ) -> Result<(), Error> {
+        let below = self.former.paths();
+        let below = below.filter_map(|path| Some(join(to, strip_directory(path, from)?)));
+        let mut withheld: Vec<String> = below.collect();
+        if self.is_withheld(from) || (!is_directory && self.matches_at_or_above(to, false)) {
+            withheld.push(to.to_owned());
+        }
+        for path in withheld {
+            self.former.add_path(path);
+        }
+        self.withhold_backups_of(from);
+        if is_directory {
+            self.move_clauses(from, to);
+        }
+        self.save()
+    }
+
+    fn move_clauses(&mut self, from: &str, to: &str) {
+        let in_force = self.former.all_clauses();
+        let mut moved: Vec<Clause> = in_force
+            .iter()
+            .flat_map(|clause| clause.moved(from, to))
+            .collect();
+        if self.matches_at_or_above(from, true) && !self.matches_at_or_above(to, true) {
+            moved = vec![Clause::everything_below(to)];
+        }
+        moved.retain(|clause| !in_force.iter().any(|other| other.covers(clause)));
+        if !moved.is_empty() {
+            for clause in moved {
+                self.former.add_clause(clause);
+            }
+            self.compile_former();
+        }
+    }
+
+    /// Prepares for a checkout that writes and removes files. `old` is the index before the checkout, `renamed` is
+    /// the index after its renames, and `wanted` is its goal.
+    pub(super) fn follow_checkout(
+        &mut self,
+        old: &Index,
+        renamed: &Index,
+        wanted: &Index,
+    ) -> Result<(), Error> {
+        // Another member could otherwise add an empty `.env`, and wait for the user to fill it in.
+        let pairs = wanted.paired_with(old).zip(wanted.paired_with(renamed));
+        for ((entry, in_old), (_, in_renamed)) in pairs {
+            let is_new = in_old.is_none() || in_renamed.is_none();
+            if is_new && !entry.is_directory() && self.matches_at_or_above(&entry.path, false) {
+                self.former.add_path(entry.path.clone());
+            }
+        }
+        for (entry, in_wanted) in renamed.paired_with(wanted) {
+            if in_wanted.is_none() {
+                self.withhold_backups_of(&entry.path);
+            }
+        }
+        self.save()
+    }
+
+    /// Saves the rules after a checkout that has resulted in `index`. Call this before removing the checkout's
+    /// marker, because a change of `.hubignore` counts as the user's edit afterwards.
+    pub(super) fn finish_checkout(&mut self, index: &Index) -> Result<(), Error> {
+        self.read_lines(Cause::Other);
+        let root = self.worktree.root();
+        self.former.remove_vanished(|path| {
+            index.node_at(path).is_some() || root.join(path).symlink_metadata().is_ok()
+        });
+        self.save()
+    }
+
+    /// An editor's backup is ignored only while its original exists.
+    fn withhold_backups_of(&mut self, path: &str) {
+        let (parent, name) = split(path);
+        for backup in [format!("{path}~"), join(parent, &format!("#{name}#"))] {
+            if self.exists(&backup) && self.matching_rule(&backup, false).is_some() {
+                self.former.add_path(backup);
+            }
+        }
+    }
+
+    fn exists(&self, path: &str) -> bool {
+        self.worktree.root().join(path).symlink_metadata().is_ok()
+    }
+
+    /// Like [`ignores`](Self::ignores), but an unusable `.hubignore` matches nothing.
+    fn matches_at_or_above(&self, path: &str, is_directory: bool) -> bool {
+        ancestors(path).any(|at| self.matching_rule(at, at != path || is_directory).is_some())
+    }
+
+    fn matching_rule(&self, path: &str, is_directory: bool) -> Option<Rule> {
+        let is_editor_file = || !is_directory && self.is_editor_file(path);
+        let matched = self.patterns.as_ref();
+        match matched.map(|patterns| patterns.matched(path, is_directory)) {
+            Some(Match::Ignore(glob)) if glob.from().is_some() => return Some(Rule::User),
+            Some(Match::Ignore(_)) => return Some(Rule::Default),
+            Some(Match::None) if is_editor_file() => return Some(Rule::Default),
+            _ => {}
+        }
+        let matches = |former: &FormerPatterns| {
+            let Some(relative) = strip_directory(path, &former.base) else {
+                return false;
+            };
+            let matched = former.patterns.as_ref();
+            match matched.map(|patterns| patterns.matched(relative, is_directory)) {
+                None | Some(Match::Ignore(_)) => true,
+                Some(Match::None) => former.has_defaults && is_editor_file(),
+                Some(Match::Whitelist(_)) => false,
+            }
+        };
+        (self.is_withheld(path) || self.former_patterns.iter().any(matches)).then_some(Rule::Former)
+    }
+
     /// Returns whether `path` is an editor's temporary file. The name alone does not decide this, because a
     /// user's own file may have such a name. Depending on the name, this function also checks the file's
     /// size or content, or that the original file being edited exists.
     fn is_editor_file(&self, path: &str) -> bool {
         let (parent, name) = split(path);
-        let metadata = |path: &str| fs::symlink_metadata(self.root.join(path));
+        let metadata = |path: &str| fs::symlink_metadata(self.worktree.root().join(path));
         if name == "4913" {
             return metadata(path).is_ok_and(|file| file.is_file() && file.len() == 0);
         }
@@ -133,7 +363,7 @@ impl<'a> IgnoreRules<'a> {
         name.starts_with(".#")
             && metadata(path).is_ok_and(|file| {
                 file.is_symlink()
-                    || read(&self.root.join(path), MAX_EMACS_LOCK).is_ok_and(|bytes| {
+                    || read(&self.worktree.root().join(path), MAX_EMACS_LOCK).is_ok_and(|bytes| {
                         bytes.contains(&b'@')
                             && String::from_utf8_lossy(&bytes).lines().count() == 1
                     })
@@ -157,14 +387,15 @@ pub(super) fn is_being_saved(root: &Path, path: &str) -> bool {
 /// appears when two synced files are both named `.hubignore`, and one of them gets a suffix.
 fn colliding_rules(root: &Path) -> String {
     let prefix = format!("{FILE_NAME}~");
-    let names = fs::read_dir(root)
+    let names: BTreeSet<_> = fs::read_dir(root)
         .into_iter()
         .flatten()
         .flatten()
-        .map(|entry| entry.file_name());
+        .map(|entry| entry.file_name())
+        .collect();
     let mut rules = String::new();
     // Skip `.hubignore~` itself, which is an editor's backup.
-    for name in names.filter(|name| {
+    for name in names.iter().filter(|name| {
         name.len() > prefix.len() && name.as_encoded_bytes().starts_with(prefix.as_bytes())
     }) {
         let bytes = read(&root.join(name), MAX_RULES).unwrap_or_default();
@@ -178,12 +409,13 @@ fn colliding_rules(root: &Path) -> String {
     rules
 }
 
-fn patterns(text: &str) -> Option<Gitignore> {
+/// Compiles `lines`, after the default rules if `has_defaults` is set.
+fn compile<'l>(has_defaults: bool, lines: impl Iterator<Item = &'l str>) -> Option<Gitignore> {
     let mut builder = GitignoreBuilder::new(".");
-    for line in DEFAULTS {
+    for line in DEFAULTS.into_iter().filter(|_| has_defaults) {
         builder.add_line(None, line).ok()?;
     }
-    for line in text.trim_start_matches('\u{feff}').lines() {
+    for line in lines {
         // As in git, a malformed pattern matches nothing.
         builder.add_line(Some(FILE_NAME.into()), line).ok();
     }

@@ -1,6 +1,7 @@
 //! Tests on real directories, with an in-memory history and blob store.
 
 mod checkout;
+mod ignore_rules;
 mod properties;
 mod scan;
 mod times;

@@ -104,7 +104,8 @@ proptest! {
             let force = !edits.is_empty();
             edits.into_iter().for_each(|change| edit(&tree, change));
             // A forced checkout keeps new paths.
-            let listing = crate::worktree::walk::walk(tree.worktree.root(), &tree.index()).unwrap();
+            let index = tree.index();
+            let listing = tree.worktree.scan(&index).unwrap().listing;
             for item in listing.items.iter().rev().filter(|item| item.tracked.is_none()) {
                 tree.remove(&item.path);
             }

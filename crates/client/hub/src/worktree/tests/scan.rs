@@ -400,24 +400,6 @@ fn a_symlink_or_an_unmounted_directory_hides_paths_without_deleting_them() {
 }
 
 #[test]
-fn ignored_paths_stay_ignored_until_the_rules_are_edited_locally() {
-    for remote in ["", ".hubignore=!.env"] {
-        let mut tree = Fixture::new(".hubignore=.env");
-        tree.write(".env=secret");
-        tree.switch(remote).unwrap();
-        assert_eq!((tree.record(), tree.status()), (vec![], String::new()));
-        tree.write(".hubignore=other");
-        assert!(tree.status().contains("+.env"));
-    }
-    let mut tree = Fixture::new(".hubignore=.env .env=secret");
-    tree.write(".hubignore=");
-    assert_eq!(tree.status(), "*.hubignore");
-    tree.remove(".hubignore");
-    tree.record();
-    assert_eq!((tree.recorded(), tree.status()), (files(""), String::new()));
-}
-
-#[test]
 fn unusable_rules_ignore_new_files_until_a_correction_arrives() {
     let mut tree = Fixture::new("a=1");
     tree.switch(&format!("a=1 .hubignore={}", "#".repeat(70_000)))

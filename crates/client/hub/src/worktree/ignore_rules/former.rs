@@ -1,0 +1,177 @@
+//! The ignore rules that stay in force on this device although `.hubignore` no longer has their effect.
+//!
+//! Only two acts of the user end a rule: editing `.hubignore` on this device, and `hub unignore`. An edit ends
+//! only the rules that the file had at that time.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use super::clause::Clause;
+use crate::console::shell_word;
+
+/// What changed `.hubignore` since hub last read it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Cause {
+    /// The user edited the file.
+    Edit,
+    /// A checkout may have changed the file, or the file is missing, empty or unusable.
+    Other,
+}
+
+/// A change that would make hub sync more than before, and that the user has not accepted.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Relaxation {
+    /// This line has left `.hubignore`, or would be needed there because a directory has moved.
+    Rule(String),
+    /// This line, which starts with `!`, has arrived in `.hubignore`.
+    Negation(String),
+    /// This path, with a leading `/`, was ignored before it moved or another device added it to the folder.
+    Path(String),
+}
+
+impl Relaxation {
+    /// Returns the argument with which `hub unignore` accepts the change.
+    pub fn name(&self) -> &str {
+        match self {
+            Self::Rule(name) | Self::Negation(name) | Self::Path(name) => name,
+        }
+    }
+}
+
+impl fmt::Display for Relaxation {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Rule(rule) => write!(
+                formatter,
+                "the ignore rule {rule:?} is not in .hubignore, but stays in force on this device"
+            )?,
+            Self::Negation(line) => write!(
+                formatter,
+                "the new line {line:?} in .hubignore does not override this device's earlier ignore rules"
+            )?,
+            Self::Path(path) => write!(
+                formatter,
+                "{path:?} stays ignored, so this device does not upload its content"
+            )?,
+        }
+        let separator = if self.name().starts_with('-') {
+            "-- "
+        } else {
+            ""
+        };
+        let name = shell_word(self.name());
+        write!(formatter, ". `hub unignore {separator}{name}` ends that")
+    }
+}
+
+/// The contents of `.hub/ignore-rules`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct FormerRules {
+    /// The lines that were on disk when hub last read them.
+    seen: String,
+    /// The clauses that stay in force although `seen` does not cover them.
+    clauses: BTreeSet<Clause>,
+    /// The paths whose content stays on this device, even if they are tracked.
+    paths: BTreeSet<String>,
+}
+
+impl FormerRules {
+    pub(super) fn clauses(&self) -> impl Iterator<Item = &Clause> {
+        self.clauses.iter()
+    }
+
+    /// Returns the clauses on disk and the former ones.
+    pub(super) fn all_clauses(&self) -> Vec<Clause> {
+        let mut clauses = Clause::parse(&self.seen);
+        clauses.extend(self.clauses.iter().cloned());
+        clauses
+    }
+
+    pub(super) fn paths(&self) -> impl Iterator<Item = &str> {
+        self.paths.iter().map(String::as_str)
+    }
+
+    pub(super) fn has_path(&self, path: &str) -> bool {
+        self.paths.contains(path)
+    }
+
+    pub(super) fn add_path(&mut self, path: String) {
+        self.paths.insert(path);
+    }
+
+    pub(super) fn add_clause(&mut self, clause: Clause) {
+        self.clauses.insert(clause);
+    }
+
+    /// Notes the lines that are on disk now.
+    pub(super) fn observe(&mut self, text: &str, cause: Cause) {
+        if self.seen == text {
+            return;
+        }
+        if cause == Cause::Other {
+            self.clauses.extend(Clause::parse(&self.seen));
+        }
+        text.clone_into(&mut self.seen);
+        self.remove_covered();
+    }
+
+    /// Forgets the paths, and the rules of moved directories, for which `exists` returns false.
+    pub(super) fn remove_vanished(&mut self, exists: impl Fn(&str) -> bool) {
+        self.paths.retain(|path| exists(path));
+        self.clauses
+            .retain(|clause| clause.base.is_empty() || exists(&clause.base));
+    }
+
+    /// Returns the changes that the user has not accepted, sorted.
+    pub(super) fn relaxations(&self) -> Vec<Relaxation> {
+        let current = Clause::parse(&self.seen);
+        let mut relaxations = BTreeSet::new();
+        for clause in &self.clauses {
+            let negations = current
+                .iter()
+                .filter_map(|current| current.negations_beyond(clause))
+                .min_by_key(Vec::len);
+            match negations {
+                Some(negations) => relaxations.extend(
+                    negations
+                        .into_iter()
+                        .map(|negated| Relaxation::Negation(format!("!{negated}"))),
+                ),
+                None => _ = relaxations.insert(Relaxation::Rule(clause.name())),
+            }
+        }
+        relaxations.extend(
+            self.paths()
+                .map(|path| Relaxation::Path(format!("/{path}"))),
+        );
+        relaxations.into_iter().collect()
+    }
+
+    /// Accepts one of the [`relaxations`](Self::relaxations).
+    pub(super) fn accept(&mut self, relaxation: &Relaxation) {
+        match relaxation {
+            Relaxation::Rule(name) => self.clauses.retain(|clause| clause.name() != *name),
+            Relaxation::Path(name) => self
+                .paths
+                .retain(|path| name.strip_prefix('/') != Some(path)),
+            Relaxation::Negation(line) => {
+                let negated = line.strip_prefix('!').unwrap_or(line);
+                for mut clause in std::mem::take(&mut self.clauses) {
+                    if clause.base.is_empty() {
+                        clause.exceptions.insert(negated.to_owned());
+                    }
+                    self.clauses.insert(clause);
+                }
+                self.remove_covered();
+            }
+        }
+    }
+
+    fn remove_covered(&mut self) {
+        let current = Clause::parse(&self.seen);
+        self.clauses
+            .retain(|clause| !current.iter().any(|current| current.covers(clause)));
+    }
+}

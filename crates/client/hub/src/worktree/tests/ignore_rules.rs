@@ -1,0 +1,273 @@
+//! No checkout makes a scan record what was ignored, even if the checkout is interrupted.
+
+use super::*;
+
+fn with_rules(rules: &str, words: &str) -> Fixture {
+    let mut tree = Fixture::new(words);
+    fs::write(tree.path(IGNORE_FILE), rules).unwrap();
+    tree.record();
+    tree
+}
+
+fn replace_rules(tree: &mut Fixture, rules: &str) -> Frontier {
+    let node = tree.node(IGNORE_FILE);
+    tree.remote(|draft, blobs| draft.set_content(node, blobs.add(rules)).unwrap())
+}
+
+fn rename(tree: &mut Fixture, from: &str, to: &str) -> Frontier {
+    let node = tree.node(from);
+    let (parent, name) = split(to);
+    let parent = tree.index().node_at(parent).unwrap_or(ROOT);
+    tree.remote(|draft, _| draft.move_to(node, parent, name).unwrap())
+}
+
+fn relaxations(tree: &Fixture) -> Vec<String> {
+    let relaxations = tree.worktree.relaxations(&tree.index()).unwrap();
+    relaxations
+        .iter()
+        .map(|relaxation| relaxation.name().to_owned())
+        .collect()
+}
+
+fn accept_all(tree: &Fixture) {
+    let relaxations = tree.worktree.relaxations(&tree.index()).unwrap();
+    tree.worktree.accept(&tree.index(), &relaxations).unwrap();
+}
+
+#[track_caller]
+fn assert_no_secret_is_recorded(tree: &mut Fixture) {
+    tree.record_with(|content| assert_ne!(content, "secret"))
+        .unwrap();
+}
+
+/// Checks out `change` after writing `before`, and then writes `after`. The checkout is interrupted at each point
+/// in turn. No secret may be recorded until the user accepts the `expected` relaxations.
+#[track_caller]
+fn assert_held_until_accepted(
+    setup: impl Fn() -> Fixture,
+    change: impl Fn(&mut Fixture) -> Frontier,
+    [before, after]: [&str; 2],
+    expected: &[&str],
+) {
+    for point in 0.. {
+        let mut tree = setup();
+        tree.write(before);
+        let version = change(&mut tree);
+        let was_interrupted = tree.interrupt(&version, LocalChanges::Keep, point);
+        tree.receive(&version);
+        tree.write(after);
+        assert_no_secret_is_recorded(&mut tree);
+        assert_no_secret_is_recorded(&mut tree);
+        assert_eq!(relaxations(&tree), expected, "point {point}");
+        accept_all(&tree);
+        tree.record();
+        assert!(
+            tree.recorded()
+                .values()
+                .flatten()
+                .any(|content| content == "secret")
+        );
+        assert_eq!(relaxations(&tree), [""; 0]);
+        if !was_interrupted {
+            break;
+        }
+    }
+}
+
+#[test]
+fn a_removed_negated_or_reordered_rule_stays_in_force() {
+    for (old, new, expected) in [
+        ("*.key\n*.o", "*.o", "*.key"),
+        ("*.key", "*.key\n!*.key", "!*.key"),
+        ("!*.key\n*.key", "*.key\n!*.key", "!*.key"),
+    ] {
+        assert_held_until_accepted(
+            || with_rules(old, ""),
+            |tree| replace_rules(tree, new),
+            ["old.key=secret", "later.key=secret"],
+            &[expected],
+        );
+    }
+}
+
+#[test]
+fn a_negated_default_rule_stays_in_force() {
+    assert_held_until_accepted(
+        || with_rules(".env", ""),
+        |tree| replace_rules(tree, ".env\n!*~\n!*.swp"),
+        [".env=1 .env~=secret", ".env.swp=secret"],
+        &["!*.swp", "!*~"],
+    );
+}
+
+#[test]
+fn the_rules_of_a_moved_file_stay_in_force() {
+    assert_held_until_accepted(
+        || with_rules("*.key", ""),
+        |tree| rename(tree, IGNORE_FILE, "rules"),
+        ["old.key=secret", "later.key=secret"],
+        &["*.key"],
+    );
+}
+
+#[test]
+fn rules_follow_a_renamed_directory() {
+    for (rules, to, expected) in [
+        ("/app/conf/*.key", "shop", "/shop/conf/*.key"),
+        ("a*/**/*.key", "shop", "/shop/**/*.key"),
+        ("*.key\n!/test/**/*.key", "test/app", "/test/app/**/*.key"),
+    ] {
+        let later = format!("{to}/conf/later.key=secret");
+        let setup = || with_rules(rules, "app/conf/readme=1 test/");
+        let change = |tree: &mut Fixture| rename(tree, "app", to);
+        let files = ["app/conf/old.key=secret", &later];
+        if to == "shop" {
+            assert_held_until_accepted(setup, change, files, &[expected]);
+        } else {
+            // The negation could also match a default rule.
+            assert_held_until_accepted(setup, change, files, &["/test/app/", expected]);
+        }
+    }
+}
+
+#[test]
+fn an_ignored_directory_stays_ignored_when_another_device_adds_and_renames_it() {
+    let mut tree = with_rules("private/", "");
+    tree.write("private/diary=secret");
+    let added = tree.remote(|draft, _| {
+        draft.create(ROOT, "private", Kind::Directory).unwrap();
+    });
+    tree.receive(&added);
+    let renamed = rename(&mut tree, "private", "public");
+    tree.receive(&renamed);
+    assert!(tree.path("public/diary").exists());
+    assert_no_secret_is_recorded(&mut tree);
+}
+
+#[test]
+fn a_directory_that_is_displaced_keeps_its_rules() {
+    let mut tree = with_rules("/conf/key", "conf/readme=1 other=2");
+    tree.write("conf/key=secret");
+    let conf = tree.node("conf");
+    let other = tree.node("other");
+    let version = tree.remote(|draft, _| {
+        draft.delete(conf).unwrap();
+        draft.move_to(other, ROOT, "conf").unwrap();
+    });
+    tree.receive(&version);
+    assert!(
+        tree.disk()
+            .values()
+            .flatten()
+            .any(|content| content == "secret")
+    );
+    assert_no_secret_is_recorded(&mut tree);
+}
+
+#[test]
+fn a_backup_stays_ignored_when_another_device_deletes_its_original() {
+    assert_held_until_accepted(
+        || Fixture::new("notes=1"),
+        |tree| {
+            let node = tree.node("notes");
+            tree.remote(|draft, _| draft.delete(node).unwrap())
+        },
+        ["notes~=secret", ""],
+        &["/notes~"],
+    );
+}
+
+#[test]
+fn a_file_that_another_device_puts_at_an_ignored_path_is_not_recorded() {
+    let create = |tree: &mut Fixture| {
+        tree.remote(|draft, _| {
+            draft.create(ROOT, ".env", Kind::File).unwrap();
+        })
+    };
+    let setup = || with_rules(".env", "template=1");
+    assert_held_until_accepted(setup, create, ["", ".env=secret"], &["/.env"]);
+    let rename_template = |tree: &mut Fixture| rename(tree, "template", ".env");
+    assert_held_until_accepted(setup, rename_template, ["", ".env=secret"], &["/.env"]);
+
+    let mut tree = setup();
+    let created = create(&mut tree);
+    tree.receive(&created);
+    tree.write(".env=secret");
+    let renamed = rename(&mut tree, ".env", "public");
+    tree.receive(&renamed);
+    assert_no_secret_is_recorded(&mut tree);
+}
+
+#[test]
+fn a_local_edit_ends_only_the_rules_that_it_removes() {
+    let mut tree = with_rules(".env\n*.log", "");
+    tree.write(".env=secret a.log=1");
+    let version = replace_rules(&mut tree, "*.log");
+    tree.receive(&version);
+    tree.write(".hubignore=other");
+    assert_eq!(tree.status(), "*.hubignore +a.log");
+
+    // Adding the rule again makes it the user's own.
+    tree.write(".hubignore=.env");
+    tree.record();
+    assert_eq!(relaxations(&tree), [""; 0]);
+    tree.write(".hubignore=other");
+    assert_eq!(tree.status(), "+.env *.hubignore");
+}
+
+#[test]
+fn an_empty_or_missing_file_ends_no_rule() {
+    let mut tree = Fixture::new(".hubignore=.env .env=secret");
+    tree.write(".hubignore=");
+    assert_eq!(tree.status(), "*.hubignore");
+    tree.remove(".hubignore");
+    tree.record();
+    assert_eq!((tree.recorded(), tree.status()), (files(""), String::new()));
+}
+
+#[test]
+fn changes_that_release_nothing_need_no_acceptance() {
+    let mut tree = with_rules("*.log\n/*/target\nbuild/", "app/main=1");
+    let version = replace_rules(&mut tree, "# Logs\n*.log\nbuild/\n/*/target\n*.o\n!keep.o");
+    tree.receive(&version);
+    let version = rename(&mut tree, "app", "shop");
+    tree.receive(&version);
+    assert_eq!(relaxations(&tree), [""; 0]);
+    tree.write("keep.o=1");
+    assert_eq!(tree.status(), "+keep.o");
+}
+
+#[test]
+fn an_ignored_file_stays_ignored_when_the_user_renames_its_directory() {
+    let mut tree = with_rules("/conf/key", "conf/readme=1");
+    tree.write("conf/key=secret");
+    tree.rename("conf", "settings");
+    assert_no_secret_is_recorded(&mut tree);
+    assert_no_secret_is_recorded(&mut tree);
+    assert_eq!(relaxations(&tree), ["/settings/key"]);
+}
+
+#[test]
+fn paths_that_an_index_of_an_earlier_release_withholds_stay_ignored() {
+    let mut tree = Fixture::new(".hubignore=*.log");
+    tree.write(".env=secret a.log=secret");
+    let index = Index {
+        withheld: vec![".env".to_owned(), "a.log".to_owned()],
+        ..tree.index()
+    };
+    tree.worktree.save_index(&index).unwrap();
+    tree.remove(".hub/ignore-rules");
+    assert_no_secret_is_recorded(&mut tree);
+    assert_no_secret_is_recorded(&mut tree);
+    assert_eq!(relaxations(&tree), ["/.env"]);
+}
+
+#[test]
+fn a_checkout_leaves_the_rules_of_a_nested_working_directory_alone() {
+    let mut tree = Fixture::new("inner/.hubignore=.env");
+    tree.write("inner/.hub/");
+    let node = tree.node("inner/.hubignore");
+    let version = tree.remote(|draft, blobs| draft.set_content(node, blobs.add("x")).unwrap());
+    tree.receive(&version);
+    assert_eq!(fs::read(tree.path("inner/.hubignore")).unwrap(), b".env");
+}

@@ -1,0 +1,56 @@
+//! Another device cannot make this one upload an ignored file.
+
+use super::fixture::{Directory, assert_contains, quoted_command};
+
+fn pair_with_a_secret() -> (Directory, Directory) {
+    let (alice, bob) = Directory::pair(&["readme"]);
+    alice.shell("echo .env > .hubignore && echo secret > .env && hub sync");
+    bob.sync();
+    (alice, bob)
+}
+
+#[test]
+fn untracking_the_rules_releases_nothing_until_the_printed_command_is_run() {
+    let (alice, bob) = pair_with_a_secret();
+    bob.shell("echo other > .hubignore && hub sync");
+    assert_contains(&alice.shell("hub sync 2>&1"), "stays in force");
+    bob.shell("hub mv .hubignore rules && hub rm --cached rules && hub rm .hubignore && hub sync");
+    alice.shell("hub sync && hub sync && mkdir app && echo later > app/.env && hub sync");
+    bob.sync();
+    assert_eq!((bob.read(".env"), bob.read("app/.env")), (None, None));
+
+    let status = alice.run(&["status"]);
+    assert_contains(&status, "Still ignored on this device");
+    assert_contains(&alice.error(&["unignore", "readme"]), "not a rule");
+    let report = alice.shell(quoted_command(&status, "hub unignore .env"));
+    assert_contains(&report, "app/.env");
+    alice.sync();
+    bob.sync();
+    assert_eq!(bob.read(".env").unwrap(), "secret\n");
+}
+
+#[test]
+fn a_sync_names_a_changed_file_that_another_device_added_at_an_ignored_path() {
+    let (alice, bob) = pair_with_a_secret();
+    alice.shell("rm .env");
+    bob.shell("hub touch .env && hub sync");
+    alice.shell("hub sync && echo secret > .env");
+    assert_contains(&alice.error(&["sync"]), "\".env\" is not recorded");
+    alice.shell("hub rm --cached .env; hub sync");
+    bob.sync();
+    assert_eq!(bob.read(".env").unwrap(), "");
+    assert_eq!(alice.read(".env").unwrap(), "secret\n");
+}
+
+#[test]
+fn damaged_former_rules_stop_the_recording_until_the_user_discards_them() {
+    let (alice, bob) = pair_with_a_secret();
+    bob.shell("rm .hubignore && hub sync");
+    alice.shell("hub sync && echo garbage > .hub/ignore-rules");
+    let error = alice.error(&["sync"]);
+    alice.shell("echo .env > .hubignore");
+    alice.shell(quoted_command(&error, "hub unignore"));
+    alice.sync();
+    bob.sync();
+    assert_eq!(bob.read(".env"), None);
+}
