@@ -195,6 +195,14 @@ impl Repository {
             index
         });
         let mut scan = worktree.scan(accepted.as_ref().unwrap_or(&self.index))?;
+        scan.detect_edited_moves(|blob| {
+            let mut content = Vec::new();
+            let read = self
+                .store
+                .reader(&mut self.replica)
+                .read(&blob, &mut content);
+            read.ok().map(|_| content)
+        })?;
         let withheld = scan.mass_deletion(options.recent_deletions);
         let withheld = withheld.filter(|_| !options.confirm_deletions);
         if withheld.is_some() {

@@ -93,6 +93,12 @@ pub(super) fn apply(
             before_change(NextChange::Tree)?;
             if let Err(reason) = applier.run(step) {
                 let path = step.path(&applier.checkout.index).to_owned();
+                let reason = match step {
+                    Step::Write { replaces: None, .. } | Step::MakeDirectory(_) => {
+                        applier.cursor.explain(&path, reason)
+                    }
+                    _ => reason,
+                };
                 applier.failed.entry(path).or_insert(reason);
             }
         }
@@ -373,9 +379,10 @@ impl Applier<'_, '_> {
 
     /// Checks that the file at `old.path` still has the content that the index entry `old` records, and
     /// returns the file's stat. Returns `None` if something other than a regular file is at the path. Fails
-    /// with `Reason::Unrecorded` if the file has changed or is missing.
+    /// with `Reason::Unrecorded` if the file has changed or is missing, and with `Reason::Locked` if it is in use.
     fn verify(&mut self, old: &Entry) -> Result<Option<Stat>, Reason> {
         match Occupant::of(&mut self.cursor, &old.path, Some(old))? {
+            Occupant::File { .. } if self.cursor.is_locked(&old.path) => Err(Reason::Locked),
             Occupant::File { stat, blob } if Some(blob) == old.blob => Ok(Some(stat)),
             // The user has changed or moved the file since the plan was made.
             Occupant::File { .. } | Occupant::Missing => Err(Reason::Unrecorded),

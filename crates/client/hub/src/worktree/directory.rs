@@ -1,6 +1,6 @@
 //! Access to the tree through directory descriptors, so that no symlink is ever followed.
 
-use std::fs::{File, Metadata};
+use std::fs::{File, Metadata, TryLockError};
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::path::{Path, PathBuf};
@@ -10,7 +10,9 @@ use rustix::fs::{
     AtFlags, FileType, Mode, OFlags, RenameFlags, openat, renameat, renameat_with, statat,
 };
 use rustix::io::Errno;
+use rustix::process::{Flock, FlockType, fcntl_getlk};
 
+use super::Reason;
 use super::names::split;
 
 /// The maximum number of paths that are synced to disk with one `fsync` each. For more paths, one call
@@ -85,6 +87,37 @@ impl Cursor {
         // The rename may have moved the cached directory, so close it.
         self.current = None;
         result
+    }
+
+    /// Corrects the reason why `path` could not be created. Some drivers report a name that they do not allow as if
+    /// its directory were missing.
+    pub(super) fn explain(&mut self, path: &str, reason: Reason) -> Reason {
+        let is_free = reason == Reason::Obstructed
+            && self.parent(path).is_ok()
+            && self.file_type(path) == Ok(None);
+        if is_free {
+            Reason::ReservedName
+        } else {
+            reason
+        }
+    }
+
+    /// Returns whether the system reports that another process has a lock on the file at `path`. SQLite locks a
+    /// database on behalf of its journals.
+    pub(super) fn is_locked(&mut self, path: &str) -> bool {
+        let suffixes = ["-wal", "-shm", "-journal"];
+        let database = suffixes.iter().find_map(|suffix| path.strip_suffix(suffix));
+        self.has_lock(path) || database.is_some_and(|database| self.has_lock(database))
+    }
+
+    fn has_lock(&mut self, path: &str) -> bool {
+        let Ok(file) = self.open(path) else {
+            return false;
+        };
+        // Record locks and `flock` are independent. The latter has no query, so this takes it for a moment.
+        let whole_file = Flock::from(FlockType::WriteLock);
+        matches!(fcntl_getlk(&file, &whole_file), Ok(Some(_)))
+            || matches!(file.try_lock(), Err(TryLockError::WouldBlock))
     }
 
     /// Opens a file or directory for reading.

@@ -43,6 +43,8 @@ pub enum Reason {
     Unwritable(i32),
     /// The path is at or below a directory where a file system was mounted or unmounted.
     MountChanged,
+    /// Another process has a lock on the file, and would continue to write to the replaced copy.
+    Locked,
 }
 
 impl Reason {
@@ -50,10 +52,10 @@ impl Reason {
     /// `false` if the update is only postponed, or if this device's file system does not allow the path's
     /// name.
     pub fn is_failure(self) -> bool {
-        use Reason::{InvalidContent, MountChanged, NoSpace, Unwritable};
+        use Reason::{InvalidContent, Locked, MountChanged, NoSpace, Unwritable};
         matches!(
             self,
-            InvalidContent | NoSpace | Unwritable(_) | MountChanged
+            InvalidContent | NoSpace | Unwritable(_) | MountChanged | Locked
         )
     }
 
@@ -103,6 +105,7 @@ impl fmt::Display for Reason {
                 return write!(formatter, "cannot be changed ({cause}); make it and its directory writable");
             }
             Self::MountChanged => MOUNT_CHANGED,
+            Self::Locked => "another program has locked it; close that program",
         })
     }
 }

@@ -1,10 +1,12 @@
 //! Rename detection: pairs the files and directories found on disk (*items*) with index entries.
 //!
-//! The evidence for a pair is, strongest first: the same directory and name (for files), the same inode,
-//! identical content, and the same children (for directories). A file's directory and name outrank its
-//! inode, because editors often save by renaming the old file and writing a new one. The exception is an
-//! old file that was renamed to a name that does not look like an editor's backup. That counts as a real
-//! rename.
+//! The evidence for a pair is, strongest first: the same directory and name (for files), the same inode together
+//! with a birth time or a matching content, identical content, and the same children (for directories). An inode
+//! number alone is no evidence.
+//!
+//! A file's directory and name outrank its inode, because editors often save by renaming the old file and writing
+//! a new one. The exception is an old file that was renamed to a name that does not look like an editor's backup.
+//! That counts as a real rename.
 
 use std::collections::{HashMap, HashSet};
 
@@ -19,19 +21,26 @@ use super::{Index, parallel};
 pub(super) struct Matching {
     pub(super) entry_of: Vec<Option<usize>>,
     pub(super) item_of: Vec<Option<usize>>,
+    /// Whether the inode numbers seem to have changed since the index was written.
+    pub(super) is_renumbered: bool,
 }
+
+/// The new path and the index entry of each file that has kept its inode number and most of its content.
+pub(super) type EditedMoves = HashSet<(String, usize)>;
 
 impl Matching {
     pub(super) fn new(
         index: &Index,
         items: &[Item],
+        edited_moves: &EditedMoves,
         hash: impl Fn(&Item) -> Option<BlobId> + Sync,
     ) -> Self {
         let mut matching = Self {
             entry_of: vec![None; items.len()],
             item_of: vec![None; index.entries.len()],
+            is_renumbered: items.iter().any(|item| is_renumbered(index, item)),
         };
-        matching.pair_by_inode(index, items);
+        matching.pair_by_inode(index, items, edited_moves, &hash);
         matching.pair_by_position(index, items);
         if matching.entry_of.contains(&None) && matching.item_of.contains(&None) {
             matching.pair_by_content(index, items, hash);
@@ -81,10 +90,24 @@ impl Matching {
         Some(displaced)
     }
 
-    fn pair_by_inode(&mut self, index: &Index, items: &[Item]) {
+    /// Whether an entry with the inode of `item` is certainly the same file or directory.
+    pub(super) fn is_inode_conclusive(&self, item: &Item) -> bool {
+        item.stat.identity.has_birth_time() && !self.is_renumbered
+    }
+
+    fn pair_by_inode(
+        &mut self,
+        index: &Index,
+        items: &[Item],
+        edited_moves: &EditedMoves,
+        hash: &impl Fn(&Item) -> Option<BlobId>,
+    ) {
+        let mut item_at = vec![None; index.entries.len()];
         for (position, item) in items.iter().enumerate() {
-            if let Some(entry) = item.tracked
-                && index.entries[entry].stat.identity == item.stat.identity
+            let Some(entry) = item.tracked else { continue };
+            item_at[entry] = Some(item);
+            if index.entries[entry].stat.identity == item.stat.identity
+                && self.is_inode_conclusive(item)
             {
                 self.pair(position, entry);
             }
@@ -93,10 +116,31 @@ impl Matching {
             .map(|position| (&index.entries[position], position))
             .map(|(entry, position)| ((entry.stat.identity, entry.is_directory()), position))
             .collect();
+        let has_content_of = |item: &Item, entry: usize| {
+            let entry = &index.entries[entry];
+            entry
+                .blob
+                .is_some_and(|blob| item.stat.size == entry.stat.size && hash(item) == Some(blob))
+        };
+        // If both paths are free, `pair_by_content` finds such a move, and chooses better among equal files.
+        let is_unedited_move = |item: &Item, entry: usize| {
+            item.tracked != Some(entry)
+                && item.stat.size > 0
+                && (item.tracked.is_some() || item_at[entry].is_some())
+                && item_at[entry].is_none_or(|stayed| !has_content_of(stayed, entry))
+                && has_content_of(item, entry)
+                && item.tracked.is_none_or(|own| !has_content_of(item, own))
+        };
         for (position, item) in items.iter().enumerate() {
+            let key = (item.stat.identity, item.is_directory);
             if self.entry_of[position].is_none()
-                && let Some(entry) = missing.remove(&(item.stat.identity, item.is_directory))
+                && let Some(&entry) = missing.get(&key)
+                && (self.is_inode_conclusive(item)
+                    || is_unedited_move(item, entry)
+                    || (!edited_moves.is_empty()
+                        && edited_moves.contains(&(item.path.clone(), entry))))
             {
+                missing.remove(&key);
                 self.pair(position, entry);
             }
         }
@@ -192,6 +236,36 @@ impl Matching {
             }
         }
     }
+}
+
+/// Whether `item` looks unchanged at its path, apart from its inode number. Files that one checkout has written can
+/// have equal birth times, so a birth time does not make up for that.
+fn is_renumbered(index: &Index, item: &Item) -> bool {
+    item.tracked.is_some_and(|entry| {
+        let recorded = &index.entries[entry].stat;
+        recorded.identity != item.stat.identity && recorded.resembles(&item.stat)
+    })
+}
+
+/// Returns whether more than half of the longer content is also in the other one. As in git, the unit of
+/// comparison is a line, or 64 bytes of a longer line.
+pub(super) fn is_similar(old: &[u8], new: &[u8]) -> bool {
+    fn pieces(content: &[u8]) -> impl Iterator<Item = &[u8]> {
+        let lines = content.split_inclusive(|&byte| byte == b'\n');
+        lines.flat_map(|line| line.chunks(64))
+    }
+    let mut unmatched: HashMap<&[u8], usize> = HashMap::new();
+    for piece in pieces(old) {
+        *unmatched.entry(piece).or_default() += 1;
+    }
+    let mut shared = 0;
+    for piece in pieces(new) {
+        if let Some(count @ 1..) = unmatched.get_mut(piece) {
+            *count -= 1;
+            shared += piece.len();
+        }
+    }
+    2 * shared > old.len().max(new.len())
 }
 
 /// Whether `moved` looks like an editor's backup of `file`, judging by its directory and name.

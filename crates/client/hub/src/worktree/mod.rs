@@ -4,7 +4,8 @@
 //! [`Worktree::load_index`] and [`Worktree::scan`] only read.
 //!
 //! Known limits:
-//! - A write through a descriptor that was opened before a checkout replaced the file is lost.
+//! - A write through a descriptor that was opened before a checkout replaced the file is lost, unless the writer
+//!   holds a lock on the file.
 //! - Deleting a directory also deletes the children whose names this device cannot hold. They remain in the history.
 //! - If a checkout changes paths below a directory that a symlink has replaced, they become unmaterialized, and
 //!   moving the directory back records it as new.
@@ -21,6 +22,7 @@ mod moves;
 mod names;
 mod parallel;
 mod plan;
+mod probes;
 mod record;
 mod scan;
 mod stat;
@@ -312,7 +314,7 @@ impl Worktree {
         local_changes: LocalChanges,
         blobs: &mut impl BlobSource,
     ) -> Result<Checkout, Error> {
-        let wanted = plan::wanted_index(&self.root, target, projection, self.folds_case());
+        let wanted = plan::wanted_index(&self.root, target, projection, probes::folds_case(self));
         self.update(
             index,
             &wanted,
@@ -376,15 +378,6 @@ impl Worktree {
             relaxations,
             ..checkout
         })
-    }
-
-    fn folds_case(&self) -> bool {
-        let inode = |name: &str| {
-            let stat = rustix::fs::lstat(self.root.join(name));
-            stat.map(|stat| stat.st_ino).ok()
-        };
-        inode(&STATE_DIRECTORY.to_uppercase())
-            .is_some_and(|upper| inode(STATE_DIRECTORY) == Some(upper))
     }
 
     fn state_path(&self, name: &str) -> PathBuf {

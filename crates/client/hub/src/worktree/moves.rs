@@ -4,7 +4,7 @@
 //! Renaming, unlike rewriting, keeps what hub does not sync: permissions, times, open descriptors and the
 //! ignored files in a directory. The destination paths are visited parents first, so a path is final once
 //! it is renamed, and no directory moves into itself. A resumed checkout repeats the renames, but skips
-//! those whose source no longer has the inode that the index records.
+//! those whose source path no longer holds the file or directory that the index records.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::os::unix::fs::MetadataExt;
@@ -16,8 +16,9 @@ use rustix::io::Errno;
 use super::directory::{Cursor, is_absent};
 use super::ignore_rules::{FILE_NAME as IGNORE_FILE, IgnoreRules};
 use super::index::Entry;
-use super::names::{MAX_NAME, ancestors, join, split};
-use super::stat::Stat;
+use super::names::{MAX_NAME, ancestors, fold_case, join, split};
+use super::plan::Occupant;
+use super::stat::{Identity, Stat};
 use super::{Error, Index, Reason, STATE_DIRECTORY, Worktree};
 
 /// The state of the tree after the first phase of a checkout, which renames files and directories.
@@ -257,7 +258,8 @@ impl Mover<'_, '_> {
                 .ok()
                 .filter(|metadata| metadata.is_dir())
             else {
-                return Ok(Err(made.map_or_else(Reason::from, |()| Reason::Obstructed)));
+                let reason = made.map_or_else(Reason::from, |()| Reason::Obstructed);
+                return Ok(Err(self.cursor.explain(path, reason)));
             };
             let stat = Stat::of(&metadata);
             self.entries.insert(
@@ -275,7 +277,14 @@ impl Mover<'_, '_> {
     /// Moves the tracked file or directory with the node id `target.node` from its current path to
     /// `target.path`.
     fn arrive(&mut self, target: &Entry) -> Result<Result<(), Reason>, Error> {
-        let from = self.paths[&target.node].clone();
+        let mut from = self.paths[&target.node].clone();
+        // On a case-insensitive disk, the destination of such a rename would already exist.
+        if fold_case(&from) == fold_case(&target.path) {
+            if let Err(reason) = self.vacate(&from)? {
+                return Ok(Err(reason));
+            }
+            from.clone_from(&self.paths[&target.node]);
+        }
         let is_kept = target.is_directory() && self.moved.index.kept.contains(&target.path);
         match self.rename(&from, &target.path)? {
             Ok(()) => self.moved.count += 1,
@@ -289,24 +298,52 @@ impl Mover<'_, '_> {
                     .map(|metadata| (target.node, metadata.mode() & 0o777));
                 self.moved.modes.extend(mode);
             }
-            Err(error) => return Ok(Err(error.into())),
+            Err(error) => return Ok(Err(self.cursor.explain(&target.path, error.into()))),
         }
         Ok(Ok(()))
+    }
+
+    /// Returns whether the file or directory at `path`, which has `identity`, is the one that the index has there,
+    /// and not one that the interrupted checkout has put there. The disk may have been mounted again since.
+    fn is_unmoved(&mut self, path: &str, identity: Identity) -> bool {
+        let recorded = self.entries[path].stat.identity;
+        if identity.has_other_birth_time(recorded) {
+            return false;
+        }
+        if (identity.has_birth_time() && identity == recorded)
+            || self.wanted.node_at(path).is_none()
+        {
+            return true;
+        }
+        let prefix = join(path, "");
+        let below = self.entries.range(prefix.clone()..);
+        let below = below.take_while(|(path, _)| path.starts_with(&prefix));
+        let mut entries = below.map(|(_, entry)| entry).chain([&self.entries[path]]);
+        entries.all(
+            |entry| match Occupant::of(&mut self.cursor, &entry.path, None) {
+                Ok(Occupant::File { blob, .. }) => entry.blob == Some(blob),
+                Ok(Occupant::Directory(_)) => entry.is_directory(),
+                _ => false,
+            },
+        )
     }
 
     /// Renames a tracked path on disk and in the index. A path that is missing on disk is renamed only in
     /// the index.
     fn rename(&mut self, from: &str, to: &str) -> Result<Result<(), Errno>, Error> {
-        let entry = &self.entries[from];
+        let is_directory = self.entries[from].is_directory();
         let found = self.cursor.metadata(from);
         let is_present = match &found {
-            Ok(metadata) if self.is_resumed => Stat::of(metadata).identity == entry.stat.identity,
-            Ok(metadata) => metadata.is_dir() == entry.is_directory() && !metadata.is_symlink(),
+            Ok(metadata) => {
+                metadata.is_dir() == is_directory
+                    && !metadata.is_symlink()
+                    && (!self.is_resumed || self.is_unmoved(from, Stat::of(metadata).identity))
+            }
             Err(error) => !Errno::from_io_error(error).is_some_and(is_absent),
         };
         if is_present {
             (self.before_change)()?;
-            self.rules.follow_rename(from, to, entry.is_directory())?;
+            self.rules.follow_rename(from, to, is_directory)?;
             let time = std::time::SystemTime::now();
             if let Err(error) = self.cursor.rename(from, to) {
                 return Ok(Err(error));

@@ -18,9 +18,9 @@ use super::index::Entry;
 use super::moves::RenamedTree;
 use super::names::{self, ancestors, fold_case, split};
 use super::scan::{self, Content};
-use super::stat::{self, Identity, Stat};
+use super::stat::{self, Stat};
 use super::walk::walk;
-use super::{Error, Index, LocalChanges, Reason, Target, Worktree};
+use super::{Error, Index, LocalChanges, Reason, Target, Worktree, probes};
 
 /// One change to the working tree. Each `usize` is the position of an entry in the new index.
 pub(super) enum Step {
@@ -92,6 +92,7 @@ impl Plan {
                 .collect(),
             blocked: &moved.blocked,
             removed: HashSet::new(),
+            folds_case: probes::folds_case(worktree),
             local_changes,
             plan: Self {
                 index: Index {
@@ -206,7 +207,12 @@ pub(super) fn rebuild_index(
     target: &Target,
     projection: &Projection,
 ) -> Result<Index, Error> {
-    let mut index = wanted_index(worktree.root(), target, projection, worktree.folds_case());
+    let mut index = wanted_index(
+        worktree.root(),
+        target,
+        projection,
+        probes::folds_case(worktree),
+    );
     let mut rules = IgnoreRules::load(worktree, &index)?;
     // The caller removes the marker of an interrupted checkout, which may have changed `.hubignore`.
     rules.save()?;
@@ -287,10 +293,9 @@ struct Planner<'a> {
     /// way.
     obstructed: HashSet<&'a str>,
     blocked: &'a HashMap<String, Reason>,
-    /// The inodes of the files and directories that the plan removes. They are identified by inode rather
-    /// than by path, because on a case-insensitive file system, paths that differ in case lead to the same
-    /// file.
-    removed: HashSet<Identity>,
+    /// The paths of the files and directories that the plan removes, in the form of [`Planner::on_disk`].
+    removed: HashSet<String>,
+    folds_case: bool,
     local_changes: LocalChanges,
     plan: Plan,
 }
@@ -314,12 +319,12 @@ impl Planner<'_> {
                 continue;
             }
             match (Occupant::of(&mut self.cursor, path, file), file) {
-                (Ok(Occupant::Directory(stat)), None) => {
-                    self.removed.insert(stat.identity);
+                (Ok(Occupant::Directory(_)), None) => {
+                    self.removed.insert(self.on_disk(path));
                     self.plan.steps.push(Step::RemoveDirectory(path.clone()));
                 }
                 (Ok(Occupant::File { stat, blob }), Some(entry)) => {
-                    self.removed.insert(stat.identity);
+                    self.removed.insert(self.on_disk(path));
                     if entry.blob == Some(blob) {
                         let entry = entry.clone();
                         self.plan
@@ -406,6 +411,15 @@ impl Planner<'_> {
         }
     }
 
+    /// Returns a form of `path` that is equal for all paths that lead to the same file.
+    fn on_disk(&self, path: &str) -> String {
+        if self.folds_case {
+            fold_case(path)
+        } else {
+            path.to_owned()
+        }
+    }
+
     fn blocked(&self, path: &str) -> Option<Reason> {
         let mut paths = ancestors(path).take_while(|_| !self.blocked.is_empty());
         paths.find_map(|path| self.blocked.get(path).copied())
@@ -453,7 +467,7 @@ impl Planner<'_> {
             Err(error) => return Action::Skip(error.into()),
         };
         match old.filter(|old| old.is_directory() == blob.is_none()) {
-            None if self.removed.contains(&stat.identity) => Action::Create,
+            None if self.removed.contains(&self.on_disk(path)) => Action::Create,
             _ if blob == entry.blob => Action::Keep(stat),
             Some(old) if blob == old.blob => Action::Replace(Entry {
                 stat,

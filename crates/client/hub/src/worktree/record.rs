@@ -114,7 +114,7 @@ impl Scan<'_> {
             let is_mode_known = old.is_some() && !self.is_mode_changed(position);
             let executable = match old {
                 Some(old) if is_mode_known => old.executable,
-                _ => item.stat.executable,
+                _ => item.stat.executable && self.stores_executable_bit(),
             };
             let old = old.filter(|_| !recreated.contains(&position));
             let node = (self.place(draft, position, old, parent))

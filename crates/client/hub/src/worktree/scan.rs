@@ -1,6 +1,8 @@
 //! Compares the tree with the index.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
+use std::io::Read;
+use std::sync::OnceLock;
 use std::time::{Duration, SystemTime};
 use std::{fmt, io};
 
@@ -9,13 +11,16 @@ use hub_core::{BlobId, NodeId};
 use super::directory::open_regular;
 use super::ignore_rules::{IgnoreRules, Relaxation, is_being_saved};
 use super::index::Entry;
-use super::matching::Matching;
+use super::matching::{EditedMoves, Matching, is_similar};
 use super::names::{ancestors, fold_case, join, split};
 use super::walk::{IgnoredPath, Item, Listing, SkipReason, SkippedPath, walk};
-use super::{Error, Index, Reason, Worktree, parallel, stat};
+use super::{Error, Index, Reason, Worktree, parallel, probes, stat};
 
 /// The minimum number of deleted files that can count as a mass deletion.
 const MIN_MASS_DELETION: usize = 10;
+
+/// The size limit, in bytes, of the files whose similarity is examined.
+const MAX_COMPARED_BYTES: u64 = 16 << 20;
 
 /// An unrecorded change.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -94,6 +99,9 @@ pub struct Scan<'a> {
     pub(super) started: SystemTime,
     pub(super) listing: Listing,
     pub(super) matching: Matching,
+    edited_moves: EditedMoves,
+    /// Whether the disk stores the executable bit. It is probed on first use.
+    stores_executable_bit: OnceLock<bool>,
     /// The result of the content comparison for each item of `listing`.
     pub(super) contents: Vec<Content>,
     /// The index entries that were deleted from disk, without those inside a deleted directory.
@@ -108,10 +116,20 @@ pub struct Scan<'a> {
 
 impl<'a> Scan<'a> {
     pub(super) fn new(worktree: &'a Worktree, index: &'a Index) -> Result<Self, Error> {
+        Scan::with_edited_moves(worktree, index, EditedMoves::new())
+    }
+
+    fn with_edited_moves(
+        worktree: &'a Worktree,
+        index: &'a Index,
+        edited_moves: EditedMoves,
+    ) -> Result<Self, Error> {
         let started = SystemTime::now();
         let rules = IgnoreRules::load(worktree, index)?;
         let listing = walk(worktree.root(), index, &rules)?;
-        let matching = Matching::new(index, &listing.items, |item| hash(worktree, item).ok());
+        let matching = Matching::new(index, &listing.items, &edited_moves, |item| {
+            hash(worktree, item).ok()
+        });
         let mut scan = Self {
             worktree,
             index,
@@ -119,6 +137,8 @@ impl<'a> Scan<'a> {
             started,
             listing,
             matching,
+            edited_moves,
+            stores_executable_bit: OnceLock::new(),
             contents: Vec::new(),
             deleted: Vec::new(),
             unseen: Vec::new(),
@@ -129,6 +149,46 @@ impl<'a> Scan<'a> {
         scan.classify_missing_entries();
         scan.listing.skipped.sort_by(|a, b| a.path.cmp(&b.path));
         Ok(scan)
+    }
+
+    /// Finds the files that were both moved and edited on a disk whose inode numbers prove nothing. Without this,
+    /// each of them counts as a deletion and a new file. `read_recorded` returns a recorded content, if this device
+    /// has it. Call this before the other methods that change the scan.
+    pub fn detect_edited_moves(
+        &mut self,
+        mut read_recorded: impl FnMut(BlobId) -> Option<Vec<u8>>,
+    ) -> Result<(), Error> {
+        let is_changed = |item: usize| self.contents[item] == Content::Different;
+        let entries = self.index.entries.iter().enumerate();
+        let departed: HashMap<_, _> = entries
+            .filter(|&(position, _)| self.matching.item_of[position].is_none_or(is_changed))
+            .map(|(position, entry)| (entry.stat.identity, position))
+            .collect();
+        let mut moves = EditedMoves::new();
+        for (position, item) in self.listing.items.iter().enumerate() {
+            if is_changed(position)
+                && !self.matching.is_inode_conclusive(item)
+                && item.stat.size <= MAX_COMPARED_BYTES
+                && let Some(&source) = departed.get(&item.stat.identity)
+                && self.matching.entry_of[position] != Some(source)
+                && let Ok(content) = read_small(self.worktree, item)
+            {
+                let mut is_similar_to = |entry: &Entry| {
+                    let blob = entry.blob.filter(|_| entry.stat.size <= MAX_COMPARED_BYTES);
+                    let recorded = blob.and_then(&mut read_recorded);
+                    recorded.is_some_and(|recorded| is_similar(&recorded, &content))
+                };
+                if is_similar_to(&self.index.entries[source])
+                    && !self.entry(position).is_some_and(is_similar_to)
+                {
+                    moves.insert((item.path.clone(), source));
+                }
+            }
+        }
+        if !moves.is_empty() {
+            *self = Scan::with_edited_moves(self.worktree, self.index, moves)?;
+        }
+        Ok(())
     }
 
     /// The unrecorded changes, sorted by path.
@@ -340,7 +400,8 @@ impl<'a> Scan<'a> {
             .iter()
             .filter(|(path, _)| is_being_saved(self.worktree.root(), path));
         let mut paths: BTreeSet<_> = saving.map(|&(path, _)| path.clone()).collect();
-        let mut second = Scan::new(self.worktree, self.index)?;
+        let edited_moves = self.edited_moves.clone();
+        let mut second = Scan::with_edited_moves(self.worktree, self.index, edited_moves)?;
         if self.withholds_deletions {
             second.withhold_deletions();
         }
@@ -365,6 +426,13 @@ impl<'a> Scan<'a> {
         self.contents[item] != Content::Skipped
             && (self.entry(item))
                 .is_some_and(|old| ![old.stat.executable, old.executable].contains(&executable))
+            && self.stores_executable_bit()
+    }
+
+    pub(super) fn stores_executable_bit(&self) -> bool {
+        *self
+            .stores_executable_bit
+            .get_or_init(|| probes::stores_executable_bit(self.worktree))
     }
 
     /// The index entries for which the scan found no file or directory on disk, even under another name.
@@ -378,7 +446,14 @@ impl<'a> Scan<'a> {
         for (position, item) in self.listing.items.iter().enumerate() {
             let content = match self.entry(position) {
                 _ if item.is_directory => Content::Same,
-                Some(entry) if entry.stat == item.stat => Content::Same,
+                // Different files can have equal metadata, so it vouches only for the file at the entry's path.
+                Some(entry)
+                    if entry.stat == item.stat
+                        && entry.path == item.path
+                        && !self.matching.is_renumbered =>
+                {
+                    Content::Same
+                }
                 Some(entry) if entry.stat.size == item.stat.size => {
                     uncertain.push((position, entry.blob));
                     Content::Same
@@ -472,4 +547,11 @@ impl<'a> Scan<'a> {
 
 pub(super) fn hash(worktree: &Worktree, item: &Item) -> io::Result<BlobId> {
     stat::hash(&open_regular(&worktree.root().join(&item.path))?)
+}
+
+fn read_small(worktree: &Worktree, item: &Item) -> io::Result<Vec<u8>> {
+    let file = open_regular(&worktree.root().join(&item.path))?;
+    let mut content = Vec::new();
+    file.take(MAX_COMPARED_BYTES).read_to_end(&mut content)?;
+    Ok(content)
 }

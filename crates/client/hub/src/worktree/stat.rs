@@ -13,11 +13,24 @@ use crate::file_time::FileTime;
 
 const SECOND: i64 = 1_000_000_000;
 
-/// Identifies a file across renames. The birth time, where available, distinguishes reuses of an inode.
+/// The numbers that a file keeps when it is renamed. They identify the file only if there is a birth time: a mount
+/// can renumber inodes, and a new file can reuse the inode of a deleted one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(super) struct Identity {
     inode: u64,
+    /// Zero if the file system does not report it.
     birth: i64,
+}
+
+impl Identity {
+    pub(super) fn has_birth_time(self) -> bool {
+        self.birth != 0
+    }
+
+    /// Returns `true` only if the two certainly belong to different files.
+    pub(super) fn has_other_birth_time(self, other: Identity) -> bool {
+        self.has_birth_time() && other.has_birth_time() && self.birth != other.birth
+    }
 }
 
 /// The metadata of a file. Times are nanoseconds since the epoch.
@@ -83,6 +96,13 @@ impl Stat {
         let changed = self.ctime.unwrap_or(self.mtime);
         let age = nanoseconds(SystemTime::now()).saturating_sub(changed);
         Duration::from_nanos(age.try_into().unwrap_or(u64::MAX))
+    }
+
+    /// Returns whether the two have the same birth time, size and modification time, whatever their inodes.
+    pub(super) fn resembles(&self, other: &Stat) -> bool {
+        self.identity.birth == other.identity.birth
+            && self.size == other.size
+            && self.mtime == other.mtime
     }
 
     pub(super) fn modified(&self) -> FileTime {

@@ -191,9 +191,12 @@ impl Walker<'_> {
     fn list(&self, directory: Option<(usize, &Item)>, listing: &mut Listing) -> io::Result<()> {
         let directory_path = directory.map_or("", |(_, item)| &item.path);
         let entries = self.index.range_below(directory_path);
+        let old_directory = directory.and_then(|(_, item)| self.old_path(item));
         for child in fs::read_dir(self.root.join(directory_path))? {
             let child = child?;
-            if let Err(error) = self.visit(directory, entries.clone(), &child, listing) {
+            if let Err(error) =
+                self.visit(directory, old_directory, entries.clone(), &child, listing)
+            {
                 let path = join(directory_path, &child.file_name().to_string_lossy());
                 if error.kind() != io::ErrorKind::NotFound || self.index.node_at(&path).is_some() {
                     listing.skip(path, SkipReason::Unreadable(error.kind()));
@@ -203,11 +206,32 @@ impl Walker<'_> {
         Ok(())
     }
 
-    /// Adds one child of `directory` to `listing`. `entries` is the range of index entries below
-    /// `directory`.
+    /// Returns the path that `directory` has in the index, if the directory seems to have been renamed from there.
+    fn old_path(&self, directory: &Item) -> Option<&str> {
+        let identity = directory.stat.identity;
+        let old = *self.directories.get(&identity)?;
+        if old == directory.path {
+            return None;
+        }
+        // The inode number may have been reassigned, so neither path may still hold its old directory.
+        let has_arrived = directory
+            .tracked
+            .is_none_or(|own| identity.has_other_birth_time(self.index.entries[own].stat.identity));
+        let has_left = match self.root.join(old).symlink_metadata() {
+            Ok(metadata) if metadata.is_dir() => {
+                identity.has_other_birth_time(Stat::of(&metadata).identity)
+            }
+            _ => true,
+        };
+        (has_arrived && has_left).then_some(old)
+    }
+
+    /// Adds one child of `directory` to `listing`. `old_directory` is the result of [`Self::old_path`], and
+    /// `entries` is the range of index entries below `directory`.
     fn visit(
         &self,
         directory: Option<(usize, &Item)>,
+        old_directory: Option<&str>,
         entries: Range<usize>,
         child: &DirEntry,
         listing: &mut Listing,
@@ -223,15 +247,17 @@ impl Walker<'_> {
         let is_directory = file_type.is_dir();
         let tracked = self.index.find_in(entries, &path, is_directory);
         // A file stays tracked, or ignored, when its directory is renamed.
-        let old_path = || {
-            let old_directory = self.directories.get(&directory?.stat.identity)?;
-            Some(join(old_directory, name.to_str()?))
+        let old_path = || Some(join(old_directory?, name.to_str()?));
+        let was_tracked = || {
+            let position = self.index.find(&old_path()?, is_directory)?;
+            let recorded = &self.index.entries[position].stat;
+            let is_same = directory?.stat.identity.has_birth_time()
+                || Stat::of(&child.metadata().ok()?).resembles(recorded);
+            is_same.then_some(position)
         };
-        let was_tracked = || self.index.find(&old_path()?, is_directory);
         let was_ignored = || {
             tracked.or_else(was_tracked).is_none()
-                && old_path()
-                    .is_some_and(|old| old != path && self.rules.ignores(&old, is_directory))
+                && old_path().is_some_and(|old| self.rules.ignores(&old, is_directory))
         };
         let mut rule = directory
             .and_then(|item| item.rule)

@@ -111,7 +111,7 @@ fn hostile_names_are_unmaterialized_and_never_recorded_as_deleted() {
 #[test]
 fn case_clashes_are_unmaterialized_and_block_local_files() {
     let mut tree = Fixture::new("a=1");
-    assert_eq!(tree.worktree.folds_case(), tree.path("A").exists());
+    assert_eq!(probes::folds_case(&tree.worktree), tree.path("A").exists());
     tree.folds_case = true;
     tree.switch("a=1 A=2 d/x=3 D/y=4 b=5").unwrap();
     assert_eq!(
@@ -307,4 +307,40 @@ fn a_move_whose_destination_is_occupied_waits_and_is_not_undone() {
     tree.remove("e.swp");
     assert_eq!(tree.receive(&version).moved, 1);
     assert_eq!(tree.disk(), files("e.swp/x=1 b=2"));
+}
+
+#[test]
+fn an_interrupted_exchange_of_names_completes_after_the_inodes_were_renumbered() {
+    for point in 0.. {
+        let mut tree = Fixture::new("a=1 b=2 d/x=3 e/x=4 old/x=5");
+        let renames = [
+            ("a", "b"),
+            ("b", "a"),
+            ("d", "e"),
+            ("e", "d"),
+            ("old", "new"),
+        ];
+        let renames = renames.map(|(from, to)| (tree.node(from), to));
+        let version = tree.remote(|draft, _| {
+            for (node, name) in renames {
+                draft.move_to(node, ROOT, name).unwrap();
+            }
+        });
+        let was_interrupted = tree.interrupt(&version, LocalChanges::Keep, point);
+        let mut index = tree.index();
+        for entry in &mut index.entries {
+            entry.stat.identity = stat::Identity::default();
+        }
+        tree.worktree.save_index(&index).unwrap();
+        tree.receive(&version);
+        assert_eq!(
+            tree.disk(),
+            files("a=2 b=1 d/x=4 e/x=3 new/x=5"),
+            "point {point}"
+        );
+        assert_eq!(tree.status(), "");
+        if !was_interrupted {
+            break;
+        }
+    }
 }

@@ -4,6 +4,7 @@
 mod basics;
 mod conflicts;
 mod damage;
+mod file_systems;
 mod fixture;
 mod ignore_rules;
 mod labels;

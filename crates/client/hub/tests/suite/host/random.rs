@@ -1,8 +1,10 @@
-//! Three users change three real folders at random, with `sync` or under `watch`. The first one sometimes prunes.
+//! Three users change three real folders at random, with `sync` or under `watch`. The first one sometimes prunes,
+//! and a folder sometimes gets new inode numbers.
 //!
 //! The oracle is what they see. Every line that they write is unique. In the end the folders must be equal, no line
 //! may be there twice unless a conflict sibling has copied it, and a line that nobody replaced or deleted must be
-//! in some file. Only a conflict with a delete may hide a line, and its commands must then bring the line back.
+//! in some file. Only a conflict with a delete may hide a line, and its commands must then bring the line back. No file
+//! may mix the lines of files that were created separately, unless a user put one in the place of the other.
 //!
 //! `HUB_SEEDS=a..b` selects other seeds.
 
@@ -10,11 +12,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 use std::fs;
 use std::io::Write;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::Duration;
 
 use rand::rngs::StdRng;
-use rand::seq::IndexedRandom;
+use rand::seq::{IndexedRandom, SliceRandom};
 use rand::{RngExt, SeedableRng};
 
 use super::fixture::{Device, Host, text};
@@ -36,6 +39,10 @@ struct Session {
     ambiguous: BTreeSet<String>,
     /// The lines that merges copied into siblings before the last prune.
     copied: BTreeSet<String>,
+    /// For each line, the first line of the file that it was written to, when that file was created.
+    origins: BTreeMap<String, String>,
+    /// The origins of the files that were created where another file had just been.
+    successors: BTreeSet<String>,
     steps: Vec<String>,
 }
 
@@ -79,9 +86,12 @@ fn sibling_lines(device: &Device) -> BTreeSet<String> {
 }
 
 impl Session {
-    fn new_line(&mut self) -> String {
+    /// Returns a new line for the file that has the line `neighbour`, or for a new file.
+    fn new_line(&mut self, neighbour: Option<&String>) -> String {
         self.written += 1;
         let line = format!("line {}", self.written);
+        let origin = neighbour.map_or(&line, |neighbour| &self.origins[neighbour]);
+        self.origins.insert(line.clone(), origin.clone());
         self.wanted.insert(line.clone());
         line
     }
@@ -93,6 +103,35 @@ impl Session {
             self.ambiguous.extend(lines.clone());
         }
         unsynced[kind].extend(lines);
+    }
+
+    /// Without a birth time, a file that is moved and edited counts as new once it has changed too much.
+    fn note_edit_in_place(&mut self, user: usize, file: &Path) {
+        if file.metadata().unwrap().created().is_err() {
+            self.note_unsynced(user, 1, file);
+        }
+    }
+
+    /// Creates everything again in another order, so that the files take each other's inode numbers.
+    fn renumber(&mut self, directories: &[PathBuf], mut files: Vec<PathBuf>) {
+        files.shuffle(&mut self.random);
+        let mut saved = Vec::new();
+        for file in &files {
+            let modified = file.metadata().unwrap().modified().unwrap();
+            saved.push((fs::read(file).unwrap(), modified));
+            fs::remove_file(file).unwrap();
+        }
+        for directory in directories.iter().rev() {
+            fs::remove_dir(directory).unwrap();
+        }
+        for directory in directories {
+            fs::create_dir(directory).unwrap();
+        }
+        for (path, (content, modified)) in files.iter().zip(saved) {
+            let mut file = fs::File::create(path).unwrap();
+            file.write_all(&content).unwrap();
+            file.set_modified(modified).unwrap();
+        }
     }
 
     /// Records that the files at `left` are gone from there, and that those at `arrived` are new there.
@@ -128,28 +167,38 @@ impl Session {
             .join(NAMES.choose(&mut self.random).unwrap());
         let [first, second] = [(); 2].map(|()| all.choose(&mut self.random).cloned());
         let file = files.choose(&mut self.random);
-        let kind = self.random.random_range(0..16);
+        let kind = self.random.random_range(0..18);
         let step = match (kind, file, first, second) {
             (0..=2, ..) if !free.exists() => {
-                fs::write(&free, [(); 4].map(|()| self.new_line() + "\n").concat()).unwrap();
+                let first = self.new_line(None);
+                let others = [(); 3].map(|()| self.new_line(Some(&first)) + "\n");
+                fs::write(&free, format!("{first}\n{}", others.concat())).unwrap();
+                if free
+                    .iter()
+                    .any(|name| self.replacements[user].0.contains(name))
+                {
+                    self.successors.insert(first);
+                }
                 format!("create {free:?}")
             }
             (3..=4, ..) if fs::create_dir(&free).is_ok() => format!("mkdir {free:?}"),
             (5, Some(file), ..) => {
                 let mut opened = fs::File::options().append(true).open(file).unwrap();
-                writeln!(opened, "{}", self.new_line()).unwrap();
+                writeln!(opened, "{}", self.new_line(lines_below(file).first())).unwrap();
+                self.note_edit_in_place(user, file);
                 format!("append to {file:?}")
             }
             (6..=10, Some(file), ..) => {
                 let mut lines = lines_below(file);
                 let at = self.random.random_range(0..lines.len());
-                let new = self.new_line();
+                let new = self.new_line(Some(&lines[at]));
                 if self.random.random() {
                     self.wanted.remove(&lines.remove(at));
                 }
                 lines.insert(at, new);
                 if kind < 9 {
                     fs::write(file, lines.join("\n") + "\n").unwrap();
+                    self.note_edit_in_place(user, file);
                 } else {
                     let temporary = file.with_file_name("saving");
                     fs::write(&temporary, lines.join("\n") + "\n").unwrap();
@@ -184,6 +233,14 @@ impl Session {
                     .unwrap();
                 self.note_replacement(user, &[&path], &[]);
                 format!("delete {path:?}")
+            }
+            (16..=17, ..) => {
+                self.renumber(&directories, files.clone());
+                for file in &files {
+                    self.note_unsynced(user, 1, file);
+                }
+                self.note_replacement(user, &[], &[]);
+                format!("renumber {:?}", device.root)
             }
             _ => return,
         };
@@ -233,6 +290,17 @@ impl Session {
             for list in ["changes", "unmaterialized", "unsent"] {
                 assert_eq!(status[list], serde_json::json!([]), "{list}{}", context());
             }
+        }
+        let ambiguous = self.ambiguous.iter().map(|line| &self.origins[line]);
+        let mixable: BTreeSet<&String> = ambiguous.chain(&self.successors).collect();
+        for path in testkit::files_below(&device.root) {
+            let lines = lines_below(&path);
+            let origins: BTreeSet<&String> = lines.iter().map(|line| &self.origins[line]).collect();
+            assert!(
+                origins.len() <= 1 || !origins.is_disjoint(&mixable),
+                "{path:?} mixes the files {origins:?}{}",
+                context()
+            );
         }
         let mut counts = BTreeMap::<_, usize>::new();
         lines_below(&device.root)
@@ -293,12 +361,15 @@ fn run(host: &Host, seed: u64, is_live: bool) {
         replacements: Default::default(),
         ambiguous: BTreeSet::new(),
         copied: BTreeSet::new(),
+        origins: BTreeMap::new(),
+        successors: BTreeSet::new(),
         steps: vec![format!("seed {seed}")],
     };
     let first = host.init(&format!("{seed}/0"));
     (0..12).for_each(|_| session.act(0, &first));
     (session.unsynced, session.replacements) = Default::default();
     session.ambiguous.clear();
+    session.successors.clear();
     let [second, third] = [1, 2].map(|user| host.join(&format!("{seed}/{user}"), &first));
     let devices = [first, second, third];
     let watchers: Vec<_> = devices
@@ -359,4 +430,24 @@ fn no_work_is_lost_or_duplicated_with_sync() {
 #[ignore = "slow"]
 fn no_work_is_lost_or_duplicated_under_watch() {
     run_seeds(true);
+}
+
+/// ext4 with small inodes stores no birth times, and gives a new file the lowest free inode number.
+#[test]
+#[ignore = "needs root"]
+fn no_work_is_lost_or_misplaced_on_a_disk_that_reuses_inodes_as_root() {
+    let directory = tempfile::tempdir().unwrap();
+    let script = r#"set -e; PATH=$PATH:/usr/sbin:/sbin; mkdir disk; truncate -s 2G image
+        mkfs.ext4 -q -I 128 image; mount -o loop,nobarrier image disk
+        TMPDIR=$PWD/disk "$0" --ignored --exact host::random::no_work_is_lost_or_duplicated_with_sync"#;
+    let mut command = Command::new("unshare");
+    command.args(["--mount", "bash", "-c", script]);
+    command.arg(std::env::current_exe().unwrap());
+    let output = command.current_dir(directory.path()).output().unwrap();
+    let report = String::from_utf8_lossy(&output.stdout);
+    assert!(
+        report.contains("test result: ok. 1 passed"),
+        "{report}{}",
+        String::from_utf8_lossy(&output.stderr)
+    );
 }

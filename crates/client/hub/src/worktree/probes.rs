@@ -1,0 +1,40 @@
+//! Finds out what the working tree's file system can store, by trying it.
+
+use std::fs::{self, File, Permissions};
+use std::io;
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+
+use super::{STATE_DIRECTORY, Worktree};
+
+/// Returns whether names that differ only in case refer to the same file.
+pub(super) fn folds_case(worktree: &Worktree) -> bool {
+    let upper = STATE_DIRECTORY.to_uppercase();
+    let is_listed = || {
+        let mut children = fs::read_dir(worktree.root())
+            .into_iter()
+            .flatten()
+            .flatten();
+        children.any(|child| child.file_name() == *upper)
+    };
+    worktree.root().join(&upper).symlink_metadata().is_ok() && !is_listed()
+}
+
+/// Returns whether a file keeps the executable bit that it is given. Assumes so if no file can be created.
+pub(super) fn stores_executable_bit(worktree: &Worktree) -> bool {
+    // `status` runs without the lock, so each process needs its own file.
+    let path = worktree.state_path(&format!("probe-{}", std::process::id()));
+    if File::create(&path).is_err() {
+        return true;
+    }
+    let keeps = |mode| matches!(set_mode(&path, mode), Ok(kept) if kept & 0o100 == mode & 0o100);
+    let is_stored = keeps(0o700) && keeps(0o600);
+    fs::remove_file(&path).ok();
+    is_stored
+}
+
+/// Returns the mode that the file has afterwards.
+fn set_mode(path: &Path, mode: u32) -> io::Result<u32> {
+    fs::set_permissions(path, Permissions::from_mode(mode))?;
+    Ok(path.metadata()?.permissions().mode())
+}

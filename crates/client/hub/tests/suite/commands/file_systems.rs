@@ -1,0 +1,139 @@
+//! Working directories on real FUSE mounts, which have no birth times, and may renumber inodes, fold case or store
+//! no permissions.
+
+use std::fs::File;
+
+use testkit::services::require;
+
+use super::fixture::{Directory, assert_contains, column};
+
+/// Defines `mount_it`, which mounts a file system on `usb`, and `unmount_it`. This sshfs runs its server directly.
+const SSHFS: &str = r#"
+    mkdir usb server
+    printf '#!/bin/sh\nexec /usr/lib/openssh/sftp-server\n' > ssh; chmod +x ssh
+    mount_it() { sshfs -o ssh_command="$PWD/ssh" "local:$PWD/server" usb; }
+    unmount_it() { umount usb; }
+"#;
+
+const EXFAT: &str = r#"
+    mkdir usb; truncate -s 64M image; mkfs.exfat image > /dev/null
+    mount_it() { loop=$(losetup --find --show image); mount.exfat-fuse "$loop" usb > /dev/null; losetup -d "$loop"; }
+    unmount_it() { umount usb; }
+"#;
+
+/// Runs `script` in a mount namespace, in which `a` is a working directory on the ordinary disk. `clone_it` clones
+/// that to `usb/b`, and `s` syncs the directories that it is given.
+#[track_caller]
+fn run(file_system: &str, script: &str) -> String {
+    require("fuse-file-systems");
+    let directory = Directory::new();
+    let prelude = r#"
+        set -e; PATH=$PATH:/usr/sbin:/sbin; export HUB_SAFE_DIRECTORY=$PWD/usb/b
+        trap 'cd "$HOME/first"; umount -l usb 2> /dev/null || true' EXIT
+        hub init a --name notes > /dev/null 2>&1
+        clone_it() { hub clone notes usb/b > /dev/null; }
+        s() { for d; do hub -C "$d" sync > /dev/null; done; }
+    "#;
+    directory.write("script", [prelude, file_system, script].concat());
+    directory.shell("unshare --mount bash script")
+}
+
+#[test]
+#[ignore = "needs root and FUSE"]
+fn mounting_again_records_nothing_and_edits_reach_their_own_files_as_root() {
+    // Files of nine lines have equal metadata, apart from their inode numbers.
+    for lines in ["$i", "9"] {
+        let script = format!(
+            r#"
+            for i in $(seq 10 69); do seq -f "note $i, line %g" {lines} > a/n$i; done; s a
+            mount_it; clone_it; sleep 2.1; s usb/b; unmount_it
+            mount_it; cat usb/b/n{{69..50}} > /dev/null; hub -C usb/b sync | head -n 1 | cut -d: -f2; s a; unmount_it
+            for i in 20 30 40; do echo "added to note $i" >> a/n$i; done; s a
+            mount_it; cat usb/b/n{{33..69}} > /dev/null; s usb/b a
+            diff -r -x .hub a usb/b
+            grep added a/*
+            for i in $(seq 10 69); do grep -v "note $i" a/n$i || true; done
+            "#
+        );
+        assert_eq!(
+            run(SSHFS, &script),
+            " recorded 0 changes, updated 0 files.\n\
+             a/n20:added to note 20\na/n30:added to note 30\na/n40:added to note 40\n"
+        );
+    }
+}
+
+#[test]
+#[ignore = "needs root and FUSE"]
+fn moves_without_birth_times_take_concurrent_edits_along_as_root() {
+    let script = r#"
+        mkdir a/d; for name in moved edited left right d/only; do seq -f "$name %g" 9 > a/$name; done; s a
+        mount_it; clone_it; cd usb/b
+        mv moved moved2; mv edited edited2; echo end >> edited2; mv d e; echo end >> e/only
+        mv left t; mv right left; mv t right; cd ../..
+        sed -i '1s/$/ changed/' a/{moved,edited,left,right,d/only}
+        s a usb/b a; diff -r -x .hub a usb/b
+        cd a; grep -r --exclude-dir=.hub 'changed\|end' | sort
+    "#;
+    assert_eq!(
+        run(SSHFS, script),
+        "e/only:d/only 1 changed\ne/only:end\nedited2:edited 1 changed\nedited2:end\n\
+         left:right 1 changed\nmoved2:moved 1 changed\nright:left 1 changed\n"
+    );
+}
+
+#[test]
+#[ignore = "needs root and FUSE"]
+fn a_disk_without_permissions_changes_no_executable_bit_as_root() {
+    let script = r#"
+        echo 1 > a/script; chmod +x a/script; echo 1 > a/text; s a
+        mount_it; clone_it; echo new | tee -a usb/b/{new,script,text} > /dev/null; s usb/b a
+        cd a; for name in new script text; do test -x $name && echo $name; done; cat new
+    "#;
+    assert_eq!(run(EXFAT, script), "script\nnew\n");
+}
+
+#[test]
+#[ignore = "needs root and FUSE"]
+fn a_case_insensitive_disk_names_what_it_cannot_hold_and_follows_renames_as_root() {
+    let script = r#"
+        mkdir a/{Photos,photos,Work}; echo x > a/Photos/x; echo y > a/photos/y; echo w > a/Work/w; echo c > a/b:c; s a
+        mount_it; clone_it; s usb/b a
+        mv a/Work a/work; s a usb/b a
+        echo a/* a/?hotos/*; echo usb/b/* usb/b/work/*; hub -C usb/b status
+    "#;
+    let report = run(EXFAT, script);
+    for part in [
+        "a/Photos a/b:c a/photos a/work a/Photos/x a/photos/y\nusb/b/work usb/b/work/w\n",
+        "b:c: the name is not allowed here",
+        "photos: differs only in case",
+        "Nothing to record",
+    ] {
+        assert_contains(&report, part);
+    }
+}
+
+#[test]
+fn a_locked_file_is_neither_replaced_nor_deleted() {
+    let (a, b) = Directory::pair(&["database", "database-wal", "journal", "other"]);
+    let open = |name: &str| File::options().write(true).open(b.root.join(name)).unwrap();
+    let database = open("database");
+    rustix::fs::fcntl_lock(&database, rustix::fs::FlockOperation::LockExclusive).unwrap();
+    let journal = open("journal");
+    journal.lock_shared().unwrap();
+    a.shell("echo 2 | tee database other && rm database-wal journal && hub sync");
+
+    let error = b.error(&["sync"]);
+    assert_contains(&error, "another program has locked it");
+    assert_eq!(
+        column(&b.status()["unmaterialized"], "path"),
+        ["database", "database-wal", "journal"]
+    );
+    assert_eq!(b.read("database").unwrap(), "database");
+    assert!(b.read("database-wal").is_some() && b.read("journal").is_some());
+    assert_eq!(b.read("other").unwrap(), "2\n");
+    drop(database);
+    journal.unlock().unwrap();
+    b.sync();
+    assert_eq!(b.files(), a.files());
+}
