@@ -200,3 +200,9 @@ pub(crate) fn shell_word(text: &str) -> String {
         format!("'{}'", text.replace('\'', r"'\''"))
     }
 }
+
+/// Returns a node URL without the part after `#`, which pins the host's key. Messages show this shorter
+/// form.
+pub(crate) fn address(node: &str) -> &str {
+    node.split_once('#').map_or(node, |(address, _)| address)
+}

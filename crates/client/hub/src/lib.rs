@@ -4,13 +4,25 @@
 //! | --- | --- |
 //! | [`worktree`] | The files: scan, ignore rules, index and checkout |
 //! | [`space`] | The log: batches, packs and published labels in a Minca space |
-//! | `repository` | Both together under one lock: record, checkout, sync and watch |
+//! | `repository` | Both together under one lock: trees, record, checkout, labels and caches |
+//! | `merge` | Merges concurrent edits in a repository |
+//! | `sync` | Exchanges records and contents with hosts and mirrors |
+//! | `restore` | Brings back deleted files and earlier contents |
+//! | `prune` | Continues a folder in a new space, without its history |
+//! | `watch` | Syncs continuously |
 //! | [`commands`] | The command line and its output |
+//!
+//! No module depends on one below it.
 
 pub mod commands;
 mod console;
 pub mod file_time;
 pub mod fs;
+mod merge;
+mod prune;
 mod repository;
+mod restore;
 pub mod space;
+mod sync;
+mod watch;
 pub mod worktree;

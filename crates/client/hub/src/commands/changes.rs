@@ -7,7 +7,11 @@ use serde::Serialize;
 use units::plural;
 
 use crate::console::short;
-use crate::repository::{Change, Edit, RecordOptions, Repository, RestoreSource};
+use crate::repository::{
+    Change, Edit, Editor, RecordOptions, Repository, add_checkpoint, resolve_version,
+};
+use crate::restore::{RestoreSource, Restorer};
+use crate::sync::Fetcher;
 use crate::worktree::{LocalChanges, Reason};
 
 /// The maximum number of changes in the text output. The JSON output lists all changes.
@@ -67,7 +71,7 @@ pub(super) fn record(
     );
     let recording = repository.record(options)?;
     if let Some(message) = message {
-        repository.add_checkpoint(message)?;
+        add_checkpoint(repository, message)?;
     }
     Ok(RecordReport {
         version: repository.index().base().id().to_string(),
@@ -80,7 +84,7 @@ pub(super) fn record(
 }
 
 pub(super) fn edit(repository: &mut Repository, edit: &Edit) -> Result<RecordReport> {
-    let changes = repository.edit(edit)?;
+    let changes = Editor::new(repository).edit(edit)?;
     Ok(edited(repository, changes))
 }
 
@@ -89,7 +93,7 @@ pub(super) async fn restore(
     paths: &[String],
     source: RestoreSource,
 ) -> Result<RecordReport> {
-    let restoration = Box::pin(repository.restore(paths, source)).await?;
+    let restoration = Box::pin(Restorer::new(repository).restore(paths, source)).await?;
     let mut report = edited(repository, restoration.changes);
     report.notes = restoration.notes;
     report.problems.extend(restoration.problems);
@@ -144,16 +148,20 @@ pub(super) async fn checkout(
     version: Option<&str>,
     force: bool,
 ) -> Result<CheckoutReport> {
-    let version = version.map(|name| repository.resolve(name)).transpose()?;
+    let version = version
+        .map(|name| resolve_version(repository, name))
+        .transpose()?;
     let wanted = version
         .clone()
-        .unwrap_or_else(|| repository.store().head().clone());
+        .unwrap_or_else(|| repository.store.head().clone());
     let local_changes = if force {
         LocalChanges::Discard
     } else {
         LocalChanges::Refuse
     };
-    repository.download_or_warn(&wanted, local_changes).await?;
+    Fetcher::new(repository)
+        .download_or_warn(&wanted, local_changes)
+        .await?;
     let updated = repository.checkout(version, local_changes)?;
     Ok(CheckoutReport {
         updated,

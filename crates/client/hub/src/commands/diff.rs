@@ -11,7 +11,10 @@ use client_cli::member::escape_control;
 use hub_core::{BlobId, Frontier, Kind, NodeId};
 use serde::Serialize;
 
-use crate::repository::{MAX_TEXT_BYTES, Repository, unified_hunks};
+use crate::merge::text::unified_hunks;
+use crate::merge::{MAX_TEXT_BYTES, read_small};
+use crate::repository::{Repository, resolve_version};
+use crate::sync::Fetcher;
 
 #[derive(Serialize)]
 pub(super) struct Diff {
@@ -78,7 +81,7 @@ pub(super) async fn diff(
     let versions: Vec<_> = arguments
         .iter()
         .take(2)
-        .map_while(|argument| repository.resolve(argument).ok())
+        .map_while(|argument| resolve_version(repository, argument).ok())
         .collect();
     let old = files_of(
         repository,
@@ -134,9 +137,9 @@ pub(super) async fn diff(
         .flatten()
         .filter_map(|side| side.blob);
     let blobs = blobs
-        .filter(|blob| repository.store().blob_size(blob) <= Some(MAX_TEXT_BYTES))
+        .filter(|blob| repository.store.blob_size(blob) <= Some(MAX_TEXT_BYTES))
         .collect();
-    repository.require(blobs).await?;
+    Fetcher::new(repository).require(blobs).await?;
     let mut files = Vec::new();
     for sides in &pairs {
         let hunks = if is_changed(&sides) {
@@ -199,7 +202,7 @@ fn read(repository: &mut Repository, side: &Option<Side>) -> Result<Option<Vec<u
         None => {}
         Some(Side {
             blob: Some(blob), ..
-        }) => return Ok(repository.read_small(blob)),
+        }) => return Ok(read_small(repository, blob)),
         Some(Side { path, .. }) => {
             let file = fs::File::open(repository.location().root().join(path));
             let read =

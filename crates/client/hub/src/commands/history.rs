@@ -14,7 +14,8 @@ use hub_core::{BlobId, Frontier, Kind, NodeId, Payload, ReplicaId, Tree};
 use serde::Serialize;
 
 use crate::console::{Console, short};
-use crate::repository::{Change, Repository};
+use crate::repository::{Change, Repository, label_names, resolve_version};
+use crate::sync::Fetcher;
 
 /// The size up to which `cat` buffers a content in memory. A larger content goes to a temporary file.
 const MAX_BUFFERED_BYTES: u64 = 32 << 20;
@@ -26,7 +27,10 @@ const MAX_LOGGED_CHANGES: usize = 10;
 /// version that is checked out.
 fn tree_at(repository: &mut Repository, version: Option<&str>) -> Result<Arc<Tree>> {
     match version {
-        Some(name) => repository.tree(&repository.resolve(name)?),
+        Some(name) => {
+            let version = resolve_version(repository, name)?;
+            repository.tree(&version)
+        }
         None => repository.base_tree(),
     }
 }
@@ -128,8 +132,8 @@ pub(super) async fn cat(
             }
         }
     };
-    repository.require(vec![blob]).await?;
-    let (size, buffer) = if repository.store().blob_size(&blob) > Some(MAX_BUFFERED_BYTES) {
+    Fetcher::new(repository).require(vec![blob]).await?;
+    let (size, buffer) = if repository.store.blob_size(&blob) > Some(MAX_BUFFERED_BYTES) {
         let path = repository.location().state_path("output");
         let mut options = File::options();
         let file = options.read(true).write(true).create(true).truncate(true);
@@ -218,7 +222,7 @@ fn format_labels(labels: &[String]) -> String {
 }
 
 pub(super) fn log(repository: &mut Repository, path: Option<&Path>) -> Result<Log> {
-    let tree = repository.tree(&repository.store().history().frontier())?;
+    let tree = repository.tree(&repository.store.history().frontier())?;
     let selected = path
         .map(|path| nodes_at(repository, &tree, path))
         .transpose()?;
@@ -227,10 +231,10 @@ pub(super) fn log(repository: &mut Repository, path: Option<&Path>) -> Result<Lo
     let losers: HashSet<_> = open
         .filter_map(|conflict| Some(conflict.kind.ops().get(1)?.replica))
         .collect();
-    let mut labels = repository.label_names()?;
+    let mut labels = label_names(repository)?;
     let names = repository.member_names();
     let mut entries = Vec::new();
-    for batch in repository.store().batches() {
+    for batch in repository.store.batches() {
         let Some(changes) = changes.remove(&batch.replica()) else {
             continue;
         };
@@ -271,7 +275,7 @@ fn changes_by_batch(
 ) -> HashMap<ReplicaId, Vec<Change>> {
     let mut changes = HashMap::<_, Vec<_>>::new();
     let mut listed = HashSet::new();
-    let ops = repository.store().history().ops().iter();
+    let ops = repository.store.history().ops().iter();
     for op in ops.filter(|op| selected.is_none_or(|nodes| nodes.contains(&op.node()))) {
         let kind = match &op.payload {
             _ if op.node().replica == op.id.replica => "added",
@@ -333,8 +337,8 @@ impl fmt::Display for VersionReport {
 }
 
 pub(super) fn show(repository: &mut Repository, name: &str) -> Result<VersionReport> {
-    let version = repository.resolve(name)?;
-    let store = repository.store();
+    let version = resolve_version(repository, name)?;
+    let store = &repository.store;
     let batch = match &version[..] {
         [op] => store.batch(op.replica),
         _ => None,
@@ -355,8 +359,7 @@ pub(super) fn show(repository: &mut Repository, name: &str) -> Result<VersionRep
         parent: parent.id().to_string(),
         author,
         time,
-        labels: repository
-            .label_names()?
+        labels: label_names(repository)?
             .remove(&version)
             .unwrap_or_default(),
         changes: before.diff(&after).into_iter().map(Change::from).collect(),

@@ -10,7 +10,8 @@ use minca_client::api::Addresses;
 
 use super::folders::{is_folder, sync_records};
 use super::{Session, fail_for};
-use crate::repository::{Handover, Location, Login, Repository, SyncOptions, hand_over_space};
+use crate::repository::{Location, Login, Repository};
+use crate::sync::{Handover, SyncOptions, Uploads, hand_over_directory, hand_over_space};
 
 /// Whether the account may leave a host that has the only copy of some file contents. `Forced` allows this,
 /// and `Safe` does not.
@@ -34,7 +35,7 @@ pub(super) async fn add(
         return Ok(());
     };
     let mut repository = Repository::open(&login).await?;
-    fail_for(&Box::pin(repository.supply_added_host(url)).await?)
+    fail_for(&Box::pin(Uploads::new(&mut repository).supply_added_host(url)).await?)
 }
 
 /// Runs `hub member host leave`. First copies the file contents that only the host at `url` has to the
@@ -103,7 +104,13 @@ async fn hand_over(
         let result = match &login {
             Some(login) if login.space()? == entry.space.id() => {
                 let mut repository = Repository::open(login).await?;
-                Box::pin(repository.hand_over(&node, handover, timeout)).await
+                Box::pin(hand_over_directory(
+                    &mut repository,
+                    &node,
+                    handover,
+                    timeout,
+                ))
+                .await
             }
             _ => {
                 let handed = hand_over_space(&mut member, entry, &node, handover, timeout, console);

@@ -7,7 +7,7 @@ use client_cli::member::escape_control;
 use serde::Serialize;
 
 use crate::console::short;
-use crate::repository::Repository;
+use crate::repository::{Repository, list_refs, publish_label, resolve_version, set_ref};
 
 #[derive(Serialize)]
 pub(super) struct Refs {
@@ -36,10 +36,12 @@ pub(super) fn refs(
     delete: bool,
 ) -> Result<Refs> {
     if let Some(name) = name.filter(|_| delete || version.is_some()) {
-        let target = version.map(|name| repository.resolve(name)).transpose()?;
-        repository.set_ref(name, target.as_ref())?;
+        let target = version
+            .map(|name| resolve_version(repository, name))
+            .transpose()?;
+        set_ref(repository, name, target.as_ref())?;
     }
-    let mut refs = repository.refs()?;
+    let mut refs = list_refs(repository)?;
     if let Some(name) = name {
         let published = format!("published/{name}");
         refs.retain(|(known, _)| *known == name || *known == published);
@@ -74,7 +76,7 @@ impl fmt::Display for PublishReport {
 }
 
 pub(super) fn publish(repository: &mut Repository, name: &str) -> Result<PublishReport> {
-    let (kind, version) = repository.publish(name)?;
+    let (kind, version) = publish_label(repository, name)?;
     Ok(PublishReport {
         name: name.to_owned(),
         kind,

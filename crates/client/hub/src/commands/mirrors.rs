@@ -10,6 +10,7 @@ use units::plural;
 
 use super::{Session, fail_for};
 use crate::repository::{Location, Login, MirrorReport, Repository};
+use crate::sync::{add_mirror, remove_mirror};
 
 #[derive(Serialize)]
 struct MirrorList {
@@ -63,9 +64,9 @@ pub(super) async fn run(
     )?;
     let mut repository = Repository::open(&login).await?;
     match command {
-        MirrorCommand::Add { directory } => repository = repository.add_mirror(directory).await?,
+        MirrorCommand::Add { directory } => repository = add_mirror(repository, directory).await?,
         MirrorCommand::Remove { directory } => {
-            repository = repository.remove_mirror(directory).await?;
+            repository = remove_mirror(repository, directory).await?;
         }
         MirrorCommand::List => _ = repository.save_caches()?,
     }

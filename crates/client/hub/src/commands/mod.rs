@@ -28,9 +28,10 @@ pub use args::Cli;
 
 use crate::console::Console;
 use crate::repository::{
-    AccountArgs, Edit, Location, Login, RecordOptions, Repair, Repository, RestoreSource,
-    SyncOptions,
+    AccountArgs, Edit, Location, Login, RecordOptions, Repository, resolve_version,
 };
+use crate::restore::RestoreSource;
+use crate::sync::{Repair, SyncOptions};
 use args::Command;
 use prune::Consent;
 
@@ -283,7 +284,7 @@ async fn dispatch(command: &Command, session: &Session<'_>) -> Result<()> {
             }
             let restore = async |repository: &mut Repository| {
                 let source = match at {
-                    Some(name) => RestoreSource::Version(repository.resolve(name)?),
+                    Some(name) => RestoreSource::Version(resolve_version(repository, name)?),
                     None if *all => RestoreSource::AllDeletions,
                     None => RestoreSource::LatestDeletion,
                 };

@@ -9,9 +9,8 @@ use units::{describe_size, plural};
 
 use super::Session;
 use super::sync::list_conflicts;
-use crate::repository::{
-    ConflictReport, PrunePlan, PruneStep, Repository, Role, finish_prune, list_files,
-};
+use crate::prune::{PrunePlan, PruneStep, Role, begin_prune, finish_prune, plan_prune};
+use crate::repository::{ConflictReport, Repository, list_files};
 use crate::space::Sizes;
 
 /// Whether the user has already agreed to give up the history.
@@ -55,7 +54,7 @@ pub(super) fn describe_sizes(sizes: Sizes) -> String {
 
 pub(super) async fn prune(session: &Session<'_>, consent: Consent) -> Result<PruneReport> {
     let login = session.login()?;
-    let (mut repository, mut step) = Box::pin(Repository::open(&login).await?.plan_prune()).await?;
+    let (mut repository, mut step) = Box::pin(plan_prune(Repository::open(&login).await?)).await?;
     if let PruneStep::Confirm(plan) = &step {
         session.console.notify(&describe_plan(plan));
         if consent == Consent::Ask {
@@ -63,7 +62,7 @@ pub(super) async fn prune(session: &Session<'_>, consent: Consent) -> Result<Pru
             let role = plan.role;
             drop((step, repository));
             ask(session)?;
-            (repository, step) = Box::pin(Repository::open(&login).await?.plan_prune()).await?;
+            (repository, step) = Box::pin(plan_prune(Repository::open(&login).await?)).await?;
             ensure!(
                 role == Role::Founder
                     || !matches!(&step, PruneStep::Confirm(plan) if plan.role == Role::Founder),
@@ -74,7 +73,7 @@ pub(super) async fn prune(session: &Session<'_>, consent: Consent) -> Result<Pru
     let pruned = !matches!(step, PruneStep::Nothing);
     match step {
         PruneStep::Confirm(plan) => {
-            Box::pin(repository.begin_prune(*plan)).await?;
+            Box::pin(begin_prune(repository, *plan)).await?;
             repository = Box::pin(finish_prune(&login)).await?;
         }
         PruneStep::Finish => {

@@ -17,9 +17,8 @@ use super::Session;
 use super::folders::SPACE_NAME;
 use super::sync::list_conflicts;
 use crate::console::{Console, short};
-use crate::repository::{
-    ConflictReport, IfNoAccount, Location, Login, MirrorReport, Repository, SyncOptions,
-};
+use crate::repository::{ConflictReport, IfNoAccount, Location, Login, MirrorReport, Repository};
+use crate::sync::{SyncOptions, Syncer, exchange_records, use_mirror};
 use crate::worktree::STATE_DIRECTORY;
 
 #[derive(Serialize)]
@@ -120,8 +119,7 @@ pub(super) async fn init(
     let default_name = login.location().root().file_name().unwrap_or_default();
     repository.set_name(name.unwrap_or(&default_name.to_string_lossy()))?;
     repository.save_caches()?;
-    repository = repository
-        .use_mirror(mirror)
+    repository = use_mirror(repository, mirror)
         .await
         .context("initialized, but without the mirror (retry with `hub sync --mirror DIR`)")?;
     for problem in repository
@@ -137,7 +135,7 @@ pub(super) async fn init(
             ..SyncOptions::default()
         };
         let failure;
-        (repository, failure) = repository.exchange_records(&options).await?;
+        (repository, failure) = exchange_records(repository, &options).await?;
         repository.save_caches()?;
         if let Some(failure) = failure {
             let context =
@@ -232,8 +230,8 @@ pub(super) async fn clone(
         Ok(space)
     })
     .await?;
-    let repository = Repository::open(&login).await?.use_mirror(mirror).await?;
-    let synced = Box::pin(repository.sync(&SyncOptions::default())).await;
+    let repository = use_mirror(Repository::open(&login).await?, mirror).await?;
+    let synced = Box::pin(Syncer::new(repository).sync(&SyncOptions::default())).await;
     let (mut repository, synced) =
         synced.context("the clone is incomplete (finish it with `hub sync`)")?;
     if synced.summary.head.is_empty() && synced.summary.waiting.is_empty() {

@@ -12,9 +12,10 @@ use super::mirrors::list_mirrors;
 use super::prune::describe_sizes;
 use crate::console::{short, short_id};
 use crate::repository::{
-    Change, ConflictReport, Location, MirrorReport, Repository, Summary, UnsentFile, watch_problems,
+    Change, ConflictReport, Location, Lock, MirrorReport, Repository, Summary, UnsentFile,
 };
 use crate::space::Sizes;
+use crate::watch::watch_problems;
 
 const MAX_WITHDRAWN_LISTED: usize = 10;
 
@@ -159,11 +160,11 @@ pub(super) async fn status(session: &Session<'_>, list_ignored: bool) -> Result<
     location.config()?;
     let worktree = location.worktree();
     let mut index = worktree.load_index()?;
-    let summary = match Summary::load(&location) {
+    let summary = match Summary::load(&location.state_directory()) {
         Some(summary) if !summary.is_outdated && summary.target.version == *index.base() => summary,
         // The cached summary is outdated, but another command holds the lock and will update it. Use the
         // summary instead of waiting for that command.
-        Some(mut summary) if location.is_locked() => {
+        Some(mut summary) if Lock::is_held(&location) => {
             if summary.head == summary.target.version && !index.is_pinned() {
                 summary.head = index.base().clone();
             }
@@ -257,7 +258,7 @@ pub(super) fn warnings(repository: &mut Repository) -> Result<Warnings> {
     // device's withdrawn changes only while something refers to them, so a cached list could name versions
     // that `hub show` no longer finds.
     let withdrawn = repository
-        .store()
+        .store
         .batches()
         .filter(|batch| !batch.is_in_head());
     let mut ids = withdrawn.map(|batch| short_id(&batch.frontier()));

@@ -15,7 +15,11 @@ use units::plural;
 
 use super::Session;
 use crate::console::short;
-use crate::repository::{self, ConflictReport, Event, MirrorReport, Repository, SyncOptions};
+use crate::repository::{ConflictReport, MirrorReport, Repository};
+use crate::sync::{
+    SyncOptions, Syncer, exchange_records, has_own_host, replace_device_key, use_mirror,
+};
+use crate::watch::Event;
 
 /// The name of the role with write access, which [`Member::found`] defines in every new space.
 const EDITOR: &str = "editor";
@@ -146,8 +150,8 @@ pub(super) async fn sync(
         host: fetch_host(host).await?,
         ..options
     };
-    let repository = Repository::open(&login).await?.use_mirror(mirror).await?;
-    let (repository, synced) = Box::pin(repository.sync(&options)).await?;
+    let repository = use_mirror(Repository::open(&login).await?, mirror).await?;
+    let (repository, synced) = Box::pin(Syncer::new(repository).sync(&options)).await?;
     let mirrors = repository.mirrors().to_vec();
     let summary = &synced.summary;
     Ok(SyncReport {
@@ -246,7 +250,7 @@ impl fmt::Display for EventReport {
 pub(super) async fn watch(session: &Session<'_>) -> Result<()> {
     // Syncing continues even if the output is closed or its disk is full.
     let report = |event| drop(session.console.print(&EventReport::from(event)));
-    repository::watch(&session.login()?, &report).await
+    crate::watch::watch(&session.login()?, &report).await
 }
 
 #[derive(Serialize)]
@@ -274,7 +278,8 @@ pub(super) async fn invite(
     let options = SyncOptions::default();
     let space = login.space()?;
     let role = (!view_only).then_some(EDITOR);
-    let (repository, synced) = Box::pin(Repository::open(&login).await?.sync(&options)).await?;
+    let (repository, synced) =
+        Box::pin(Syncer::new(Repository::open(&login).await?).sync(&options)).await?;
     let has_host = !synced.hosts.is_empty();
     if !has_host {
         ensure!(
@@ -290,7 +295,7 @@ pub(super) async fn invite(
         require_current_mirror(&repository)?;
     }
     ensure!(
-        !view_only || !has_host || repository.has_own_host()?,
+        !view_only || !has_host || has_own_host(&repository)?,
         "an invite can name only a host that this account subscribes to: add one with `hub sync --host \
          URL`, or ask the folder's founder for an invite"
     );
@@ -327,7 +332,7 @@ pub(super) async fn invite(
     if !is_link {
         // A long (self-contained) invite works only once a host or a mirror has the record that authorizes it, so
         // upload that record now.
-        (repository, failure) = repository.exchange_records(&options).await?;
+        (repository, failure) = exchange_records(repository, &options).await?;
     }
     repository.save_caches()?;
     if let Some(failure) = failure {
@@ -391,7 +396,7 @@ impl fmt::Display for ReidReport {
 }
 
 pub(super) fn reid(repository: &mut Repository, rescue: bool, dry_run: bool) -> Result<ReidReport> {
-    let (device, rescued) = repository.reid(rescue, dry_run)?;
+    let (device, rescued) = replace_device_key(repository, rescue, dry_run)?;
     Ok(ReidReport {
         device,
         rescued,

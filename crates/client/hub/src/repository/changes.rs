@@ -7,22 +7,24 @@ use std::fs::File;
 use std::time::Duration;
 use std::{fmt, io};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use client_cli::member::escape_control;
 use clock::UnixTime;
-use hub_core::{BlobId, ConflictKind, Draft, Frontier, Kind, NodeId, Projection, ROOT, Tree};
+use hub_core::{BlobId, ConflictKind, Draft, Frontier, Kind, NodeId, Projection, Tree};
 use minca_record::version::Version;
 use serde::Serialize;
 
-use super::Repository;
-use super::contents::DiskSpace;
-use super::sync::REMOVED;
+use super::disk::DiskSpace;
+use super::labels::add_checkpoint;
+use super::open::Repository;
+use super::paths::split;
+use super::standing::REMOVED;
 use crate::console::{Progress, short_id};
 use crate::file_time::FileTime;
 use crate::space::{BlobReader, SpaceError, Store, check_writable};
 use crate::worktree::{
-    self, BlobSource, ChangeKind, LocalChanges, MassDeletion, Reason, SkipReason, SkippedPath,
-    Target,
+    self, BlobSource, ChangeKind, IGNORE_FILE, LocalChanges, MassDeletion, Reason, SkipReason,
+    SkippedPath, Target,
 };
 
 /// A change to one path, as shown to the user.
@@ -93,7 +95,7 @@ impl fmt::Display for Change {
 
 /// A callback that returns whether to leave a changed file for a later recording. Its arguments are the
 /// file's path, its size in bytes, and the time since it last changed.
-pub(super) type Deferral<'a> = &'a mut dyn FnMut(&str, u64, Duration) -> bool;
+pub(crate) type Deferral<'a> = &'a mut dyn FnMut(&str, u64, Duration) -> bool;
 
 /// The options of recording the working directory.
 #[derive(Default)]
@@ -103,8 +105,8 @@ pub(crate) struct RecordOptions<'a> {
     confirm_deletions: bool,
     /// The number of files whose deletion an earlier recording stored a short time ago. This number is
     /// added to the new deletions when checking for a [mass deletion](worktree::Scan::mass_deletion).
-    pub(super) recent_deletions: usize,
-    pub(super) deferral: Option<Deferral<'a>>,
+    pub(crate) recent_deletions: usize,
+    pub(crate) deferral: Option<Deferral<'a>>,
 }
 
 impl RecordOptions<'_> {
@@ -126,7 +128,7 @@ pub(crate) struct Recording {
     /// A mass deletion that was not recorded, because the user has not confirmed it.
     pub(crate) withheld: Option<MassDeletion>,
     /// The signed Minca versions that were written to the space to store `changes`.
-    pub(super) records: Vec<Version>,
+    pub(crate) records: Vec<Version>,
 }
 
 impl Recording {
@@ -158,10 +160,10 @@ impl Recording {
 /// example during an editor's save (hub §1.6).
 #[derive(Debug, thiserror::Error)]
 #[error("nothing was recorded, because {0:?} is being saved or moved: try again in a few seconds")]
-pub(super) struct UnstablePathError(String);
+pub(crate) struct UnstablePathError(String);
 
 impl UnstablePathError {
-    pub(super) fn path(&self) -> &str {
+    pub(crate) fn path(&self) -> &str {
         &self.0
     }
 }
@@ -217,7 +219,7 @@ impl Repository {
             check_writable(&mut self.replica)?;
         }
         let mut batch = self.store.begin(&mut self.replica, tree.version())?;
-        batch.set_space_limit(self.disk_space().for_packs());
+        batch.set_space_limit(DiskSpace::measure(&self.login, &self.index).for_packs());
         let mut draft = Draft::new(&tree, batch.provisional_id(), batch.counter_floor());
         let mut progress = Progress::files("Recording");
         let mut done = 0;
@@ -279,6 +281,46 @@ impl Repository {
         Ok(recording)
     }
 
+    /// Records the changes in the working directory and returns them. Prints a warning for changes that
+    /// stay unrecorded until the user acts.
+    pub(crate) fn record_with_warnings(&mut self) -> Result<Vec<Change>> {
+        let recording = self.record(RecordOptions::default())?;
+        recording
+            .problems()
+            .iter()
+            .for_each(|problem| self.login.console.warn(problem));
+        Ok(recording.changes)
+    }
+
+    /// Matches the files that a newly cloned directory already has with the files of the folder's latest
+    /// version. Call this before recording. Equal files then need neither an upload nor a download, and the
+    /// folder's ignore rules apply to the other files.
+    pub(crate) fn adopt_files(&mut self) -> Result<()> {
+        let root = self.location().root().to_owned();
+        if !self.index.base().is_empty()
+            || self.store.head().is_empty()
+            || root.read_dir()?.count() == 1
+        {
+            return Ok(());
+        }
+        self.checkout(None, LocalChanges::Keep)?;
+        if self
+            .index
+            .unmaterialized()
+            .any(|outdated| outdated == (IGNORE_FILE, Reason::Unrecorded))
+        {
+            // Rename the local `.hubignore` to make way for the folder's. A file named `.hubignore~SUFFIX`
+            // also supplies rules, so the rules of both files apply.
+            let aside = format!("{IGNORE_FILE}~{}", UnixTime::now().seconds());
+            std::fs::rename(root.join(IGNORE_FILE), root.join(&aside))?;
+            self.login.console.warn(format!(
+                "kept this directory's own ignore rules as {aside:?}, where they still apply"
+            ));
+            self.checkout(None, LocalChanges::Keep)?;
+        }
+        Ok(())
+    }
+
     /// Updates the files on disk to `version`, or to the folder's latest version if `version` is `None`. A
     /// file whose content is not downloaded is not updated. Returns the number of files written, moved or
     /// removed.
@@ -304,7 +346,7 @@ impl Repository {
             // The checkout will remove withdrawn changes from the files. Add a checkpoint of the current
             // version first, because withdrawn changes survive a rebuild of the caches only if a checkpoint
             // or ref refers to them.
-            self.add_checkpoint("before changes were withdrawn")?;
+            add_checkpoint(self, "before changes were withdrawn")?;
         }
         let updated = self.apply(&Target { version, pinned }, local_changes)?;
         if is_shrinking {
@@ -317,24 +359,37 @@ impl Repository {
         Ok(resumed + updated)
     }
 
-    /// Returns the folder version that is checked out, and whether the working directory is pinned to it.
-    pub(super) fn target(&self) -> Target {
-        Target {
-            version: self.index.base().clone(),
-            pinned: self.index.is_pinned(),
-        }
+    /// Checks out a version that a command has just written, and returns its changes from `before`.
+    pub(crate) fn show(&mut self, version: Frontier, before: &Projection) -> Result<Vec<Change>> {
+        let after = self.tree(&version)?.projection();
+        self.apply_with_times(
+            &Target {
+                version,
+                pinned: false,
+            },
+            LocalChanges::Keep,
+            NewFileTime::Current,
+        )
+        .context("the change was recorded, but not applied to the files")?;
+        let describe = |change| match change {
+            hub_core::Change::Removed { path, entry } if after.is_untracked(entry.node) => {
+                Change::new("untracked", path.to_owned())
+            }
+            change => Change::from(change),
+        };
+        Ok(before.diff(&after).into_iter().map(describe).collect())
     }
 
     /// Completes an interrupted checkout, if there is one. Returns the number of files written, moved or
     /// removed.
-    pub(super) fn resume_checkout(&mut self) -> Result<usize> {
+    pub(crate) fn resume_checkout(&mut self) -> Result<usize> {
         let target = self.location().worktree().interrupted_checkout()?;
         target.map_or(Ok(0), |target| self.apply(&target, LocalChanges::Keep))
     }
 
     /// Updates the files on disk to `target`, and returns the number of files written, moved or removed. New
     /// files get their recorded times only if the working directory follows head, as it does in a sync.
-    pub(super) fn apply(&mut self, target: &Target, local_changes: LocalChanges) -> Result<usize> {
+    pub(crate) fn apply(&mut self, target: &Target, local_changes: LocalChanges) -> Result<usize> {
         // `hub checkout` never passes `Keep`, but resuming an interrupted checkout does.
         let follows_head =
             local_changes == LocalChanges::Keep && !target.pinned && !self.index.is_pinned();
@@ -356,7 +411,7 @@ impl Repository {
         let projection = tree.projection();
         let mut blobs = Blobs {
             tree: &tree,
-            space: self.disk_space(),
+            space: DiskSpace::measure(&self.login, &self.index),
             store: &self.store,
             new_file_time,
             reader: self.store.reader(&mut self.replica),
@@ -391,11 +446,44 @@ impl Repository {
     }
 
     /// Sets the recorded modification times of the files that were created before those times arrived.
-    pub(super) fn correct_times(&self) {
+    pub(crate) fn correct_times(&self) {
         let files = self.index.files_with_estimated_times();
         let times = self.store.file_times(&self.replica, files);
         let worktree = self.location().worktree();
         worktree.correct_times(&self.index, &times);
+    }
+
+    /// Returns whether every file on disk has been updated to the folder's latest version or, if the
+    /// working directory is pinned to another version, to that version.
+    pub(crate) fn is_checked_out(&self) -> bool {
+        (self.index.is_pinned() || self.index.base() == self.store.head())
+            && self.index.unmaterialized().len() == 0
+    }
+
+    /// Returns a sentence for each reason why a checkout failed to update files on disk.
+    pub(crate) fn checkout_problems(&self) -> Vec<String> {
+        self.describe_outdated(Reason::is_failure)
+    }
+
+    /// Describes the paths that a checkout could not update. Returns one sentence for each reason for which
+    /// `is_selected` returns `true`.
+    pub(crate) fn describe_outdated(&self, is_selected: fn(Reason) -> bool) -> Vec<String> {
+        let mut first: Vec<(&str, Reason, usize)> = Vec::new();
+        for (path, reason) in self
+            .index
+            .unmaterialized()
+            .filter(|(_, reason)| is_selected(*reason))
+        {
+            match first.iter_mut().find(|(_, known, _)| *known == reason) {
+                Some((_, _, others)) => *others += 1,
+                None => first.push((path, reason, 0)),
+            }
+        }
+        let describe = |(path, reason, others)| match others {
+            0 => format!("{path:?} is not updated: {reason}"),
+            _ => format!("{path:?} and {others} more are not updated: {reason}"),
+        };
+        first.into_iter().map(describe).collect()
     }
 }
 
@@ -449,20 +537,4 @@ impl BlobSource for Blobs<'_> {
     fn progress(&mut self, done: usize, total: usize) {
         self.progress.set(done as u64, total as u64);
     }
-}
-
-/// Splits a path into its parent, which is empty for the root, and its name.
-pub(super) fn split(path: &str) -> (&str, &str) {
-    path.rsplit_once('/').unwrap_or(("", path))
-}
-
-/// Returns the id of the directory at `path`, or `None` if there is no such directory. The empty path means
-/// the root.
-pub(super) fn directory_at(paths: &Projection, path: &str) -> Option<NodeId> {
-    let entry = paths
-        .get(path)
-        .filter(|entry| entry.kind == Kind::Directory);
-    entry
-        .map(|entry| entry.node)
-        .or(path.is_empty().then_some(ROOT))
 }

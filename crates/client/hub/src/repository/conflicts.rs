@@ -10,7 +10,7 @@ use hub_core::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::changes::{directory_at, split};
+use super::paths::{directory_at, split};
 use crate::console::{shell_word, short_id};
 use crate::worktree::{Index, Worktree};
 
@@ -43,7 +43,7 @@ fn step(description: &str, command: String) -> Step {
 impl ConflictReport {
     /// Returns whether two reports have the same kind, path and description. Their commands are not compared,
     /// because the commands for one conflict change when the file changes.
-    pub(super) fn is_like(&self, other: &ConflictReport) -> bool {
+    pub(crate) fn is_like(&self, other: &ConflictReport) -> bool {
         self.kind == other.kind && self.path == other.path && self.description == other.description
     }
 }

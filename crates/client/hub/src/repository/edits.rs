@@ -4,14 +4,13 @@ use std::fs;
 use std::io::Write;
 
 use anyhow::{Context, Result, bail, ensure};
-use clock::UnixTime;
-use hub_core::{Draft, Frontier, Kind, NodeId, Op, OpId, Projection};
-use minca_record::version::Version;
+use hub_core::{Draft, Kind, NodeId, Projection};
 
-use super::changes::{NewFileTime, RecordOptions, directory_at, split};
-use super::{Change, Repository, conflicts};
-use crate::space::BatchWriter;
-use crate::worktree::{IGNORE_FILE, LocalChanges, Target};
+use super::changes::Change;
+use super::conflicts::settle;
+use super::open::Repository;
+use super::paths::{directory_at, split};
+use crate::worktree::IGNORE_FILE;
 
 /// A change that a command makes directly. Paths are relative to the root.
 pub(crate) enum Edit {
@@ -27,18 +26,30 @@ pub(crate) enum Edit {
     Resolve(String),
 }
 
-impl Repository {
+/// Applies the changes that commands make directly.
+pub(crate) struct Editor<'a> {
+    repository: &'a mut Repository,
+}
+
+impl<'a> Editor<'a> {
+    pub(crate) fn new(repository: &'a mut Repository) -> Editor<'a> {
+        Editor { repository }
+    }
+
     /// Applies `edit` and records it. Unrecorded changes are recorded first, so that the edit cannot
     /// overwrite them.
     pub(crate) fn edit(&mut self, edit: &Edit) -> Result<Vec<Change>> {
-        let mut changes = self.record_with_warnings()?;
+        let mut changes = self.repository.record_with_warnings()?;
         if let Edit::Untrack(path) = edit {
             self.ignore(path)?;
-            changes.extend(self.record_with_warnings()?);
+            changes.extend(self.repository.record_with_warnings()?);
         }
-        let tree = self.base_tree()?;
+        let tree = self.repository.base_tree()?;
         let before = tree.projection();
-        let batch = self.store.begin(&mut self.replica, tree.version())?;
+        let batch = self
+            .repository
+            .store
+            .begin(&mut self.repository.replica, tree.version())?;
         let mut draft = Draft::new(&tree, batch.provisional_id(), batch.counter_floor());
         match edit {
             Edit::Touch(path) if path.is_empty() || before.get(path).is_some() => {}
@@ -62,71 +73,22 @@ impl Repository {
             }
             Edit::Remove(path) => draft.delete(existing(&before, path)?.node)?,
             Edit::Untrack(path) => draft.untrack(existing(&before, path)?.node)?,
-            Edit::Resolve(path) => conflicts::settle(&tree, path, &mut draft)?,
+            Edit::Resolve(path) => settle(&tree, path, &mut draft)?,
         }
-        if let Some((version, _)) = self.commit(batch, draft.finish())? {
-            changes.extend(self.show(version, &before)?);
+        if let Some((version, _)) = self.repository.commit(batch, draft.finish())? {
+            changes.extend(self.repository.show(version, &before)?);
         }
         Ok(changes)
-    }
-
-    /// Records the changes in the working directory and returns them. Prints a warning for changes that
-    /// stay unrecorded until the user acts.
-    pub(super) fn record_with_warnings(&mut self) -> Result<Vec<Change>> {
-        let recording = self.record(RecordOptions::default())?;
-        recording
-            .problems()
-            .iter()
-            .for_each(|problem| self.login.console.warn(problem));
-        Ok(recording.changes)
-    }
-
-    /// Commits the file operations that a command or a merge has drafted. Returns the resulting folder
-    /// version and the Minca versions that store the operations, or `None` if `ops` is empty.
-    pub(super) fn commit(
-        &mut self,
-        batch: BatchWriter,
-        ops: Vec<Op>,
-    ) -> Result<Option<(Frontier, Vec<Version>)>> {
-        let Some(counter) = ops.last().map(|op| op.id.counter) else {
-            return Ok(None);
-        };
-        let batch = self.store.seal(&mut self.replica, batch, ops)?;
-        let version = OpId::new(counter, batch.replica_id()).into();
-        let records = self
-            .store
-            .commit(&mut self.replica, batch, UnixTime::now())?;
-        Ok(Some((version, records)))
-    }
-
-    /// Checks out a version that a command has just written, and returns its changes from `before`.
-    pub(super) fn show(&mut self, version: Frontier, before: &Projection) -> Result<Vec<Change>> {
-        let after = self.tree(&version)?.projection();
-        self.apply_with_times(
-            &Target {
-                version,
-                pinned: false,
-            },
-            LocalChanges::Keep,
-            NewFileTime::Current,
-        )
-        .context("the change was recorded, but not applied to the files")?;
-        let describe = |change| match change {
-            hub_core::Change::Removed { path, entry } if after.is_untracked(entry.node) => {
-                Change::new("untracked", path.to_owned())
-            }
-            change => Change::from(change),
-        };
-        Ok(before.diff(&after).into_iter().map(describe).collect())
     }
 
     /// Adds a rule for a tracked path to `.hubignore`, unless a rule already matches the path. Without a
     /// rule, the next recording would track the path again.
     fn ignore(&mut self, path: &str) -> Result<()> {
-        let is_directory = existing(&self.base_tree()?.projection(), path)?.kind == Kind::Directory;
+        let is_directory =
+            existing(&self.repository.base_tree()?.projection(), path)?.kind == Kind::Directory;
         ensure!(path != IGNORE_FILE, "{IGNORE_FILE} cannot be untracked");
-        let worktree = self.location().worktree();
-        if worktree.ignores(&self.index, path, is_directory)? {
+        let worktree = self.repository.location().worktree();
+        if worktree.ignores(&self.repository.index, path, is_directory)? {
             return Ok(());
         }
         let escape = |c: char| match c {
@@ -146,20 +108,20 @@ impl Repository {
 
     /// Returns the parent directory and the name for a new file or directory at `path`. Fails if the parent
     /// is not tracked, the path exists, or the name is unusable on this device.
-    fn parent_and_name_for_new_node<'a>(
+    fn parent_and_name_for_new_node<'p>(
         &self,
         paths: &Projection,
-        path: &'a str,
-    ) -> Result<(NodeId, &'a str)> {
+        path: &'p str,
+    ) -> Result<(NodeId, &'p str)> {
         let (parent, name) = split(path);
         let node = directory_at(paths, parent);
         let node = node.with_context(|| format!("{parent:?} is not a tracked directory"))?;
-        let on_disk = fs::symlink_metadata(self.location().root().join(path));
+        let on_disk = fs::symlink_metadata(self.repository.location().root().join(path));
         ensure!(
             paths.get(path).is_none() && on_disk.is_err(),
             "{path:?} already exists"
         );
-        if let Some(reason) = self.location().worktree().unusable(path) {
+        if let Some(reason) = self.repository.location().worktree().unusable(path) {
             bail!("cannot create {path:?}: {reason}");
         }
         Ok((node, name))

@@ -13,7 +13,6 @@ use minca_client::identity::Account;
 use minca_record::content_id::ContentId;
 use serde::{Deserialize, Serialize};
 
-use super::lock::Lock;
 use super::summary::Summary;
 use crate::console::{Console, shell_word};
 use crate::worktree::{STATE_DIRECTORY, Worktree};
@@ -140,9 +139,21 @@ impl Location {
         self.state_directory().join(name)
     }
 
-    /// Returns whether a hub command holds this working directory's lock.
-    pub(crate) fn is_locked(&self) -> bool {
-        matches!(Lock::try_acquire(&self.state_path("lock")), Ok(None))
+    /// Fails unless `path` can become a mirror of this working directory. The parent of `path` must exist,
+    /// because a missing parent usually means that the drive is not mounted.
+    pub(crate) fn check_new_mirror(&self, path: &Path) -> Result<()> {
+        let path = std::path::absolute(path)?;
+        let mut candidates = path.ancestors().take(2);
+        let existing = candidates.find_map(|candidate| candidate.canonicalize().ok());
+        ensure!(
+            existing.as_ref().is_some_and(|found| found.is_dir()),
+            "the mirror {path:?} is not a directory: connect its drive, or create the directory"
+        );
+        ensure!(
+            !existing.is_some_and(|found| found.starts_with(self.root())),
+            "the mirror {path:?} would be synced with the working directory: use a directory outside it"
+        );
+        Ok(())
     }
 
     /// Converts a path argument to a path relative to the root. The root itself becomes the empty string.
@@ -158,7 +169,7 @@ impl Location {
     /// unreadable, from the cached summary.
     pub(crate) fn known_space(&self) -> Option<String> {
         let config = self.read_config().ok().flatten();
-        let summarized = || Some(Summary::load(self)?.space);
+        let summarized = || Some(Summary::load(&self.state_directory())?.space);
         config.map(|config| config.space).or_else(summarized)
     }
 
@@ -314,6 +325,10 @@ impl Login {
 
     pub(crate) fn location(&self) -> &Location {
         &self.location
+    }
+
+    pub(crate) fn console(&self) -> &Console {
+        &self.console
     }
 
     pub(super) fn data_folder(&self) -> &Path {

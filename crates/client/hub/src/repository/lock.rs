@@ -14,7 +14,7 @@ use anyhow::{Context, Result};
 use notify::{Config, Event, EventKindMask, RecommendedWatcher, RecursiveMode, Watcher};
 use tokio::sync::mpsc::{Sender, channel};
 
-use super::{Location, Login};
+use super::location::{Location, Login};
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(5);
 /// The shortest time for which `watch` keeps the lock. Without file system events, this is also the interval at
@@ -24,7 +24,7 @@ const NOTICE_DELAY: Duration = Duration::from_secs(3);
 
 /// Exclusive access to a working directory, until dropped.
 #[derive(Debug)]
-pub(super) struct Lock {
+pub(crate) struct Lock {
     file: File,
 }
 
@@ -52,8 +52,13 @@ impl Lock {
         acquired.await
     }
 
+    /// Returns whether a hub command holds the lock of the working directory at `location`.
+    pub(crate) fn is_held(location: &Location) -> bool {
+        matches!(Lock::try_acquire(&location.state_path("lock")), Ok(None))
+    }
+
     /// Returns once another process is waiting in [`acquire`](Lock::acquire).
-    pub(super) async fn contended(location: &Location) {
+    pub(crate) async fn contended(location: &Location) {
         let (sender, mut changes) = channel(1);
         let _watcher = watch_queue(location, sender);
         tokio::time::sleep(CONTENTION_INTERVAL).await;
@@ -66,7 +71,7 @@ impl Lock {
     }
 
     /// Locks the file at `path`. Returns `None` if the file is already locked.
-    pub(super) fn try_acquire(path: &Path) -> Result<Option<Lock>> {
+    pub(crate) fn try_acquire(path: &Path) -> Result<Option<Lock>> {
         let context = || format!("cannot lock {path:?}");
         let file = File::options().append(true).create(true).open(path);
         let file = file.with_context(context)?;

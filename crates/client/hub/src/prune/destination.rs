@@ -1,0 +1,358 @@
+//! Transfers a working directory's changes into the folder's new space, and builds the index for that space.
+
+use std::collections::{HashMap, HashSet};
+use std::path::PathBuf;
+
+use anyhow::{Result, ensure};
+use clock::UnixTime;
+use hub_core::{BlobId, Draft, Frontier, NodeId, OpId, Payload, Tree};
+use minca_client::replica::Replica;
+
+use super::contents::{NewContents, OldContents};
+use super::correspondence::Correspondence;
+use super::transfer::{Transfer, Trees, losing_edits};
+use crate::merge::MAX_TEXT_BYTES;
+use crate::repository::{DiskSpace, Repository};
+use crate::space::{
+    Batch, Ledger, LedgerEntry, ShortId, Store, check_writable, folder_name, set_folder_name,
+};
+use crate::sync::{SyncOptions, download_from_all_hosts};
+use crate::worktree::{Index, Target};
+
+/// The space in which a folder continues.
+pub(super) struct Destination {
+    pub(super) store: Store,
+    pub(super) replica: Replica,
+}
+
+impl Destination {
+    pub(super) fn open(replica: Replica) -> Result<Destination> {
+        Ok(Destination {
+            store: Store::without_snapshot(&replica)?,
+            replica,
+        })
+    }
+
+    pub(super) fn ledger(&self) -> Ledger {
+        self.store.ledger(&self.replica)
+    }
+
+    fn head_tree(&self) -> Result<Tree> {
+        Ok(self.store.history().tree(self.store.head())?)
+    }
+}
+
+/// Two versions of the old space.
+struct Versions {
+    /// The changes that the new space includes.
+    base: Frontier,
+    /// The changes that it should include.
+    ours: Frontier,
+    /// The batches that `ours` adds to `base`.
+    batches: HashSet<ShortId>,
+    /// The contents that those batches write.
+    blobs: HashSet<BlobId>,
+}
+
+/// The space that a folder leaves.
+pub(super) struct Source<'a> {
+    repository: &'a mut Repository,
+}
+
+impl<'a> Source<'a> {
+    pub(super) fn new(repository: &'a mut Repository) -> Source<'a> {
+        Source { repository }
+    }
+
+    /// Gives the new space the changes of this space that it lacks, in one batch. A repeated call writes nothing.
+    /// The founder may leave only the `announced` contents to other devices.
+    pub(super) async fn transfer(
+        &mut self,
+        new: &mut Destination,
+        role: Role,
+        announced: &HashSet<BlobId>,
+    ) -> Result<()> {
+        let ledger = new.ledger();
+        let versions = self.versions_to_transfer(new, &ledger, role)?;
+        if let Err(error) = check_writable(&mut new.replica) {
+            let account = self.repository.login().account();
+            let has_own_changes = self.repository.store.batches().any(|batch| {
+                batch.author() == account
+                    && versions
+                        .batches
+                        .contains(&ShortId::of_batch(batch.replica()))
+            });
+            ensure!(
+                !has_own_changes,
+                "this device has changes that it may not write to the new space ({error}). Get a new \
+                 invite, run `hub clone INVITE DIR` with another directory, and repeat `hub prune` here"
+            );
+            return Ok(());
+        }
+        new.replica
+            .inherit_revocations(&self.repository.replica, UnixTime::now())?;
+        self.transfer_names(new)?;
+        let working_files = scan_working_files(self.repository)?;
+        let theirs = new.head_tree()?;
+        let old_ledger = self.repository.store.ledger(&self.repository.replica);
+        let correspondence = Correspondence::new(&old_ledger, &ledger);
+        let ours = self.repository.tree(&versions.ours)?;
+        let deleted = correspondence.deleted_files(&ours, &theirs);
+        if !versions.blobs.is_empty() {
+            let live = theirs.nodes().filter(|node| node.live);
+            let mut blobs: Vec<BlobId> = live.map(|node| node.blob).collect();
+            for file in ours.nodes() {
+                if versions.blobs.contains(&file.blob) {
+                    blobs.extend(deleted.get(&file.id));
+                }
+            }
+            blobs.retain(|blob| !working_files.contains_key(blob));
+            Box::pin(self.download_for_merges(new, blobs)).await?;
+        }
+
+        let deleted_unedited = self.files_that_had(&deleted, &versions.ours)?;
+        let base = self.repository.store.history().tree(&versions.base)?;
+        let paths = ours.projection();
+        let fallbacks = self.repository.index().files();
+        let fallbacks = fallbacks.filter(|(_, blob)| versions.blobs.contains(blob));
+        let fallbacks: HashMap<NodeId, BlobId> = fallbacks.collect();
+        let trees = Trees {
+            base: &base,
+            ours: &ours,
+            paths: &paths,
+            theirs: &theirs,
+            correspondence: &correspondence,
+            fallbacks: &fallbacks,
+            deleted_unedited: &deleted_unedited,
+        };
+        let mut batch = new.store.begin(&mut new.replica, theirs.version())?;
+        batch.set_space_limit(
+            DiskSpace::measure(self.repository.login(), self.repository.index()).for_packs(),
+        );
+        let provisional = batch.provisional_id();
+        let mut draft = Draft::new(&theirs, provisional, batch.counter_floor());
+        let old_contents = OldContents {
+            scratch: self.repository.location().state_path("moving"),
+            store: &self.repository.store,
+            replica: &mut self.repository.replica,
+            working_files: &working_files,
+        };
+        let new_contents = NewContents {
+            store: &new.store,
+            replica: &mut new.replica,
+            batch: &mut batch,
+        };
+        let drafted = Transfer::run(&trees, &mut draft, old_contents, new_contents)?;
+        let written = drafted.written;
+        let files = written.iter().map(|(old, (_, blob))| (*old, *blob));
+        let times = self
+            .repository
+            .store
+            .file_times(&self.repository.replica, files)
+            .into_iter();
+        batch.set_times(times.filter_map(|(old, time)| Some((written.get(&old)?.0, time))));
+        let mut entries = drafted.entries;
+        if role == Role::Founder {
+            let is_unexpected = |entry: &LedgerEntry| matches!(entry, LedgerEntry::Omitted { blob, .. } if !announced.contains(blob));
+            ensure!(
+                !entries.iter().any(is_unexpected),
+                "a current file has changed, or its stored content is damaged: run `hub sync`, and \
+                 repeat the command"
+            );
+        }
+        // An edit that lost a conflict could not be merged without its content. Its author's move repeats the conflict.
+        for (node, blob) in losing_edits(&ours) {
+            if !self
+                .repository
+                .store
+                .missing_blobs(&mut self.repository.replica, [blob])?
+                .is_empty()
+            {
+                let base = Some(BlobId::EMPTY);
+                let origins = correspondence.origins(&ours, node).into_iter();
+                entries.extend(origins.map(|origin| LedgerEntry::Omitted { origin, blob, base }));
+            }
+        }
+
+        // A member who has missed several prunes compares its history with the newest ledger, so that ledger
+        // also gets the entries of this space. Only the nodes of this space have no meaning there.
+        let inherited = old_ledger.entries().into_iter();
+        entries.extend(inherited.filter(|entry| !matches!(entry, LedgerEntry::Node { .. })));
+        entries.extend(versions.batches.iter().copied().map(LedgerEntry::Batch));
+        let untracked = ours.nodes().filter(|node| paths.is_untracked(node.id));
+        let untracked = untracked.flat_map(|node| correspondence.origins(&ours, node.id));
+        entries.extend(untracked.map(|origin| LedgerEntry::Untracked { origin }));
+        entries.retain(|entry| !ledger.contains(entry));
+        let ops = draft.finish();
+        if ops.is_empty() && entries.is_empty() && ledger.is_founded() {
+            return Ok(());
+        }
+        let mut sealed = None;
+        if !ops.is_empty() {
+            let batch = new.store.seal(&mut new.replica, batch, ops)?;
+            for entry in &mut entries {
+                if let LedgerEntry::Node { node, .. } = entry
+                    && node.replica == provisional
+                {
+                    node.replica = batch.replica_id();
+                }
+            }
+            sealed = Some(batch);
+        }
+        entries.sort_unstable();
+        let now = UnixTime::now();
+        Ok(new
+            .store
+            .commit_transfer(&mut new.replica, sealed, &entries, now)?)
+    }
+
+    /// Returns the index that describes the files on disk in terms of the new space.
+    pub(super) fn index_for(&mut self, new: &Destination) -> Result<Index> {
+        let ledger = new.ledger();
+        ensure!(
+            ledger.is_founded(),
+            "cannot write to the new space: run `hub sync`, and repeat the command"
+        );
+        let correspondence = Correspondence::new(
+            &self.repository.store.ledger(&self.repository.replica),
+            &ledger,
+        );
+        let old = self.repository.base_tree()?;
+        let theirs = new.head_tree()?;
+        let target = Target {
+            version: theirs.version().clone(),
+            pinned: false,
+        };
+        let translate = |id: NodeId| {
+            let origins = correspondence.origins(&old, id);
+            let node = old.node(id);
+            if let Some(node) =
+                node.and_then(|node| correspondence.target(&theirs, &node, &origins))
+            {
+                return Some(node.id);
+            }
+            // The new space does not know the node. If the node was deleted, the next checkout removes its file
+            // unless that has changed. If it was only untracked, the file must stay.
+            let is_untracked = origins
+                .into_iter()
+                .any(|origin| ledger.contains(&LedgerEntry::Untracked { origin }));
+            (!is_untracked).then_some(id)
+        };
+        Ok(self
+            .repository
+            .index()
+            .translate(target, &theirs.projection(), translate))
+    }
+
+    fn versions_to_transfer(
+        &self,
+        new: &Destination,
+        ledger: &Ledger,
+        role: Role,
+    ) -> Result<Versions> {
+        let history = self.repository.store.history();
+        let members = new.replica.readers();
+        let members: HashSet<String> = members.iter().map(ToString::to_string).collect();
+        let is_included = |batch: &Batch| {
+            ledger.contains(&LedgerEntry::Batch(ShortId::of_batch(batch.replica())))
+        };
+        // This device may have missed the removal of a member. The removal withdraws that member's changes that
+        // the founder had not seen, unless someone has built on them.
+        let is_wanted = |batch: &Batch| {
+            batch.is_in_head()
+                && (role == Role::Founder
+                    || batch.author() == self.repository.login().account()
+                    || members.contains(batch.author()))
+        };
+        let mut included: Vec<OpId> = Vec::new();
+        let mut wanted: Vec<OpId> = Vec::new();
+        for batch in self.repository.store.batches() {
+            if is_included(batch) {
+                included.extend(batch.frontier().iter());
+            } else if is_wanted(batch) {
+                wanted.extend(batch.frontier().iter());
+            }
+        }
+        let base = history.canonical(&included)?;
+        let ours = history.merge(&base, &Frontier::from(wanted))?;
+        let ops = history.difference(&ours, &base)?;
+        let replicas: HashSet<_> = ops.iter().map(|op| op.id.replica).collect();
+        let blobs = ops.iter().filter_map(|op| match op.payload {
+            Payload::SetContent { blob, .. } => Some(blob),
+            _ => None,
+        });
+        Ok(Versions {
+            batches: replicas.into_iter().map(ShortId::of_batch).collect(),
+            blobs: blobs.collect(),
+            base,
+            ours,
+        })
+    }
+
+    /// Returns the files of `contents` that had their content at some point in the history of `version`.
+    fn files_that_had(
+        &self,
+        contents: &HashMap<NodeId, BlobId>,
+        version: &Frontier,
+    ) -> Result<HashSet<NodeId>> {
+        let ops = self.repository.store.history().closure(version)?;
+        let files = ops.iter().filter_map(|op| match op.payload {
+            Payload::SetContent { node, blob, .. } if contents.get(&node) == Some(&blob) => {
+                Some(node)
+            }
+            _ => None,
+        });
+        Ok(files.collect())
+    }
+
+    /// Copies the folder's name and this account's display name, unless the new space has them.
+    fn transfer_names(&self, new: &mut Destination) -> Result<()> {
+        if let Some(name) = self.repository.name()
+            && folder_name(&new.replica).is_none()
+        {
+            set_folder_name(&mut new.replica, &name)?;
+        }
+        let account = self.repository.replica.device().account().did();
+        if let Some(profile) = self.repository.replica.profiles().get(&account)
+            && !new.replica.profiles().contains_key(&account)
+        {
+            new.replica.set_profile(&profile.name, UnixTime::now())?;
+        }
+        Ok(())
+    }
+
+    /// Downloads those of the new space's `blobs` that are small enough to be merged with this device's edits.
+    async fn download_for_merges(&self, new: &mut Destination, blobs: Vec<BlobId>) -> Result<()> {
+        let missing = new.store.missing_blobs(&mut new.replica, blobs)?;
+        let small = missing.iter().filter(|blob| blob.size <= MAX_TEXT_BYTES);
+        let small: Vec<BlobId> = small.map(|blob| blob.id).collect();
+        let timeout = SyncOptions::default().timeout;
+        download_from_all_hosts(
+            &self.repository.member,
+            &new.store,
+            &mut new.replica,
+            &small,
+            timeout,
+        )
+        .await
+    }
+}
+
+/// Returns the path of a file for each recorded content that is on disk.
+pub(super) fn scan_working_files(repository: &Repository) -> Result<HashMap<BlobId, PathBuf>> {
+    let root = repository.location().root();
+    let scan = repository.location().worktree().scan(repository.index())?;
+    let files = scan.files();
+    Ok(files
+        .filter_map(|(path, _, blob)| Some((blob?, root.join(path))))
+        .collect())
+}
+
+/// What this device does in a prune.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Role {
+    /// It creates the new space.
+    Founder,
+    /// It moves to a space that another device has created.
+    Follower,
+}

@@ -1,0 +1,427 @@
+//! `hub prune`, which continues a folder in a new space without its history (decision 0025). The founder's first
+//! run creates that space, and every other working directory follows with the same command.
+//!
+//! Each step is durable, and can be repeated after a crash:
+//!
+//! 1. Sync and record in the old space, and ask the user.
+//! 2. Found the new space with the same members, or join it.
+//! 3. Transfer the changes that the new space lacks.
+//! 4. As the founder, name the successor in the old space.
+//! 5. Switch the working directory to the new space.
+//! 6. Upload, and retire the old space. Without room for both spaces, retiring comes first.
+//! 7. Delete the old history from this device, once every host has every current file.
+
+mod contents;
+mod correspondence;
+mod destination;
+mod transfer;
+
+use std::collections::HashSet;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Error, Result, anyhow, bail, ensure};
+use clock::UnixTime;
+use hub_core::BlobId;
+use minca_client::MemberError;
+use minca_client::api::Admission;
+
+use crate::merge::Merger;
+use crate::repository::{
+    Login, REMOVED, RecordOptions, Repository, UnsentFile, begin_switch, contents_of,
+    describe_unreceived, earlier_spaces, files_where, forget_earlier_spaces, has_unfinished_prune,
+    label_names, unsent_report,
+};
+use crate::space::{Sizes, check_writable};
+use crate::sync::{
+    ExchangeOutcome, Fetcher, Repair, SyncOptions, Uploads, admission, download_from_all_hosts,
+    exchange_records, mirror_problems, recover_withdrawn, supply_mirrors,
+};
+use crate::worktree::LocalChanges;
+use destination::{Destination, Source, scan_working_files};
+use transfer::hidden_files;
+
+pub(crate) use destination::Role;
+
+/// How long to wait for the old space's host. At its ceiling, a host never confirms this device's records.
+const OLD_SPACE_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// How long to wait for a host to notice the quota that the old space has freed. Hosts measure usage every minute.
+const QUOTA_TIMEOUT: Duration = Duration::from_secs(90);
+const RETRY_INTERVAL: Duration = Duration::from_secs(2);
+
+/// What a prune would leave behind.
+pub(crate) struct PrunePlan {
+    pub(crate) role: Role,
+    /// Whether the account is the folder's founder. Its other devices are followers.
+    pub(crate) is_founder: bool,
+    pub(crate) has_host: bool,
+    pub(crate) has_mirror: bool,
+    pub(crate) sizes: Sizes,
+    pub(crate) versions: usize,
+    /// The number of checkpoints and refs.
+    pub(crate) labels: usize,
+    pub(crate) conflicts: usize,
+    /// The number of this device's withdrawn batches, which only the old history has.
+    pub(crate) withdrawn: usize,
+    /// The current files whose contents neither this device nor a host has. Only the founder's plan lists them.
+    pub(crate) unavailable: Vec<UnsentFile>,
+    /// Whether the current files alone would exceed the account's quota.
+    pub(crate) exceeds_quota: bool,
+    unavailable_blobs: HashSet<BlobId>,
+    /// The new space, for a follower.
+    destination: Option<Destination>,
+}
+
+/// The result of [`plan_prune`].
+pub(crate) enum PruneStep {
+    Confirm(Box<PrunePlan>),
+    /// The working directory is already in the new space, so only [`finish_prune`] remains.
+    Finish,
+    /// The folder has no history.
+    Nothing,
+}
+
+/// The steps of a prune that keep the repository open.
+struct Pruner<'a> {
+    repository: &'a mut Repository,
+}
+
+impl<'a> Pruner<'a> {
+    fn new(repository: &'a mut Repository) -> Pruner<'a> {
+        Pruner { repository }
+    }
+
+    async fn survey(&mut self, failure: Option<Error>) -> Result<PruneStep> {
+        ensure!(!self.repository.is_removed(), REMOVED);
+        if has_unfinished_prune(self.repository.login()) && !self.repository.has_moved() {
+            return Ok(PruneStep::Finish);
+        }
+        ensure!(
+            !self.repository.index().is_pinned(),
+            "cannot prune while pinned: return to head with `hub checkout`"
+        );
+        let cause = failure
+            .as_ref()
+            .and_then(|error| error.downcast_ref::<MemberError>());
+        let destination = Box::pin(self.join_destination(admission(cause))).await?;
+        let role = match destination {
+            Some(_) => Role::Follower,
+            None => Role::Founder,
+        };
+        if role == Role::Founder {
+            self.check_may_found(failure)?;
+        }
+        let key = self.repository.replica.device().did();
+        let is_revoked_there = |new: &Destination| new.replica.is_revoked(&key);
+        ensure!(
+            !self.repository.replica.is_revoked(&key)
+                && !destination.as_ref().is_some_and(is_revoked_there),
+            "this device's key was revoked: run `hub reid --rescue`, and repeat the command"
+        );
+        recover_withdrawn(self.repository)?;
+        self.repository.resume_checkout()?;
+        if check_writable(&mut self.repository.replica).is_ok() {
+            let problems = self.repository.record(RecordOptions::default())?.problems();
+            ensure!(problems.is_empty(), problems.join(". "));
+        }
+        if role == Role::Founder
+            && self.repository.store.batches().count() <= 1
+            && self
+                .repository
+                .store
+                .ledger(&self.repository.replica)
+                .is_founded()
+        {
+            return Ok(PruneStep::Nothing);
+        }
+        let downloaded = Box::pin(self.download_current_files()).await;
+        // The old space may be offline. A follower needs only its own changes, which are on this device.
+        if role == Role::Founder {
+            downloaded.context("cannot download the current files")?;
+        }
+        Merger::new(self.repository).merge()?;
+
+        let tree = self
+            .repository
+            .tree(&self.repository.store.head().clone())?;
+        let sizes = self.repository.store.sizes(&self.repository.replica, &tree);
+        let mut unavailable_blobs = HashSet::new();
+        let mut exceeds_quota = false;
+        if role == Role::Founder {
+            unavailable_blobs.extend(self.absent_contents()?);
+            let unused = Box::pin(self.repository.member.unused_quota()).await?;
+            exceeds_quota = unused.is_some_and(|unused| unused + i128::from(sizes.history) < 0);
+        }
+        let has_host = !self.repository.nodes()?.is_empty();
+        let has_mirror = !self.repository.member.folder().mirrors()?.is_empty();
+        let conflicts = tree.conflicts().iter();
+        Ok(PruneStep::Confirm(Box::new(PrunePlan {
+            role,
+            is_founder: account_is_founder(self.repository),
+            has_host,
+            has_mirror,
+            sizes,
+            versions: self.repository.store.batches().count(),
+            labels: label_names(self.repository)
+                .map_or(0, |names| names.values().map(Vec::len).sum()),
+            conflicts: conflicts.filter(|conflict| !conflict.settled).count(),
+            withdrawn: self
+                .repository
+                .store
+                .rescue_plan(&self.repository.replica)
+                .batches
+                .len(),
+            unavailable: files_where(&tree, &self.repository.store, |blob| {
+                unavailable_blobs.contains(blob)
+            }),
+            exceeds_quota,
+            unavailable_blobs,
+            destination,
+        })))
+    }
+
+    /// Joins the folder's new space. Returns `None` if there is none, or if it does not have the files yet.
+    async fn join_destination(&mut self, admission: Admission) -> Result<Option<Destination>> {
+        let found = self
+            .repository
+            .member
+            .find_successor(&self.repository.replica, admission);
+        let Some(successor) = Box::pin(found).await? else {
+            return Ok(None);
+        };
+        let replica = Box::pin(self.repository.member.join_successor(successor)).await?;
+        ensure!(
+            replica.space().current_key().is_some(),
+            "this account does not have the key of the folder's new space. A member gets it with the \
+             founder's next sync, and can then repeat the command. Anyone else needs a new invite"
+        );
+        let destination = Destination::open(replica)?;
+        Ok(destination.ledger().is_founded().then_some(destination))
+    }
+
+    /// Fails unless this device may create the new space. `failure` is the result of the exchange with the hosts.
+    fn check_may_found(&self, failure: Option<Error>) -> Result<()> {
+        let is_founder = account_is_founder(self.repository);
+        ensure!(
+            is_founder || !self.repository.has_moved(),
+            "the folder's new space is not available yet: repeat the command once the founder's `hub \
+             prune` has finished. A removed member, or a viewer whose access has ended, needs a new invite"
+        );
+        if let Some(failure) = failure.filter(|error| !suggests_full_quota(error)) {
+            return Err(failure.context("cannot sync the folder, and found no new space for it"));
+        }
+        ensure!(
+            is_founder,
+            "only the folder's founder can prune it. Once the founder has, this command moves this \
+             directory to the new space"
+        );
+        if let Some(waiting) = self.repository.store.waiting().first() {
+            bail!("a change would be left behind, because it cannot be applied yet: {waiting}");
+        }
+        Ok(())
+    }
+
+    /// Returns the contents of the current files that are neither downloaded nor in the working directory.
+    fn absent_contents(&mut self) -> Result<Vec<BlobId>> {
+        let working_files = scan_working_files(self.repository)?;
+        let tree = self
+            .repository
+            .tree(&self.repository.store.head().clone())?;
+        let mut blobs = contents_of(&tree);
+        blobs.extend(hidden_files(&tree).iter().map(|file| file.blob));
+        blobs.retain(|blob| !working_files.contains_key(blob));
+        let missing = self
+            .repository
+            .store
+            .missing_blobs(&mut self.repository.replica, blobs)?;
+        Ok(missing.iter().map(|blob| blob.id).collect())
+    }
+
+    /// Downloads what the transfer of the current files and the merge of their conflicts need.
+    async fn download_current_files(&mut self) -> Result<()> {
+        let mut blobs = self.absent_contents()?;
+        let head = self.repository.store.head().clone();
+        blobs.extend(Fetcher::new(self.repository).missing_contents(&head)?);
+        let timeout = SyncOptions::default().timeout;
+        download_from_all_hosts(
+            &self.repository.member,
+            &self.repository.store,
+            &mut self.repository.replica,
+            &blobs,
+            timeout,
+        )
+        .await
+    }
+
+    /// Retires the spaces that the working directory has left. The next exchange tells the hosts.
+    fn retire_earlier_spaces(&mut self) -> Result<()> {
+        for space in earlier_spaces(self.repository.login())? {
+            self.repository.member.retire(space)?;
+        }
+        Ok(())
+    }
+
+    /// Returns whether the account's quota has room for this device's uploads beside the old space.
+    async fn has_room(&mut self) -> Result<bool> {
+        let unsent = self.repository.store.unsent_packs(&self.repository.replica);
+        let packs = self.repository.replica.complete_files().into_iter();
+        let packs = packs.filter(|pack| unsent.contains(&pack.id));
+        let needed: u64 = packs.map(|pack| pack.size).sum();
+        let unused = Box::pin(self.repository.member.unused_quota()).await?;
+        Ok(unused.is_none_or(|unused| unused > i128::from(needed)))
+    }
+
+    /// Returns whether a host may be refusing the new space or its files for lack of room.
+    fn may_lack_room(&self, failure: &Error) -> bool {
+        match failure.downcast_ref::<MemberError>() {
+            Some(error) => error.is_not_served() || error.suggests_full_quota(),
+            None => {
+                !self
+                    .repository
+                    .store
+                    .unsent_packs(&self.repository.replica)
+                    .is_empty()
+                    && self.repository.nodes().is_ok_and(|nodes| !nodes.is_empty())
+            }
+        }
+    }
+}
+
+/// Syncs and records, and finds out what a prune would do. Deletes nothing.
+pub(crate) async fn plan_prune(repository: Repository) -> Result<(Repository, PruneStep)> {
+    let (mut repository, failure) = Box::pin(exchange_with_old_space(repository)).await?;
+    let step = Box::pin(Pruner::new(&mut repository).survey(failure)).await;
+    repository.save_caches()?;
+    Ok((repository, step?))
+}
+
+async fn exchange_with_old_space(repository: Repository) -> Result<(Repository, Option<Error>)> {
+    let options = SyncOptions {
+        timeout: OLD_SPACE_TIMEOUT,
+        ..SyncOptions::default()
+    };
+    Box::pin(exchange_records(repository, &options)).await
+}
+
+/// Transfers the files to the new space, and switches the working directory to it. [`finish_prune`] must follow.
+pub(crate) async fn begin_prune(mut repository: Repository, plan: PrunePlan) -> Result<()> {
+    let mut new = match plan.destination {
+        Some(destination) => destination,
+        None => Destination::open(repository.member.found_successor(&repository.replica)?)?,
+    };
+    if account_is_founder(&repository) {
+        new.replica
+            .inherit_removals(&repository.replica, UnixTime::now())?;
+    }
+    Box::pin(Source::new(&mut repository).transfer(&mut new, plan.role, &plan.unavailable_blobs))
+        .await?;
+    new.replica.sync_mirrors()?;
+    let space = new.replica.space().id();
+    let index = Source::new(&mut repository).index_for(&new)?;
+    drop(new);
+    // After a crash, the founder can find its own new space on a mirror, and then continues as a follower.
+    if plan.role == Role::Founder
+        || (account_is_founder(&repository) && !repository.replica.has_named_successor())
+    {
+        // Members who pay for the old space themselves are still served there, and see only this record.
+        repository.replica.name_successor(UnixTime::now())?;
+        let failure;
+        (repository, failure) = Box::pin(exchange_with_old_space(repository)).await?;
+        // For a follower, the old space may already be offline.
+        if plan.role == Role::Founder
+            && let Some(failure) = failure.filter(|error| !suggests_full_quota(error))
+        {
+            return Err(failure.context("cannot tell the members of the new space"));
+        }
+    }
+    begin_switch(repository.login(), space, &index)
+}
+
+/// Updates the files, and uploads to every host what it lacks. Returns a failure if anything is still missing
+/// on a host or on this device.
+async fn complete_new_space(mut repository: Repository) -> Result<(Repository, Option<Error>)> {
+    let options = SyncOptions::default();
+    let mut failure;
+    (repository, failure) = Box::pin(exchange_records(repository, &options)).await?;
+    if !repository.index().is_pinned() {
+        let head = repository.store.head().clone();
+        let missing = Fetcher::new(&mut repository).missing_contents(&head)?;
+        let downloaded =
+            Box::pin(Fetcher::new(&mut repository).download(missing, options.timeout)).await;
+        failure = failure.or(downloaded.err());
+        Merger::new(&mut repository).merge()?;
+        repository.checkout(None, LocalChanges::Keep)?;
+    }
+    if failure.is_none() {
+        // This exchanges records with each host, and so also uploads the merges.
+        let mut uploads = Uploads::new(&mut repository);
+        let checked =
+            uploads.check_hosts(ExchangeOutcome::Nothing, &Repair::NoHost, options.timeout);
+        failure = Box::pin(checked).await.err();
+    }
+    repository.flush_mirrors();
+    let supplied = Box::pin(supply_mirrors(
+        &mut repository,
+        &Repair::NoHost,
+        options.timeout,
+    ))
+    .await;
+    failure = failure.or(supplied.err());
+    repository.flush_mirrors();
+    let has_host = repository.save_caches()?.has_host;
+    let mut problems = describe_unreceived(&repository);
+    problems.extend(mirror_problems(&repository)?);
+    problems.extend(repository.checkout_problems());
+    if has_host {
+        problems.extend(unsent_report(&mut repository)?.problems());
+    }
+    let incomplete = || (!problems.is_empty()).then(|| anyhow!(problems.join(". ")));
+    Ok((repository, failure.or_else(incomplete)))
+}
+
+fn account_is_founder(repository: &Repository) -> bool {
+    let account = repository.replica.device().account().did();
+    repository.replica.is_founder(&account)
+}
+
+/// Completes the new space, ends the hosting of the old one, and deletes the old history from this device.
+pub(crate) async fn finish_prune(login: &Login) -> Result<Repository> {
+    const KEPT: &str = "this directory now uses the new space, but the prune is unfinished and the old \
+        history is still on this device (repeat `hub prune`)";
+    let mut repository = Repository::open(login).await?;
+    let mut deadline = None;
+    let mut lacks_room = !Box::pin(Pruner::new(&mut repository).has_room()).await?;
+    loop {
+        if lacks_room && deadline.is_none() {
+            Pruner::new(&mut repository).retire_earlier_spaces()?;
+            deadline = Some(Instant::now() + QUOTA_TIMEOUT);
+        }
+        let failure;
+        (repository, failure) = Box::pin(complete_new_space(repository)).await?;
+        let Some(failure) = failure else {
+            break;
+        };
+        lacks_room = Pruner::new(&mut repository).may_lack_room(&failure);
+        if !lacks_room || deadline.is_some_and(|deadline| Instant::now() > deadline) {
+            return Err(failure.context(KEPT));
+        }
+        tokio::time::sleep(RETRY_INTERVAL).await;
+    }
+    Pruner::new(&mut repository).retire_earlier_spaces()?;
+    let failure;
+    (repository, failure) = Box::pin(exchange_records(repository, &SyncOptions::default())).await?;
+    if let Some(failure) = failure {
+        return Err(failure.context(KEPT));
+    }
+    for space in earlier_spaces(repository.login())? {
+        repository.member.folder().discard_contents(space)?;
+    }
+    forget_earlier_spaces(repository.location())?;
+    repository.replica.sync_mirrors()?;
+    Ok(repository)
+}
+
+fn suggests_full_quota(error: &Error) -> bool {
+    let cause = error.downcast_ref::<MemberError>();
+    cause.is_some_and(MemberError::suggests_full_quota)
+}

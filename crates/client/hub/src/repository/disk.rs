@@ -1,0 +1,62 @@
+//! Measures the disk space that is available for file contents.
+
+use std::os::unix::fs::MetadataExt;
+
+use super::location::Login;
+use crate::worktree::Index;
+
+/// The disk space that stays free when large file contents are stored, so that the index and small changes
+/// can still be written.
+const RESERVED_BYTES: u64 = 1 << 20;
+
+const RESERVED_BYTES_PER_FILE: u64 = 256;
+
+/// A file of up to this many bytes is always downloaded, even if it takes some of the disk space that
+/// `RESERVED_BYTES` keeps free.
+const SMALL_CONTENT_BYTES: u64 = 256 << 10;
+
+/// The free space on the file system of the working directory or of the data folder, whichever is less.
+#[derive(Clone, Copy)]
+pub(crate) struct DiskSpace {
+    free: u64,
+    /// How many times each pack (bundle of file contents) is stored on the file system. One copy is in
+    /// `.hub`. A second copy counts if the data folder is on the same file system.
+    copies: u64,
+}
+
+impl DiskSpace {
+    pub(crate) fn measure(login: &Login, index: &Index) -> DiskSpace {
+        let own = login.location().state_directory();
+        let folder = login.data_folder();
+        let device = |path: &std::path::Path| path.metadata().map(|metadata| metadata.dev()).ok();
+        let free = |path: &std::path::Path| {
+            // Some network file systems report a total size of zero blocks. Treat their free space as
+            // unlimited.
+            let status = rustix::fs::statvfs(path)
+                .ok()
+                .filter(|status| status.f_blocks > 0);
+            status.map_or(u64::MAX, |status| {
+                status.f_bavail.saturating_mul(status.f_frsize)
+            })
+        };
+        let free = free(&own).min(free(folder));
+        let reserved = RESERVED_BYTES + RESERVED_BYTES_PER_FILE * index.files().count() as u64;
+        DiskSpace {
+            free: free.saturating_sub(reserved),
+            copies: 1 + u64::from(device(&own) == device(folder)),
+        }
+    }
+
+    /// Returns how many bytes of new packs fit on the disk.
+    pub(crate) fn for_packs(self) -> u64 {
+        self.free / self.copies
+    }
+
+    /// Reserves space for downloading `stored_bytes` and writing a file of `size` bytes. Returns whether
+    /// the download may go ahead, which is always true for a small file.
+    pub(crate) fn take(&mut self, stored_bytes: u64, size: u64) -> bool {
+        let left = self.free.checked_sub(stored_bytes * self.copies + size);
+        self.free = left.unwrap_or(self.free);
+        left.is_some() || size <= SMALL_CONTENT_BYTES
+    }
+}

@@ -1,0 +1,68 @@
+//! Selects the current files of a tree by their contents, and names them in messages.
+
+use std::collections::HashSet;
+
+use client_cli::member::escape_control;
+use hub_core::{BlobId, Tree};
+use serde::{Deserialize, Serialize};
+use units::describe_size;
+
+use crate::space::Store;
+
+/// The maximum number of files that a message names. `hub status` lists all files.
+const MAX_NAMED_FILES: usize = 20;
+
+/// A file in the folder's latest version whose content may be missing on a host. Either a host has reported
+/// the content as missing, or no host has confirmed it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct UnsentFile {
+    path: String,
+    /// The file's size in bytes.
+    size: u64,
+}
+
+impl std::fmt::Display for UnsentFile {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{} ({})", self.path, describe_size(self.size))
+    }
+}
+
+/// Returns the files in `tree` for whose content hash `is_selected` returns `true`, largest first.
+pub(crate) fn files_where(
+    tree: &Tree,
+    store: &Store,
+    is_selected: impl Fn(&BlobId) -> bool,
+) -> Vec<UnsentFile> {
+    let nodes = (tree.nodes()).filter(|node| node.live && is_selected(&node.blob));
+    let files = nodes.filter_map(|node| {
+        Some(UnsentFile {
+            path: tree.path(node.id)?,
+            size: store.blob_size(&node.blob)?,
+        })
+    });
+    let mut files: Vec<_> = files.collect();
+    files.sort_by(|a, b| (b.size, &a.path).cmp(&(a.size, &b.path)));
+    files
+}
+
+/// Formats a list of files for a message: up to [`MAX_NAMED_FILES`] by name, and then the number of the
+/// rest.
+pub(crate) fn list_files(files: &[UnsentFile]) -> String {
+    name_files(files, MAX_NAMED_FILES)
+}
+
+pub(super) fn name_files(files: &[UnsentFile], limit: usize) -> String {
+    let named: Vec<_> = files.iter().take(limit).map(ToString::to_string).collect();
+    // Escape control characters, because a line break in a path would start a new line of the message.
+    let named = escape_control(&named.join(", "));
+    match files.len().saturating_sub(limit) {
+        0 => named,
+        others => format!("{named} and {others} more"),
+    }
+}
+
+/// Returns the content hashes of the files in `tree`, except deleted files.
+pub(crate) fn contents_of(tree: &Tree) -> HashSet<BlobId> {
+    let live = tree.nodes().filter(|node| node.live);
+    live.map(|node| node.blob).collect()
+}

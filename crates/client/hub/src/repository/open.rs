@@ -1,0 +1,332 @@
+//! Opens a working directory, and gives access to its history, its trees and its account.
+
+use std::collections::{HashMap, HashSet};
+use std::io::Write;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use client_cli::member::take_messages;
+use clock::UnixTime;
+use hub_core::{BlobId, Fold, Frontier, Op, OpId, Tree};
+use minca_client::Member;
+use minca_client::api::nodes_to_dial;
+use minca_client::replica::Replica;
+use minca_record::content_id::ContentId;
+use minca_record::version::Version;
+
+use super::files::contents_of;
+use super::location::{Location, Login};
+use super::lock::Lock;
+use super::mirrors::CheckedMirrors;
+use super::packs::{MissingPacks, RefusedPacks};
+use super::private_labels::private_versions;
+use super::standing::Standing;
+use super::summary::Summary;
+use super::switch::complete_switch;
+use crate::console::Console;
+use crate::space::{BatchWriter, Store, Warning, folder_name, set_folder_name};
+use crate::worktree::{self, Index, Target};
+
+/// An open, locked working directory.
+///
+/// Syncing, merging, restoring and pruning borrow several of the `pub(crate)` fields at once. Each of those
+/// fields has a type that keeps its own invariants.
+pub(crate) struct Repository {
+    pub(super) login: Login,
+    pub(crate) store: Store,
+    pub(super) index: Index,
+    trees: TreeCache,
+    /// The summary that this process last read from or wrote to `.hub/summary`. `None` if that file was
+    /// missing or damaged, and has not been written since.
+    pub(super) summary: Option<Summary>,
+    pub(crate) refused: RefusedPacks,
+    pub(crate) missing_packs: MissingPacks,
+    pub(super) mirrors: CheckedMirrors,
+    pub(crate) standing: Standing,
+    // Fields are dropped in the order of their declaration. `_lock` must stay last, so that the lock is
+    // released only after `replica` and `member` are closed.
+    pub(crate) replica: Replica,
+    pub(crate) member: Member,
+    _lock: Lock,
+}
+
+/// Computes the tree of a version incrementally, and caches the most recent tree.
+struct TreeCache {
+    fold: Fold,
+    last: Option<Arc<Tree>>,
+}
+
+impl Repository {
+    /// Creates `.hub` for the space that `add_space` adds to the account, or completes an interrupted
+    /// attempt. The configuration is written last, so its presence marks a usable working directory.
+    pub(crate) async fn create(
+        login: &mut Login,
+        add_space: impl FnOnce(&mut Member) -> Result<ContentId>,
+    ) -> Result<()> {
+        let directory = login.location.state_directory();
+        let created = durable_fs::create_folder_if_missing(&directory);
+        created.with_context(|| format!("cannot create {directory:?}"))?;
+        login.location.check_owner()?;
+        let _lock = Lock::acquire(login).await?;
+        login.set_space(add_space(&mut login.member()?)?);
+        if login.location.known_space().is_none() {
+            login.location.worktree().save_index(&Index::default())?;
+        }
+        login.save_config()
+    }
+
+    /// Waits for the lock and opens the working directory.
+    pub(crate) async fn open(login: &Login) -> Result<Repository> {
+        let mut repository = Repository::open_without_index(login).await?;
+        repository.load_index()?;
+        Ok(repository)
+    }
+
+    /// Like [`open`](Repository::open), but rebuilds the index if it is damaged. The user's files are not
+    /// changed.
+    pub(crate) async fn open_and_repair(login: &Login) -> Result<Repository> {
+        let mut repository = Repository::open_without_index(login).await?;
+        match repository.load_index() {
+            Err(worktree::Error::DamagedIndex) => {}
+            loaded => return Ok(loaded.map(|()| repository)?),
+        }
+        let worktree = login.location.worktree();
+        let store = &repository.store;
+        let last = worktree.last_target();
+        let last = last.filter(|last| store.history().has_version(&last.version));
+        let is_guess = last.is_none();
+        let target = last.unwrap_or_else(|| Target {
+            version: store.head().clone(),
+            pinned: false,
+        });
+        let projection = repository.tree(&target.version)?.projection();
+        repository.index = worktree.rebuild_index(&target, &projection)?;
+        anyhow::ensure!(
+            !is_guess,
+            "rebuilt the index from head, but the changes in `hub status` may be outdated files. \
+             Keep them with `hub checkout`, or discard them with `hub checkout --force`"
+        );
+        login.console.notify("Rebuilt the index.");
+        Ok(repository)
+    }
+
+    async fn open_without_index(login: &Login) -> Result<Repository> {
+        let lock = Lock::acquire(login).await?;
+        let login = &complete_switch(login)?;
+        let mut member = login.member()?;
+        let replica = member.replica(login.space()?)?;
+        login.save_config()?;
+        let location = &login.location;
+        let summary = Summary::load(&location.state_directory());
+        let retained = retained_ops(location, summary.as_ref());
+        let store = Store::open(location.state_path("snapshot"), &replica, &retained)?;
+        if store.warnings().contains(&Warning::SnapshotIgnored) {
+            login.console.warn(Warning::SnapshotIgnored);
+        }
+        let mut repository = Repository {
+            login: login.clone(),
+            store,
+            index: Index::default(),
+            trees: TreeCache {
+                fold: Fold::new(),
+                last: None,
+            },
+            refused: RefusedPacks::new(summary.iter().flat_map(Summary::refused_packs).collect()),
+            missing_packs: MissingPacks::load(location),
+            mirrors: CheckedMirrors::default(),
+            standing: Standing::new(
+                summary.as_ref().is_some_and(|summary| summary.is_shut_out),
+                summary.as_ref().is_some_and(Summary::has_moved),
+            ),
+            summary,
+            replica,
+            member,
+            _lock: lock,
+        };
+        repository.print_notices();
+        Ok(repository)
+    }
+
+    /// Loads the index, which lists the tracked files. An interrupted recording may have left a prepared
+    /// index. That index replaces the old one if the history has its version, and is otherwise discarded.
+    pub(crate) fn load_index(&mut self) -> Result<(), worktree::Error> {
+        let worktree = self.login.location.worktree();
+        worktree.recover_index(|base| self.store.history().has_version(base))?;
+        self.index = worktree.load_index()?;
+        Ok(())
+    }
+
+    /// Saves `index`, and uses it from now on.
+    pub(crate) fn replace_index(&mut self, index: Index) -> Result<()> {
+        self.location().worktree().save_index(&index)?;
+        self.index = index;
+        Ok(())
+    }
+
+    pub(crate) fn login(&self) -> &Login {
+        &self.login
+    }
+
+    pub(crate) fn location(&self) -> &Location {
+        &self.login.location
+    }
+
+    pub(crate) fn console(&self) -> &Console {
+        self.login.console()
+    }
+
+    pub(crate) fn index(&self) -> &Index {
+        &self.index
+    }
+
+    /// Returns the folder version that is checked out, and whether the working directory is pinned to it.
+    pub(crate) fn target(&self) -> Target {
+        Target {
+            version: self.index.base().clone(),
+            pinned: self.index.is_pinned(),
+        }
+    }
+
+    /// Returns the file tree of a version of the folder.
+    pub(crate) fn tree(&mut self, version: &Frontier) -> Result<Arc<Tree>> {
+        let TreeCache { fold, last } = &mut self.trees;
+        if let Some(tree) = last.as_ref().filter(|tree| tree.version() == version) {
+            return Ok(Arc::clone(tree));
+        }
+        *last = None;
+        let history = self.store.history();
+        if !history.has_version(fold.version()) {
+            *fold = Fold::new();
+        }
+        fold.update(history, version)?;
+        Ok(Arc::clone(last.insert(Arc::new(fold.tree(history)))))
+    }
+
+    /// Returns the file tree of the folder version that is checked out.
+    pub(crate) fn base_tree(&mut self) -> Result<Arc<Tree>> {
+        self.check_base()?;
+        self.tree(&self.index.base().clone())
+    }
+
+    /// Fails if the local history lacks the checked-out folder version. In that state, a checkout of any
+    /// known version could remove files from the disk that the history cannot bring back.
+    pub(super) fn check_base(&self) -> Result<()> {
+        anyhow::ensure!(
+            self.store.history().has_version(self.index.base()),
+            "the version that is checked out is missing from the local history: run `hub sync` to \
+             download it. If no host has it, delete .hub/index and run `hub checkout`, which keeps \
+             all files"
+        );
+        Ok(())
+    }
+
+    pub(crate) fn head_contents(&mut self) -> Result<HashSet<BlobId>> {
+        let tree = self.tree(&self.store.head().clone())?;
+        Ok(contents_of(&tree))
+    }
+
+    pub(crate) fn read_blob(&mut self, blob: &BlobId, out: &mut dyn Write) -> Result<u64> {
+        Ok(self.store.reader(&mut self.replica).read(blob, out)?)
+    }
+
+    /// Commits the file operations that a command or a merge has drafted. Returns the resulting folder
+    /// version and the Minca versions that store the operations, or `None` if `ops` is empty.
+    pub(crate) fn commit(
+        &mut self,
+        batch: BatchWriter,
+        ops: Vec<Op>,
+    ) -> Result<Option<(Frontier, Vec<Version>)>> {
+        let Some(counter) = ops.last().map(|op| op.id.counter) else {
+            return Ok(None);
+        };
+        let batch = self.store.seal(&mut self.replica, batch, ops)?;
+        let version = OpId::new(counter, batch.replica_id()).into();
+        let records = self
+            .store
+            .commit(&mut self.replica, batch, UnixTime::now())?;
+        Ok(Some((version, records)))
+    }
+
+    /// Returns the folder's name, or `None` if it has not arrived yet. `hub init` sets the name before any
+    /// change is recorded, so even an empty folder has a name once it is synced.
+    pub(crate) fn name(&self) -> Option<String> {
+        folder_name(&self.replica)
+    }
+
+    /// Names the folder for all members.
+    pub(crate) fn set_name(&mut self, name: &str) -> Result<()> {
+        Ok(set_folder_name(&mut self.replica, name)?)
+    }
+
+    /// Returns the display name of each member, by account DID. Members choose their own names, so the
+    /// names are untrusted and not unique.
+    pub(crate) fn member_names(&self) -> HashMap<String, String> {
+        let profiles = self.replica.profiles().into_iter();
+        profiles
+            .map(|(account, profile)| (account.to_string(), profile.name))
+            .collect()
+    }
+
+    /// Runs `call` on the [`Member`], and then refreshes the store. The replica is closed during the call,
+    /// because the member opens the replica itself.
+    pub(crate) async fn with_member<T>(
+        mut self,
+        timeout: Duration,
+        call: impl AsyncFnOnce(&mut Member) -> T,
+    ) -> Result<(Repository, T)> {
+        let space = self.login.space()?;
+        drop(self.replica);
+        self.member = self.member.with_timeout(timeout);
+        let result = call(&mut self.member).await;
+        self.replica = self.member.replica(space)?;
+        self.store.refresh(&self.replica)?;
+        Ok((self, result))
+    }
+
+    /// Returns the URLs of the space's hosts.
+    pub(crate) fn nodes(&self) -> Result<Vec<String>> {
+        let entry = self.member.folder().space(self.replica.space().id())?;
+        Ok(nodes_to_dial(&entry, &self.replica))
+    }
+
+    /// Returns the URLs of the account's hosts. These can differ from the space's hosts, because a new
+    /// space has no hosts until its first sync adds those of the account.
+    pub(crate) fn account_hosts(&mut self) -> Result<Vec<String>> {
+        let hosts = self.member.hosts()?.into_iter();
+        Ok(hosts.map(|host| host.url).collect())
+    }
+
+    pub(crate) fn is_removed(&self) -> bool {
+        let account = self.replica.device().account().did();
+        let mut history = self.replica.gatekeeper().history();
+        history.is_former_member(&account) && !history.is_member(&account)
+    }
+
+    /// Returns whether the folder continues in another space, as far as this device knows.
+    pub(crate) fn has_moved(&self) -> bool {
+        self.standing.has_found_successor() || self.replica.has_named_successor()
+    }
+
+    pub(super) fn print_notices(&mut self) {
+        for message in take_messages(&mut self.member) {
+            self.login.console.notify(&message);
+        }
+    }
+}
+
+/// Returns the ids of the file operations that the state files in `.hub` refer to, such as those of the
+/// checked-out version. The `Store` must keep these operations even if they are withdrawn.
+fn retained_ops(location: &Location, summary: Option<&Summary>) -> Vec<OpId> {
+    let worktree = location.worktree();
+    let interrupted = worktree.interrupted_checkout().ok().flatten();
+    let targets = [worktree.last_target(), interrupted].into_iter().flatten();
+    let past = summary.into_iter().flat_map(|summary| {
+        let versions = summary.past_versions.iter();
+        versions.chain([&summary.target.version]).cloned()
+    });
+    let versions = (targets.map(|target| target.version))
+        .chain(past)
+        .chain(private_versions(location));
+    versions.flat_map(|version| version.to_vec()).collect()
+}

@@ -1,0 +1,51 @@
+//! Tracks which paths are taken while `restore` drafts its changes.
+
+use std::collections::HashMap;
+
+use hub_core::{Draft, DraftError, Kind, NodeId, Projection};
+
+use crate::repository::{directory_at, split};
+
+/// The current paths, and those that a draft has added.
+pub(super) struct Placement<'a> {
+    current: &'a Projection,
+    added: HashMap<String, (NodeId, Kind)>,
+}
+
+impl<'a> Placement<'a> {
+    pub(super) fn new(current: &'a Projection) -> Placement<'a> {
+        Placement {
+            current,
+            added: HashMap::new(),
+        }
+    }
+
+    pub(super) fn add(&mut self, path: &str, node: NodeId, kind: Kind) {
+        self.added.insert(path.to_owned(), (node, kind));
+    }
+
+    /// Returns the kind of the entry at `path`, or `None` if the path is free.
+    pub(super) fn kind_at(&self, path: &str) -> Option<Kind> {
+        let added = self.added.get(path).map(|&(_, kind)| kind);
+        added.or_else(|| Some(self.current.get(path)?.kind))
+    }
+
+    /// Returns the directory at `path`, after creating it and its ancestors where they are missing.
+    pub(super) fn make_directories(
+        &mut self,
+        draft: &mut Draft<'_>,
+        path: &str,
+    ) -> Result<NodeId, DraftError> {
+        if let Some(&(node, Kind::Directory)) = self.added.get(path) {
+            return Ok(node);
+        }
+        if let Some(node) = directory_at(self.current, path) {
+            return Ok(node);
+        }
+        let (parent, name) = split(path);
+        let parent = self.make_directories(draft, parent)?;
+        let node = draft.create(parent, name, Kind::Directory)?;
+        self.add(path, node, Kind::Directory);
+        Ok(node)
+    }
+}

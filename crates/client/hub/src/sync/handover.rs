@@ -1,0 +1,191 @@
+//! Hands over a folder before the account leaves a host: reports the contents that only that host has, and
+//! copies them to the other hosts.
+
+use std::collections::{HashMap, HashSet};
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use hub_core::{BlobId, Tree};
+use minca_client::Member;
+use minca_client::api::is_guest_at;
+use minca_client::folder::entry::SpaceEntry;
+use minca_record::files::{FileId, FileRef};
+use units::{describe_size, plural};
+
+use super::hosts::{HostUploader, ids};
+use super::options::Repair;
+use super::uploads::{ExchangeOutcome, Uploads, host_uploader_with_files};
+use crate::console::{Console, address};
+use crate::repository::{Repository, UnsentFile, contents_of, files_where, list_files};
+use crate::space::{Store, folder_name};
+
+/// Which file contents are copied to the other hosts before the account leaves a host.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Handover {
+    CurrentFiles,
+    WithHistory,
+}
+
+/// The contents that exist only on the host that the account is leaving.
+struct ExclusiveContents {
+    packs: Vec<FileRef>,
+    files: Vec<UnsentFile>,
+    /// The URLs of the space's other hosts that answered when asked which contents they lack.
+    reached: Vec<String>,
+}
+
+impl ExclusiveContents {
+    fn describe(&self, host: &str, folder: &str) -> String {
+        let host = address(host);
+        let size = describe_size(self.packs.iter().map(|pack| pack.size).sum());
+        let contents = match self.files.len() {
+            0 => "earlier versions of files".to_owned(),
+            files => format!(
+                "{} and any earlier versions: {}",
+                plural(files, "current file"),
+                list_files(&self.files)
+            ),
+        };
+        format!("Only {host} has {size} of the folder {folder:?}, with {contents}")
+    }
+}
+
+/// Like [`HostUploader::hand_over`], but can also read contents from the files in the working directory.
+pub(crate) async fn hand_over_directory(
+    repository: &mut Repository,
+    leaving: &str,
+    handover: Handover,
+    timeout: Duration,
+) -> Result<Option<String>> {
+    let console = repository.console().clone();
+    let mut hosts = host_uploader_with_files(repository, timeout);
+    let remainder = Box::pin(hosts.hand_over(leaving, handover, &console)).await?;
+    // Refresh the list of missing packs for `hub status`. This asks every host, so it fails if the host
+    // that is being left is gone. Ignore a failure, because the copy to the other hosts has already
+    // finished.
+    let mut uploads = Uploads::new(repository);
+    let checked = uploads.check_hosts(ExchangeOutcome::Nothing, &Repair::NoHost, timeout);
+    Box::pin(checked).await.ok();
+    repository.save_caches()?;
+    repository.replica.sync_mirrors()?;
+    Ok(remainder)
+}
+
+/// Like [`HostUploader::hand_over`], for a folder whose working directory is unknown.
+pub(crate) async fn hand_over_space(
+    member: &mut Member,
+    entry: &SpaceEntry,
+    leaving: &str,
+    handover: Handover,
+    timeout: Duration,
+    console: &Console,
+) -> Result<Option<String>> {
+    let mut replica = member.replica(entry.space.id())?;
+    let mut store = Store::without_snapshot(&replica)?;
+    let mut hosts = HostUploader {
+        member,
+        replica: &mut replica,
+        store: &mut store,
+        working_files: HashMap::new(),
+        timeout,
+    };
+    let remainder = Box::pin(hosts.hand_over(leaving, handover, console)).await?;
+    replica.sync_mirrors()?;
+    Ok(remainder)
+}
+
+impl HostUploader<'_> {
+    /// Prints what only the host `leaving` has, and copies it to the other hosts. Returns a sentence about the
+    /// contents that still exist only there, if there are any.
+    async fn hand_over(
+        &mut self,
+        leaving: &str,
+        handover: Handover,
+        console: &Console,
+    ) -> Result<Option<String>> {
+        let entry = self.member.folder().space(self.replica.space().id())?;
+        if is_guest_at(&entry, self.replica, leaving) {
+            return Ok(None);
+        }
+        let name = folder_name(self.replica).unwrap_or_else(|| entry.space.id().to_string());
+        let tree = self.store.history().tree(self.store.head())?;
+        let blobs = contents_of(&tree);
+        let mut exclusive = Box::pin(self.exclusive(leaving, &tree)).await?;
+        if exclusive.reached.is_empty() {
+            console.notify(&format!("No other host stores the folder {name:?}."));
+        } else if exclusive.packs.is_empty() {
+            console.notify(&format!(
+                "Nothing of the folder {name:?} is only on {}.",
+                address(leaving)
+            ));
+        } else {
+            let description = exclusive.describe(leaving, &name);
+            console.notify(&format!("{description}. Copying to the other hosts."));
+        }
+        // Give the other hosts the current files that they lack. This includes files that the old host has
+        // lost but this device still has.
+        for node in &exclusive.reached {
+            Box::pin(self.repair(node, &blobs)).await?;
+        }
+        let packs = self.store.packs_of(&blobs);
+        for node in &exclusive.reached {
+            Box::pin(self.resend(node, &blobs, &packs, &HashSet::new())).await?;
+        }
+        if let Some(node) = exclusive.reached.first().cloned()
+            && !exclusive.packs.is_empty()
+        {
+            if handover == Handover::WithHistory {
+                let missing = self.missing(&node, &exclusive.packs).await?;
+                exclusive.packs.retain(|pack| missing.contains(&pack.id));
+                Box::pin(self.copy(&node, &exclusive.packs)).await?;
+            }
+            exclusive = Box::pin(self.exclusive(leaving, &tree)).await?;
+        }
+        Ok((!exclusive.packs.is_empty()).then(|| exclusive.describe(leaving, &name)))
+    }
+
+    /// Finds the file contents that the host `leaving` has and no other host has. If the space has no other
+    /// host, finds the contents that `leaving` has and this device lacks.
+    async fn exclusive(&mut self, leaving: &str, tree: &Tree) -> Result<ExclusiveContents> {
+        let mut packs = self.replica.complete_files();
+        packs.extend(self.replica.absent_files());
+        // If the old host does not answer, assume that it has lost no pack.
+        let lost = self.missing(leaving, &packs).await.unwrap_or_default();
+        let mut only_there: HashSet<FileId> = ids(&packs);
+        let mut reached = Vec::new();
+        let mut failure = Ok(());
+        for node in self.others(leaving)? {
+            match self.missing(&node, &packs).await {
+                Ok(missing) => {
+                    only_there.retain(|pack| missing.contains(pack));
+                    reached.push(node);
+                }
+                Err(error) => {
+                    let context = format!("cannot check which files {} has", address(&node));
+                    failure = Err(error).context(context);
+                }
+            }
+        }
+        let mut on_device: HashSet<BlobId> = HashSet::new();
+        if reached.is_empty() {
+            failure?;
+            only_there.retain(|pack| !self.is_complete(pack));
+            on_device = contents_of(tree);
+            for blob in self.store.missing_blobs(self.replica, on_device.clone())? {
+                on_device.remove(&blob.id);
+            }
+            on_device.extend(self.working_files.keys());
+        }
+        let files = files_where(tree, self.store, |blob| {
+            self.store.depends_on(blob, &only_there)
+                && !self.store.depends_on(blob, &lost)
+                && !on_device.contains(blob)
+        });
+        packs.retain(|pack| only_there.contains(&pack.id) && !lost.contains(&pack.id));
+        Ok(ExclusiveContents {
+            packs,
+            files,
+            reached,
+        })
+    }
+}

@@ -1,0 +1,127 @@
+//! Adds and removes mirrors, and syncs the folder through them. The replica exchanges data with its mirrors
+//! whenever it is opened or closed. This module adds the work that otherwise follows a sync with a host.
+
+use std::collections::HashSet;
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use minca_client::Member;
+use minca_client::api::Notice;
+
+use super::options::{Repair, SyncOptions};
+use super::uploads::host_uploader_with_files;
+use crate::repository::{Repository, is_connected};
+use crate::space::check_writable;
+
+/// Adds the mirror that a `--mirror` flag names, unless the working directory already has that mirror. A
+/// script can thus repeat the flag without filling the mount point of an unplugged drive.
+pub(crate) async fn use_mirror(repository: Repository, path: Option<&Path>) -> Result<Repository> {
+    match path {
+        Some(path) if !repository.member.folder().has_mirror(path)? => {
+            Box::pin(add_mirror(repository, path)).await
+        }
+        _ => Ok(repository),
+    }
+}
+
+/// Makes `path` a mirror of this working directory, and exchanges the recorded changes with it.
+pub(crate) async fn add_mirror(repository: Repository, path: &Path) -> Result<Repository> {
+    repository.location().check_new_mirror(path)?;
+    repository.member.folder().add_shared_mirror(path)?;
+    Box::pin(reopen_mirrors(repository)).await
+}
+
+/// Stops using a mirror, without deleting its contents.
+pub(crate) async fn remove_mirror(repository: Repository, path: &Path) -> Result<Repository> {
+    ensure!(
+        repository.member.folder().remove_mirror(path)?,
+        "{path:?} is not a mirror of this working directory: see `hub member mirror list`"
+    );
+    Box::pin(reopen_mirrors(repository)).await
+}
+
+/// Reopens the replica, which reads the list of mirrors only when it is opened.
+async fn reopen_mirrors(repository: Repository) -> Result<Repository> {
+    let timeout = SyncOptions::default().timeout;
+    let (mut repository, ()) = repository
+        .with_member(timeout, async |_: &mut Member| ())
+        .await?;
+    repository.save_caches()?;
+    Ok(repository)
+}
+
+/// Returns whether the replica's last exchange with the mirrors reached at least one of them.
+pub(crate) fn has_connected_mirror(repository: &Repository) -> bool {
+    repository
+        .replica
+        .mirror_statuses()
+        .iter()
+        .any(is_connected)
+}
+
+/// Makes the writes that the records from the mirrors call for: completes a join, and shares or changes the
+/// space key. A sync with a host does this itself. Returns a warning if a former member still has the key.
+pub(super) fn maintain_through_mirrors(repository: &mut Repository) -> Result<Option<Notice>> {
+    if !has_connected_mirror(repository) {
+        return Ok(None);
+    }
+    let mut entry = repository
+        .member
+        .folder()
+        .space(repository.login().space()?)?;
+    repository
+        .member
+        .maintain(&mut entry, &mut repository.replica)?;
+    repository.store.refresh(&repository.replica)?;
+    Ok(Notice::for_exposed_key(&repository.replica))
+}
+
+/// Obtains the packs of current files that a connected mirror lacks and of which this device has no complete
+/// copy. Downloads them from the hosts. For [`Repair::AllHosts`], stores the remaining contents in new packs.
+pub(crate) async fn supply_mirrors(
+    repository: &mut Repository,
+    repair: &Repair,
+    timeout: Duration,
+) -> Result<()> {
+    let statuses = repository.replica.mirror_statuses().into_iter();
+    let usable = statuses.filter(|status| status.failure.is_none());
+    let mut missing: HashSet<_> = usable.flat_map(|status| status.missing_files).collect();
+    if missing.is_empty() {
+        return Ok(());
+    }
+    let blobs = repository.head_contents()?;
+    let nodes = repository.nodes()?;
+    let mut hosts = host_uploader_with_files(repository, timeout);
+    let wanted = hosts.packs_to_supply(&blobs, &missing);
+    let mut result = Ok(());
+    // The downloaded packs are never released, because the replica copies them to the mirrors later.
+    let mut downloaded = Vec::new();
+    for node in &nodes {
+        result = Box::pin(hosts.borrow(node, &wanted, &mut downloaded)).await;
+    }
+    result?;
+    missing.retain(|pack| !hosts.is_complete(pack));
+    if *repair == Repair::AllHosts && check_writable(hosts.replica).is_ok() {
+        hosts
+            .store
+            .store_again(hosts.replica, &blobs, &missing, &hosts.working_files)?;
+    }
+    Ok(())
+}
+
+/// Returns a sentence for each mirror that is not current. An unplugged drive is normal if the sync reaches
+/// a host or another mirror, and then only causes a warning.
+pub(crate) fn mirror_problems(repository: &Repository) -> Result<Vec<String>> {
+    let has_other_target = !repository.nodes()?.is_empty() || has_connected_mirror(repository);
+    let mut problems = Vec::new();
+    for report in repository.mirrors() {
+        match report.problem() {
+            Some(problem) if !report.connected && has_other_target => {
+                repository.console().warn(problem);
+            }
+            problem => problems.extend(problem),
+        }
+    }
+    Ok(problems)
+}

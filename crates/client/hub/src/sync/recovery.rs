@@ -1,0 +1,78 @@
+//! Restores the changes that were withdrawn because a copy of this device wrote with the same key.
+
+use anyhow::Result;
+use clock::UnixTime;
+use minca_client::api::Notice;
+use minca_record::version::Version;
+use units::plural;
+
+use crate::repository::Repository;
+
+/// Returns whether the device key must be replaced because a copy of this device has written with it.
+/// Returns `false` for a revoked key, which is replaced only on request because the revocation was
+/// deliberate.
+pub(crate) fn is_key_forked(repository: &Repository) -> bool {
+    let key = repository.replica.device().did();
+    let account = repository.replica.device().account();
+    let needs_new_key = repository
+        .store
+        .rescue_plan(&repository.replica)
+        .needs_new_key;
+    let mut history = repository.replica.gatekeeper().history();
+    needs_new_key && history.revoked(&key, &account.did()).is_empty()
+}
+
+/// Recovers from a fork, in which a copy of this device wrote with the same key. Replaces the key, and
+/// restores the batches of changes that the fork withdrew. Also attaches the file contents of withdrawn
+/// batches that the folder still needs to a new record. Returns the number of restored batches and the
+/// new records. If the key is forked, the caller must disconnect first.
+pub(crate) fn recover_withdrawn(repository: &mut Repository) -> Result<(usize, Vec<Version>)> {
+    if repository.is_removed() {
+        return Ok((0, Vec::new()));
+    }
+    if is_key_forked(repository) {
+        repository
+            .member
+            .replace_device_key(&mut repository.replica)?;
+        repository
+            .console()
+            .notify(&Notice::DeviceKeyReplaced.to_string());
+    }
+    let plan = repository.store.rescue_plan(&repository.replica);
+    let now = UnixTime::now();
+    let plan = plan.only_forks();
+    let mut records = repository
+        .store
+        .rescue(&mut repository.replica, &plan, now)?;
+    records.extend(repository.store.adopt(&mut repository.replica, now)?);
+    if !plan.batches.is_empty() {
+        let changes = plural(plan.batches.len(), "change");
+        let notice = format!("Restored {changes} withdrawn because this device was copied.");
+        repository.console().notify(&notice);
+    }
+    Ok((plan.batches.len(), records))
+}
+
+/// Switches to a new device key. If `rescue` is true, also restores all of this device's withdrawn
+/// batches of changes. Returns the DID of the device key and the number of restored batches. A
+/// `dry_run` changes nothing, and so returns the old key.
+pub(crate) fn replace_device_key(
+    repository: &mut Repository,
+    rescue: bool,
+    dry_run: bool,
+) -> Result<(String, usize)> {
+    let mut plan = repository.store.rescue_plan(&repository.replica);
+    plan.batches.retain(|_| rescue);
+    if !dry_run {
+        repository
+            .member
+            .replace_device_key(&mut repository.replica)?;
+        repository
+            .store
+            .rescue(&mut repository.replica, &plan, UnixTime::now())?;
+    }
+    Ok((
+        repository.replica.device().did().to_string(),
+        plan.batches.len(),
+    ))
+}

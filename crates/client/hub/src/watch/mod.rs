@@ -1,0 +1,577 @@
+//! `hub watch`, which syncs continuously. It records changes when file system events arrive, and stays
+//! connected to one host through a [`Session`].
+//!
+//! `watch` opens the repository and holds its lock. It is cancelled at an `await` when another command wants
+//! the lock or a signal arrives. It also closes the repository after any local error, so that the state is
+//! reloaded from the disk.
+//!
+//! Each *pass* lets every part do the work that is due. `watch` then sleeps until a file changes, the host has
+//! news, or a part's timer expires.
+
+mod backoff;
+mod deletion_guard;
+mod exchanges;
+mod monitor;
+mod pacer;
+mod recorder;
+mod reporter;
+mod timeouts;
+mod updater;
+mod uploader;
+
+use std::convert::Infallible;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result};
+use minca_client::MemberError;
+use minca_client::api::{Disconnection, Session, SessionEvent};
+use minca_client::client::{ConnectionError, FetchError};
+use minca_client::folder::FolderMonitor;
+use minca_client::sync::SyncStatus;
+use minca_record::content_id::ContentId;
+use minca_record::version::Version;
+use tokio::signal::unix::{SignalKind, signal};
+
+use crate::repository::{
+    Lock, Login, MOVED, MirrorReport, REMOVED, Repository, describe_unreceived, needs_upgrade,
+};
+use crate::space::SpaceError;
+use crate::sync::{SyncOptions, Syncer, has_connected_mirror, is_key_forked, recover_withdrawn};
+use backoff::Backoff;
+use exchanges::{Exchanges, OtherHosts};
+use recorder::{RecordState, Recorder};
+use reporter::{LinkState, Outcome, PROBLEMS_FILE, Reporter, Task};
+use updater::{Downloader, Updater};
+use uploader::Uploader;
+
+pub(crate) use reporter::{Event, watch_problems};
+
+/// The interval between exchanges with the mirrors. Plugging in a drive causes no file system event.
+const MIRROR_INTERVAL: Duration = Duration::from_secs(5);
+const REOPEN_DELAY: Duration = Duration::from_secs(1);
+/// The longest time for which the sync of deferred edits delays the exit.
+const FINAL_SYNC_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Syncs until SIGINT or SIGTERM. Deferred edits are then synced, unless a second signal arrives.
+pub(crate) async fn watch(login: &Login, report: &dyn Fn(Event)) -> Result<()> {
+    let _only_watcher = Lock::try_acquire(&login.location().state_path("watch"))?
+        .context("`hub watch` is already running in this directory")?;
+    crate::fs::remove(&login.location().state_path(PROBLEMS_FILE))?;
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let mut terminate = signal(SignalKind::terminate())?;
+    let mut watcher = Watcher {
+        login,
+        space: login.space()?,
+        reporter: Reporter::new(login, report),
+        session: Session::new(Vec::new()),
+        exchanges: Exchanges::new(),
+        recorder: Recorder::new(login),
+        downloader: Downloader::new(),
+        updater: Updater::new(),
+        uploader: Uploader::new(),
+        resume_backoff: Backoff::for_local_task(),
+        maintenance_backoff: Backoff::for_local_task(),
+        folder_synced_at: Instant::now(),
+    };
+    let mut stop_requested = async || {
+        tokio::select! {
+            _ = interrupt.recv() => {}
+            _ = terminate.recv() => {}
+        }
+    };
+    tokio::select! {
+        result = Box::pin(watcher.run()) => return result.map(drop),
+        () = stop_requested() => {}
+    }
+    if !watcher.recorder.has_deferred() {
+        return Ok(());
+    }
+    drop(watcher);
+    let cause = tokio::select! {
+        result = Box::pin(sync_deferred(login, report)) => match result {
+            Ok(()) => return Ok(()),
+            Err(error) => login.console().explain(error),
+        },
+        () = tokio::time::sleep(FINAL_SYNC_TIMEOUT) => "the sync took too long".to_owned(),
+        () = stop_requested() => "the sync was interrupted".to_owned(),
+    };
+    report(Event::Problem(format!(
+        "the last edits may be only on this device until the next `hub sync` or `hub watch`: {cause}"
+    )));
+    Ok(())
+}
+
+/// Syncs once, as `hub sync` does, so that no edit stays deferred after `watch` has exited.
+async fn sync_deferred(login: &Login, report: &dyn Fn(Event)) -> Result<()> {
+    let repository = Repository::open(login).await?;
+    let (repository, synced) =
+        Box::pin(Syncer::new(repository).sync(&SyncOptions::default())).await?;
+    let version = repository.index().base();
+    let recording = &synced.recording;
+    if !recording.changes.is_empty() {
+        let changes = recording.changes.len();
+        report(Event::Recorded(
+            version.clone(),
+            changes,
+            recording.deleted_files,
+        ));
+    }
+    if synced.is_complete && !synced.hosts.is_empty() {
+        report(Event::Synced(version.clone()));
+    }
+    synced
+        .problems
+        .into_iter()
+        .map(Event::Problem)
+        .for_each(report);
+    Ok(())
+}
+
+/// The state of `hub watch` that outlives the open repository. `watch` closes and reopens the repository
+/// after an error, and to let another command take the lock.
+struct Watcher<'a> {
+    login: &'a Login,
+    space: ContentId,
+    reporter: Reporter<'a>,
+    session: Session,
+    exchanges: Exchanges,
+    recorder: Recorder,
+    downloader: Downloader,
+    updater: Updater,
+    uploader: Uploader,
+    /// The backoff for resuming an interrupted checkout.
+    resume_backoff: Backoff,
+    /// The backoff for [`Watcher::maintain`].
+    maintenance_backoff: Backoff,
+    /// When [`Watcher::sync_folder`] last ran.
+    folder_synced_at: Instant,
+}
+
+/// How the repository has changed since the last pass.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Change {
+    /// It was just opened.
+    Opened,
+    NewRecords,
+    Nothing,
+}
+
+/// The reason that `watch` woke up.
+enum Wake {
+    /// The data folder and the mirrors must be synced.
+    Folder,
+    Session(SessionEvent),
+    /// A file has changed, or a timer has expired.
+    Work,
+}
+
+impl Watcher<'_> {
+    /// Opens the repository and runs `work` on it, and starts over after an error or after another
+    /// command has taken the lock. Fails only if the repository cannot be opened on the first attempt, or
+    /// if `.hub` is gone.
+    async fn run(&mut self) -> Result<Infallible> {
+        let login = self.login;
+        loop {
+            let error = match Repository::open(login).await {
+                Err(error) if !self.reporter.is_ready() => return Err(error),
+                Err(error) if !login.location().state_directory().exists() => return Err(error),
+                Err(error) => error,
+                Ok(repository) => tokio::select! {
+                    Err(error) = Box::pin(self.work(repository)) => error,
+                    () = Lock::contended(login.location()) => continue,
+                },
+            };
+            self.reporter.error(error);
+            tokio::time::sleep(REOPEN_DELAY).await;
+        }
+    }
+
+    async fn work(&mut self, mut repository: Repository) -> Result<Infallible> {
+        if self.space != repository.login().space()? {
+            self.change_space(repository.login().space()?);
+        }
+        let mut folder = repository.member.folder().monitor()?;
+        self.session.detach();
+        self.updater.note_reopened();
+        self.update_hosts(&mut repository)?;
+        self.reporter.ready();
+        if self.recorder.has_deferred() {
+            // The command that had the lock may have recorded the deferred files.
+            self.recorder.request_scan();
+        }
+        let mut known_counts = None;
+        loop {
+            let started = Instant::now();
+            let change = match known_counts {
+                None => Change::Opened,
+                Some(counts) if counts == record_counts(&repository) => Change::Nothing,
+                Some(_) => Change::NewRecords,
+            };
+            let has_written = self.work_locally(&mut repository, change).await?;
+            known_counts = Some(record_counts(&repository));
+            if has_written {
+                self.sync_folder(&mut repository)?;
+            }
+            if change != Change::Nothing {
+                folder.request_sync();
+            }
+            self.report_outcome(&repository);
+
+            let has_exchanged = Instant::now() >= self.exchanges.due_at();
+            if has_exchanged {
+                repository = Box::pin(self.exchange(repository)).await?;
+            }
+            if self.expects_connection(&repository) {
+                let event = self
+                    .session
+                    .next(&repository.member, &mut repository.replica)
+                    .await?;
+                self.handle(event, &repository);
+                continue;
+            }
+            let has_transferred = Box::pin(self.transfer(&mut repository)).await?;
+            if has_transferred {
+                folder.request_sync();
+            }
+            let deadline = if has_written || has_exchanged || has_transferred {
+                started
+            } else {
+                self.next_timer(started)
+            };
+            match self.sleep(&mut repository, &mut folder, deadline).await? {
+                Wake::Folder => self.sync_folder(&mut repository)?,
+                Wake::Session(event) => self.handle(event, &repository),
+                Wake::Work => {}
+            }
+        }
+    }
+
+    /// Forgets the state that belongs to the previous space, after `hub prune` has moved the working directory.
+    fn change_space(&mut self, space: ContentId) {
+        self.space = space;
+        self.session = Session::new(Vec::new());
+        self.exchanges = Exchanges::new();
+        self.recorder = Recorder::new(self.login);
+        self.downloader = Downloader::new();
+        self.updater = Updater::new();
+        self.uploader = Uploader::new();
+    }
+
+    /// Reacts to new records, records local changes and updates the files, as far as each is due. Queues the
+    /// resulting records for the host, and returns whether there are any.
+    async fn work_locally(&mut self, repository: &mut Repository, change: Change) -> Result<bool> {
+        let is_changed = change != Change::Nothing;
+        let mut records = Vec::new();
+        if is_changed {
+            repository.store.refresh(&repository.replica)?;
+            repository.correct_times();
+            self.downloader.find_missing(repository)?;
+        }
+        // The next two steps, `maintain` and `resume_checkout`, may fail for lack of data from the host. A
+        // failure reopens the repository. Each step therefore backs off after a failure, so that the next pass
+        // skips the step and connects to the host.
+        if (is_changed || self.maintenance_backoff.has_failed()) && self.maintenance_backoff.start()
+        {
+            if is_key_forked(repository) {
+                self.session.close(&mut repository.replica).await;
+            }
+            records.extend(self.maintain(repository)?);
+            self.maintenance_backoff.reset();
+        }
+        let base = repository.target();
+        if (change == Change::Opened || self.resume_backoff.has_failed())
+            && self.resume_backoff.start()
+        {
+            repository.resume_checkout()?;
+            self.resume_backoff.reset();
+        }
+        // Skip recording and updating while an interrupted checkout cannot be resumed. Both would try to resume
+        // it too, and would fail before the missing contents can be downloaded.
+        if !self.resume_backoff.has_failed() {
+            // The first exchange may bring a new space key, so nothing is recorded before it.
+            if self.exchanges.has_attempted() {
+                records.extend(self.recorder.record(repository, &mut self.reporter)?);
+            }
+            if !(self.is_connected(repository) && self.downloader.delays_checkout()) {
+                records.extend(self.updater.update(
+                    repository,
+                    &mut self.downloader,
+                    &mut self.recorder,
+                    &mut self.reporter,
+                )?);
+            }
+        }
+        let problems = self.recorder.monitor_problem().into_iter().collect();
+        self.reporter.set_problems(Task::Monitor, problems);
+        if !records.is_empty() {
+            self.session.send(&mut repository.replica, &records);
+            self.uploader.note_write();
+        }
+        if is_changed || base != repository.target() {
+            let open = repository.save_caches()?.conflicts().cloned().collect();
+            self.reporter.set_conflicts(open);
+        }
+        if is_changed || !records.is_empty() {
+            self.uploader.note_change();
+        }
+        if is_changed && needs_upgrade(repository) {
+            let problems = describe_unreceived(repository);
+            self.reporter.set_problems(Task::Receive, problems);
+        }
+        Ok(!records.is_empty())
+    }
+
+    /// Reacts to received records, for example by changing the space key or by restoring withdrawn changes.
+    /// Returns the records that it wrote.
+    fn maintain(&mut self, repository: &mut Repository) -> Result<Vec<Version>> {
+        let mut records = Vec::new();
+        if self.is_connected(repository) || has_connected_mirror(repository) {
+            let mut entry = repository
+                .member
+                .folder()
+                .space(repository.login().space()?)?;
+            let written = repository
+                .member
+                .maintain(&mut entry, &mut repository.replica)?;
+            if !written.is_empty() {
+                // Sync the account now, because the hosts need a new pass after a key change. Also refresh
+                // the store, because the new records may include a fork proof, which withdraws changes.
+                self.exchanges.request(Duration::ZERO);
+                repository.store.refresh(&repository.replica)?;
+                records.extend(written);
+            }
+        }
+        records.extend(recover_withdrawn(repository)?.1);
+        Ok(records)
+    }
+
+    /// Exchanges records with the mirrors and the data folder, where another process may also have added a host.
+    fn sync_folder(&mut self, repository: &mut Repository) -> Result<()> {
+        if !repository.replica.sync_mirrors()?.is_empty() {
+            self.session.announce(&mut repository.replica);
+        }
+        self.folder_synced_at = Instant::now();
+        if repository.have_mirrors_changed() {
+            repository.save_caches()?;
+        }
+        self.update_hosts(repository)
+    }
+
+    fn update_hosts(&mut self, repository: &mut Repository) -> Result<()> {
+        let nodes = repository.nodes()?;
+        self.session.set_hosts(&mut repository.replica, nodes);
+        Ok(())
+    }
+
+    async fn exchange(&mut self, mut repository: Repository) -> Result<Repository> {
+        self.session.close(&mut repository.replica).await;
+        let mut repository = self.exchanges.run(repository).await?;
+        self.update_hosts(&mut repository)?;
+        if self.session.host_count() == 0
+            && let Some(failure) = self.exchanges.note_reachable()
+        {
+            self.reporter.error(failure);
+        }
+        Ok(repository)
+    }
+
+    fn is_connected(&self, repository: &Repository) -> bool {
+        self.session.status(&repository.replica).is_some()
+    }
+
+    /// Returns whether the next connection attempt will probably succeed. The next pass then waits for it, so
+    /// that a checkout does not proceed without contents that the host has.
+    fn expects_connection(&self, repository: &Repository) -> bool {
+        self.session.host_count() > 0
+            && !self.is_connected(repository)
+            && self.reporter.link() != LinkState::Disconnected
+    }
+
+    fn handle(&mut self, event: SessionEvent, repository: &Repository) {
+        match event {
+            SessionEvent::Connected => {
+                if let Some(failure) = self.exchanges.note_reachable() {
+                    self.reporter.error(failure);
+                }
+                self.reporter.connected();
+                self.downloader.reset_backoff();
+                self.uploader = Uploader::new();
+            }
+            SessionEvent::Disconnected(lost) => self.handle_disconnection(lost, repository),
+            _ => {}
+        }
+    }
+
+    fn handle_disconnection(&mut self, lost: Disconnection, repository: &Repository) {
+        self.exchanges.note_disconnected();
+        if lost.error.is_not_served() {
+            // The host may lack the pass with the space's new key, which an exchange sends.
+            self.exchanges.request(lost.retry_in);
+        }
+        let cause = if repository.is_removed() {
+            REMOVED.to_owned()
+        } else if repository.has_moved() {
+            MOVED.to_owned()
+        } else {
+            self.login.console().explain(lost.error.into())
+        };
+        self.reporter.disconnected(cause);
+    }
+
+    /// Downloads or uploads file contents if either is due. Returns whether it was.
+    async fn transfer(&mut self, repository: &mut Repository) -> Result<bool> {
+        let error = match self.try_transfer(repository).await {
+            Ok(has_transferred) => return Ok(has_transferred),
+            Err(error) => connection_error(error)?,
+        };
+        let lost = self.session.fail(&mut repository.replica, error)?;
+        self.handle_disconnection(lost, repository);
+        Ok(true)
+    }
+
+    async fn try_transfer(&mut self, repository: &mut Repository) -> Result<bool> {
+        let Some(connection) = self.session.connection() else {
+            return Ok(false);
+        };
+        if self.downloader.download(connection, repository).await? {
+            return Ok(true);
+        }
+        if self.session.status(&repository.replica) != Some(SyncStatus::Level) {
+            return Ok(false);
+        }
+        self.uploader
+            .step(&mut self.session, repository, &mut self.exchanges)
+            .await
+    }
+
+    /// Returns the earliest timer that had not expired when the pass `started`. That pass has handled the others.
+    fn next_timer(&self, started: Instant) -> Instant {
+        let mut timers = self.recorder.timers();
+        timers.extend(self.updater.timers());
+        timers.extend(self.uploader.timers());
+        timers.push(self.downloader.timer());
+        timers.push(self.resume_backoff.due_at());
+        timers.push(self.maintenance_backoff.due_at());
+        timers
+            .into_iter()
+            .filter(|time| *time >= started)
+            .fold(self.exchanges.due_at(), Instant::min)
+    }
+
+    /// Runs the session until there is a reason for another pass.
+    async fn sleep(
+        &mut self,
+        repository: &mut Repository,
+        folder: &mut FolderMonitor,
+        deadline: Instant,
+    ) -> Result<Wake> {
+        let has_mirrors = !repository.mirrors().is_empty();
+        let mirrors_due_at = self.folder_synced_at + MIRROR_INTERVAL;
+        Ok(tokio::select! {
+            biased;
+            () = folder.sync_due() => Wake::Folder,
+            () = tokio::time::sleep_until(mirrors_due_at.into()), if has_mirrors => Wake::Folder,
+            event = next_news(&mut self.session, repository) => Wake::Session(event?),
+            () = self.recorder.changed() => Wake::Work,
+            () = tokio::time::sleep_until(deadline.into()) => Wake::Work,
+        })
+    }
+
+    /// Reports the folder as synced or partly synced, if no work is in progress.
+    fn report_outcome(&mut self, repository: &Repository) {
+        let mirrors = repository.mirrors();
+        let failures = mirrors.iter().filter_map(MirrorReport::describe_failure);
+        self.reporter.set_mirror_failures(failures.collect());
+        let mut upload_problems = if self.is_connected(repository) {
+            let Some(problems) = self.uploader.problems() else {
+                return;
+            };
+            problems.to_vec()
+        } else if self.session.host_count() == 0 && mirrors.iter().any(|mirror| mirror.connected) {
+            if repository.is_removed() {
+                self.reporter.error_message(REMOVED.to_owned());
+                return;
+            }
+            Vec::new()
+        } else {
+            return;
+        };
+        // No disconnection reports the prune while a host or a mirror still has the old space.
+        if repository.has_moved() {
+            self.reporter.error_message(MOVED.to_owned());
+        }
+        upload_problems.extend(mirrors.iter().filter_map(MirrorReport::describe_missing));
+        let other_hosts = if self.session.host_count() > 1 {
+            self.exchanges.update_other_hosts(repository)
+        } else {
+            OtherHosts::Current
+        };
+        if other_hosts == OtherHosts::Scheduled {
+            return;
+        }
+        // A pinned working directory is not recorded.
+        let recording = if repository.index().is_pinned() {
+            RecordState::Complete
+        } else {
+            self.recorder.state()
+        };
+        let is_complete = upload_problems.is_empty()
+            && mirrors.iter().all(MirrorReport::is_current)
+            && other_hosts == OtherHosts::Current
+            && recording == RecordState::Complete
+            && repository.is_checked_out()
+            && !repository.has_moved()
+            && repository.store.waiting().is_empty();
+        if !is_complete && self.uploader.has_recent_change() {
+            return;
+        }
+        self.reporter.set_problems(Task::Upload, upload_problems);
+        if recording == RecordState::Pending {
+            return;
+        }
+        self.reporter
+            .set_problems(Task::Receive, describe_unreceived(repository));
+        let head = repository.store.head().clone();
+        self.reporter.outcome(if is_complete {
+            Outcome::Synced(head)
+        } else {
+            Outcome::PartlySynced(head)
+        });
+    }
+}
+
+/// Returns the number of records, and the number of changes that wait for others.
+fn record_counts(repository: &Repository) -> (usize, usize) {
+    (
+        repository.replica.store().len(),
+        repository.store.waiting().len(),
+    )
+}
+
+/// Returns the session's next event, skipping messages that change neither the records nor the sync status.
+async fn next_news(
+    session: &mut Session,
+    repository: &mut Repository,
+) -> Result<SessionEvent, MemberError> {
+    let replica = &mut repository.replica;
+    let records = replica.store().len();
+    let status = session.status(replica);
+    loop {
+        let event = session.next(&repository.member, replica).await?;
+        if !matches!(event, SessionEvent::Progress)
+            || replica.store().len() != records
+            || session.status(replica) != status
+        {
+            return Ok(event);
+        }
+    }
+}
+
+/// Returns `Ok` with the connection error that `error` holds, and `Err` for any other error.
+fn connection_error(error: anyhow::Error) -> Result<ConnectionError> {
+    match error.downcast::<SpaceError>() {
+        Ok(SpaceError::Fetch(FetchError::Connection(error))) => Ok(error),
+        Ok(error) => Err(error.into()),
+        Err(error) => error.downcast(),
+    }
+}

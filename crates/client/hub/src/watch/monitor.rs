@@ -1,0 +1,194 @@
+//! Turns file system events into the moments at which `watch` scans the working directory.
+
+use std::collections::HashSet;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{Receiver, sync_channel};
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
+
+use notify::{Config, ErrorKind, Event, EventKindMask, RecommendedWatcher, RecursiveMode, Watcher};
+use tokio::sync::Notify;
+
+use crate::repository::{Login, Repository};
+
+/// A scan is due once no file has changed for this long, and at the latest `MAX_DEBOUNCE` after the first
+/// change.
+const DEBOUNCE: Duration = Duration::from_millis(50);
+const MAX_DEBOUNCE: Duration = Duration::from_millis(500);
+/// How long file system events are collected before `watch` looks at them.
+const EVENT_BATCH_DELAY: Duration = Duration::from_millis(10);
+/// Periodic scans find the changes that cause no event, such as writes through a memory map. Their interval grows
+/// with the number of files, so that they take the same share of the time in a large folder as in a small one.
+const RESCAN_INTERVAL_PER_FILE: Duration = Duration::from_millis(20);
+const MIN_RESCAN_INTERVAL: Duration = Duration::from_secs(60);
+const MAX_RESCAN_INTERVAL: Duration = Duration::from_secs(3600);
+/// The interval between scans if the system cannot provide file system events.
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// The capacity of the queue of paths from file system events. If the queue overflows, the working
+/// directory is scanned without first checking whether the queued paths have really changed.
+const MAX_PATHS: usize = 4096;
+
+/// Collects file system events, and decides when the working directory is scanned.
+pub(super) struct Monitor {
+    _watcher: Option<RecommendedWatcher>,
+    /// The error that keeps file system events from arriving for some or all directories. It is unset while
+    /// events work.
+    failure: Arc<OnceLock<String>>,
+    paths: Receiver<PathBuf>,
+    has_lost_events: Arc<AtomicBool>,
+    /// Signalled when a path is queued or events are lost.
+    signal: Arc<Notify>,
+    /// The times of the first and the last change since the last scan, or `None` if no scan is pending.
+    pending: Option<(Instant, Instant)>,
+    not_before: Instant,
+    /// The number of times that the pending scan was postponed.
+    deferrals: u32,
+    /// When the next scan is due if no file changes.
+    rescan_at: Instant,
+}
+
+impl Monitor {
+    /// Starts monitoring the working directory for changes, and schedules an initial scan.
+    pub(super) fn new(login: &Login) -> Monitor {
+        let (sender, paths) = sync_channel(MAX_PATHS);
+        let has_lost_events = Arc::new(AtomicBool::new(false));
+        let lost = has_lost_events.clone();
+        let own = login.location().state_directory();
+        let failure = Arc::new(OnceLock::new());
+        let later_failure = failure.clone();
+        let signal = Arc::new(Notify::new());
+        let handler_signal = signal.clone();
+        let handler = move |event: notify::Result<Event>| {
+            let is_own = event.as_ref().is_ok_and(|event| {
+                !event.need_rescan() && event.paths.iter().all(|path| path.starts_with(&own))
+            });
+            if is_own {
+                return;
+            }
+            if let Err(
+                error @ notify::Error {
+                    kind: ErrorKind::MaxFilesWatch,
+                    ..
+                },
+            ) = &event
+            {
+                later_failure.get_or_init(|| error.to_string());
+            }
+            let is_queued = event.is_ok_and(|event| {
+                let needs_rescan = event.need_rescan();
+                let mut paths = event.paths.into_iter();
+                paths.all(|path| path.starts_with(&own) || sender.try_send(path).is_ok())
+                    && !needs_rescan
+            });
+            lost.fetch_or(!is_queued, Ordering::Relaxed);
+            handler_signal.notify_one();
+        };
+        // Do not subscribe to access events, so that merely reading a file triggers no scan.
+        let config = Config::default()
+            .with_event_kinds(EventKindMask::CORE)
+            .with_follow_symlinks(false);
+        let watcher = RecommendedWatcher::new(handler, config).and_then(|mut watcher| {
+            watcher.watch(login.location().root(), RecursiveMode::Recursive)?;
+            Ok(watcher)
+        });
+        if let Err(error) = &watcher {
+            failure.get_or_init(|| error.to_string());
+        }
+        let now = Instant::now();
+        Monitor {
+            _watcher: watcher.ok(),
+            failure,
+            paths,
+            has_lost_events,
+            signal,
+            pending: Some((now, now)),
+            not_before: now,
+            deferrals: 0,
+            rescan_at: now,
+        }
+    }
+
+    /// Returns whether a scan is due. Events for ignored paths and for
+    /// paths that match the index, such as those that a checkout wrote, do not count. Neither do writes to the
+    /// files that `is_deferred` accepts, because their scan is already scheduled.
+    pub(super) fn is_due(
+        &mut self,
+        repository: &Repository,
+        is_deferred: impl Fn(&str) -> bool,
+    ) -> bool {
+        let paths: HashSet<PathBuf> = self.paths.try_iter().take(MAX_PATHS).collect();
+        let worktree = repository.location().worktree();
+        let paths: Vec<_> = paths
+            .iter()
+            .filter_map(|path| path.strip_prefix(worktree.root()).ok()?.to_str())
+            .filter(|path| !path.is_empty())
+            .filter(|path| !(is_deferred(path) && worktree.root().join(path).is_file()))
+            .collect();
+        if self.has_lost_events.swap(false, Ordering::Relaxed)
+            || (self.pending.is_none() && Instant::now() >= self.rescan_at)
+            || (!paths.is_empty()
+                && (self.pending.is_some() || !worktree.matches_index(repository.index(), &paths)))
+        {
+            self.request_scan();
+        }
+        self.pending.is_some() && Instant::now() >= self.due_at()
+    }
+
+    /// Returns when the pending scan is due, or else the next periodic scan.
+    pub(super) fn due_at(&self) -> Instant {
+        self.pending.map_or(self.rescan_at, |(first, last)| {
+            let settled_at = (last + DEBOUNCE).min(first + MAX_DEBOUNCE);
+            settled_at.max(self.not_before)
+        })
+    }
+
+    /// Returns once there are events for [`is_due`](Monitor::is_due). Call that after cancelling this, too.
+    pub(super) async fn changed(&self) {
+        self.signal.notified().await;
+        tokio::time::sleep(EVENT_BATCH_DELAY).await;
+    }
+
+    /// Returns the time of the first change that has not been scanned.
+    pub(super) fn pending_since(&self) -> Option<Instant> {
+        self.pending.map(|(first, _)| first)
+    }
+
+    pub(super) fn request_scan(&mut self) {
+        let now = Instant::now();
+        self.pending = Some((self.pending.map_or(now, |(first, _)| first), now));
+    }
+
+    /// Postpones the pending scan after a failed attempt that took `duration`. The delay is a multiple of
+    /// `duration`, and doubles with each of the first few failures.
+    pub(super) fn defer(&mut self, duration: Duration) {
+        self.deferrals = (self.deferrals + 1).min(5);
+        let delay = duration * (1 << self.deferrals);
+        self.not_before = Instant::now() + delay.clamp(4 * DEBOUNCE, MIN_RESCAN_INTERVAL);
+    }
+
+    /// Marks the pending scan as done, and schedules the next periodic scan of a folder with this number of
+    /// `files`. That scan comes early if a deferred file is due before it, at `deferred_until`.
+    pub(super) fn scanned(&mut self, files: usize, deferred_until: Option<Instant>) {
+        self.deferrals = 0;
+        self.pending = None;
+        let interval = match self.failure.get() {
+            Some(_) => POLL_INTERVAL,
+            None => RESCAN_INTERVAL_PER_FILE
+                .mul_f64(files as f64)
+                .clamp(MIN_RESCAN_INTERVAL, MAX_RESCAN_INTERVAL),
+        };
+        let periodic = Instant::now() + interval;
+        self.rescan_at = deferred_until.map_or(periodic, |due_at| due_at.min(periodic));
+    }
+
+    /// Returns a warning for the user if file system events are unavailable, so that changes are noticed
+    /// late.
+    pub(super) fn problem(&self) -> Option<String> {
+        let cause = self.failure.get()?;
+        Some(format!(
+            "scanning every {} s for changes, because events failed: {cause}",
+            POLL_INTERVAL.as_secs()
+        ))
+    }
+}

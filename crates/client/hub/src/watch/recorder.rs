@@ -1,0 +1,212 @@
+//! Records local changes once the file system has reported them.
+
+use std::time::{Duration, Instant};
+
+use anyhow::Result;
+use minca_record::version::Version;
+
+use super::backoff::Backoff;
+use super::deletion_guard::{DeletionGuard, Deletions};
+use super::monitor::Monitor;
+use super::pacer::{Decisions, Pacer};
+use super::reporter::{Event, Reporter, Task};
+use crate::repository::{Login, RecordOptions, Repository, UnstablePathError};
+use crate::space::SpaceError;
+use crate::worktree::SkipReason;
+
+/// The longest time for which a checkout waits for local changes to be recorded.
+const MAX_RECORD_WAIT: Duration = Duration::from_secs(6);
+const PINNED: &str = "not recording while pinned: return to head with `hub checkout`";
+
+/// How far the history has caught up with the files on disk.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum RecordState {
+    /// Every change is recorded.
+    Complete,
+    /// A scan is due, or a file is deferred because it keeps changing.
+    Pending,
+    /// Some changes stay unrecorded until the user acts.
+    Incomplete,
+    /// The last attempt failed.
+    Failing,
+}
+
+pub(super) struct Recorder {
+    monitor: Monitor,
+    pacer: Pacer,
+    deletion_guard: DeletionGuard,
+    backoff: Backoff,
+    /// The state after the last scan that succeeded.
+    last_scan: RecordState,
+}
+
+impl Recorder {
+    pub(super) fn new(login: &Login) -> Recorder {
+        Recorder {
+            monitor: Monitor::new(login),
+            pacer: Pacer::default(),
+            deletion_guard: DeletionGuard::default(),
+            backoff: Backoff::for_local_task(),
+            last_scan: RecordState::Incomplete,
+        }
+    }
+
+    pub(super) fn state(&self) -> RecordState {
+        if self.backoff.has_failed() {
+            RecordState::Failing
+        } else if self.monitor.pending_since().is_some() {
+            RecordState::Pending
+        } else {
+            self.last_scan
+        }
+    }
+
+    /// Returns whether a checkout should wait, because local changes are about to be recorded.
+    pub(super) fn delays_checkout(&self) -> bool {
+        let since = self.monitor.pending_since();
+        !self.backoff.has_failed() && since.is_some_and(|since| since.elapsed() < MAX_RECORD_WAIT)
+    }
+
+    pub(super) fn request_scan(&mut self) {
+        self.monitor.request_scan();
+    }
+
+    pub(super) fn has_deferred(&self) -> bool {
+        self.pacer.due_at().is_some()
+    }
+
+    /// Schedules the recording of the deferred files that a checkout of head would change, and returns whether
+    /// there are any. The checkout would otherwise have to skip them.
+    pub(super) fn release_outdated(&mut self, repository: &mut Repository) -> Result<bool> {
+        if !self.has_deferred() {
+            return Ok(false);
+        }
+        let head = repository.store.head().clone();
+        let projection = repository.tree(&head)?.projection();
+        let index = repository.index();
+        let is_outdated = |path: &str| {
+            let wanted = projection.get(path).map(|entry| (entry.node, entry.blob));
+            wanted != index.node_at(path).zip(index.blob_at(path))
+        };
+        let has_released = self.pacer.release(is_outdated, Instant::now());
+        if has_released {
+            self.monitor.request_scan();
+        }
+        Ok(has_released)
+    }
+
+    pub(super) fn monitor_problem(&self) -> Option<String> {
+        self.monitor.problem()
+    }
+
+    /// Returns once the file system has reported a change.
+    pub(super) async fn changed(&self) {
+        self.monitor.changed().await;
+    }
+
+    pub(super) fn timers(&self) -> Vec<Instant> {
+        let mut timers = vec![self.backoff.due_at(), self.monitor.due_at()];
+        let since = self.monitor.pending_since();
+        timers.extend(since.map(|since| since + MAX_RECORD_WAIT));
+        timers
+    }
+
+    /// Records local changes if a scan is due. Returns the records that it wrote.
+    pub(super) fn record(
+        &mut self,
+        repository: &mut Repository,
+        reporter: &mut Reporter<'_>,
+    ) -> Result<Vec<Version>> {
+        let is_deferred = |path: &str| self.pacer.is_deferred(path);
+        if !self.monitor.is_due(repository, is_deferred) {
+            return Ok(Vec::new());
+        }
+        if repository.index().is_pinned() {
+            reporter.error_message(PINNED.to_owned());
+            return Ok(Vec::new());
+        }
+        if !self.backoff.start() {
+            return Ok(Vec::new());
+        }
+        let started = Instant::now();
+        let base = repository.index().base().clone();
+        let recent_deletions = self.deletion_guard.recent_files(started);
+        let mut decisions = Decisions::default();
+        let mut deferral = |path: &str, size, age| {
+            self.pacer
+                .defers(&mut decisions, path, size, age, Instant::now())
+        };
+        let mut options = RecordOptions::default();
+        options.recent_deletions = recent_deletions;
+        options.deferral = Some(&mut deferral);
+        repository.adopt_files()?;
+        let recording = match repository.record(options) {
+            Ok(recording) => recording,
+            // If the account is read-only, report the error without failing, so that `watch` stays
+            // connected and receives updates.
+            Err(error) if matches!(error.downcast_ref(), Some(SpaceError::ReadOnly)) => {
+                reporter.error(error);
+                return Ok(Vec::new());
+            }
+            Err(error) => {
+                let unstable: UnstablePathError = error.downcast()?;
+                self.pacer.retry(
+                    &mut decisions,
+                    unstable.path(),
+                    started.elapsed(),
+                    Instant::now(),
+                );
+                self.backoff.reset();
+                self.monitor.defer(started.elapsed());
+                return Ok(Vec::new());
+            }
+        };
+        self.backoff.reset();
+        for skipped in &recording.skipped {
+            if skipped.reason == SkipReason::Unstable {
+                self.pacer.retry(
+                    &mut decisions,
+                    &skipped.path,
+                    started.elapsed(),
+                    Instant::now(),
+                );
+            }
+        }
+        self.pacer.note_recording(decisions, Instant::now());
+        let files = repository.index().files().count();
+        self.monitor.scanned(files, self.pacer.due_at());
+        self.last_scan = if self.has_deferred() {
+            RecordState::Pending
+        } else if recording.is_complete() {
+            RecordState::Complete
+        } else {
+            RecordState::Incomplete
+        };
+        let deletions = Deletions {
+            recorded: recording.deleted_files,
+            is_withheld: recording.withheld.is_some(),
+        };
+        self.deletion_guard.observe(deletions, base, Instant::now());
+        let lasting = recording.skipped.iter().filter(|skipped| {
+            matches!(
+                skipped.reason,
+                SkipReason::Unreadable(_) | SkipReason::MountChanged | SkipReason::UnusableRules
+            )
+        });
+        let lasting = lasting
+            .map(|skipped| format!("{:?} is not recorded: {}", skipped.path, skipped.reason));
+        let mut problems = recording.problems();
+        problems.extend(self.deletion_guard.problem());
+        problems.extend(lasting);
+        reporter.set_problems(Task::Record, problems);
+        if !recording.records.is_empty() {
+            reporter.forget_error();
+            reporter.event(Event::Recorded(
+                repository.index().base().clone(),
+                recording.changes.len(),
+                recording.deleted_files,
+            ));
+        }
+        Ok(recording.records)
+    }
+}

@@ -1,0 +1,183 @@
+//! Brings the files on disk up to date: downloads contents, merges concurrent edits, and checks out.
+
+use std::collections::HashSet;
+use std::mem::replace;
+use std::time::{Duration, Instant};
+
+use anyhow::Result;
+use hub_core::BlobId;
+use minca_client::client::Connection;
+use minca_record::version::Version;
+
+use super::backoff::Backoff;
+use super::recorder::{RecordState, Recorder};
+use super::reporter::{Event, Reporter, Task};
+use super::timeouts::FETCH_TIMEOUT;
+use crate::merge::{MergedHead, Merger};
+use crate::repository::Repository;
+use crate::sync::Fetcher;
+use crate::worktree::{LocalChanges, Reason};
+
+/// The number of download attempts, about 2 s in total, after which a checkout proceeds without the missing
+/// contents.
+const AWAITED_DOWNLOADS: u32 = 8;
+
+/// The file contents that this device still has to download.
+pub(super) struct Downloader {
+    missing: Vec<BlobId>,
+    /// Whether contents have arrived since the last checkout.
+    has_new_contents: bool,
+    backoff: Backoff,
+}
+
+impl Downloader {
+    pub(super) fn new() -> Downloader {
+        Downloader {
+            missing: Vec::new(),
+            has_new_contents: false,
+            backoff: Backoff::new(Duration::from_millis(50), Duration::from_secs(5)),
+        }
+    }
+
+    pub(super) fn timer(&self) -> Instant {
+        self.backoff.due_at()
+    }
+
+    pub(super) fn reset_backoff(&mut self) {
+        self.backoff.reset();
+    }
+
+    /// Returns whether a checkout should wait for contents, provided that a host is connected.
+    pub(super) fn delays_checkout(&self) -> bool {
+        !self.missing.is_empty() && self.backoff.attempts() < AWAITED_DOWNLOADS
+    }
+
+    /// Updates the list of contents to download.
+    pub(super) fn find_missing(&mut self, repository: &mut Repository) -> Result<()> {
+        let version = if repository.index().is_pinned() {
+            repository.index().base().clone()
+        } else {
+            repository.store.head().clone()
+        };
+        let old = replace(
+            &mut self.missing,
+            Fetcher::new(repository).missing_contents(&version)?,
+        );
+        let old: HashSet<_> = old.into_iter().collect();
+        if !self.missing.iter().all(|blob| old.contains(blob)) {
+            self.backoff.reset();
+        }
+        Ok(())
+    }
+
+    /// Downloads the missing contents if that is due. Returns whether it tried.
+    pub(super) async fn download(
+        &mut self,
+        connection: &mut Connection,
+        repository: &mut Repository,
+    ) -> Result<bool> {
+        if self.missing.is_empty() || !self.backoff.start() {
+            return Ok(false);
+        }
+        let before = self.missing.len();
+        Fetcher::new(repository)
+            .fetch(connection, &self.missing, FETCH_TIMEOUT)
+            .await?;
+        let left = repository
+            .store
+            .missing_blobs(&mut repository.replica, self.missing.drain(..))?;
+        self.missing.extend(left.iter().map(|blob| blob.id));
+        self.has_new_contents |= self.missing.len() < before;
+        Ok(true)
+    }
+}
+
+/// Schedules checkouts.
+pub(super) struct Updater {
+    /// The backoff for merging and checking out.
+    backoff: Backoff,
+    /// The backoff for retrying the paths that an earlier checkout could not update.
+    outdated_paths_backoff: Backoff,
+    /// Whether the last checkout skipped a file with an unrecorded edit. Once recorded, that edit needs a merge.
+    has_skipped_edit: bool,
+    merged_head: MergedHead,
+}
+
+impl Updater {
+    pub(super) fn new() -> Updater {
+        Updater {
+            backoff: Backoff::for_local_task(),
+            outdated_paths_backoff: Backoff::for_local_task(),
+            has_skipped_edit: false,
+            merged_head: MergedHead::default(),
+        }
+    }
+
+    pub(super) fn timers(&self) -> [Instant; 2] {
+        [self.backoff.due_at(), self.outdated_paths_backoff.due_at()]
+    }
+
+    /// Makes the next update attempt the merge again, because another command may have downloaded contents.
+    pub(super) fn note_reopened(&mut self) {
+        self.merged_head = MergedHead::default();
+    }
+
+    /// Merges concurrent edits and checks out the folder's latest version, if that is due. Also retries the
+    /// paths that an earlier checkout left outdated. Returns the records that the merge wrote.
+    pub(super) fn update(
+        &mut self,
+        repository: &mut Repository,
+        downloader: &mut Downloader,
+        recorder: &mut Recorder,
+        reporter: &mut Reporter<'_>,
+    ) -> Result<Vec<Version>> {
+        let is_behind = repository.index().base() != repository.store.head()
+            || downloader.has_new_contents
+            || self.merged_head.is_merge_due(repository)?;
+        let index = repository.index();
+        let is_outdated = || {
+            self.has_skipped_edit
+                || index
+                    .unmaterialized()
+                    .any(|(_, reason)| reason.is_temporary())
+        };
+        if index.is_pinned()
+            || recorder.delays_checkout()
+            || !(is_behind || (self.outdated_paths_backoff.is_due() && is_outdated()))
+            || repository.is_removed()
+            || repository.has_moved()
+        {
+            return Ok(Vec::new());
+        }
+        if recorder.release_outdated(repository)? || !self.backoff.start() {
+            return Ok(Vec::new());
+        }
+        let (_, records) = Merger::new(repository).merge()?;
+        self.merged_head.note_merge(repository);
+        let updated = repository.checkout(None, LocalChanges::Keep)?;
+        self.backoff.reset();
+        downloader.has_new_contents = false;
+        if is_behind || updated > 0 {
+            self.outdated_paths_backoff.reset();
+            if recorder.state() != RecordState::Failing {
+                reporter.forget_error();
+            }
+            reporter.event(Event::Updated(repository.index().base().clone(), updated));
+        }
+        self.outdated_paths_backoff.start();
+        self.has_skipped_edit = repository
+            .index()
+            .unmaterialized()
+            .any(|(_, reason)| reason == Reason::Unrecorded);
+        if self.has_skipped_edit {
+            // The checkout found an unrecorded edit, whose file system event has probably not arrived yet.
+            // Request a scan, so that the edit is recorded without waiting for that event.
+            recorder.request_scan();
+        }
+        // Recompute the list of contents to download. The checkout may have freed disk space for more
+        // downloads, or removed a damaged download that must be repeated.
+        downloader.find_missing(repository)?;
+        reporter.set_problems(Task::Update, repository.checkout_problems());
+        Ok(records)
+    }
+}

@@ -1,0 +1,165 @@
+//! Uploads file contents to the connected host, and finds out which current files that host lacks.
+
+use std::mem::replace;
+use std::time::{Duration, Instant};
+
+use anyhow::Result;
+use minca_client::api::Session;
+
+use super::backoff::Backoff;
+use super::exchanges::Exchanges;
+use super::timeouts::{FETCH_TIMEOUT, REFUSAL_DELAY};
+use crate::repository::{Repository, unsent_report};
+use crate::sync::{Repair, Uploads};
+
+/// How long one iteration of the main loop waits for the host to confirm uploaded file contents. The upload
+/// continues after this time.
+const CONFIRM_WAIT: Duration = Duration::from_millis(150);
+
+enum UploadState {
+    Uploading,
+    /// The upload has ended, and the host was asked which files it lacks. The field has a sentence for each
+    /// reason why hosts lack current files.
+    Checked(Vec<String>),
+}
+
+/// The upload over one connection.
+pub(super) struct Uploader {
+    state: UploadState,
+    /// When this device last wrote or received a record, or else when the connection opened.
+    changed_at: Instant,
+    /// The number of file chunks that the host has fetched.
+    chunks_served: usize,
+    /// When the host last requested a chunk, or this device last wrote a record.
+    progress_at: Instant,
+    /// The backoff for waiting until the host confirms the contents.
+    confirm_backoff: Backoff,
+    /// The backoff for asking the host again which files it lacks.
+    recheck_backoff: Backoff,
+}
+
+impl Uploader {
+    pub(super) fn new() -> Uploader {
+        let now = Instant::now();
+        Uploader {
+            state: UploadState::Uploading,
+            changed_at: now,
+            chunks_served: 0,
+            progress_at: now,
+            confirm_backoff: Backoff::new(Duration::from_millis(250), Duration::from_secs(2)),
+            recheck_backoff: Backoff::new(Duration::from_millis(250), Duration::from_secs(30)),
+        }
+    }
+
+    pub(super) fn timers(&self) -> [Instant; 3] {
+        [
+            self.confirm_backoff.due_at(),
+            self.recheck_backoff.due_at(),
+            self.changed_at + REFUSAL_DELAY,
+        ]
+    }
+
+    /// Returns why hosts lack current files, or `None` until the upload has ended.
+    pub(super) fn problems(&self) -> Option<&[String]> {
+        match &self.state {
+            UploadState::Uploading => None,
+            UploadState::Checked(problems) => Some(problems.as_slice()),
+        }
+    }
+
+    /// Returns whether the records changed so recently that the rest of the change may still arrive.
+    pub(super) fn has_recent_change(&self) -> bool {
+        self.changed_at.elapsed() < REFUSAL_DELAY
+    }
+
+    /// Starts over, because this device has new records.
+    pub(super) fn note_change(&mut self) {
+        self.state = UploadState::Uploading;
+        self.changed_at = Instant::now();
+        self.recheck_backoff.reset();
+    }
+
+    /// Gives the host time to fetch the contents of records that this device has just written.
+    pub(super) fn note_write(&mut self) {
+        self.progress_at = Instant::now();
+    }
+
+    /// Does the next step of the upload if that is due, and returns whether it was. The records must be in sync.
+    pub(super) async fn step(
+        &mut self,
+        session: &mut Session,
+        repository: &mut Repository,
+        exchanges: &mut Exchanges,
+    ) -> Result<bool> {
+        let has_problems = self.problems().is_some_and(|all| !all.is_empty());
+        if has_problems && self.recheck_backoff.start() {
+            self.state = UploadState::Uploading;
+        }
+        if self.problems().is_some() || !self.confirm_backoff.start() {
+            return Ok(false);
+        }
+        Box::pin(self.upload(session, repository, exchanges)).await?;
+        Ok(true)
+    }
+
+    /// Waits briefly for the host to confirm the packs (bundles of file contents) that this device uploads.
+    /// Once the host has confirmed them or has stopped fetching them, asks the host which current files it
+    /// lacks.
+    async fn upload(
+        &mut self,
+        session: &mut Session,
+        repository: &mut Repository,
+        exchanges: &mut Exchanges,
+    ) -> Result<()> {
+        let url = session.url().unwrap_or_default().to_owned();
+        let has_other_hosts = session.host_count() > 1;
+        let Some(connection) = session.connection() else {
+            return Ok(());
+        };
+        let node = connection.node();
+        let dispensable = Uploads::new(repository).dispensable_packs()?;
+        let mut packs = repository.replica.unconfirmed_files(&node);
+        packs.extend(Uploads::new(repository).resendable_packs(&url));
+        packs.retain(|pack| !dispensable.contains(&pack.id));
+        let replica = &mut repository.replica;
+        let stored = connection.serve_until_stored(replica, &packs, FETCH_TIMEOUT, |_| {});
+        if let Ok(stored) = tokio::time::timeout(CONFIRM_WAIT, stored).await {
+            stored?;
+        } else {
+            let served = packs
+                .iter()
+                .map(|pack| replica.sync().chunks_served(&node, &pack.id))
+                .sum();
+            if replace(&mut self.chunks_served, served) != served {
+                self.progress_at = Instant::now();
+            }
+            if self.progress_at.elapsed() < REFUSAL_DELAY {
+                return Ok(());
+            }
+            self.progress_at = Instant::now();
+            repository
+                .refused
+                .note_unsent(&repository.store, &repository.replica);
+            let records = Box::pin(Uploads::new(repository).repack(&Repair::NoHost)).await?;
+            for record in &records {
+                connection.push(&mut repository.replica, record).await?;
+            }
+            if !records.is_empty() {
+                return Ok(());
+            }
+        }
+        Uploads::new(repository)
+            .check_connected_host(&url, connection, FETCH_TIMEOUT)
+            .await?;
+        let unsent = unsent_report(repository)?;
+        // If a host lacks files that this device cannot upload, another device may upload them. `watch` is
+        // connected to just one host, so it notices an upload to another host only during an exchange.
+        if has_other_hosts && !unsent.describe_unsendable().is_empty() {
+            exchanges.request_recheck();
+        }
+        self.state = UploadState::Checked(unsent.problems());
+        self.confirm_backoff.reset();
+        repository.save_caches()?;
+        Ok(())
+    }
+}
