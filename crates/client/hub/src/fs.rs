@@ -76,6 +76,16 @@ pub fn remove(path: &Path) -> Result<(), StateError> {
     }
 }
 
+/// Returns the total size, in bytes, of the readable files at or below `path`. Follows no symlink.
+pub fn bytes_below(path: &Path) -> u64 {
+    let mut walk = ignore::WalkBuilder::new(path);
+    let entries = walk.standard_filters(false).build().flatten();
+    entries
+        .filter_map(|entry| entry.metadata().ok())
+        .filter(|metadata| metadata.is_file())
+        .fold(0, |total, metadata| total.saturating_add(metadata.len()))
+}
+
 fn io_error(path: &Path) -> impl FnOnce(io::Error) -> StateError {
     |source| StateError::Io {
         path: path.to_owned(),

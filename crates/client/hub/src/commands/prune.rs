@@ -1,9 +1,11 @@
 //! `prune`.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::io::stdin;
 
 use anyhow::{Result, ensure};
+use client_cli::member::escape_control;
 use serde::Serialize;
 use units::{describe_size, plural};
 
@@ -12,6 +14,8 @@ use super::sync::list_conflicts;
 use crate::prune::{PrunePlan, PruneStep, Role, begin_prune, finish_prune, plan_prune};
 use crate::repository::{ConflictReport, Repository, list_files};
 use crate::space::Sizes;
+
+const MAX_LISTED_PATHS: usize = 50;
 
 /// Whether the user has already agreed to give up the history.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -102,6 +106,26 @@ fn ask(session: &Session<'_>) -> Result<()> {
     Ok(())
 }
 
+/// Returns a line for each path, or for each top-level directory if there are very many paths.
+fn describe_paths(paths: &[String]) -> Vec<String> {
+    if paths.len() <= MAX_LISTED_PATHS {
+        let lines = paths
+            .iter()
+            .map(|path| format!("  {}", escape_control(path)));
+        return lines.collect();
+    }
+    let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
+    for path in paths {
+        let top = path.split_inclusive('/').next().unwrap_or(path);
+        *counts.entry(top).or_default() += 1;
+    }
+    let describe = |(top, count): (&str, usize)| match top.ends_with('/') {
+        true => format!("  {} ({})", escape_control(top), plural(count, "file")),
+        false => format!("  {}", escape_control(top)),
+    };
+    counts.into_iter().map(describe).collect()
+}
+
 fn describe_plan(plan: &PrunePlan) -> String {
     let mut lines = vec![match plan.role {
         Role::Founder => format!(
@@ -131,6 +155,28 @@ fn describe_plan(plan: &PrunePlan) -> String {
         lines.push(format!(
             "  {} of this device, which `hub reid --rescue` would restore",
             plural(plan.withdrawn, "withdrawn change")
+        ));
+    }
+    for (verb, paths) in [
+        ("deletes", &plan.preview.deleted),
+        ("replaces", &plan.preview.replaced),
+    ] {
+        if !paths.is_empty() {
+            lines.push(format!(
+                "The move {verb} {} in this directory, and keeps the present contents in .hub/set-aside:",
+                plural(paths.len(), "file")
+            ));
+            lines.extend(describe_paths(paths));
+        }
+    }
+    for path in &plan.full_mirrors {
+        lines.push(format!(
+            "The mirror {path:?} is too full to keep the old space, so the old contents are deleted from it."
+        ));
+    }
+    for problem in &plan.unread_mirrors {
+        lines.push(format!(
+            "warning: {problem}. The changes that only it has arrive when their devices move"
         ));
     }
     if !plan.unavailable.is_empty() {

@@ -13,6 +13,7 @@ use super::prune::describe_sizes;
 use crate::console::{short, short_id};
 use crate::repository::{
     Change, ConflictReport, Location, Lock, MirrorReport, Repository, Summary, UnsentFile,
+    describe_set_aside,
 };
 use crate::space::Sizes;
 use crate::watch::watch_problems;
@@ -183,6 +184,7 @@ pub(super) async fn status(session: &Session<'_>, list_ignored: bool) -> Result<
     let mut warnings = [&summary.waiting[..], &summary.warnings[..]].concat();
     warnings.extend(scan.mass_deletion(0).map(|deletion| deletion.to_string()));
     warnings.extend(scan.relaxations().iter().map(ToString::to_string));
+    warnings.extend(describe_set_aside(&location));
     warnings.extend(watch_problems(&location));
     let mirrors = MirrorReport::load(&location);
     warnings.extend(mirrors.iter().filter_map(|mirror| mirror.failure.clone()));

@@ -37,7 +37,7 @@ impl Destination {
         self.store.ledger(&self.replica)
     }
 
-    fn head_tree(&self) -> Result<Tree> {
+    pub(super) fn head_tree(&self) -> Result<Tree> {
         Ok(self.store.history().tree(self.store.head())?)
     }
 }
@@ -242,6 +242,15 @@ impl<'a> Source<'a> {
             .repository
             .index()
             .translate(target, &theirs.projection(), translate))
+    }
+
+    /// Returns the contents that the changes write which a [transfer](Self::transfer) would add to the new space.
+    pub(super) fn untransferred_contents(
+        &self,
+        new: &Destination,
+        role: Role,
+    ) -> Result<HashSet<BlobId>> {
+        Ok(self.versions_to_transfer(new, &new.ledger(), role)?.blobs)
     }
 
     fn versions_to_transfer(

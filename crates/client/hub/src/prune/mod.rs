@@ -6,30 +6,34 @@
 //! 1. Sync and record in the old space, and ask the user.
 //! 2. Found the new space with the same members, or join it.
 //! 3. Transfer the changes that the new space lacks.
-//! 4. As the founder, name the successor in the old space.
-//! 5. Switch the working directory to the new space.
-//! 6. Upload, and retire the old space. Without room for both spaces, retiring comes first.
+//! 4. As the founder, name the successor in the old space, and transfer what has arrived there meanwhile.
+//! 5. Free the mirrors that are too full, and switch the working directory to the new space.
+//! 6. Update the files, and keep copies of those that this deletes or replaces. Upload, and retire the old space. Without room for both spaces, retiring comes first.
 //! 7. Delete the old history from this device, once every host has every current file.
 
 mod contents;
 mod correspondence;
 mod destination;
+mod preview;
+mod room;
 mod transfer;
 
 use std::collections::HashSet;
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Error, Result, anyhow, bail, ensure};
 use clock::UnixTime;
 use hub_core::BlobId;
-use minca_client::MemberError;
 use minca_client::api::Admission;
+use minca_client::replica::mirrors::MirrorFailure;
+use minca_client::{Member, MemberError};
 
 use crate::merge::Merger;
 use crate::repository::{
     Login, REMOVED, RecordOptions, Repository, UnsentFile, begin_switch, contents_of,
     describe_unreceived, earlier_spaces, files_where, forget_earlier_spaces, has_unfinished_prune,
-    label_names, unsent_report,
+    label_names, list_files, unsent_report,
 };
 use crate::space::{Sizes, check_writable};
 use crate::sync::{
@@ -38,6 +42,7 @@ use crate::sync::{
 };
 use crate::worktree::LocalChanges;
 use destination::{Destination, Source, scan_working_files};
+use preview::Preview;
 use transfer::hidden_files;
 
 pub(crate) use destination::Role;
@@ -55,7 +60,13 @@ pub(crate) struct PrunePlan {
     /// Whether the account is the folder's founder. Its other devices are followers.
     pub(crate) is_founder: bool,
     pub(crate) has_host: bool,
+    /// Whether a mirror keeps the old space's contents.
     pub(crate) has_mirror: bool,
+    /// The mirrors from which the old space's contents are deleted to make room.
+    pub(crate) full_mirrors: Vec<PathBuf>,
+    /// A sentence for each mirror whose changes this device cannot read now.
+    pub(crate) unread_mirrors: Vec<String>,
+    pub(crate) preview: Preview,
     pub(crate) sizes: Sizes,
     pub(crate) versions: usize,
     /// The number of checkpoints and refs.
@@ -103,7 +114,7 @@ impl<'a> Pruner<'a> {
         let cause = failure
             .as_ref()
             .and_then(|error| error.downcast_ref::<MemberError>());
-        let destination = Box::pin(self.join_destination(admission(cause))).await?;
+        let mut destination = Box::pin(self.join_destination(admission(cause))).await?;
         let role = match destination {
             Some(_) => Role::Follower,
             None => Role::Founder,
@@ -153,13 +164,26 @@ impl<'a> Pruner<'a> {
             exceeds_quota = unused.is_some_and(|unused| unused + i128::from(sizes.history) < 0);
         }
         let has_host = !self.repository.nodes()?.is_empty();
-        let has_mirror = !self.repository.member.folder().mirrors()?.is_empty();
+        let preview = match &mut destination {
+            Some(new) => Preview::of_following(self.repository, &tree, new)?,
+            None => Preview::of_founding(self.repository, &tree),
+        };
+        room::check_disk(self.repository, preview.demand)?;
+        let mut full_mirrors = Vec::new();
+        // A viewer transfers nothing, so it must leave the other members' contents on a mirror.
+        if check_writable(&mut self.repository.replica).is_ok() {
+            full_mirrors = room::full_mirrors(self.repository, preview.demand)?;
+        }
+        let has_mirror = self.repository.member.folder().mirrors()?.len() > full_mirrors.len();
         let conflicts = tree.conflicts().iter();
         Ok(PruneStep::Confirm(Box::new(PrunePlan {
             role,
             is_founder: account_is_founder(self.repository),
             has_host,
             has_mirror,
+            full_mirrors,
+            unread_mirrors: self.describe_unread_mirrors(),
+            preview,
             sizes,
             versions: self.repository.store.batches().count(),
             labels: label_names(self.repository)
@@ -253,6 +277,75 @@ impl<'a> Pruner<'a> {
         .await
     }
 
+    fn describe_unread_mirrors(&self) -> Vec<String> {
+        let statuses = self.repository.replica.mirror_statuses().into_iter();
+        statuses
+            .filter_map(|status| {
+                let path = status.path;
+                match status.failure? {
+                    MirrorFailure::Absent => Some(format!("the mirror {path:?} is not connected")),
+                    MirrorFailure::Read(cause) => {
+                        Some(format!("the mirror {path:?} cannot be read ({cause})"))
+                    }
+                    MirrorFailure::Write(_) => None,
+                }
+            })
+            .collect()
+    }
+
+    /// Transfers the changes that the new space lacks. The founder may leave only the `announced` contents to other
+    /// devices.
+    async fn transfer(
+        &mut self,
+        new: &mut Destination,
+        role: Role,
+        announced: &HashSet<BlobId>,
+    ) -> Result<()> {
+        if account_is_founder(self.repository) {
+            new.replica
+                .inherit_removals(&self.repository.replica, UnixTime::now())?;
+        }
+        Box::pin(Source::new(self.repository).transfer(new, role, announced)).await?;
+        new.replica.sync_mirrors()?;
+        Ok(())
+    }
+
+    /// Transfers the changes that reached the old space before it named its successor. Their authors were told that
+    /// they are synced. Warns of those that cannot be transferred, apart from the `announced` contents.
+    async fn transfer_late_changes(
+        &mut self,
+        new: &mut Destination,
+        role: Role,
+        announced: &HashSet<BlobId>,
+    ) -> Result<()> {
+        // A content that cannot be downloaded is named below.
+        Box::pin(self.download_current_files()).await.ok();
+        Merger::new(self.repository).merge()?;
+        let absent: HashSet<BlobId> = self.absent_contents()?.into_iter().collect();
+        Box::pin(self.transfer(new, role, &absent)).await?;
+
+        let transferred = contents_of(&new.head_tree()?);
+        let head = self.repository.store.head().clone();
+        let tree = self.repository.tree(&head)?;
+        let left_behind = files_where(&tree, &self.repository.store, |blob| {
+            absent.contains(blob) && !announced.contains(blob) && !transferred.contains(blob)
+        });
+        let console = self.repository.console();
+        if !left_behind.is_empty() {
+            console.warn(format!(
+                "the latest content of these files is not available, so it arrives only when a device that has it \
+                 moves: {}",
+                list_files(&left_behind)
+            ));
+        }
+        for waiting in self.repository.store.waiting() {
+            console.warn(format!(
+                "a change cannot be applied yet, so it arrives only when its author's device moves: {waiting}"
+            ));
+        }
+        Ok(())
+    }
+
     /// Retires the spaces that the working directory has left. The next exchange tells the hosts.
     fn retire_earlier_spaces(&mut self) -> Result<()> {
         for space in earlier_spaces(self.repository.login())? {
@@ -309,22 +402,16 @@ pub(crate) async fn begin_prune(mut repository: Repository, plan: PrunePlan) -> 
         Some(destination) => destination,
         None => Destination::open(repository.member.found_successor(&repository.replica)?)?,
     };
-    if account_is_founder(&repository) {
-        new.replica
-            .inherit_removals(&repository.replica, UnixTime::now())?;
-    }
-    Box::pin(Source::new(&mut repository).transfer(&mut new, plan.role, &plan.unavailable_blobs))
-        .await?;
-    new.replica.sync_mirrors()?;
+    let announced = &plan.unavailable_blobs;
+    Box::pin(Pruner::new(&mut repository).transfer(&mut new, plan.role, announced)).await?;
     let space = new.replica.space().id();
-    let index = Source::new(&mut repository).index_for(&new)?;
-    drop(new);
     // After a crash, the founder can find its own new space on a mirror, and then continues as a follower.
-    if plan.role == Role::Founder
-        || (account_is_founder(&repository) && !repository.replica.has_named_successor())
-    {
-        // Members who pay for the old space themselves are still served there, and see only this record.
-        repository.replica.name_successor(UnixTime::now())?;
+    if account_is_founder(&repository) {
+        drop(new);
+        if !repository.replica.has_named_successor() {
+            // Members who pay for the old space themselves are still served there, and see only this record.
+            repository.replica.name_successor(UnixTime::now())?;
+        }
         let failure;
         (repository, failure) = Box::pin(exchange_with_old_space(repository)).await?;
         // For a follower, the old space may already be offline.
@@ -333,6 +420,17 @@ pub(crate) async fn begin_prune(mut repository: Repository, plan: PrunePlan) -> 
         {
             return Err(failure.context("cannot tell the members of the new space"));
         }
+        new = Destination::open(repository.member.replica(space)?)?;
+        let mut pruner = Pruner::new(&mut repository);
+        Box::pin(pruner.transfer_late_changes(&mut new, plan.role, announced)).await?;
+    }
+    let index = Source::new(&mut repository).index_for(&new)?;
+    drop(new);
+    if !plan.full_mirrors.is_empty() {
+        room::free_mirrors(&repository, repository.login().space()?, &plan.full_mirrors);
+        // Reopening the old space writes the record that names its successor, which may not have fitted.
+        let reopen = async |_: &mut Member| ();
+        (repository, ()) = repository.with_member(OLD_SPACE_TIMEOUT, reopen).await?;
     }
     begin_switch(repository.login(), space, &index)
 }
@@ -371,6 +469,7 @@ async fn complete_new_space(mut repository: Repository) -> Result<(Repository, O
     let has_host = repository.save_caches()?.has_host;
     let mut problems = describe_unreceived(&repository);
     problems.extend(mirror_problems(&repository)?);
+    problems.extend(room::describe_remaining_packs(&repository)?);
     problems.extend(repository.checkout_problems());
     if has_host {
         problems.extend(unsent_report(&mut repository)?.problems());

@@ -18,7 +18,9 @@ use super::disk::DiskSpace;
 use super::labels::add_checkpoint;
 use super::open::Repository;
 use super::paths::split;
+use super::set_aside::{keep_displaced_files, set_leftovers_aside};
 use super::standing::REMOVED;
+use super::switch::has_unfinished_prune;
 use crate::console::{Progress, short_id};
 use crate::file_time::FileTime;
 use crate::space::{BlobReader, SpaceError, Store, check_writable};
@@ -294,7 +296,7 @@ impl Repository {
 
     /// Matches the files that a newly cloned directory already has with the files of the folder's latest
     /// version. Call this before recording. Equal files then need neither an upload nor a download, and the
-    /// folder's ignore rules apply to the other files.
+    /// folder's ignore rules apply to the other files. Leftovers of deleted and moved files are set aside.
     pub(crate) fn adopt_files(&mut self) -> Result<()> {
         let root = self.location().root().to_owned();
         if !self.index.base().is_empty()
@@ -316,6 +318,10 @@ impl Repository {
             self.login.console.warn(format!(
                 "kept this directory's own ignore rules as {aside:?}, where they still apply"
             ));
+            self.checkout(None, LocalChanges::Keep)?;
+        }
+        let tree = self.base_tree()?;
+        if set_leftovers_aside(&self.login, &self.index, &self.store, &tree)? {
             self.checkout(None, LocalChanges::Keep)?;
         }
         Ok(())
@@ -409,6 +415,9 @@ impl Repository {
     ) -> Result<usize> {
         let tree = self.tree(&target.version)?;
         let projection = tree.projection();
+        if has_unfinished_prune(&self.login) {
+            keep_displaced_files(&self.login, &self.index, &projection)?;
+        }
         let mut blobs = Blobs {
             tree: &tree,
             space: DiskSpace::measure(&self.login, &self.index),

@@ -1,6 +1,7 @@
 //! Measures the disk space that is available for file contents.
 
 use std::os::unix::fs::MetadataExt;
+use std::path::Path;
 
 use super::location::Login;
 use crate::worktree::Index;
@@ -28,18 +29,8 @@ impl DiskSpace {
     pub(crate) fn measure(login: &Login, index: &Index) -> DiskSpace {
         let own = login.location().state_directory();
         let folder = login.data_folder();
-        let device = |path: &std::path::Path| path.metadata().map(|metadata| metadata.dev()).ok();
-        let free = |path: &std::path::Path| {
-            // Some network file systems report a total size of zero blocks. Treat their free space as
-            // unlimited.
-            let status = rustix::fs::statvfs(path)
-                .ok()
-                .filter(|status| status.f_blocks > 0);
-            status.map_or(u64::MAX, |status| {
-                status.f_bavail.saturating_mul(status.f_frsize)
-            })
-        };
-        let free = free(&own).min(free(folder));
+        let device = |path: &Path| path.metadata().map(|metadata| metadata.dev()).ok();
+        let free = free_bytes(&own).min(free_bytes(folder));
         let reserved = RESERVED_BYTES + RESERVED_BYTES_PER_FILE * index.files().count() as u64;
         DiskSpace {
             free: free.saturating_sub(reserved),
@@ -52,6 +43,12 @@ impl DiskSpace {
         self.free / self.copies
     }
 
+    /// Returns how many more bytes must be free to store `stored_bytes` of packs and write files of `size` bytes.
+    pub(crate) fn shortfall(self, stored_bytes: u64, size: u64) -> u64 {
+        let needed = stored_bytes.saturating_mul(self.copies);
+        needed.saturating_add(size).saturating_sub(self.free)
+    }
+
     /// Reserves space for downloading `stored_bytes` and writing a file of `size` bytes. Returns whether
     /// the download may go ahead, which is always true for a small file.
     pub(crate) fn take(&mut self, stored_bytes: u64, size: u64) -> bool {
@@ -59,4 +56,15 @@ impl DiskSpace {
         self.free = left.unwrap_or(self.free);
         left.is_some() || size <= SMALL_CONTENT_BYTES
     }
+}
+
+/// Returns the free space on the file system of `path`, or `u64::MAX` if that is unknown.
+pub(crate) fn free_bytes(path: &Path) -> u64 {
+    // Some network file systems report a total size of zero blocks.
+    let status = rustix::fs::statvfs(path)
+        .ok()
+        .filter(|status| status.f_blocks > 0);
+    status.map_or(u64::MAX, |status| {
+        status.f_bavail.saturating_mul(status.f_frsize)
+    })
 }

@@ -51,7 +51,12 @@ pub(crate) fn list_files(files: &[UnsentFile]) -> String {
     name_files(files, MAX_NAMED_FILES)
 }
 
-pub(super) fn name_files(files: &[UnsentFile], limit: usize) -> String {
+/// Like [`list_files`], without sizes.
+pub(super) fn list_paths(paths: &[&str]) -> String {
+    name_files(paths, MAX_NAMED_FILES)
+}
+
+pub(super) fn name_files(files: &[impl ToString], limit: usize) -> String {
     let named: Vec<_> = files.iter().take(limit).map(ToString::to_string).collect();
     // Escape control characters, because a line break in a path would start a new line of the message.
     let named = escape_control(&named.join(", "));

@@ -11,6 +11,7 @@
 //! state/              this working directory's device key, journal, file cache and list of mirrors
 //! next-space          the space that an interrupted prune was switching to
 //! earlier-spaces      the spaces whose history an unfinished prune has yet to delete
+//! set-aside/          files that a prune or a clone removed from the working directory
 //! queue, lock, watch  lock files
 //! watch-problems      what a running `watch` cannot do
 //! tmp/                files being staged
@@ -31,6 +32,7 @@ mod open;
 mod packs;
 mod paths;
 mod private_labels;
+mod set_aside;
 mod standing;
 mod summary;
 mod switch;
@@ -38,7 +40,7 @@ mod switch;
 pub(crate) use changes::{Change, RecordOptions, Recording, UnstablePathError};
 pub(crate) use completeness::{describe_unreceived, needs_upgrade, unsent_report};
 pub(crate) use conflicts::ConflictReport;
-pub(crate) use disk::DiskSpace;
+pub(crate) use disk::{DiskSpace, free_bytes};
 pub(crate) use edits::{Edit, Editor};
 pub(crate) use files::{UnsentFile, contents_of, files_where, list_files};
 pub(crate) use labels::{
@@ -49,6 +51,7 @@ pub(crate) use lock::Lock;
 pub(crate) use mirrors::{MirrorReport, is_connected};
 pub(crate) use open::Repository;
 pub(crate) use paths::{directory_at, split};
+pub(crate) use set_aside::{contents_by_node, describe_set_aside};
 pub(crate) use standing::{MOVED, REMOVED, UNFINISHED};
 pub(crate) use summary::Summary;
 pub(crate) use switch::{

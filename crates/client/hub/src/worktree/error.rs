@@ -46,6 +46,14 @@ pub enum Error {
     /// A checkout was interrupted, so the working tree may mix files of the old and the new version.
     #[error("a checkout was interrupted; run `hub checkout` to finish it")]
     CheckoutInterrupted,
+    /// A file could not be copied to `.hub/set-aside`, so it was not removed or replaced either.
+    #[error("cannot keep a copy of {path:?} in .hub/set-aside")]
+    SetAside {
+        /// The file.
+        path: String,
+        /// The cause.
+        source: io::Error,
+    },
     /// The callback that stores a file's content during `Scan::record` failed.
     #[error("cannot store {path:?}")]
     Store {

@@ -231,6 +231,13 @@ impl Index {
             .filter_map(|entry| Some((&*entry.path, entry.blob?)))
     }
 
+    /// The path, node and recorded content of each file on disk.
+    pub fn tracked_files(&self) -> impl Iterator<Item = (&str, NodeId, BlobId)> {
+        self.entries
+            .iter()
+            .filter_map(|entry| Some((&*entry.path, entry.node, entry.blob?)))
+    }
+
     /// Replaces the index's list of mount points with the tracked directories that are mount points now. A
     /// scan skips a directory whose mount differs from what the index records. After this call none
     /// differs, so the next scan reports the files that a mount or unmount has hidden as deleted.

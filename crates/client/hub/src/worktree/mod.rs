@@ -25,6 +25,7 @@ mod plan;
 mod probes;
 mod record;
 mod scan;
+mod set_aside;
 mod stat;
 #[cfg(test)]
 mod tests;
@@ -49,6 +50,7 @@ pub(crate) use self::names::fold_case;
 use self::plan::{Occupant, Plan};
 pub use self::record::RecordOutcome;
 pub use self::scan::{BlockedPath, Change, ChangeKind, MassDeletion, Scan};
+pub use self::set_aside::SetAside;
 pub use self::walk::{IgnoredPath, SkipReason, SkippedPath};
 use crate::file_time::FileTime;
 use crate::fs::{self, StateError};

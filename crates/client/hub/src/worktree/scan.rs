@@ -317,6 +317,22 @@ impl<'a> Scan<'a> {
         present.chain(unseen.map(|entry| (entry.path.as_str(), Some(entry.node), entry.blob)))
     }
 
+    /// Returns the path and the content of each readable new file whose size in bytes `is_selected` accepts.
+    pub fn hash_new_files(&self, is_selected: impl Fn(u64) -> bool) -> Vec<(&str, BlobId)> {
+        let items = self.listing.items.iter().zip(&self.matching.entry_of);
+        let new: Vec<&Item> = items
+            .filter(|(item, entry)| {
+                entry.is_none() && !item.is_directory && is_selected(item.stat.size)
+            })
+            .map(|(item, _)| item)
+            .collect();
+        let hashes = parallel::map(&new, |item| hash(self.worktree, item).ok());
+        let files = new.into_iter().zip(hashes);
+        files
+            .filter_map(|(item, blob)| Some((item.path.as_str(), blob?)))
+            .collect()
+    }
+
     /// The untracked ignored paths, sorted.
     pub fn ignored(&self) -> &[IgnoredPath] {
         &self.listing.ignored

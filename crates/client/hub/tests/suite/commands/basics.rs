@@ -288,3 +288,23 @@ fn a_folder_without_a_host_is_not_reported_as_synced() {
     assert!(printed.starts_with("Only on this device at "), "{printed}");
     assert_eq!(directory.json(&["sync"])["synced"], false);
 }
+
+#[test]
+fn cloning_into_an_old_copy_sets_the_deleted_and_moved_files_aside() {
+    let first = Directory::with_files(&["deleted", "renamed", "gone/file", "old/file", "kept"]);
+    first.shell("touch empty && hub record");
+    let copy = first.sibling("copy");
+    copy.shell("cp -r ../first/* . && echo new > new");
+    first.shell("rm -r deleted gone empty && mv renamed other && mv old moved && hub record");
+
+    let space = first.status()["space"].as_str().unwrap().to_owned();
+    let report = copy.shell(&format!("hub clone {space} . 2>&1"));
+    assert_contains(&report, "deleted, gone/file, old/file, renamed");
+    first.sync();
+    assert_eq!(first.shell("ls"), "empty\nkept\nmoved\nnew\nother\n");
+    assert_eq!(copy.files(), first.files());
+    assert_eq!(
+        copy.shell("cd .hub/set-aside/clone-* && cat deleted gone/file"),
+        "deletedgone/file"
+    );
+}

@@ -11,6 +11,7 @@ mod hostile;
 mod members;
 mod mirrors;
 mod prune;
+mod prune_safety;
 mod random;
 mod replay;
 mod setup;

@@ -3,8 +3,8 @@
 //!
 //! The oracle is what they see. Every line that they write is unique. In the end the folders must be equal, no line
 //! may be there twice unless a conflict sibling has copied it, and a line that nobody replaced or deleted must be
-//! in some file. Only a conflict with a delete may hide a line, and its commands must then bring the line back. No file
-//! may mix the lines of files that were created separately, unless a user put one in the place of the other.
+//! in some file. Only a conflict with a delete may hide a line, and its commands must then bring the line back. A prune must
+//! leave every line on its device. No file may mix the lines of files that were created separately, unless a user put one in the place of the other.
 //!
 //! `HUB_SEEDS=a..b` selects other seeds.
 
@@ -24,9 +24,13 @@ use super::fixture::{Device, Host, text};
 
 const NAMES: [&str; 5] = ["a", "b", "c.txt", "d", "e"];
 const STEPS: usize = 45;
+/// The kind of action that deletes a file or a directory.
+const DELETE: usize = 15;
 
 struct Session {
     random: StdRng,
+    /// Whether `watch` runs, and so may apply other users' deletions at any moment.
+    is_live: bool,
     /// The lines that nobody has replaced or deleted.
     wanted: BTreeSet<String>,
     written: usize,
@@ -150,6 +154,11 @@ impl Session {
 
     /// Makes one change, as a user would. An impossible one is skipped.
     fn act(&mut self, user: usize, device: &Device) {
+        let kind = self.random.random_range(0..18);
+        self.act_as(user, device, kind);
+    }
+
+    fn act_as(&mut self, user: usize, device: &Device, kind: usize) {
         let tree = device.tree().0;
         let paths = |is_file: bool| {
             let paths = tree.iter().filter(|(_, hash)| hash.is_some() == is_file);
@@ -167,7 +176,6 @@ impl Session {
             .join(NAMES.choose(&mut self.random).unwrap());
         let [first, second] = [(); 2].map(|()| all.choose(&mut self.random).cloned());
         let file = files.choose(&mut self.random);
-        let kind = self.random.random_range(0..18);
         let step = match (kind, file, first, second) {
             (0..=2, ..) if !free.exists() => {
                 let first = self.new_line(None);
@@ -224,7 +232,7 @@ impl Session {
                 self.note_replacement(user, &[&a, &b], &[&a, &b]);
                 format!("swap {a:?} and {b:?}")
             }
-            (15, _, Some(path), _) => {
+            (DELETE, _, Some(path), _) => {
                 lines_below(&path)
                     .iter()
                     .for_each(|line| _ = self.wanted.remove(line));
@@ -265,7 +273,20 @@ impl Session {
     /// Prunes or follows a prune. The log then no longer shows which lines were copied into siblings.
     fn prune(&mut self, device: &Device) {
         self.copied.extend(sibling_lines(device));
+        let before = lines_below(&device.root);
         device.shell("hub record --confirm-deletions; hub prune --yes");
+        let set_aside = "find .hub -path '.hub/set-aside/*' -type f -exec cat {} +";
+        let mut after: BTreeSet<String> = lines_below(&device.root).into_iter().collect();
+        after.extend(device.shell(set_aside).lines().map(str::to_owned));
+        let destroyed: Vec<_> = before
+            .iter()
+            .filter(|line| !after.contains(*line))
+            .collect();
+        assert!(
+            destroyed.is_empty() || self.is_live,
+            "the prune destroyed {destroyed:?}\n{}",
+            self.steps.join("\n")
+        );
         let siblings =
             device.shell("find . -name .hub -prune -o -type f -name '*~*' -exec cat {} + || true");
         self.copied.extend(siblings.lines().map(str::to_owned));
@@ -355,6 +376,7 @@ impl Session {
 fn run(host: &Host, seed: u64, is_live: bool) {
     let mut session = Session {
         random: StdRng::seed_from_u64(seed),
+        is_live,
         wanted: BTreeSet::new(),
         written: 0,
         unsynced: Default::default(),
@@ -382,6 +404,10 @@ fn run(host: &Host, seed: u64, is_live: bool) {
         let device = &devices[user];
         let is_pause = session.random.random_ratio(1, 3);
         if session.random.random_ratio(1, 20) {
+            // A user's mistake just before the prune must not destroy the other users' copies.
+            if !is_live && session.random.random() {
+                session.act_as(0, &devices[0], DELETE);
+            }
             session.prune(&devices[0]);
         }
         match watchers.get(user) {

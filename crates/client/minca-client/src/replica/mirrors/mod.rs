@@ -81,6 +81,21 @@ pub fn has_space(path: &Path, id: ContentId) -> bool {
     is_available(path) && path.join(id.to_string()).is_dir()
 }
 
+/// Returns the directories of the extra mirror at `path` that hold the space `id`: its versions, then its files.
+pub fn space_directories(path: &Path, id: ContentId) -> [PathBuf; 2] {
+    let root = blob_store(path);
+    let name = id.to_string();
+    [root.path(&name), FileMirror::space_path(&root, id)]
+}
+
+/// Deletes all writers' files of the space `id` from the extra mirror at `path`. The versions stay.
+///
+/// # Errors
+/// [`StorageError`], for example if another Unix user owns some of the files.
+pub fn delete_files(path: &Path, id: ContentId) -> Result<(), StorageError> {
+    FileMirror::delete_space(&blob_store(path), id)
+}
+
 /// Returns whether the marker of the extra mirror at `path` is known to be missing. A mirror that this user
 /// may not read is neither absent nor available.
 pub fn is_absent(path: &Path) -> bool {
@@ -299,6 +314,7 @@ impl Mirrors {
     fn push(&mut self, replica: &mut Replica) -> Result<(), StorageError> {
         let writer = self.config.writer.ensure_id()?;
         let revision = replica.store.revision();
+        let is_superseded = self.all.len() > 1 && replica.has_named_successor();
         let mut result = Ok(());
         for position in 0..self.all.len() {
             let (before, rest) = self.all.split_at_mut(position);
@@ -312,7 +328,13 @@ impl Mirrors {
                 cached: &self.cached,
                 other_mirrors: others.map(|other| &other.files).collect(),
             };
-            match mirror.push(&writer, &replica.store, &mut sources) {
+            // The successor needs the drive's room.
+            let pushed = if is_superseded && mirror.extra_path.is_some() {
+                mirror.segments.push(&writer, &replica.store)
+            } else {
+                mirror.push(&writer, &replica.store, &mut sources)
+            };
+            match pushed {
                 Ok(()) => mirror.failure = None,
                 Err(error) if mirror.extra_path.is_none() => {
                     result = Err(error);

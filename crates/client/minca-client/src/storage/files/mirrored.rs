@@ -42,6 +42,11 @@ impl FileMirror {
         root.join(FILES).remove_tree(&space.to_string(), 1)
     }
 
+    /// Returns the directory with all files of `space` in the blob store `root`.
+    pub(crate) fn space_path(root: &Directory, space: ContentId) -> std::path::PathBuf {
+        root.join(FILES).path(&space.to_string())
+    }
+
     /// Returns the copies that have a chunk list, without verifying them.
     pub(crate) fn copies(&self) -> Vec<(FileId, Stamp)> {
         let copies = |writer: Directory| stamp_copies(&writer, writer.files().unwrap_or_default());

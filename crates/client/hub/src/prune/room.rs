@@ -1,0 +1,110 @@
+//! Checks that the new space fits on this device and on its mirrors, and frees a mirror that is too full for it.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Result, bail, ensure};
+use minca_client::replica::mirrors::{self, MirrorFailure};
+use minca_record::content_id::ContentId;
+use units::describe_size;
+
+use crate::console::shell_word;
+use crate::fs::bytes_below;
+use crate::repository::{DiskSpace, Repository, describe_set_aside, earlier_spaces, free_bytes};
+
+/// An allowance for the records of the new space, and for the overhead of its packs.
+const OVERHEAD_BYTES: u64 = 128 << 10;
+
+/// The bytes that a move has to write.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Demand {
+    /// The new packs with this device's contents.
+    pub(super) transferred: u64,
+    /// The packs that this device has to download.
+    pub(super) downloaded: u64,
+    /// The files that the checkout writes.
+    pub(super) written: u64,
+}
+
+/// Fails unless the move fits on this device. The old history cannot make room, because it is deleted last.
+pub(super) fn check_disk(repository: &Repository, demand: Demand) -> Result<()> {
+    let space = DiskSpace::measure(repository.login(), repository.index());
+    let packs = demand.transferred.saturating_add(demand.downloaded);
+    let shortfall = space.shortfall(packs, demand.written);
+    if shortfall == 0 {
+        return Ok(());
+    }
+    let set_aside = describe_set_aside(repository.location());
+    bail!(
+        "nothing was pruned, because the new space needs room beside the old one until the move is complete. \
+         Delete or move {} of files from the disk of this directory and of the data folder, and repeat the \
+         command. Files that you delete from this directory need no room in the new space, and are lost{}",
+        describe_size(shortfall),
+        set_aside.map_or_else(String::new, |sentence| format!(". {sentence}"))
+    )
+}
+
+/// Returns the connected mirrors on which the old space's packs take more room than the move would leave. Fails if
+/// the new space does not fit on a mirror even without those packs.
+pub(super) fn full_mirrors(repository: &Repository, demand: Demand) -> Result<Vec<PathBuf>> {
+    let space = repository.login().space()?;
+    let needed = demand.transferred.saturating_add(OVERHEAD_BYTES);
+    let mut full = Vec::new();
+    for status in repository.replica.mirror_statuses() {
+        let path = status.path;
+        if status.failure == Some(MirrorFailure::Absent) {
+            continue;
+        }
+        let free = free_bytes(&path);
+        // A segment that cannot be read may have a change that only the old packs complete.
+        let old_packs = match status.failure {
+            Some(MirrorFailure::Read(_)) => 0,
+            _ => bytes_below(&mirrors::space_directories(&path, space)[1]),
+        };
+        let shortfall = needed.saturating_sub(free.saturating_add(old_packs));
+        ensure!(
+            shortfall == 0,
+            "nothing was pruned, because the current files do not fit on the mirror {path:?}. Delete {} of files \
+             from this directory or of other data from that drive, or run `hub member mirror remove {}`",
+            describe_size(shortfall),
+            quote(&path)
+        );
+        if free.saturating_sub(needed) < old_packs {
+            full.push(path);
+        }
+    }
+    Ok(full)
+}
+
+/// Deletes the packs of the old space `id` from the `full` mirrors. This device must have transferred all current
+/// contents that it found there.
+pub(super) fn free_mirrors(repository: &Repository, id: ContentId, full: &[PathBuf]) {
+    for path in full {
+        if let Err(error) = mirrors::delete_files(path, id) {
+            let problem =
+                format!("cannot delete all old contents from the mirror {path:?}: {error}");
+            repository.console().warn(problem);
+        }
+    }
+}
+
+/// Returns a sentence for each mirror that cannot be written and still has packs of an earlier space.
+pub(super) fn describe_remaining_packs(repository: &Repository) -> Result<Vec<String>> {
+    let mut sentences = Vec::new();
+    for status in repository.replica.mirror_statuses() {
+        for space in earlier_spaces(repository.login())? {
+            let [_, packs] = mirrors::space_directories(&status.path, space);
+            if matches!(status.failure, Some(MirrorFailure::Write(_))) && packs.is_dir() {
+                sentences.push(format!(
+                    "`rm -r {}` frees the {} that the old history takes there",
+                    quote(&packs),
+                    describe_size(bytes_below(&packs))
+                ));
+            }
+        }
+    }
+    Ok(sentences)
+}
+
+fn quote(path: &Path) -> String {
+    shell_word(&path.to_string_lossy())
+}

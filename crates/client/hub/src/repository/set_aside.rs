@@ -1,0 +1,126 @@
+//! Decides which files go to `.hub/set-aside`: those that a prune would destroy, and the leftovers in a directory that
+//! joins a folder.
+
+use std::collections::{HashMap, HashSet};
+use std::iter::successors;
+
+use anyhow::Result;
+use clock::UnixTime;
+use hub_core::{BlobId, NodeId, Payload, Projection, Tree};
+use units::{describe_size, format_date, plural};
+
+use super::files::list_paths;
+use super::location::{Location, Login};
+use crate::space::Store;
+use crate::worktree::{Index, SetAside};
+
+/// Returns the content that each node has in `projection`.
+pub(crate) fn contents_by_node(projection: &Projection) -> HashMap<NodeId, BlobId> {
+    let entries = projection.iter();
+    entries.map(|(_, entry)| (entry.node, entry.blob)).collect()
+}
+
+/// Keeps a copy of each file that a checkout of `projection` deletes or replaces. During a prune, the history that
+/// has those contents is about to be deleted.
+pub(super) fn keep_displaced_files(
+    login: &Login,
+    index: &Index,
+    projection: &Projection,
+) -> Result<()> {
+    let contents = contents_by_node(projection);
+    let displaced: Vec<(&str, BlobId)> = index
+        .tracked_files()
+        .filter(|(_, node, blob)| {
+            contents.get(node) != Some(blob) && !projection.is_untracked(*node)
+        })
+        .map(|(path, _, blob)| (path, blob))
+        .collect();
+    let set_aside = SetAside::new(login.location().worktree());
+    let kept = set_aside.keep_copies(index, &label("prune"), &displaced)?;
+    if !kept.is_empty() {
+        login.console.notify(&format!(
+            "Kept {} that the prune deletes or replaces in {:?}: {}",
+            plural(kept.len(), "file"),
+            set_aside.directory(),
+            list_paths(&kept)
+        ));
+    }
+    Ok(())
+}
+
+/// Moves the new files out of the working directory that equal a file which the folder has deleted or moved. They
+/// come from an old copy of the folder, and recording them would undo those changes for every member. Returns
+/// whether there were any. `tree` is the version that is checked out.
+pub(super) fn set_leftovers_aside(
+    login: &Login,
+    index: &Index,
+    store: &Store,
+    tree: &Tree,
+) -> Result<bool> {
+    let ops = store.history().closure(tree.version())?;
+    let moved: HashSet<NodeId> = ops
+        .iter()
+        .filter_map(|op| match op.payload {
+            Payload::Move { node, .. } => Some(node),
+            _ => None,
+        })
+        .collect();
+    let projection = tree.projection();
+    let has_left = |node: NodeId| {
+        let mut ancestors = successors(Some(node), |id| tree.node(*id)?.parent);
+        !projection.is_untracked(node)
+            && (tree.node(node).is_some_and(|node| !node.live)
+                || ancestors.any(|id| moved.contains(&id)))
+    };
+    let mut departed: HashMap<BlobId, Vec<NodeId>> = HashMap::new();
+    for op in ops {
+        if let Payload::SetContent { node, blob, .. } = op.payload
+            && blob != BlobId::EMPTY
+            && has_left(node)
+        {
+            departed.entry(blob).or_default().push(node);
+        }
+    }
+    if departed.is_empty() {
+        return Ok(false);
+    }
+    let sizes = departed.keys().filter_map(|blob| store.blob_size(blob));
+    let sizes: HashSet<u64> = sizes.collect();
+    let worktree = login.location().worktree();
+    let scan = worktree.scan(index)?;
+    let mut leftovers = scan.hash_new_files(|size| sizes.contains(&size));
+    leftovers.retain(|(path, blob)| {
+        // An earlier version of the file at the same path is simply updated.
+        let current = projection.get(path).map(|entry| entry.node);
+        let nodes = departed.get(blob);
+        nodes.is_some_and(|nodes| current.is_none_or(|current| !nodes.contains(&current)))
+    });
+    leftovers.sort();
+    let set_aside = SetAside::new(worktree);
+    let removed = set_aside.move_aside(index, &label("clone"), &leftovers)?;
+    if !removed.is_empty() {
+        login.console.warn(format!(
+            "set aside {} that the folder has deleted or moved, in {:?}: {}. Move a file back to add it again",
+            plural(removed.len(), "file"),
+            set_aside.directory(),
+            list_paths(&removed)
+        ));
+    }
+    Ok(!removed.is_empty())
+}
+
+/// Returns a sentence about the files that are set aside, if there are any.
+pub(crate) fn describe_set_aside(location: &Location) -> Option<String> {
+    let directory = SetAside::new(location.worktree()).directory();
+    let bytes = crate::fs::bytes_below(&directory);
+    (bytes > 0).then(|| {
+        format!(
+            "{directory:?} has {} of files that a prune or a clone set aside. Delete it once you no longer need them",
+            describe_size(bytes)
+        )
+    })
+}
+
+fn label(command: &str) -> String {
+    format!("{command}-{}", format_date(UnixTime::now().seconds()))
+}

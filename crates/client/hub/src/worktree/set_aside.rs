@@ -1,0 +1,142 @@
+//! `.hub/set-aside`, which keeps files that leave the working tree although the history may not have them. Only the
+//! user deletes anything there.
+
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
+
+use hub_core::BlobId;
+use rustix::fs::{AtFlags, CWD, linkat, unlinkat};
+
+use super::directory::{Cursor, flush_file_system, open_regular};
+use super::names::{ancestors, split};
+use super::plan::Occupant;
+use super::{Error, Index, Worktree, stat};
+
+const DIRECTORY: &str = "set-aside";
+
+/// The files that one working tree has set aside.
+#[derive(Clone, Copy)]
+pub struct SetAside<'w> {
+    worktree: &'w Worktree,
+}
+
+impl<'w> SetAside<'w> {
+    /// Refers to the directory of `worktree`, without accessing it.
+    pub fn new(worktree: &'w Worktree) -> Self {
+        Self { worktree }
+    }
+
+    /// Returns the directory, which may not exist.
+    pub fn directory(&self) -> PathBuf {
+        self.worktree.state_path(DIRECTORY)
+    }
+
+    /// Durably keeps a copy of each of `files` in the subdirectory `label`, under its path. Skips a file that no
+    /// longer has the given content, or that is already kept. Returns the paths of the newly kept files.
+    pub fn keep_copies<'a>(
+        &self,
+        index: &Index,
+        label: &str,
+        files: &[(&'a str, BlobId)],
+    ) -> Result<Vec<&'a str>, Error> {
+        let mut cursor = Cursor::new(self.worktree.root()).map_err(Error::io("."))?;
+        let mut kept = Vec::new();
+        for &(path, blob) in files {
+            let keep_error = |source| Error::SetAside {
+                path: path.to_owned(),
+                source,
+            };
+            if has_content(&mut cursor, index, path, blob).map_err(keep_error)?
+                && let Some(copy) = self.free_place(label, path, blob).map_err(keep_error)?
+            {
+                self.link_or_copy(&mut cursor, path, &copy)
+                    .map_err(keep_error)?;
+                kept.push(path);
+            }
+        }
+        if !kept.is_empty() {
+            let directory = File::open(self.directory());
+            let flushed = directory.and_then(flush_file_system);
+            flushed.map_err(Error::io(".hub/set-aside"))?;
+        }
+        Ok(kept)
+    }
+
+    /// Like [`keep_copies`](Self::keep_copies), but then removes the files, and the untracked directories that
+    /// this leaves empty. Returns the paths of the removed files.
+    pub fn move_aside<'a>(
+        &self,
+        index: &Index,
+        label: &str,
+        files: &[(&'a str, BlobId)],
+    ) -> Result<Vec<&'a str>, Error> {
+        self.keep_copies(index, label, files)?;
+        let mut cursor = Cursor::new(self.worktree.root()).map_err(Error::io("."))?;
+        let mut removed = Vec::new();
+        for &(path, blob) in files {
+            if !has_content(&mut cursor, index, path, blob).map_err(Error::io(path))? {
+                continue;
+            }
+            let unlinked = cursor
+                .parent(path)
+                .and_then(|(parent, name)| unlinkat(parent, name, AtFlags::empty()));
+            unlinked.map_err(Error::io(path))?;
+            removed.push(path);
+            for directory in ancestors(split(path).0) {
+                let is_removed = index.node_at(directory).is_none()
+                    && fs::remove_dir(self.worktree.root().join(directory)).is_ok();
+                if !is_removed {
+                    break;
+                }
+            }
+        }
+        Ok(removed)
+    }
+
+    /// Returns a free path for a copy of `path`, and creates its directory. Returns `None` if a copy exists.
+    fn free_place(&self, label: &str, path: &str, blob: BlobId) -> io::Result<Option<PathBuf>> {
+        for attempt in 1u64.. {
+            let directory = match attempt {
+                1 => self.directory().join(label),
+                _ => self.directory().join(format!("{label}.{attempt}")),
+            };
+            let copy = directory.join(path);
+            match copy.symlink_metadata() {
+                Ok(_) if hash_of(&copy) == Some(blob) => break,
+                Ok(_) => {}
+                Err(error) if error.kind() == io::ErrorKind::NotADirectory => {}
+                Err(_) => {
+                    fs::create_dir_all(directory.join(split(path).0))?;
+                    return Ok(Some(copy));
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    /// A hard link needs no room, and a checkout never writes into an existing file.
+    fn link_or_copy(&self, cursor: &mut Cursor, path: &str, copy: &Path) -> io::Result<()> {
+        let (parent, name) = cursor.parent(path)?;
+        if linkat(parent, name, CWD, copy, AtFlags::empty()).is_ok() {
+            return Ok(());
+        }
+        let unfinished = self.worktree.state_path("set-aside.tmp");
+        let mut original = cursor.open(path)?;
+        let mut file = File::create(&unfinished)?;
+        io::copy(&mut original, &mut file)
+            .and_then(|_| file.sync_all())
+            .and_then(|()| fs::rename(&unfinished, copy))
+            .inspect_err(|_| _ = fs::remove_file(&unfinished))
+    }
+}
+
+fn has_content(cursor: &mut Cursor, index: &Index, path: &str, blob: BlobId) -> io::Result<bool> {
+    let entry = index.find(path, false).map(|at| &index.entries[at]);
+    let occupant = Occupant::of(cursor, path, entry)?;
+    Ok(matches!(occupant, Occupant::File { blob: found, .. } if found == blob))
+}
+
+fn hash_of(path: &Path) -> Option<BlobId> {
+    stat::hash(&open_regular(path).ok()?).ok()
+}
