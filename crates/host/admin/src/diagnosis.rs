@@ -237,7 +237,8 @@ fn space_state(
     let facts = condition.map(|condition| condition.facts.clone());
     let facts = facts.unwrap_or_default();
     let references = SpaceReferences {
-        is_hosted: condition.is_some_and(|condition| condition.is_hosted),
+        is_hosted: condition.is_some_and(|condition| condition.is_hosted)
+            && !facts.has_offline_records,
         is_suspended: usage.state == QuotaState::Suspended
             || condition.is_some_and(|condition| condition.is_suspended),
         ..SpaceReferences::default()

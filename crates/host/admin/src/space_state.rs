@@ -212,6 +212,9 @@ impl Admin {
             }
         }
         let facts = self.store.space_facts(&id).await?;
+        found.is_hosted &= !facts
+            .as_ref()
+            .is_some_and(|facts| facts.has_offline_records);
         let (state, reason) = describe_state(&found, &facts.clone().unwrap_or_default());
         let key = DecisionKey::suspension(&SuspensionTarget::Space(id));
         let warnings = match self.warnings(id).await {
@@ -349,6 +352,11 @@ pub(super) fn describe_state(
             "taken down",
             "The host neither serves it nor accepts uploads until an operator lifts the takedown.",
         )
+    } else if facts.has_offline_records {
+        (
+            "not hosted",
+            "It is only attached as a carry space, so devices cannot sync its records or files.",
+        )
     } else if !references.is_hosted && references.by_subscriptions.is_empty() {
         ("not hosted", "No subscription references it.")
     } else if !references.is_hosted {
@@ -365,6 +373,11 @@ pub(super) fn describe_state(
         (
             "stalled",
             "Members' versions wait for a version that the host lacks, and are not acknowledged.",
+        )
+    } else if facts.is_only_carry_space {
+        (
+            "hosted",
+            "It is hosted only as a carry space, so only its `sys.*` collections sync.",
         )
     } else {
         ("hosted", "Devices can connect and sync.")

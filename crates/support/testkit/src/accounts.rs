@@ -91,6 +91,15 @@ pub fn private_space(founders: &[Did], key: &SpaceKey) -> Constitution {
     Constitution::check(space.into()).unwrap()
 }
 
+/// The space whose constitution is that of `space`, with `value` as its member `name`.
+pub fn with_member(space: &Constitution, name: &str, value: impl Into<Value>) -> Constitution {
+    let mut space = space.object().clone();
+    space.insert(name, value);
+    let id = ContentId::of(&space.canonical()).to_string();
+    space.insert("id", id);
+    Constitution::check(space.into()).unwrap()
+}
+
 /// A note in which `account` delegates `command` to `device`.
 pub fn note(account: &SigningKey, device: &Did, command: &str) -> Value {
     let payload = Object::from([

@@ -15,7 +15,7 @@ use store::{
 };
 
 use super::attach::{DAY, SignedCall, attach_body, secret, status};
-use super::{Host, assert_error, key, settings, space, text, vectors};
+use super::{Host, key, settings, space, text, vectors};
 
 const GB: u64 = 1_000_000_000;
 
@@ -434,24 +434,6 @@ async fn without_a_free_tier_an_account_is_metered_lapses_and_returns() {
     );
     fixture.carry("DELETE", "subscription").await;
     assert_eq!(daily(&fixture).await, 0);
-}
-
-#[tokio::test]
-async fn an_ordinary_space_is_refused_as_a_carry_space() {
-    let mut fixture = Fixture::start::<6>(policy(Some(TIER)), 100).await;
-    fixture.carry("PUT", "subscription").await;
-    fixture
-        .execute("UPDATE spaces SET by_operator = true".to_owned())
-        .await;
-    // It stays valid while it is attached.
-    fixture.carry("PUT", "other").await;
-    for name in ["subscription", "other"] {
-        fixture.carry("DELETE", name).await;
-    }
-    assert_eq!(fixture.sweep().await, 2);
-    let body = attach_body(&key("account"), None);
-    let call = SignedCall::new("PUT", &key("account"), body, fixture.now());
-    assert_error(&call.send(&fixture.host).await, 400);
 }
 
 #[tokio::test]

@@ -50,7 +50,8 @@ pub use record::{
 };
 pub use recovery::{IntegrityCheck, RollbackDetector, Watermark};
 pub use reference::{
-    ChangedPass, HostingState, PassTarget, SpaceReferences, referencing_subscription,
+    ChangedPass, HostingState, PassTarget, RetainingSubscription, SpaceReferences,
+    referencing_subscription,
 };
 pub use scrub::{
     CollectionRow, KeptSpace, QuarantineCursor, RECORD_SCRUB_PROGRESS, ScrubEnd, ScrubSchedule,

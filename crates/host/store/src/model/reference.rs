@@ -1,7 +1,7 @@
 //! The references that keep a space hosted, and their effects (08 §11).
 
 use minca_hosting::references::Reference;
-use minca_hosting::subscription::SubscriptionId;
+use minca_hosting::subscription::{Subscription, SubscriptionId};
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use rows::IngestPolicy;
@@ -54,6 +54,16 @@ pub struct SpaceReferences {
     pub is_suspended: bool,
     /// When the space may be deleted unless it is referenced again, in seconds since 1970.
     pub delete_at: Option<u64>,
+}
+
+/// A subscription whose pass hosts or retains a space.
+#[derive(Clone, Debug, PartialEq)]
+pub struct RetainingSubscription {
+    /// The subscription.
+    pub subscription: Subscription,
+    /// Whether it belongs to a current member of the space, or to the space itself. Anyone who knows a
+    /// space's constitution can write a pass for it.
+    pub is_member: bool,
 }
 
 /// The conditions under which a space is hosted.

@@ -30,6 +30,10 @@ pub struct SpaceFacts {
     pub is_deleting: bool,
     /// Whether the space's last scrub found a difference between the database and the bucket.
     pub has_scrub_findings: bool,
+    /// Whether nothing but an attachment hosts the space, so that only `sys.*` collections sync.
+    pub is_only_carry_space: bool,
+    /// Whether such a space also stores other collections. It is then an ordinary space that is offline.
+    pub has_offline_records: bool,
 }
 
 /// A space's facts, and whether the host serves the space.

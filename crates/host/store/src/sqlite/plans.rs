@@ -171,7 +171,6 @@ async fn statements_read_only_the_requested_rows() {
         subscriptions::BY_CARRY_SPACE,
         subscriptions::BY_ID,
         subscriptions::BY_ACCOUNT,
-        subscriptions::RETAINING,
         subscriptions::TO_SWEEP,
         subscriptions::WITH_RENEWAL,
         subscriptions::PAGE,
@@ -249,6 +248,9 @@ async fn statements_read_only_the_requested_rows() {
     // The sort in `POSTPONE_BY_SPACE` is allowed, because it covers only the subscriptions that host the
     // requested spaces. The statement sorts them to lock them in order.
     let steps = unbounded_steps(&backend.writer, reviews::POSTPONE_BY_SPACE).await;
+    assert_eq!(steps, ["USE TEMP B-TREE FOR ORDER BY"]);
+    // `RETAINING` sorts the passes of one space.
+    let steps = unbounded_steps(&backend.writer, subscriptions::RETAINING).await;
     assert_eq!(steps, ["USE TEMP B-TREE FOR ORDER BY"]);
     // `SMALL_PAYER_LISTS` sorts at most 16 subscriptions for each requested space.
     let steps = unbounded_steps(&backend.writer, payers::SMALL_PAYER_LISTS).await;

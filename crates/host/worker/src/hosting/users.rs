@@ -1,4 +1,4 @@
-//! Records who uses a space. This includes the accounts that can no longer read it (08 §11.1). On a
+//! Records who uses a space. This includes its current and its former members (08 §11.1, §18). On a
 //! host with a free tier, it also includes whether the space syncs, and its writers and readers
 //! (08 §17).
 //!
@@ -390,8 +390,6 @@ impl UserTracker {
                 let account = account.to_string_lossy();
                 if !is_member {
                     self.push(&account, UserAction::Remove);
-                } else if replaced.is_empty() {
-                    continue;
                 }
                 if let Ok(did) = Did::parse(&account)
                     && (*is_member || judge.is_former_member(&did))

@@ -14,6 +14,12 @@ use crate::subscription::{Carry, Subscription, SubscriptionId};
 /// Maximum length of an invite to a carry space, in characters.
 pub const MAX_INVITE_LENGTH: usize = 16_000;
 
+/// The `createdAt` of every derived space (03 §13.1).
+const DERIVED_CREATED_AT: &str = "1970-01-01T00:00:00.000Z";
+
+/// The names of the derived spaces that are not carry spaces (03 §13.1).
+const OTHER_DERIVED_SPACES: [&str; 2] = ["Account registry", "Contacts"];
+
 /// The host state that an attach request is checked against.
 #[derive(Clone, Copy, Debug)]
 pub struct AttachContext<'a> {
@@ -92,8 +98,11 @@ pub enum CarryInviteError {
     /// The invite does not include the space key.
     #[error("the invite must include the space's key")]
     MissingKey,
-    /// The host has a free tier and already hosts the space for another purpose.
-    #[error("this host already has the space as an ordinary space: create a new carry space")]
+    /// The space does not have the form of a derived carry space (03 §13.1).
+    #[error(
+        "the invite must be for a carry space that is derived from the account key: update your app, \
+         remove this host and add it again"
+    )]
     OrdinarySpace,
 }
 
@@ -128,6 +137,12 @@ pub fn attach(body: &[u8], context: AttachContext<'_>) -> Result<Attachment, Att
     )
     .ok_or(AttachError::NotPaid)?;
     let carry_space = parse_invite(invite, &account, context.now)?;
+    // Early apps did not derive their carry spaces, so a stored attachment may have any form.
+    let stored = subscription.carry.as_ref().map(|carry| carry.space);
+    let space = &carry_space.constitution;
+    if stored != Some(space.id()) && !is_derived_carry_space(space) {
+        return Err(CarryInviteError::OrdinarySpace.into());
+    }
     let carry = Carry {
         account,
         space: carry_space.constitution.id(),
@@ -166,6 +181,15 @@ pub fn open_carry(carry: &Carry) -> Result<InvitedSpace, CarryInviteError> {
     // Skip the check of the invite's creation time. It passed when the space was attached, and
     // could fail now if the clock has been set back.
     parse_invite(&carry.invite, &carry.account, u64::MAX)
+}
+
+/// Whether a private space with one founder has the form of a derived carry space. Anyone who was ever
+/// invited to an ordinary space could otherwise attach it, and the host would discard its records.
+fn is_derived_carry_space(space: &Constitution) -> bool {
+    let member = |name| space.object().str_member(name);
+    space.roles().is_empty()
+        && member("createdAt") == Some(DERIVED_CREATED_AT)
+        && !member("name").is_some_and(|name| OTHER_DERIVED_SPACES.contains(&name))
 }
 
 /// Extracts the account and the invite (step 2).

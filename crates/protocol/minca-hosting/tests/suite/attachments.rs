@@ -7,12 +7,12 @@ use minca_hosting::attach::{
     AttachContext, AttachError, Attachment, CarryInviteError, MAX_INVITE_LENGTH, attach, open_carry,
 };
 use minca_hosting::policy::Policy;
-use minca_hosting::subscription::{State, Subscription, SubscriptionId};
+use minca_hosting::subscription::{Carry, State, Subscription, SubscriptionId};
 use minca_record::derive::SpaceKey;
-use minca_record::json::Object;
+use minca_record::json::{Object, Value};
 
 use testkit::accounts::{
-    DAY, NOW, carry_invite, did, invite, key, note, private_space, space, space_key,
+    DAY, NOW, carry_invite, did, invite, key, note, private_space, space, space_key, with_member,
 };
 
 fn body(account: &str, invite: &str) -> Vec<u8> {
@@ -206,5 +206,42 @@ fn invite_must_be_from_the_account_for_its_own_private_space() {
             matches!(error, CarryInviteError::Invalid(_)),
             "{invalid}: {error}"
         );
+    }
+}
+
+#[test]
+fn an_ordinary_space_is_refused_unless_the_subscription_has_it_already() {
+    let role = Object::from([
+        ("name", Value::from("editor")),
+        ("grants", Vec::new().into()),
+    ]);
+    let changes = [
+        ("createdAt", Value::from("2026-09-26T11:00:00.000Z")),
+        ("roles", vec![Value::from(role)].into()),
+        ("name", "Contacts".into()),
+        ("name", "Account registry".into()),
+    ];
+    for (name, value) in changes {
+        let ordinary = with_member(&space("carry"), name, value);
+        let space_key = space_key("carry", "key");
+        let invite = invite(&ordinary, Some(&space_key), None, &key("account"), None);
+        assert_eq!(invite_error(&invite), CarryInviteError::OrdinarySpace);
+
+        let body = body(&did("account").to_string(), &invite);
+        let carry = Carry {
+            account: did("account"),
+            space: ordinary.id(),
+            invite: invite.into(),
+        };
+        assert_eq!(open_carry(&carry).unwrap().constitution.id(), carry.space);
+        let mut stored = paid();
+        stored.carry = Some(carry.clone());
+        try_attach(&body, Some(&stored), &Policy::paid()).unwrap();
+
+        stored.carry = Some(Carry {
+            space: space("carry").id(),
+            ..carry
+        });
+        try_attach(&body, Some(&stored), &Policy::paid()).unwrap_err();
     }
 }

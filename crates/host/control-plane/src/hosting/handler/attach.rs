@@ -5,11 +5,8 @@ use std::sync::Arc;
 use axum::body::Bytes;
 use axum::http::StatusCode;
 use limits::AddressKey;
-use minca_hosting::attach::{
-    AttachContext, AttachError, Attachment, CarryInviteError, attach, proven_account,
-};
+use minca_hosting::attach::{AttachContext, AttachError, Attachment, attach, proven_account};
 use minca_hosting::call::Call;
-use minca_hosting::references::Reference;
 use minca_hosting::replay::{ReplayAction, ReplayLookup};
 use minca_hosting::request::SignedRequest;
 use minca_hosting::subscription::{Subscription, SubscriptionId};
@@ -95,8 +92,6 @@ impl Handler {
             if self.service.store.is_suspended(&account).await? {
                 return Err(AttachError::NotAllowed.into());
             }
-            self.check_not_ordinary(&carry_space.constitution.id())
-                .await?;
             let payer = before.as_ref().unwrap_or(&subscription);
             if !self
                 .pay_offline_time(payer, &carry_space.constitution.id(), now)
@@ -257,30 +252,6 @@ impl Handler {
              to its operator{contact}, and add the host again once you are admitted"
         );
         Err(ApiError::new(StatusCode::FORBIDDEN, message))
-    }
-
-    /// On a host with a free tier, fails if `space` is already hosted as an ordinary space. Carry spaces
-    /// are exempt from the shared-space limit, so attaching an ordinary space would evade that limit.
-    ///
-    /// A space that is already attached as a carry space always passes this check. Without that exception,
-    /// a stranger could write a pass for someone else's carry space. That space would then count as
-    /// ordinary, and its owner could not attach it again.
-    async fn check_not_ordinary(&self, space: &ContentId) -> Result<(), ApiError> {
-        if self.service.policy().free_tier.is_none() {
-            return Ok(());
-        }
-        let found = self
-            .service
-            .store
-            .references(space)
-            .await?
-            .unwrap_or_default();
-        let mut references = found.by_subscriptions.iter();
-        let is_attached = references.any(|(each, _)| matches!(each, Reference::CarrySpace(_)));
-        if !is_attached && (found.by_operator || !found.by_subscriptions.is_empty()) {
-            return Err(AttachError::Invite(CarryInviteError::OrdinarySpace).into());
-        }
-        Ok(())
     }
 
     /// Detaches the carry space, which ends the service. The subscription and its paid period remain,

@@ -2,7 +2,8 @@
 //!
 //! The page's URL identifies the subscription in one of two ways. A link in an email carries an encrypted
 //! token with the subscription's id. A client that the host has refused access to a space passes that
-//! space's id instead. A space id works only while the space is retained for a lapsed subscription.
+//! space's id instead. A space id works only while a member's lapsed subscription, or the space's own,
+//! retains the space.
 //!
 //! Everyone sees the prices. How long an amount lasts for one subscription reveals that subscription's size
 //! and balance, so an account's estimates need the second token of a mail (see `payment_link`).
@@ -271,10 +272,7 @@ impl Handler {
         let from_token = (payee.t.as_deref()).and_then(|token| open_payee(token, &service.secret));
         let named = from_token.or(space.map(SubscriptionId::Space));
         let found = match (named, space) {
-            (_, Some(space)) => {
-                let retaining = service.offline_notice(&space).await?;
-                retaining.map(|(found, _)| found).filter(is_lapsed)
-            }
+            (_, Some(space)) => service.payee_for(&space).await?.filter(is_lapsed),
             (Some(id), None) => service.store.subscription(&id).await?,
             (None, None) => None,
         };

@@ -1,5 +1,7 @@
 //! Reads notices for statuses, mails and the operator (08 §11.2).
 
+use std::collections::HashSet;
+
 use backup::Recipient;
 use jobs::Error;
 use minca_hosting::reminder::Progress;
@@ -8,7 +10,8 @@ use minca_hosting::shared_space_limit::SharedSpaceLimit;
 use minca_hosting::status::StatedNotice;
 use minca_hosting::subscription::{Subscription, SubscriptionId};
 use minca_record::content_id::ContentId;
-use store::{StoreError, Usage};
+use rows::IngestMode;
+use store::{RetainingSubscription, StoreError, Usage};
 
 use super::SubscriptionService;
 
@@ -16,9 +19,9 @@ use super::SubscriptionService;
 /// because apps store the status.
 pub(in crate::hosting) const MAX_SPACES_PER_NOTICE: usize = 10;
 
-/// How many subscriptions are examined to explain why a space is offline. Anyone may ask for that
+/// How many passes are examined to explain why a space is offline. Anyone may ask for that
 /// explanation, so its cost must be bounded.
-const MAX_RETAINING_PASSES: usize = 4;
+const MAX_RETAINING_PASSES: usize = 8;
 
 impl SubscriptionService {
     /// The subscription's open notices, with the spaces that they affect.
@@ -65,36 +68,63 @@ impl SubscriptionService {
         self.back_up(id).await
     }
 
-    /// Among the subscriptions that retain the offline `space`, finds the one whose notice has the latest
-    /// deletion date. Returns that subscription and its notice. Returns `None` if the space is hosted, or
-    /// if no notice covers it.
+    /// Returns the notice with the latest deletion date for the offline `space`, and its subscription. A
+    /// stranger's notice counts only if no member has one. Returns `None` if the space is hosted, or if no
+    /// notice covers it.
     pub async fn offline_notice(
         &self,
         space: &ContentId,
     ) -> Result<Option<(Subscription, Notice)>, StoreError> {
+        let found = self.offline_notices(space).await?.into_iter();
+        let latest = found.max_by_key(|(holder, notice)| (holder.is_member, notice.delete_at));
+        Ok(latest.map(|(holder, notice)| (holder.subscription, notice)))
+    }
+
+    /// Returns the subscription that receives a payment for the offline `space`. It has lapsed, and belongs
+    /// to a current member or to the space itself. Among several, the one with the latest deletion date is
+    /// chosen.
+    pub(in crate::hosting) async fn payee_for(
+        &self,
+        space: &ContentId,
+    ) -> Result<Option<Subscription>, StoreError> {
+        let mut found = self.offline_notices(space).await?;
+        // Whoever holds the invite to a member's carry space, such as another host, can attach it in that
+        // member's name. Only the account's first subscription therefore counts.
+        let mut accounts = HashSet::new();
+        found.retain(|(holder, notice)| {
+            let carry = holder.subscription.carry.as_ref();
+            let is_first = accounts.insert(carry.map(|carry| carry.account));
+            holder.is_member && is_first && notice.cause == Cause::Lapsed
+        });
+        let latest = found.into_iter().max_by_key(|(_, notice)| notice.delete_at);
+        Ok(latest.map(|(holder, _)| holder.subscription))
+    }
+
+    /// Returns the notices that cover `space` if it is offline, in the order of
+    /// [`Store::subscriptions_retaining`](store::Store::subscriptions_retaining).
+    async fn offline_notices(
+        &self,
+        space: &ContentId,
+    ) -> Result<Vec<(RetainingSubscription, Notice)>, StoreError> {
         let store = &self.store;
-        if store
-            .hosting_states(&[*space])
-            .await?
-            .pop()
-            .flatten()
-            .is_some()
-        {
-            return Ok(None);
+        let state = store.hosting_states(&[*space]).await?.pop().flatten();
+        // An attachment alone keeps none of the space's records online.
+        if state.is_some_and(|state| state.policy.mode == IngestMode::All) {
+            return Ok(Vec::new());
         }
         let mut found = Vec::new();
-        for subscription in store
+        for holder in store
             .subscriptions_retaining(space, MAX_RETAINING_PASSES)
             .await?
         {
-            let usage = self.usage_of(&subscription).await?;
+            let usage = self.usage_of(&holder.subscription).await?;
             let own = usage.retained().find(|(retained, _)| retained == space);
-            let lifecycle = &subscription.lifecycle;
+            let lifecycle = &holder.subscription.lifecycle;
             let ending = own.map(|(_, ending)| ending).or(lifecycle.ending());
             let notice = ending.and_then(|ending| lifecycle.retention.notice_for(ending));
-            found.extend(notice.map(|notice| (subscription, notice)));
+            found.extend(notice.map(|notice| (holder, notice)));
         }
-        Ok(found.into_iter().max_by_key(|(_, notice)| notice.delete_at))
+        Ok(found)
     }
 
     /// Returns which reminders each confirmed address of a subscription has received. An address whose

@@ -11,6 +11,7 @@ mod money;
 mod paying;
 mod payment_page;
 mod returning;
+mod strangers;
 mod support;
 mod user;
 mod world;

@@ -4,11 +4,12 @@ use minca_hosting::billing::{Event, Money};
 use minca_hosting::lifecycle::idle_deadline;
 use minca_hosting::request::Request;
 use minca_hosting::subscription::SubscriptionId;
+use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
 use minca_record::derive::{SpaceKey, identity_key};
 use minca_record::signing::SigningKey;
 use serde_json::{Value, json};
-use testkit::accounts::{invite, private_space};
+use testkit::accounts::{invite, private_space, with_member};
 use testkit::stripe_server::Payment;
 
 use super::inbox::Mail;
@@ -19,14 +20,27 @@ pub(super) struct User {
     pub(super) account: SigningKey,
     pub(super) subscription: SigningKey,
     pub(super) carry_space: ContentId,
-    /// A space that the user can host.
+    /// A space that the user has founded, and can host.
     pub(super) space: ContentId,
     pub(super) address: String,
     pub(super) invite: String,
+    pub(super) number: u64,
 }
 
 fn seed(purpose: &str, number: u64) -> [u8; 32] {
     *ContentId::of(format!("{purpose} {number}").as_bytes()).digest()
+}
+
+/// The key of the space that the account `number` has founded.
+pub(super) fn own_space_key(number: u64) -> SpaceKey {
+    SpaceKey::new(seed("space", number))
+}
+
+/// The ordinary space that the account `number` has founded.
+pub(super) fn own_space(number: u64) -> Constitution {
+    let founder = identity_key(&seed("account", number)).did();
+    let derived = private_space(&[founder], &own_space_key(number));
+    with_member(&derived, "createdAt", "2026-09-26T11:00:00.000Z")
 }
 
 impl User {
@@ -44,7 +58,8 @@ impl User {
             account,
             subscription: identity_key(&seed("subscription", subscription)),
             carry_space: carry.id(),
-            space: ContentId::of(&seed("space", number)),
+            space: own_space(number).id(),
+            number,
             address: format!("user{subscription}@mail.example"),
         }
     }
@@ -67,6 +82,7 @@ impl User {
     pub(super) async fn start(&self, world: &mut World, bytes: u64) {
         assert_eq!(self.attach(world).await, 200);
         self.confirm_address(world).await;
+        world.found(&own_space(self.number));
         world.set_pass(self.carry_space, self.space, true).await;
         world.resize(self.space, bytes).await;
         world.run_jobs().await;

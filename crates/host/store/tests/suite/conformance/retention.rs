@@ -59,7 +59,7 @@ pub(crate) async fn an_ended_service_retains_its_spaces_until_it_resumes_or_is_d
     assert_eq!(hosted_numbers(store).await, [0; 0]);
     assert_eq!(delete_at(store, 7).await, None);
     let retaining = store.subscriptions_retaining(&space(7), 9).await.unwrap();
-    assert_eq!(retaining[0].lifecycle.stopped, Some(LAPSE));
+    assert_eq!(retaining[0].subscription.lifecycle.stopped, Some(LAPSE));
     edit(store, 1, |subscription| {
         subscription.lifecycle.stopped = None
     })

@@ -1,5 +1,6 @@
 //! Counting the writers and readers of a space for the shared-space limit.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use clock::unix_seconds;
@@ -104,6 +105,22 @@ async fn members_count_once_and_stop_counting_when_removed() {
     assert_eq!(counts(&host, &club).await, (2, 2));
     host.front.join(1, club.id(), key(1).did()).await;
     eventually_eq!(counts(&host, &club).await, (1, 2));
+}
+
+#[tokio::test]
+async fn the_current_and_former_members_of_a_public_space_are_recorded() {
+    let mut host = start(tempfile::tempdir().unwrap(), None).await;
+    let club = space(&[&key(1)], &[&key(2), &key(3)]);
+    host.host_space(&club).await;
+    host.front.join(1, club.id(), key(9).did()).await;
+    let removal = VersionSigner::new(key(1), &club).remove(&key(2).did(), &[]);
+    write(&mut host, 1, &removal).await;
+    let expected = [(1, false), (2, true), (3, false)];
+    let expected = expected.map(|(number, is_removed)| (key(number).did(), is_removed));
+    eventually_eq!(
+        host.store.recorded_readers(&[club.id()]).await.unwrap(),
+        [BTreeSet::from(expected)]
+    );
 }
 
 #[tokio::test]

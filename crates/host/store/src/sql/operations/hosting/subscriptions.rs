@@ -4,8 +4,10 @@ use std::borrow::Cow;
 
 use minca_hosting::request::ReplayKey;
 use minca_hosting::subscription::{Subscription, SubscriptionId};
+use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
+use minca_record::json::{self, MAX_MESSAGE_DEPTH};
 
 use super::attachments::{Detachment, PauseChange, attach};
 use super::hosting_state::InitialContents;
@@ -13,7 +15,9 @@ use super::subscription_row::{self, select_subscriptions};
 use super::{ledger, reviews};
 use crate::error::{StoreFuture, StoreResult};
 use crate::middleware::Operation;
-use crate::model::{AcceptedRequest, NewSpace, RecordKey, SubscriptionChange, WriteOutcome};
+use crate::model::{
+    AcceptedRequest, NewSpace, RecordKey, RetainingSubscription, SubscriptionChange, WriteOutcome,
+};
 use crate::sql::Store;
 use crate::sql::backend::TransactionKind;
 use crate::sql::dialect::Sql;
@@ -32,11 +36,21 @@ pub(crate) const BY_ACCOUNT: &str = select_subscriptions!(where
     "carry_space IN (SELECT carry_space FROM carry_spaces WHERE account = $1)"
 );
 
-/// At most `$2` of the subscriptions whose passes retain the space `$1`.
-pub(crate) const RETAINING: &str = select_subscriptions!(where
-    "carry_space IN (SELECT carry_space FROM passes
-        WHERE space = $1 AND (NOT is_waiting OR ended_at IS NOT NULL) LIMIT $2)"
-);
+/// Selects the carry spaces of at most `$2` passes that retain the space `$1`, and whether each belongs to
+/// a current member or to the space itself. Those come first, and older passes precede newer ones.
+///
+/// `readers` has no members for a space with one account, or for most spaces that release 0.2.0 opened
+/// last. The founders, which the text `$3` lists, then count as members.
+pub(crate) const RETAINING: &str = "SELECT p.carry_space, (
+        SELECT c.account = '' OR coalesce(
+            (SELECT NOT is_removed FROM readers r WHERE r.space = $1 AND r.did = c.account),
+            /*postgres*/ strpos($3, c.account) /*sqlite instr($3, c.account)*/ > 0 AND (
+                SELECT true FROM readers r WHERE r.space = $1 AND NOT r.is_removed LIMIT 1
+            ) IS NULL
+        ) FROM carry_spaces c WHERE c.carry_space = p.carry_space
+    ) AS is_member
+    FROM passes p WHERE p.space = $1 AND (NOT p.is_waiting OR p.ended_at IS NOT NULL)
+    ORDER BY is_member DESC, p.pass LIMIT $2";
 
 pub(crate) const TO_SWEEP: &str = "SELECT sweep_at, id FROM subscriptions
     WHERE sweep_at <= $1 AND (sweep_at, id) > ($2, $3) ORDER BY sweep_at, id LIMIT $4";
@@ -147,15 +161,38 @@ impl Store {
         )
     }
 
-    /// Returns the subscriptions whose passes host or retain `space`. Considers at most `limit` passes.
+    /// Returns the subscriptions of at most `limit` passes that host or retain `space`. Members come
+    /// first, so that strangers cannot displace them. Within each group, older passes come first, and
+    /// then older subscriptions.
     pub fn subscriptions_retaining<'a>(
         &'a self,
         space: &'a ContentId,
         limit: usize,
-    ) -> StoreFuture<'a, Vec<Subscription>> {
+    ) -> StoreFuture<'a, Vec<RetainingSubscription>> {
         let op = Operation::new("subscriptions_retaining", "subscriptions");
         self.run(op, async move {
-            self.read_all(RETAINING, &[space, &limit]).await
+            let sql = "SELECT constitution FROM passes WHERE space = $1 LIMIT 1";
+            let Some(constitution): Option<Vec<u8>> = self.read_optional(sql, &[space]).await?
+            else {
+                return Ok(Vec::new());
+            };
+            let founders = list_founders(space, &constitution).unwrap_or_default();
+            let passes: Vec<(ContentId, bool)> = self
+                .read_all(RETAINING, &[space, &limit, &founders])
+                .await?;
+            let mut found = Vec::new();
+            for (carry_space, is_member) in passes {
+                let mut attached: Vec<Subscription> =
+                    self.read_all(BY_CARRY_SPACE, &[&carry_space]).await?;
+                attached.sort_by_key(|subscription| subscription.created_at);
+                for subscription in attached {
+                    found.push(RetainingSubscription {
+                        subscription,
+                        is_member,
+                    });
+                }
+            }
+            Ok(found)
         })
     }
 
@@ -533,4 +570,16 @@ async fn record_request(tx: &mut Transaction<'_>, request: &AcceptedRequest) -> 
 /// first page starts after the empty id, which no subscription has.
 fn cursor(last: Option<(u64, SubscriptionId)>) -> (u64, String) {
     last.map_or((0, String::new()), |(time, id)| (time, id.to_string()))
+}
+
+/// Lists the founders of `space`, separated by spaces. `constitution` is its canonical form. Returns `None`
+/// if that is invalid.
+fn list_founders(space: &ContentId, constitution: &[u8]) -> Option<String> {
+    let parsed = json::from_slice(constitution, MAX_MESSAGE_DEPTH).ok()?;
+    let mut object = parsed.as_object()?.clone();
+    object.insert("id", space.to_string());
+    let constitution = Constitution::check(object.into()).ok()?;
+    let founders = constitution.founders().iter();
+    let founders: Vec<_> = founders.map(|founder| founder.to_string_lossy()).collect();
+    Some(founders.join(" "))
 }

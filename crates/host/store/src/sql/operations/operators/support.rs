@@ -19,7 +19,10 @@ macro_rules! select_facts {
         (SELECT count(*) FROM waiting WHERE space = s.space), s.waiting_bytes > 0,
         s.unflushed_since IS NOT NULL, s.files_to_fetch_since IS NOT NULL,
         s.restore_priority IS NOT NULL OR s.is_damaged, s.deleting_since IS NOT NULL,
-        s.scrub_result IS NOT NULL"
+        s.scrub_result IS NOT NULL, s.ingest_mode = 1, s.ingest_mode = 1 AND (
+            SELECT true FROM collections c WHERE c.space = s.space
+                AND /*postgres*/ NOT starts_with(c.name, 'sys.') /*sqlite c.name NOT GLOB 'sys.*'*/ LIMIT 1
+        ) IS NOT NULL"
     };
 }
 
@@ -153,6 +156,8 @@ impl FromRow for SpaceFacts {
             is_restoring: row.get(9)?,
             is_deleting: row.get(10)?,
             has_scrub_findings: row.get(11)?,
+            is_only_carry_space: row.get(12)?,
+            has_offline_records: row.get(13)?,
         })
     }
 }
@@ -160,9 +165,9 @@ impl FromRow for SpaceFacts {
 impl FromRow for SpaceCondition {
     fn from_row(row: Row) -> StoreResult<SpaceCondition> {
         Ok(SpaceCondition {
-            space: row.get(12)?,
-            is_hosted: row.get(13)?,
-            is_suspended: row.get(14)?,
+            space: row.get(14)?,
+            is_hosted: row.get(15)?,
+            is_suspended: row.get(16)?,
             facts: SpaceFacts::from_row(row)?,
         })
     }
