@@ -105,13 +105,23 @@ impl Authenticator {
             Some((name, _)) => self.operator(name).await?,
             None => None,
         };
-        let mut event = AuditEvent::new("login");
         match named {
             Some(operator) if are_equal(hash.digest(), operator.token_hash.digest()) => {
-                return Ok(operator);
+                Ok(operator)
             }
-            Some(operator) => event = event.target(operator.name),
-            None => {}
+            named => self.refuse_login(named.map(|operator| operator.name)).await,
+        }
+    }
+
+    /// Fails as [`Authenticator::authenticate`] does for an invalid token. `name` is the operator whom the
+    /// token claims to belong to.
+    pub(super) async fn refuse_login<T: Send + 'static>(
+        &self,
+        name: Option<String>,
+    ) -> Result<T, AdminError> {
+        let mut event = AuditEvent::new("login");
+        if let Some(name) = name {
+            event = event.target(name);
         }
         let store = &self.context.store;
         let now = (self.context.clock)();
@@ -136,7 +146,7 @@ impl Authenticator {
         Arc::new(Admin { context, operator })
     }
 
-    fn bootstrap_operator(&self) -> Operator {
+    pub(super) fn bootstrap_operator(&self) -> Operator {
         Operator {
             name: BOOTSTRAP_ACTOR.to_owned(),
             role: Role::Admin,

@@ -1,8 +1,9 @@
 //! The admin API, served on its own port by every process.
 //!
-//! Every request needs an operator's token, whose role decides which routes it may call. Logins and
-//! requests that change or export data are recorded in the audit log. The operator console, on the
-//! same port, offers the common operations to a browser.
+//! Every request needs an operator's token, whose role decides which routes it may call. The exception is
+//! the proof that commands ask for before they send a token. Logins and requests that change or export
+//! data are recorded in the audit log. The operator console, on the same port, offers the common
+//! operations to a browser.
 
 mod access;
 mod addresses;
@@ -21,6 +22,7 @@ mod membership;
 mod openapi;
 mod operators;
 mod payers;
+mod proof;
 mod search;
 mod space_state;
 mod spaces;
@@ -35,6 +37,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::DefaultBodyLimit;
+use axum::routing::post;
 use axum::{Extension, Router, middleware};
 use control_plane::explanation::SpaceLimits;
 use control_plane::hosting::SubscriptionService;
@@ -58,6 +61,7 @@ pub use export::OpenReader;
 pub use ledger::{CreditRequest, LedgerEntryView, StatementView};
 pub use operators::{OperatorRequest, OperatorView};
 pub use payers::{PayerView, Ranking, SignUpsView, TopView};
+pub use proof::{Challenge, LocalAddress, PROOF_PATH, Proof};
 pub use search::SearchView;
 pub use space_state::{ReferenceView, SharedSpaceView, SpaceDataView, SpaceView, StalledView};
 pub use spaces::{CarriedView, CarryRequest};
@@ -75,6 +79,9 @@ const PAGE_SIZE: usize = 500;
 /// The size limit of a request's body. It leaves room for the largest request, which contains a
 /// constitution and a read key.
 const MAX_BODY_BYTES: usize = 2 << 20;
+
+/// The size limit of a [`Challenge`], which anyone may send.
+const MAX_CHALLENGE_BYTES: usize = 1 << 10;
 
 /// The state behind the admin routes.
 pub struct AdminContext {
@@ -161,6 +168,8 @@ pub fn routes(context: AdminContext, bootstrap: AdminToken) -> Router {
     let context = Arc::new(context);
     let authenticator = Authenticator { context, bootstrap };
     let console = console::routes(authenticator.clone());
+    let proof = post(proof::prove).layer(DefaultBodyLimit::max(MAX_CHALLENGE_BYTES));
+    let proof = proof.with_state(authenticator.clone());
     router
         .layer(Extension(Arc::new(document)))
         .layer(DefaultBodyLimit::max(MAX_BODY_BYTES))
@@ -168,6 +177,7 @@ pub fn routes(context: AdminContext, bootstrap: AdminToken) -> Router {
             authenticator,
             access::require_token,
         ))
+        .route(PROOF_PATH, proof)
         .merge(console)
 }
 

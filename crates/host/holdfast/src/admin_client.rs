@@ -1,13 +1,22 @@
 //! The command line's client for the admin API.
+//!
+//! The client sends a token only after the server has proved that it knows the token, and only on the
+//! connection that carried the proof.
 
 use std::error::Error;
 use std::io::{self, ErrorKind, Write};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll};
 use std::time::Duration;
 
-use reqwest::{Method, Response, StatusCode, header};
+use admin::{Challenge, PROOF_PATH, Proof};
+use futures::future::{self, Either, Pending};
+use reqwest::{Client, Method, RequestBuilder, Response, StatusCode, header};
 use serde::de::DeserializeOwned;
+use tower::Service;
 
 use server::admin_access::{self, ADDRESS_FILE, TOKEN_FILE, TokenError, local_address};
 use server::config::Config;
@@ -42,10 +51,17 @@ pub enum CallError {
     /// The server rejected the token.
     #[error(
         "the admin API at {0} rejected the token (401): check that --data, --host-key or \
-         --admin-token-file is that of the running host, and that an operator's token has not expired. If a data folder's host is stopped, delete \
-         its stale {ADDRESS_FILE}"
+         --admin-token-file is that of the running host, and that an operator's token has not \
+         expired. A host of release 0.2.0 or older needs that release's command"
     )]
     Unauthorized(String),
+    /// The server did not prove that it knows the token.
+    #[error(
+        "the program at {0} did not prove that it is this host, so the token was not sent. Check which \
+         program has the port, and restart the host after an upgrade. If a proxy or a port mapping leads \
+         to the host, pass --admin-url"
+    )]
+    Unproven(String),
     /// The host refused the request.
     #[error("{1} ({0})")]
     Refused(StatusCode, String),
@@ -149,60 +165,82 @@ impl AdminClient {
         body: Vec<u8>,
         timeout: Duration,
     ) -> Result<Response, CallError> {
-        let (url, token) = self.url_and_token()?;
-        // HTTP_PROXY must never receive the token.
-        let client = outbound::client_builder(&[])
-            .map_err(request_failed)?
-            .no_proxy();
-        let client = client
-            .connect_timeout(CONNECT_TIMEOUT)
-            .build()
-            .map_err(request_failed)?;
+        let endpoint = self.endpoint()?;
+        let client = endpoint.client()?;
+        self.demand_proof(&client, &endpoint).await?;
         let request = client
-            .request(method, format!("{}{path}", url.trim_end_matches('/')))
-            .bearer_auth(token)
+            .request(method, endpoint.url_of(path))
+            .bearer_auth(&endpoint.token)
             .header(header::CONTENT_TYPE, "application/json")
             .timeout(timeout)
             .body(body);
-        let response = request.send().await.map_err(|error| {
-            if error.is_connect() {
-                self.not_listening(format!("{url}: {}", outbound::describe(&error)))
-            } else {
-                request_failed(error)
-            }
-        })?;
+        let response = self.exchange(request, &endpoint).await?;
         match response.status() {
             status if status.is_success() => Ok(response),
-            StatusCode::UNAUTHORIZED => Err(CallError::Unauthorized(url)),
-            status => Err(CallError::Refused(
-                status,
-                String::from_utf8_lossy(&read_body(response).await?)
-                    .trim()
-                    .to_owned(),
-            )),
+            status => Err(refusal(status, response).await),
         }
     }
 
-    fn url_and_token(&self) -> Result<(String, String), CallError> {
+    /// Fails unless the server at `endpoint` proves that it knows the token.
+    async fn demand_proof(&self, client: &Client, endpoint: &Endpoint) -> Result<(), CallError> {
+        let mut nonce = [0; 32];
+        getrandom::fill(&mut nonce).map_err(|error| CallError::Failed(error.to_string()))?;
+        let challenge = Challenge::new(&endpoint.token, nonce);
+        let request = client.post(endpoint.url_of(PROOF_PATH)).json(&challenge);
+        let request = request.timeout(QUERY_TIMEOUT);
+        let response = self.exchange(request, endpoint).await?;
+        let status = response.status();
+        if let StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE = status {
+            return Err(refusal(status, response).await);
+        }
+        match serde_json::from_slice::<Proof>(&read_body(response).await?) {
+            Ok(proof) if challenge.is_met_by(&proof, &endpoint.token, endpoint.address) => Ok(()),
+            _ => Err(CallError::Unproven(endpoint.url.clone())),
+        }
+    }
+
+    /// Returns the response, unless its status is 401.
+    async fn exchange(
+        &self,
+        request: RequestBuilder,
+        endpoint: &Endpoint,
+    ) -> Result<Response, CallError> {
+        let url = &endpoint.url;
+        match request.send().await {
+            Ok(response) if response.status() == StatusCode::UNAUTHORIZED => {
+                Err(CallError::Unauthorized(url.clone()))
+            }
+            Ok(response) => Ok(response),
+            Err(error) if error.is_connect() => {
+                Err(self.not_listening(format!("{url}: {}", outbound::describe(&error))))
+            }
+            Err(error) => Err(request_failed(error)),
+        }
+    }
+
+    fn endpoint(&self) -> Result<Endpoint, CallError> {
         Ok(match &self.0 {
             Target::Folder(data, token_file) => {
-                let Ok(address) = read(data.join(ADDRESS_FILE))?.parse::<SocketAddr>() else {
+                let address = read(data.join(ADDRESS_FILE))?.parse::<SocketAddr>();
+                // A killed host leaves the file behind, and a copy of the folder has it too.
+                let is_locked = store::is_folder_locked(data).unwrap_or(false);
+                let Some(address) = address.ok().filter(|_| is_locked) else {
                     return Err(self.not_listening(format!("{ADDRESS_FILE} is missing or invalid")));
                 };
                 let token = match token_file {
                     Some(file) => admin_access::read_token(Path::new(file))?,
                     None => read(data.join(TOKEN_FILE))?,
                 };
-                (format!("http://{address}"), token)
+                Endpoint::local(address, token)
             }
             Target::Settings(config) => {
-                let url = match &config.admin_url {
-                    None => format!("http://{}", local_address(config.admin_listen)),
-                    Some(url) => url.clone(),
-                };
-                (url, admin_access::token(config)?)
+                let token = admin_access::token(config)?;
+                match &config.admin_url {
+                    None => Endpoint::local(local_address(config.admin_listen), token),
+                    Some(url) => Endpoint::remote(url, token),
+                }
             }
-            Target::Url { url, token } => (url.clone(), token.clone()),
+            Target::Url { url, token } => Endpoint::remote(url, token.clone()),
         })
     }
 
@@ -221,6 +259,90 @@ impl AdminClient {
             }
             _ => CallError::Failed(format!("{cause}; check --admin-url")),
         }
+    }
+}
+
+/// Where a request goes, and its token.
+struct Endpoint {
+    url: String,
+    /// The address that the host itself must have bound. `None` if a proxy or tunnel may lead to the host.
+    address: Option<SocketAddr>,
+    token: String,
+}
+
+impl Endpoint {
+    fn local(address: SocketAddr, token: String) -> Endpoint {
+        Endpoint {
+            url: format!("http://{address}"),
+            address: Some(address),
+            token,
+        }
+    }
+
+    fn remote(url: &str, token: String) -> Endpoint {
+        Endpoint {
+            url: url.to_owned(),
+            address: None,
+            token,
+        }
+    }
+
+    fn url_of(&self, path: &str) -> String {
+        format!("{}{path}", self.url.trim_end_matches('/'))
+    }
+
+    /// A client for one proof and one request.
+    fn client(&self) -> Result<Client, CallError> {
+        let builder = outbound::client_builder(&[]).map_err(request_failed)?;
+        // HTTP_PROXY must never receive the token.
+        let mut builder = builder.no_proxy().connect_timeout(CONNECT_TIMEOUT);
+        // With TLS, the certificate shows that a second connection has the same server.
+        if !self.url.starts_with("https:") {
+            let has_connected = Arc::new(AtomicBool::new(false));
+            builder = builder.connector_layer(tower::layer::layer_fn(move |connector| {
+                let has_connected = Arc::clone(&has_connected);
+                SingleConnection {
+                    connector,
+                    has_connected,
+                }
+            }));
+        }
+        builder.build().map_err(request_failed)
+    }
+}
+
+/// A connector that connects once, because another program may have taken the port since the proof.
+///
+/// A second attempt waits for the timeout instead of failing. The client's pool races it against the
+/// return of the first connection, which must win.
+#[derive(Clone)]
+struct SingleConnection<S> {
+    connector: S,
+    has_connected: Arc<AtomicBool>,
+}
+
+impl<S: Service<R>, R> Service<R> for SingleConnection<S> {
+    type Response = S::Response;
+    type Error = S::Error;
+    type Future = Either<S::Future, Pending<Result<S::Response, S::Error>>>;
+
+    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
+        self.connector.poll_ready(context)
+    }
+
+    fn call(&mut self, destination: R) -> Self::Future {
+        if self.has_connected.swap(true, Ordering::Relaxed) {
+            Either::Right(future::pending())
+        } else {
+            Either::Left(self.connector.call(destination))
+        }
+    }
+}
+
+async fn refusal(status: StatusCode, response: Response) -> CallError {
+    match read_body(response).await {
+        Ok(body) => CallError::Refused(status, String::from_utf8_lossy(&body).trim().to_owned()),
+        Err(error) => error,
     }
 }
 

@@ -25,7 +25,7 @@ const MAX_REJECTIONS: usize = 32;
 const REJECTION_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A TCP listener that tunes its connections for latency, and logs and retries failed accepts.
-pub fn tcp(listener: TcpListener) -> impl Listener<Addr = SocketAddr> {
+pub fn tcp(listener: TcpListener) -> impl Listener<Io = TcpStream, Addr = SocketAddr> {
     Tcp {
         listener,
         next_log: Instant::now(),

@@ -6,6 +6,7 @@
     reason = "test code"
 )]
 
+mod admin_port;
 mod bucket;
 mod config;
 mod costs;

@@ -2,14 +2,17 @@
 
 use std::future::{self, IntoFuture};
 use std::io;
+use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use admin::LocalAddress;
 use axum::Router;
 use axum::extract::Request;
 use axum::http::StatusCode;
 use axum::response::IntoResponse;
-use tokio::net::TcpListener;
+use axum::serve::{Listener, ListenerExt};
+use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 use tower::ServiceExt;
@@ -37,6 +40,26 @@ impl DeferredRoutes {
     }
 }
 
+/// Reports the server's end of each connection instead of the client's.
+struct LocalAddressListener<L>(L);
+
+impl<L: Listener<Io = TcpStream, Addr = SocketAddr>> Listener for LocalAddressListener<L> {
+    type Io = TcpStream;
+    type Addr = LocalAddress;
+
+    async fn accept(&mut self) -> (TcpStream, LocalAddress) {
+        let (stream, _) = self.0.accept().await;
+        // A listener on `[::]` reports an IPv4 address in its mapped form.
+        let unmap = |local: SocketAddr| SocketAddr::new(local.ip().to_canonical(), local.port());
+        let local = LocalAddress(stream.local_addr().ok().map(unmap));
+        (stream, local)
+    }
+
+    fn local_addr(&self) -> io::Result<LocalAddress> {
+        Ok(LocalAddress(Some(self.0.local_addr()?)))
+    }
+}
+
 /// Serves `routes` until `stop` completes, then gives in-flight requests up to [`SHUTDOWN_GRACE`]
 /// to finish.
 pub(super) async fn serve_until(
@@ -45,7 +68,10 @@ pub(super) async fn serve_until(
     stop: impl Future<Output = ()> + Send + 'static,
 ) -> io::Result<()> {
     let (stopping, stopped) = oneshot::channel();
-    let serving = axum::serve(front::tcp(listener), routes).with_graceful_shutdown(async move {
+    // axum passes a custom address type to handlers only through `tap_io`.
+    let listener = LocalAddressListener(front::tcp(listener)).tap_io(|_| {});
+    let routes = routes.into_make_service_with_connect_info::<LocalAddress>();
+    let serving = axum::serve(listener, routes).with_graceful_shutdown(async move {
         stop.await;
         let _ = stopping.send(());
     });
