@@ -47,6 +47,17 @@ impl HostStatus {
         text
     }
 
+    /// The results of the checks, without the fields that identify the host and the process.
+    #[must_use]
+    pub fn without_identity(self) -> HostStatus {
+        HostStatus {
+            faults: self.faults,
+            outages: self.outages,
+            url_warning: self.url_warning,
+            ..HostStatus::default()
+        }
+    }
+
     /// Whether every check has passed.
     pub fn is_healthy(&self) -> bool {
         self.faults.is_empty() && self.outages.is_empty() && self.url_warning.is_none()

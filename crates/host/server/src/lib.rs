@@ -15,6 +15,7 @@ pub mod config;
 mod mail_store;
 pub mod random;
 pub mod roles;
+mod shared_check;
 pub mod shared_settings;
 pub mod status;
 pub mod storage;

@@ -22,6 +22,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::config::Config;
 use crate::roles::host_name;
+use crate::shared_check::SharedCheck;
 use crate::storage::host_key;
 use crate::telemetry::metrics_server::{NotReady, ReadyCheck};
 
@@ -31,6 +32,8 @@ pub const STATUS_PATH: &str = "/status";
 /// The limit for the request to the public address, and for the query of the cluster's state.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 const RECHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// How long the results of those two checks are reused. Anyone who reaches the metrics port can ask for them.
+const FINDINGS_LIFETIME: Duration = Duration::from_secs(3);
 const MAX_DESCRIPTION_BYTES: usize = 64 << 10;
 
 /// The state of one process, from before its start until its exit. Clones share the state.
@@ -48,7 +51,15 @@ struct State {
 enum Phase {
     /// The process is starting or stopping, and this is the current step.
     Unready(String),
-    Serving(Serving),
+    Serving(Serving, SharedCheck<Findings>),
+}
+
+/// The results of the checks that need I/O.
+#[derive(Clone, Default)]
+struct Findings {
+    fault: Option<String>,
+    outages: Vec<String>,
+    url_warning: Option<String>,
 }
 
 /// The components that the status of a started host depends on.
@@ -86,7 +97,7 @@ impl StatusMonitor {
         let identity = identity(bound, Some(&serving.did));
         let mut state = self.0.lock();
         state.identity = identity;
-        state.phase = Phase::Serving(serving);
+        state.phase = Phase::Serving(serving, SharedCheck::new(FINDINGS_LIFETIME));
     }
 
     /// Whether the start-up has had to wait out a failure, such as an outage of the database.
@@ -102,7 +113,7 @@ impl StatusMonitor {
     pub(crate) fn readiness(&self) -> Result<(), NotReady> {
         match self.phase() {
             Phase::Unready(cause) => Err(NotReady(cause)),
-            Phase::Serving(serving) => (serving.readiness)(),
+            Phase::Serving(serving, _) => (serving.readiness)(),
         }
     }
 
@@ -112,7 +123,7 @@ impl StatusMonitor {
         if let Err(NotReady(cause)) = self.readiness() {
             faults.push(cause);
         }
-        if let Phase::Serving(Serving { tls: Some(tls), .. }) = self.phase() {
+        if let Phase::Serving(Serving { tls: Some(tls), .. }, _) = self.phase() {
             let validity = tls.certificate().map(|certificate| certificate.validity());
             faults.extend(certificate_fault(validity, clock::unix_seconds()));
         }
@@ -120,13 +131,14 @@ impl StatusMonitor {
     }
 
     /// Runs all checks, which takes at most three seconds. A process with a local fault sends no request.
+    /// The checks that need I/O are shared between callers, and may be three seconds old.
     pub fn check(&self) -> BoxFuture<'static, HostStatus> {
         let monitor = self.clone();
         Box::pin(async move {
             let phase = monitor.phase();
             let mut status = monitor.0.lock().identity.clone();
-            let serving = match phase {
-                Phase::Serving(serving) => serving,
+            let (serving, shared) = match phase {
+                Phase::Serving(serving, shared) => (serving, shared),
                 Phase::Unready(cause) => {
                     status.faults.push(cause);
                     return status;
@@ -136,22 +148,38 @@ impl StatusMonitor {
             if !status.faults.is_empty() {
                 return status;
             }
-            let url_check = async {
-                match &status.url {
-                    Some(url) => check_url(url, &serving.did).await,
-                    None => Ok(()),
-                }
-            };
-            let (url_result, outages) = tokio::join!(url_check, cluster_outages(&serving.store));
-            status.outages = outages;
-            match url_result {
-                Ok(()) => {}
-                Err(error @ UrlError::OtherHost { .. }) => status.faults.push(error.to_string()),
-                Err(error) => status.url_warning = Some(error.to_string()),
-            }
+            let findings = shared.get(find_problems(status.url.clone(), serving)).await;
+            let findings = findings.unwrap_or_else(|| Findings {
+                fault: Some("the status check failed; see the log".to_owned()),
+                ..Findings::default()
+            });
+            status.faults.extend(findings.fault);
+            status.outages = findings.outages;
+            status.url_warning = findings.url_warning;
             status
         })
     }
+}
+
+/// Checks the public address `url`, if there is one, and the cluster's state.
+async fn find_problems(url: Option<String>, serving: Serving) -> Findings {
+    let url_check = async {
+        match &url {
+            Some(url) => check_url(url, &serving.did).await,
+            None => Ok(()),
+        }
+    };
+    let (url_result, outages) = tokio::join!(url_check, cluster_outages(&serving.store));
+    let mut findings = Findings {
+        outages,
+        ..Findings::default()
+    };
+    match url_result {
+        Ok(()) => {}
+        Err(error @ UrlError::OtherHost { .. }) => findings.fault = Some(error.to_string()),
+        Err(error) => findings.url_warning = Some(error.to_string()),
+    }
+    findings
 }
 
 fn identity(config: &Config, did: Option<&Did>) -> HostStatus {

@@ -3,6 +3,8 @@
 use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Stdio;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use axum::Router;
 use axum::http::{HeaderMap, Uri};
@@ -283,4 +285,38 @@ async fn the_public_address_must_lead_to_this_host() {
         let (_host, data) = start(dropped, &address.to_string(), proxy);
         eventually!(run("health", &data, &[]).await.1.contains(expected));
     }
+}
+
+#[tokio::test]
+async fn anonymous_status_requests_share_a_check_and_learn_no_identity() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("--hosting-url=http://{}", listener.local_addr().unwrap());
+    let requests = Arc::new(AtomicU32::new(0));
+    let counter = Arc::clone(&requests);
+    let count = async move || counter.fetch_add(1, Ordering::Relaxed).to_string();
+    let routes: Router = Router::new().fallback(count);
+    tokio::spawn(axum::serve(listener, routes).into_future());
+    let folder = tempfile::tempdir().unwrap();
+    let flags = [
+        url.as_str(),
+        "--hosting-enabled=true",
+        "--hosting-free=true",
+        "--hosting-approval=true",
+    ];
+    let host = RunningHost::start(folder.path(), &flags);
+    let builder = outbound::client_builder(&[]).unwrap();
+    let client = builder.no_proxy().build().unwrap();
+    let status = async |name: &str| {
+        let request = client.get(format!("http://{}/status", host.metrics_address));
+        let response = request.header("host", name).send().await.unwrap();
+        response.json::<admin::HostStatus>().await.unwrap()
+    };
+    eventually!(status("localhost").await.url_warning.is_some());
+    assert!(status("localhost").await.data.is_some());
+    for _ in 0..100 {
+        let shown = status("attacker.example").await;
+        assert!(shown.url_warning.is_some());
+        assert_eq!((shown.did, shown.data, &*shown.machine), (None, None, ""));
+    }
+    assert!(requests.load(Ordering::Relaxed) < 50);
 }

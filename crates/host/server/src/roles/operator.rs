@@ -4,9 +4,9 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use axum::http::HeaderMap;
 use axum::routing::get;
-use axum::{Json, Router};
-use futures::FutureExt;
+use axum::{Extension, Json, Router};
 use instrumentation::Registry;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -16,7 +16,7 @@ use super::admin_server::{DeferredRoutes, serve_until};
 use super::{HostError, listen};
 use crate::config::Config;
 use crate::status::{STATUS_PATH, Serving, StatusMonitor};
-use crate::telemetry::metrics_server::MetricsServer;
+use crate::telemetry::metrics_server::{Caller, MetricsServer};
 
 pub(super) struct OperatorPorts {
     registry: Registry,
@@ -82,7 +82,14 @@ impl MetricsPort {
         let monitor = status.clone();
         let check = Arc::new(move || monitor.readiness());
         let monitor = status.clone();
-        let show_status = move || monitor.check().map(Json);
+        let show_status = async move |Extension(caller): Extension<Caller>, headers: HeaderMap| {
+            let status = monitor.check().await;
+            if caller.is_local(&headers) {
+                Json(status)
+            } else {
+                Json(status.without_identity())
+            }
+        };
         let metrics = metrics.with_routes(Router::new().route(STATUS_PATH, get(show_status)));
         let server = Server::spawn(metrics.local_address().map_err(failed)?, |shutdown| {
             metrics.serve(exported, check, shutdown.cancelled_owned())
