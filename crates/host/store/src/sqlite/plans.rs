@@ -249,8 +249,9 @@ async fn statements_read_only_the_requested_rows() {
     // requested spaces. The statement sorts them to lock them in order.
     let steps = unbounded_steps(&backend.writer, reviews::POSTPONE_BY_SPACE).await;
     assert_eq!(steps, ["USE TEMP B-TREE FOR ORDER BY"]);
-    // `RETAINING` sorts the passes of one space.
-    let steps = unbounded_steps(&backend.writer, subscriptions::RETAINING).await;
+    // `RETAINING` sorts the passes of one space, and searches its readers once for a member.
+    let mut steps = unbounded_steps(&backend.writer, subscriptions::RETAINING).await;
+    steps.retain(|step| step != "SEARCH r USING PRIMARY KEY (space=?)");
     assert_eq!(steps, ["USE TEMP B-TREE FOR ORDER BY"]);
     // `SMALL_PAYER_LISTS` sorts at most 16 subscriptions for each requested space.
     let steps = unbounded_steps(&backend.writer, payers::SMALL_PAYER_LISTS).await;

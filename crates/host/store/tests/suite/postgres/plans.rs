@@ -441,6 +441,8 @@ async fn exercise_reviews(store: &Store, from: u32, passed: ContentId) {
         .unwrap();
     store.subscriptions_of(&account).await.unwrap();
     store.subscriptions_retaining(&passed, 3).await.unwrap();
+    store.space_facts(&carry_space).await.unwrap();
+    store.space_conditions(&[carry_space]).await.unwrap();
     store.apply_pause(&carry_space).await.unwrap();
     store.offline_spaces(&carry_space, 1).await.unwrap();
     store.pay_offline_time(&id, &[], &[], 1).await.unwrap();
