@@ -174,6 +174,11 @@ impl Judge {
         self.history.is_named(account)
     }
 
+    /// The number of access changes in the history, whether or not they count.
+    pub fn change_count(&self) -> usize {
+        self.history.len()
+    }
+
     /// Whether the history names more than one account.
     pub(crate) fn is_shared(&self) -> bool {
         self.history.named_count() > 1

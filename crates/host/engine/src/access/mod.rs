@@ -47,15 +47,15 @@ struct Bar {
     expires_at: Millis,
 }
 
-/// A peer's claim to a slot in a full space, from weakest to strongest.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+/// A peer's claim to a slot in a full space.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PeerRank {
     /// It proved only an earlier read key, and has not been identified as a member.
     Probation,
-    /// It may read, but the space's history does not name its account or key.
+    /// It may read, but has not proved to be a device of a current member.
     Reader,
-    /// The space's history names its account or key (03 §3.4).
-    Named,
+    /// It is a device of this current member.
+    Member(Did),
 }
 
 /// Whether the stored read key matches the one derived from the access history.

@@ -343,12 +343,17 @@ impl Engine {
     }
 
     /// A connected peer's claim to its slot.
-    pub fn rank(&self, peer: PeerId) -> PeerRank {
-        match self.peers.get(peer).map(|peer| peer.connection.presence()) {
-            Some(presence) if presence.is_on_probation() => PeerRank::Probation,
-            Some(presence) if presence.named_account(&self.judge).is_some() => PeerRank::Named,
-            _ => PeerRank::Reader,
+    pub fn rank(&mut self, peer: PeerId) -> PeerRank {
+        let Some(peer) = self.peers.get(peer) else {
+            return PeerRank::Reader;
+        };
+        let presence = peer.connection.presence();
+        if presence.is_on_probation() {
+            return PeerRank::Probation;
         }
+        let account = presence.named_account(&self.judge);
+        let member_rank = account.and_then(|account| self.member_rank(account));
+        member_rank.unwrap_or(PeerRank::Reader)
     }
 
     /// The rank with which a session that proved `read_key` may join (04 §6.3). `None` if it must

@@ -41,17 +41,15 @@ impl Engine {
         now: Millis,
     ) -> Option<PeerRank> {
         let rank = self.joining_rank(session, read_key, now)?;
-        let is_named = self.names(session)
-            || ticket
-                .who
-                .account()
-                .is_some_and(|account| self.names(&account));
-        Some(if is_named { PeerRank::Named } else { rank })
+        let mut accounts = ticket.who.account().into_iter().chain([*session]);
+        let member_rank = accounts.find_map(|account| self.member_rank(account));
+        Some(member_rank.unwrap_or(rank))
     }
 
-    /// Whether the access history names this account or key (03 §3.4).
-    pub fn names(&self, account: &Did) -> bool {
-        self.judge.names(account)
+    /// The rank of the devices of `account`, or `None` if it is not a current member.
+    pub fn member_rank(&mut self, account: Did) -> Option<PeerRank> {
+        let is_member = self.judge.check_member(&account);
+        is_member.then_some(PeerRank::Member(account))
     }
 
     /// The account that a connected peer has proved, or else its session key. `None` while the peer is

@@ -171,7 +171,10 @@ impl Ingest {
             self.waiting.resolve(row.id);
         }
         if commit.changes_access() {
-            self.waiting.promote(|row| judge.names_author(row));
+            self.waiting.promote(
+                |row| judge.names_author(row),
+                |row| judge.was_found_removed(&row.root),
+            );
             self.withheld.access_changed(now);
         }
         let follow_up = commit.into_follow_up();

@@ -283,8 +283,13 @@ impl WaitingSet {
         }
     }
 
-    /// Moves entries out of the unnamed share after an access change named their accounts.
-    pub(super) fn promote(&mut self, is_named: impl Fn(&WaitingRow) -> bool) {
+    /// Moves entries out of the unnamed share after an access change named their accounts. A former
+    /// member's versions stay in the strangers' share, unless a member sent them.
+    pub(super) fn promote(
+        &mut self,
+        is_named: impl Fn(&WaitingRow) -> bool,
+        is_by_former_member: impl Fn(&WaitingRow) -> bool,
+    ) {
         let promoted: Vec<_> = (self.shares.range(..=Owner::Unnamed))
             .flat_map(|(_, share)| share.eviction_order.values())
             .filter_map(|id| self.entries.get(id))
@@ -295,7 +300,9 @@ impl WaitingSet {
             let Some(mut entry) = self.take_entry(&id) else {
                 continue;
             };
-            entry.owner = Owner::named(&entry.row);
+            if entry.owner != Owner::Strangers || !is_by_former_member(&entry.row) {
+                entry.owner = Owner::named(&entry.row);
+            }
             if entry.row.missing.is_empty() {
                 self.ready.insert(id);
             }

@@ -158,7 +158,7 @@ fn devices_of_one_member_have_one_fair_share_across_addresses() {
         while host.step() {}
         assert_eq!(
             host.engine.rank(PeerId(peer)),
-            PeerRank::Named,
+            PeerRank::Member(founder.did()),
             "identified by its note"
         );
     }

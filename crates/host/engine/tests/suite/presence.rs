@@ -469,7 +469,8 @@ fn a_member_with_an_earlier_key_is_served_once_it_is_identified() {
     assert!(fixture.host.take_sent(7).is_empty());
     while fixture.host.step() {}
     assert_eq!(fixture.host.acknowledged(7), [version_id(&version)]);
-    assert_eq!(fixture.host.engine.rank(PeerId(7)), PeerRank::Named);
+    let rank = fixture.host.engine.rank(PeerId(7));
+    assert!(matches!(rank, PeerRank::Member(_)), "{rank:?}");
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! The connections of one open space, and the hosting state under which they were admitted.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use engine::{Engine, Millis, ParkingOffer, PeerId, PeerRank, Tickets};
@@ -36,6 +37,10 @@ pub(super) struct Peers {
     registration: Registration,
     payer: PayerId,
     egress: Egress,
+    /// The connections of a public space that the front-end counts against the members' share.
+    in_members_share: HashSet<ConnectionId>,
+    /// The number of access changes when the shares of all connections were last checked.
+    checked_changes: Option<usize>,
 }
 
 impl Peers {
@@ -56,6 +61,8 @@ impl Peers {
             registration,
             payer: account.payer(),
             egress: Egress::new(account),
+            in_members_share: HashSet::new(),
+            checked_changes: None,
         }
     }
 
@@ -168,8 +175,34 @@ impl Peers {
         }
     }
 
+    /// Moves a connection of a public space to the other share if its membership has changed.
+    pub(super) async fn update_share(&mut self, connection: ConnectionId, engine: &mut Engine) {
+        if !self.is_public() {
+            return;
+        }
+        if engine.is_member(to_peer_id(connection)) {
+            if self.in_members_share.insert(connection) {
+                self.send_payer(connection, Membership::Member).await;
+            }
+        } else if self.in_members_share.remove(&connection) {
+            self.send_payer(connection, Membership::NonMember).await;
+        }
+    }
+
+    /// Updates the shares of all connections if access changes have been committed since the last call.
+    pub(super) async fn follow_access_changes(&mut self, engine: &mut Engine) {
+        let changes = engine.committed_access().map(|judge| judge.change_count());
+        if changes.is_none() || changes == self.checked_changes {
+            return;
+        }
+        self.checked_changes = changes;
+        for connection in self.sockets.connections() {
+            self.update_share(connection, engine).await;
+        }
+    }
+
     /// Tells the front-end which share of its sockets a connection counts against.
-    pub(super) async fn send_payer(&mut self, connection: ConnectionId, membership: Membership) {
+    async fn send_payer(&mut self, connection: ConnectionId, membership: Membership) {
         let payer = self.share_of(membership);
         self.send(ToFront::Payer { connection, payer }).await;
     }
@@ -232,10 +265,12 @@ impl Peers {
             (rank, Origin::Reattachment)
         } else {
             let rank = engine.joining_rank(&peer.did, peer.read_key, now)?;
-            // An evicted reader that has since become a member may return at once.
-            let evicted = self.sockets.evicted_identity(&peer.did, instant);
-            match evicted.filter(|identity| !engine.names(identity)) {
-                Some(_) if rank != PeerRank::Probation => (rank, Origin::Eviction),
+            match self.sockets.evicted_identity(&peer.did, instant) {
+                // An evicted reader may have become a member since.
+                Some(identity) if rank != PeerRank::Probation => {
+                    let rank = engine.member_rank(identity).unwrap_or(rank);
+                    (rank, Origin::Eviction)
+                }
                 _ => (rank, Origin::Handshake),
             }
         };
@@ -243,18 +278,51 @@ impl Peers {
             did: peer.did,
             connection: peer.connection,
             socket: peer.resumption.as_ref().map(|resumption| resumption.socket),
+            address: peer.address,
             rank,
             origin,
         };
         let rank_of = |connection| engine.rank(to_peer_id(connection));
         let admission = self.sockets.admit(candidate, instant, rank_of);
-        // A peer that has had no chance to identify itself may be a member, and is not remembered.
-        if let Admission::Evicts(connection, session) = admission
-            && let Some(identity) = engine.identity(to_peer_id(connection), now)
-        {
-            self.sockets.remember_eviction(session, identity, instant);
+        if let Admission::Evicts(connection, session) = admission {
+            self.remember_eviction(connection, session, engine, now);
         }
         Some(admission)
+    }
+
+    /// Takes the slot of one peer if the space has too many identified peers. The caller must close the
+    /// returned connection.
+    pub(super) fn evict_surplus(
+        &mut self,
+        engine: &mut Engine,
+        now: Millis,
+    ) -> Option<ConnectionId> {
+        if !self.sockets.is_over_limit() {
+            return None;
+        }
+        let rank_of = |connection| {
+            let peer = to_peer_id(connection);
+            let rank = engine.rank(peer);
+            let is_member = matches!(rank, PeerRank::Member(_));
+            (is_member || engine.identity(peer, now).is_some()).then_some(rank)
+        };
+        let (connection, session) = self.sockets.evict_surplus(rank_of)?;
+        self.remember_eviction(connection, session, engine, now);
+        Some(connection)
+    }
+
+    /// A peer that has had no chance to identify itself may be a member, and is not remembered.
+    fn remember_eviction(
+        &mut self,
+        connection: ConnectionId,
+        session: Did,
+        engine: &Engine,
+        now: Millis,
+    ) {
+        if let Some(identity) = engine.identity(to_peer_id(connection), now) {
+            self.sockets
+                .remember_eviction(session, identity, Instant::now());
+        }
     }
 
     /// Whether the peer proved the current read key, or the space is public.
@@ -267,6 +335,7 @@ impl Peers {
     pub(super) fn remove(&mut self, connection: ConnectionId) {
         self.sockets.remove(connection);
         self.egress.remove(connection);
+        self.in_members_share.remove(&connection);
     }
 
     pub(super) fn add_barrier(&mut self, connection: ConnectionId, barrier: Barrier) {

@@ -1,6 +1,12 @@
 //! Admission control for a space: one socket per DID, and a limit on peers.
+//!
+//! A handshake does not show whether a peer is a member; only its later `who` does. A full space
+//! therefore decides twice. [`Sockets::admit`] finds the newcomer a slot without closing a member's
+//! socket. [`Sockets::evict_surplus`] then keeps the identified peers within the limit.
 
+use std::cmp::Reverse;
 use std::collections::{HashMap, VecDeque};
+use std::hash::Hash;
 
 use engine::PeerRank;
 use limits::Cache;
@@ -10,10 +16,8 @@ use tokio::time::{Duration, Instant};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
-/// The number of extra sockets, above `max_peers`, for peers on probation. Such a peer has proved only an
-/// outdated read key, and may be a member that missed a key change. It has the lowest priority, so without
-/// the extra sockets, anonymous readers could fill the space and lock that member out.
-const PROBATION_SLOTS: usize = 8;
+/// The number of extra sockets, above `max_peers`, for peers that have yet to identify themselves.
+const EXTRA_SLOTS: usize = 8;
 
 /// How long an evicted reader is refused while the space stays full. Its redials then back off, whereas a
 /// welcome would reset its backoff and make it evict the next reader, in an endless loop.
@@ -40,6 +44,7 @@ struct Socket {
     connection: ConnectionId,
     /// `None` if the socket cannot be re-attached.
     id: Option<SocketId>,
+    address: u64,
     since: Instant,
     /// The times within the last minute at which this DID replaced its socket.
     replacements: VecDeque<Instant>,
@@ -51,8 +56,29 @@ pub(super) struct Candidate {
     pub(super) did: Did,
     pub(super) connection: ConnectionId,
     pub(super) socket: Option<SocketId>,
+    /// Opaque id of the client address.
+    pub(super) address: u64,
     pub(super) rank: PeerRank,
     pub(super) origin: Origin,
+}
+
+/// The use of one slot.
+#[derive(Clone, Copy, Debug)]
+struct Slot {
+    session: Did,
+    connection: ConnectionId,
+    address: u64,
+    since: Instant,
+    rank: PeerRank,
+}
+
+impl Slot {
+    fn member(&self) -> Option<Did> {
+        match self.rank {
+            PeerRank::Member(account) => Some(account),
+            PeerRank::Probation | PeerRank::Reader => None,
+        }
+    }
 }
 
 /// How a candidate came to join.
@@ -60,7 +86,7 @@ pub(super) struct Candidate {
 pub(super) enum Origin {
     /// It has just completed a handshake, so it may be a member whose `who` has yet to arrive.
     Handshake,
-    /// It has redialled after this space evicted it as a non-member.
+    /// It has redialled after this space evicted it, and its rank follows from its identity then.
     Eviction,
     /// Its socket was already open, and its rank follows from its ticket.
     Reattachment,
@@ -109,22 +135,18 @@ impl Sockets {
         }
     }
 
-    /// Decides whether a joining peer gets a socket. `rank_of` returns the priority of a connected peer.
-    ///
-    /// If the space is full, the longest-connected peer of the lowest priority is evicted, unless it is a
-    /// member. A peer on probation (one that proved only an outdated read key) may also use the extra
-    /// [`PROBATION_SLOTS`]. It evicts a reader only if readers and members occupy all of those slots too.
-    /// A candidate that is known to be a non-member evicts nobody.
+    /// Decides whether a joining peer gets a socket. `rank_of` returns the rank of a connected peer.
+    /// Call [`Sockets::evict_surplus`] first, so that identified peers hold none of the extra slots.
     pub(super) fn admit(
         &mut self,
         candidate: Candidate,
         now: Instant,
-        rank_of: impl Fn(ConnectionId) -> PeerRank,
+        rank_of: impl FnMut(ConnectionId) -> PeerRank,
     ) -> Admission {
         let Candidate {
             did,
             connection,
-            rank,
+            address,
             origin,
             ..
         } = candidate;
@@ -146,46 +168,110 @@ impl Sockets {
             };
             socket.connection = connection;
             socket.id = candidate.socket;
+            socket.address = address;
             self.dids.remove(&older);
             self.dids.insert(connection, did);
             return admission;
         }
-        let mut admission = Admission::Admitted;
-        let limit = match rank {
-            PeerRank::Probation => self.max_peers.saturating_add(PROBATION_SLOTS),
-            PeerRank::Reader | PeerRank::Named => self.max_peers,
-        };
-        if self.by_did.len() >= limit {
-            if origin != Origin::Handshake && rank != PeerRank::Named {
-                return Admission::Full;
-            }
-            let weakest = (self.by_did.iter())
-                .map(|(did, socket)| {
-                    (
-                        rank_of(socket.connection),
-                        socket.since,
-                        socket.connection,
-                        *did,
-                    )
-                })
-                .min();
-            let Some((.., evicted, session)) =
-                weakest.filter(|(lowest, ..)| *lowest < PeerRank::Named)
-            else {
-                return Admission::Full;
-            };
-            self.remove(evicted);
-            admission = Admission::Evicts(evicted, session);
+        let admission = self.find_slot(&candidate, rank_of);
+        match admission {
+            Admission::Full => return admission,
+            Admission::Evicts(evicted, _) => self.remove(evicted),
+            _ => {}
         }
         self.dids.insert(connection, did);
         let socket = Socket {
             connection,
             id: candidate.socket,
+            address,
             since: now,
             replacements: VecDeque::new(),
         };
         self.by_did.insert(did, socket);
         admission
+    }
+
+    /// Finds a free slot, an extra slot or a non-member's slot for a new session.
+    fn find_slot(
+        &self,
+        candidate: &Candidate,
+        mut rank_of: impl FnMut(ConnectionId) -> PeerRank,
+    ) -> Admission {
+        if self.by_did.len() < self.max_peers {
+            return Admission::Admitted;
+        }
+        let account = match candidate.rank {
+            PeerRank::Member(account) => Some(account),
+            _ if candidate.origin == Origin::Handshake => None,
+            _ => return Admission::Full,
+        };
+        let slots = self.slots(|connection| Some(rank_of(connection)));
+        let (members, mut others) = split_members(slots);
+        if members.len() >= self.max_peers {
+            // Only an account with at least two more slots than the candidate's would give one up.
+            let counts = count_by(&members, Slot::member);
+            let own = counts.get(&account).copied().unwrap_or(0);
+            if counts.values().all(|count| *count <= own + 1) {
+                return Admission::Full;
+            }
+        }
+        // Newcomers that competed for the last few slots would evict each other before their `who`s.
+        let min_others = (self.max_peers / 2).clamp(1, EXTRA_SLOTS);
+        let is_on_probation = candidate.rank == PeerRank::Probation;
+        let has_extra_slot = self.by_did.len() < self.max_peers.saturating_add(EXTRA_SLOTS);
+        if has_extra_slot && (is_on_probation || others.len() < min_others) {
+            return Admission::Admitted;
+        }
+        // An outdated key must not displace the readers that have the current one.
+        let has_outdated_key = |slot: &Slot| slot.rank == PeerRank::Probation;
+        let on_probation = others.iter().filter(|slot| has_outdated_key(slot)).count();
+        if on_probation + usize::from(is_on_probation) > EXTRA_SLOTS {
+            others.retain(has_outdated_key);
+        }
+        weakest_non_member(&others).map_or(Admission::Full, |slot| {
+            Admission::Evicts(slot.connection, slot.session)
+        })
+    }
+
+    /// Whether some peers use extra slots.
+    pub(super) fn is_over_limit(&self) -> bool {
+        self.by_did.len() > self.max_peers
+    }
+
+    /// If more than `max_peers` peers are identified, removes one of them, and returns its connection and
+    /// session key. That peer is a non-member if there is one. `rank_of` returns `None` for a peer that has
+    /// yet to identify itself.
+    pub(super) fn evict_surplus(
+        &mut self,
+        rank_of: impl FnMut(ConnectionId) -> Option<PeerRank>,
+    ) -> Option<(ConnectionId, Did)> {
+        let identified = self.slots(rank_of);
+        if identified.len() <= self.max_peers {
+            return None;
+        }
+        let (members, others) = split_members(identified);
+        let slot = weakest_non_member(&others).or_else(|| weakest_member(&members))?;
+        self.remove(slot.connection);
+        Some((slot.connection, slot.session))
+    }
+
+    /// The slots of the peers for which `rank_of` returns a rank.
+    fn slots(&self, mut rank_of: impl FnMut(ConnectionId) -> Option<PeerRank>) -> Vec<Slot> {
+        let to_slot = |(session, socket): (&Did, &Socket)| {
+            Some(Slot {
+                session: *session,
+                connection: socket.connection,
+                address: socket.address,
+                since: socket.since,
+                rank: rank_of(socket.connection)?,
+            })
+        };
+        self.by_did.iter().filter_map(to_slot).collect()
+    }
+
+    /// The connections of all sockets.
+    pub(super) fn connections(&self) -> Vec<ConnectionId> {
+        self.dids.keys().copied().collect()
     }
 
     /// Records that `session` was evicted after it had proved `identity`.
@@ -220,12 +306,42 @@ impl Sockets {
     }
 }
 
+/// Splits slots into those of members and the others.
+fn split_members(slots: Vec<Slot>) -> (Vec<Slot>, Vec<Slot>) {
+    slots.into_iter().partition(|slot| slot.member().is_some())
+}
+
+fn count_by<K: Eq + Hash>(slots: &[Slot], key: impl Fn(&Slot) -> K) -> HashMap<K, usize> {
+    let mut counts = HashMap::new();
+    for slot in slots {
+        *counts.entry(key(slot)).or_default() += 1;
+    }
+    counts
+}
+
+/// The oldest slot of the address with the most. A newer one may await a member's `who`.
+fn weakest_non_member(slots: &[Slot]) -> Option<Slot> {
+    let counts = count_by(slots, |slot| slot.address);
+    slots.iter().copied().max_by_key(|slot| {
+        let age = Reverse((slot.since, slot.connection));
+        (counts.get(&slot.address), age)
+    })
+}
+
+/// The newest slot of the account with the most. A newcomer thus loses a tie, so that devices do not
+/// displace each other in turn.
+fn weakest_member(slots: &[Slot]) -> Option<Slot> {
+    let counts = count_by(slots, Slot::member);
+    let slots = slots.iter().copied();
+    slots.max_by_key(|slot| (counts.get(&slot.member()), slot.since, slot.connection))
+}
+
 #[cfg(test)]
 mod tests {
     use std::ops::Range;
 
     use super::*;
-    use PeerRank::{Named, Probation, Reader};
+    use PeerRank::{Member, Probation, Reader};
     use minca_record::hash::sha256;
     use minca_record::signing::SigningKey;
 
@@ -240,6 +356,7 @@ mod tests {
             did,
             connection,
             socket: Some(SocketId(connection.0)),
+            address: connection.0,
             rank,
             origin: Origin::Handshake,
         }
@@ -274,7 +391,7 @@ mod tests {
         for (origin, rank, expected) in [
             (Origin::Eviction, Reader, Admission::Full),
             (Origin::Reattachment, Reader, Admission::Full),
-            (Origin::Reattachment, Named, evicts(1)),
+            (Origin::Reattachment, Member(did(2)), evicts(1)),
         ] {
             let candidate = Candidate {
                 origin,
@@ -367,7 +484,7 @@ mod tests {
         let mut sockets = Sockets::new(3, 10);
         let now = Instant::now();
         let rank_of = |connection: ConnectionId| match connection.0 {
-            1 | 4 | 5 => Named,
+            1 | 4 | 5 => Member(did(connection.0 as u8)),
             _ => Reader,
         };
         let mut admit = |number: u8| {
@@ -396,30 +513,73 @@ mod tests {
         let admit = |number: u8| {
             let connection = ConnectionId(number.into());
             let now = Instant::now();
-            let rank = rank_of(connection).min(Reader);
+            let rank = if number < 100 { Reader } else { Probation };
             sockets.admit(newcomer(did(number), connection, rank), now, rank_of)
         };
         numbers.map(admit).collect()
     }
 
     #[test]
-    fn peers_on_probation_have_extra_slots_and_are_evicted_first() {
+    fn peers_on_probation_have_extra_slots_and_then_evict_each_other() {
         let mut sockets = Sockets::new(2, 10);
         admit_all(&mut sockets, 1..3, Reader);
         let admissions = admit_all(&mut sockets, 100..108, Reader);
-        assert_eq!(admissions, [Admission::Admitted; PROBATION_SLOTS]);
+        assert_eq!(admissions, [Admission::Admitted; EXTRA_SLOTS]);
         assert_eq!(admit_all(&mut sockets, 108..109, Reader), [evicts(100)]);
-        assert_eq!(admit_all(&mut sockets, 3..4, Reader), [evicts(101)]);
     }
 
     #[test]
-    fn a_peer_on_probation_reclaims_an_extra_slot_from_a_non_member_only() {
-        for (rank, expected) in [(Reader, evicts(1)), (Named, Admission::Full)] {
-            let mut sockets = Sockets::new(2, 10);
-            admit_all(&mut sockets, 1..3, rank);
-            admit_all(&mut sockets, 100..108, rank);
-            admit_all(&mut sockets, 3..11, rank);
-            assert_eq!(admit_all(&mut sockets, 108..109, rank), [expected]);
+    fn a_flood_from_one_address_evicts_only_its_own_sockets() {
+        for rank in [Reader, Probation] {
+            let mut sockets = Sockets::new(4, 10);
+            let now = Instant::now();
+            sockets.admit(newcomer(did(1), ConnectionId(1), rank), now, |_| rank);
+            for number in 2..40 {
+                let candidate = Candidate {
+                    address: 99,
+                    ..newcomer(did(number), ConnectionId(number.into()), rank)
+                };
+                let admission = sockets.admit(candidate, now, |_| rank);
+                assert!(![evicts(1), Admission::Full].contains(&admission));
+            }
+        }
+    }
+
+    #[test]
+    fn a_newcomer_keeps_its_slot_until_its_who_if_one_account_has_nearly_all() {
+        let mut sockets = Sockets::new(20, 10);
+        let now = Instant::now();
+        let rank_of = |connection: ConnectionId| match connection.0 {
+            ..20 => Member(did(0)),
+            _ => Reader,
+        };
+        for number in 1..60 {
+            let candidate = Candidate {
+                address: if number == 20 { 1 } else { 2 },
+                ..newcomer(did(number), ConnectionId(number.into()), Reader)
+            };
+            assert_ne!(sockets.admit(candidate, now, rank_of), evicts(20));
+        }
+    }
+
+    #[test]
+    fn the_surplus_is_a_non_member_or_else_the_newest_device_of_the_largest_account() {
+        let large = Member(did(0));
+        for (newcomer_rank, expected) in [
+            (None, None),
+            (Some(Reader), Some(4)),
+            (Some(large), Some(4)),
+            (Some(Member(did(9))), Some(3)),
+        ] {
+            let mut sockets = Sockets::new(3, 10);
+            admit_all(&mut sockets, 1..5, large);
+            let rank_of = |connection: ConnectionId| match connection.0 {
+                4 => newcomer_rank,
+                _ => Some(large),
+            };
+            let expected = expected.map(|number: u8| (ConnectionId(number.into()), did(number)));
+            assert_eq!(sockets.evict_surplus(rank_of), expected);
+            assert_eq!(sockets.evict_surplus(rank_of), None);
         }
     }
 }

@@ -22,7 +22,7 @@ use super::input::{AuthenticatedPeer, Input};
 use super::metrics::SpaceMetrics;
 use super::peers::{Peers, to_connection_id, to_peer_id};
 use super::sockets::Admission;
-use crate::accounts::{Membership, Pressure};
+use crate::accounts::Pressure;
 use crate::hosting::UserTracker;
 use crate::shards::ShardGuard;
 
@@ -216,8 +216,34 @@ impl SpaceTask {
         }
     }
 
-    /// Feeds one event to the engine and dispatches its effects.
+    /// Handles an event, and then enforces the limit on peers if the event may have identified one.
     async fn handle(&mut self, event: Event) -> Flow {
+        let may_identify = matches!(event, Event::WhoChecked { .. } | Event::PeerJoined { .. });
+        let flow = self.feed(event).await;
+        if may_identify && flow == Flow::Continue {
+            return Box::pin(self.evict_surplus()).await;
+        }
+        flow
+    }
+
+    /// Disconnects identified peers until they are within the space's limit.
+    async fn evict_surplus(&mut self) -> Flow {
+        let now = self.activity.clock().now();
+        while let Some(connection) = self.peers.evict_surplus(&mut self.engine, now) {
+            self.metrics.count(Metric::Limited("peers"));
+            let close = Close::TryAgainLater;
+            self.peers.disconnect(connection, close).await;
+            self.peers.remove(connection);
+            let peer = to_peer_id(connection);
+            if self.feed(Event::PeerLeft { peer }).await == Flow::End {
+                return Flow::End;
+            }
+        }
+        Flow::Continue
+    }
+
+    /// Feeds one event to the engine and dispatches its effects.
+    async fn feed(&mut self, event: Event) -> Flow {
         let _span = self.executor.trace().before(&event);
         let clock = self.activity.clock();
         let mut effects = Vec::new();
@@ -264,12 +290,10 @@ impl SpaceTask {
             if let Some(meter) = self.peers.meter(peer, &mut self.engine) {
                 self.engine.set_slowed(peer, meter.is_slowed());
             }
-            if self.peers.is_public() && self.engine.is_member(peer) {
-                self.peers
-                    .send_payer(to_connection_id(peer), Membership::Member)
-                    .await;
-            }
+            let connection = to_connection_id(peer);
+            self.peers.update_share(connection, &mut self.engine).await;
         }
+        self.peers.follow_access_changes(&mut self.engine).await;
         if let Some(users) = &mut self.users {
             users.check_membership(&mut self.engine);
             if self.engine.peer_count() > 0 {
@@ -386,6 +410,8 @@ impl SpaceTask {
             self.peers.refuse(connection, Close::ShuttingDown).await;
             return None;
         };
+        // A peer also counts as identified once its `who` is overdue, which no event reports.
+        Box::pin(self.evict_surplus()).await;
         let Some(admission) = self
             .peers
             .admit(&authenticated, &tickets, &mut self.engine, now)
@@ -424,7 +450,7 @@ impl SpaceTask {
         if let Some(displaced) = displaced {
             self.peers.remove(displaced);
             let peer = to_peer_id(displaced);
-            self.handle(Event::PeerLeft { peer }).await;
+            self.feed(Event::PeerLeft { peer }).await;
         }
         self.peers.welcome(connection).await;
         self.executor.record_connection();

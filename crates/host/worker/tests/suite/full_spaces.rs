@@ -1,12 +1,13 @@
-//! A full space refuses the readers that it has evicted, but never a peer that may be a member.
+//! A full space makes room for members, and refuses the readers that it has evicted.
 
 use std::time::Duration;
 
 use link::ToFront;
 use minca_record::constitution::Constitution;
 use minca_record::did::Did;
+use minca_record::json::Object;
 use minca_sync::close::Close;
-use testkit::signer::{VersionSigner, key, note, space};
+use testkit::signer::{Draft, VersionSigner, key, note, space, version_id};
 use worker::WorkerConfig;
 
 use crate::support::socket::Socket;
@@ -79,7 +80,67 @@ async fn an_evicted_reader_is_refused_and_a_members_new_device_is_admitted() {
     member
         .identify(front, Some(&note(&key(1), &session, "/")))
         .await;
+
+    // The stranger may be another member until its `who` has arrived.
+    let mut stranger = Socket::join(front, space, key(24).did()).await;
+    stranger.send_who(front, None).await;
+    assert_eq!(stranger.next_code(front).await, Close::TryAgainLater.code());
     assert_refused(front, space, key(24).did()).await;
+    member
+        .identify(front, Some(&note(&key(1), &session, "/")))
+        .await;
+}
+
+/// Connects a device of the account `account`, with the session key `session`.
+async fn join_as(front: &mut Front, space: &Constitution, account: u64, session: u64) -> Socket {
+    let session = key(session).did();
+    let mut socket = Socket::join(front, space, session).await;
+    let note = note(&key(account), &session, "/");
+    socket.identify(front, Some(&note)).await;
+    socket
+}
+
+/// Makes account 5 a member, and returns the change that would remove it.
+async fn add_member(fixture: &mut Fixture) -> Object {
+    let mut signer = VersionSigner::new(key(1), &fixture.space);
+    let assignment = signer.assign(&key(5).did(), "guest", true, &[]);
+    let front = &mut fixture.host.front;
+    fixture.founder.write(front, &assignment).await;
+    signer.remove(&key(5).did(), &[version_id(&assignment)])
+}
+
+#[tokio::test]
+async fn a_member_that_is_removed_while_connected_loses_its_slot_and_cannot_reattach() {
+    let mut fixture = Fixture::start().await;
+    let removal = add_member(&mut fixture).await;
+    let front = &mut fixture.host.front;
+    let space = &fixture.space;
+    let mut removed = join_as(front, space, 5, 21).await;
+    removed.until_ticketed(front).await;
+    fixture.founder.write(front, &removal).await;
+
+    let _reader = evict(front, space, key(22).did(), &mut removed).await;
+    removed.request_admission(front).await;
+    let connection = removed.connection();
+    assert_eq!(removed.next(front).await, ToFront::Limited { connection });
+    assert_refused(front, space, key(21).did()).await;
+}
+
+#[tokio::test]
+async fn a_member_that_has_every_slot_gives_one_up_for_another_member() {
+    let mut fixture = Fixture::start().await;
+    add_member(&mut fixture).await;
+    let front = &mut fixture.host.front;
+    let space = &fixture.space;
+    fixture.founder.leave(front).await;
+    let _older = join_as(front, space, 5, 21).await;
+    let mut newer = join_as(front, space, 5, 22).await;
+
+    let mut founder = join_as(front, space, 1, 23).await;
+    assert_eq!(newer.next_code(front).await, Close::TryAgainLater.code());
+    assert_refused(front, space, key(22).did()).await;
+    let record = VersionSigner::new(key(1), space).write(&Draft::first("a", "one"));
+    founder.write(front, &record).await;
 }
 
 #[tokio::test]

@@ -227,11 +227,16 @@ impl Socket {
         front.next_code(self.connection).await
     }
 
-    /// Sends a `who`, and waits until the worker has checked it.
-    pub async fn identify(&mut self, front: &mut Front, note: Option<&Value>) {
+    /// Sends a `who`.
+    pub async fn send_who(&mut self, front: &mut Front, note: Option<&Value>) {
         let connection = self.connection();
         let bytes = Bytes::from(write_who(&self.session, note));
         front.send(ToWorker::Message { connection, bytes }).await;
+    }
+
+    /// Sends a `who`, and waits until the worker has checked it.
+    pub async fn identify(&mut self, front: &mut Front, note: Option<&Value>) {
+        self.send_who(front, note).await;
         // The worker answers this request only after the check.
         let want = |out: &mut Vec<u8>| write_want(out, RequestId::from(1), &[]);
         front.send_sync(self.connection, want).await;
