@@ -23,6 +23,10 @@ use tokio_tungstenite::tungstenite::protocol::{CloseFrame, WebSocketConfig};
 use super::error::{DialError, code_and_reason};
 use super::stream::{self, Counted, SEND_BUFFER_BYTES};
 
+/// Limit on a socket's unsent bytes. Pongs bypass the send queue, so a host that pings without reading
+/// could otherwise grow this buffer without bound.
+const MAX_WRITE_BUFFER_BYTES: usize = 2 * MAX_MESSAGE_BYTES;
+
 /// Timeout for connecting and upgrading, and for closing.
 const IO_TIMEOUT: Duration = Duration::from_millis(HELLO_TIMEOUT_MS);
 
@@ -108,6 +112,7 @@ pub(super) async fn upgrade(
         .map_err(DialError::Io)?;
     let config = WebSocketConfig::default()
         .write_buffer_size(SEND_BUFFER_BYTES as usize)
+        .max_write_buffer_size(MAX_WRITE_BUFFER_BYTES)
         .max_message_size(Some(max_message_bytes))
         .max_frame_size(Some(max_message_bytes));
     let (socket, _) =

@@ -11,7 +11,7 @@ use minca_sync::message::{Holds, MAX_STORED_IDS, prepare_batch, write_stored};
 use super::context::Outbox;
 use super::event::Event;
 use super::gatekeeper::{Decision, Dependency, Gatekeeper, Refusal, claimed_id};
-use super::pending::PendingBuffer;
+use super::pending::{PendingBuffer, PendingVersion};
 use super::records::Wanted;
 use crate::storage::local_store::{JournalError, LocalStore, to_stub};
 
@@ -22,6 +22,8 @@ pub(super) struct IngestOutcome {
     pub(super) missing: Vec<Wanted>,
     /// The sender, claimed id and claimed collection of each refused version.
     pub(super) refused: Vec<(Did, ContentId, Box<str>)>,
+    /// The senders of the pending versions that were evicted.
+    pub(super) evicted_from: BTreeSet<Did>,
 }
 
 /// The ingestion of one inbound batch.
@@ -36,6 +38,10 @@ pub(super) struct Ingest<'a> {
     accepted: BTreeMap<Did, Vec<ContentId>>,
     /// Newly stored versions, by sender.
     new: BTreeMap<Did, Vec<ContentId>>,
+    /// Pending versions whose dependency has arrived. They are decoded one at a time.
+    unblocked: VecDeque<PendingVersion>,
+    /// Whether an access change was added since the versions that wait for any were last judged.
+    has_new_change: bool,
     outcome: IngestOutcome,
 }
 
@@ -55,6 +61,8 @@ impl<'a> Ingest<'a> {
             outbox,
             accepted: BTreeMap::new(),
             new: BTreeMap::new(),
+            unblocked: VecDeque::new(),
+            has_new_change: false,
             outcome: IngestOutcome::default(),
         }
     }
@@ -71,9 +79,14 @@ impl<'a> Ingest<'a> {
             let id = claimed_id(&object);
             let collection: Box<str> = object.str_member("collection").unwrap_or_default().into();
             match self.gatekeeper.check(object) {
-                Ok(verified) => self.judge(verified, from),
+                Ok(verified) => self.receive(verified, from),
                 Err(reason) => self.refuse(from, id, collection, reason),
             }
+        }
+        // A retry after every change would multiply the work for versions that anyone can sign.
+        while std::mem::take(&mut self.has_new_change) {
+            self.unblock(Dependency::AnyAccessChange);
+            self.judge_unblocked();
         }
         self.store.commit()?;
         for (to, ids) in self.accepted {
@@ -85,64 +98,75 @@ impl<'a> Ingest<'a> {
             self.outbox.emit(Event::Ingested { from, ids });
         }
         let is_missing = |id: &ContentId| !self.store.contains(id) && !self.pending.contains(id);
-        self.outcome.missing.retain(|(_, id)| is_missing(id));
+        for (_, ids) in &mut self.outcome.missing {
+            ids.retain(is_missing);
+        }
         Ok(self.outcome)
     }
 
-    /// Stages, defers or refuses a version. Repeats for each pending version that this unblocks.
-    fn judge(&mut self, verified: VerifiedVersion, from: Did) {
+    /// Judges a version of the batch, and then each pending version that this unblocks.
+    fn receive(&mut self, verified: VerifiedVersion, from: Did) {
         // The signature alone proves that the line position is taken, whatever the decision.
         let id = verified.version.id();
         let author = verified.version.author();
         if author.as_str() == Some(self.author) && !self.store.contains(&id) {
             self.outbox.emit(Event::DeviceKeyReused { id });
         }
-        let mut queue = VecDeque::from([(verified, BTreeSet::from([from]))]);
-        while let Some((mut verified, senders)) = queue.pop_front() {
-            match self.gatekeeper.judge(&verified, self.store) {
-                Decision::Refuse(reason) => {
-                    let version = &verified.version;
-                    let id = verified.version.id();
-                    for sender in &senders {
-                        self.refuse(*sender, Some(id), version.collection().into(), reason);
-                    }
-                    // A successor needs only the stub, which is judged separately (03 §5.2).
-                    let has_stub = !(version.is_stub() || version.retain() || version.deleted());
-                    if has_stub && self.pending.has_successor_of(id) {
-                        verified.version = to_stub(version);
-                        queue.push_back((verified, senders));
-                    }
-                }
-                Decision::Wait {
-                    dependency,
-                    missing,
-                } => {
-                    let collection = verified.version.collection();
-                    let missing = missing.into_iter().map(|id| (collection.into(), id));
-                    self.outcome.missing.extend(missing);
-                    self.pending.add(verified, senders, dependency);
-                }
-                Decision::Accept => {
-                    for dependency in self.accept(verified, senders) {
-                        for unblocked in self.pending.take(dependency) {
-                            queue.push_back((unblocked.verified, unblocked.senders));
-                        }
-                    }
-                }
+        self.judge(verified, BTreeSet::from([from]));
+        self.judge_unblocked();
+    }
+
+    fn unblock(&mut self, dependency: Dependency) {
+        self.unblocked.extend(self.pending.take(dependency));
+    }
+
+    fn judge_unblocked(&mut self) {
+        while let Some(pending) = self.unblocked.pop_front() {
+            if let Some((verified, senders)) = pending.decode() {
+                self.judge(verified, senders);
             }
         }
     }
 
-    /// Stages an accepted version and returns the dependencies that it satisfies.
-    fn accept(&mut self, verified: VerifiedVersion, senders: BTreeSet<Did>) -> Vec<Dependency> {
+    /// Stages, defers or refuses a version.
+    fn judge(&mut self, mut verified: VerifiedVersion, senders: BTreeSet<Did>) {
+        match self.gatekeeper.judge(&verified, self.store) {
+            Decision::Refuse(reason) => {
+                let version = &verified.version;
+                let id = verified.version.id();
+                for sender in &senders {
+                    self.refuse(*sender, Some(id), version.collection().into(), reason);
+                }
+                // A successor needs only the stub, which is judged separately (03 §5.2).
+                let has_stub = !(version.is_stub() || version.retain() || version.deleted());
+                if has_stub && self.pending.has_successor_of(id) {
+                    verified.version = to_stub(version);
+                    self.judge(verified, senders);
+                }
+            }
+            Decision::Wait {
+                dependency,
+                missing,
+            } => {
+                if !missing.is_empty() {
+                    let collection = verified.version.collection();
+                    self.outcome.missing.push((collection.into(), missing));
+                }
+                let is_named = |account: &Did| self.gatekeeper.history().is_named(account);
+                let evicted_from = self.pending.add(&verified, senders, dependency, is_named);
+                self.outcome.evicted_from.extend(evicted_from);
+            }
+            Decision::Accept => self.accept(verified, senders),
+        }
+    }
+
+    /// Stages an accepted version, and unblocks the versions that waited for it.
+    fn accept(&mut self, verified: VerifiedVersion, senders: BTreeSet<Did>) {
         let id = verified.version.id();
-        let mut satisfied = Vec::new();
         if !self.store.contains(&id) {
-            satisfied.push(Dependency::Version(id));
+            self.unblock(Dependency::Version(id));
         }
-        if self.gatekeeper.add_to_history(&verified) {
-            satisfied.push(Dependency::AnyAccessChange);
-        }
+        self.has_new_change |= self.gatekeeper.add_to_history(&verified);
         let is_new = self.store.stage(verified.version);
         for sender in senders {
             self.accepted.entry(sender).or_default().push(id);
@@ -150,7 +174,6 @@ impl<'a> Ingest<'a> {
                 self.new.entry(sender).or_default().push(id);
             }
         }
-        satisfied
     }
 
     fn refuse(&mut self, from: Did, id: Option<ContentId>, collection: Box<str>, reason: Refusal) {

@@ -20,7 +20,7 @@ mod records;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use minca_record::content_id::ContentId;
@@ -161,7 +161,8 @@ impl SyncMachine {
         let pending = &mut self.pending;
         let mut outbox = Outbox::default();
         let ingest = Ingest::new(&self.author, &self.gatekeeper, pending, store, &mut outbox);
-        ingest.run(self.did, batch, &self.holds)?;
+        let outcome = ingest.run(self.did, batch, &self.holds)?;
+        self.mark_evicted(outcome.evicted_from);
         self.remove_freed_files(store);
         let mut effects = outbox.take();
         effects.retain(|effect| matches!(effect, Effect::Event(_)));
@@ -413,6 +414,7 @@ impl SyncMachine {
         let outbox = &mut self.outbox;
         let ingest = Ingest::new(&self.author, &self.gatekeeper, pending, store, outbox);
         let outcome = ingest.run(from, batch, &self.holds)?;
+        self.mark_evicted(outcome.evicted_from);
         for (sender, id, collection) in outcome.refused {
             self.with_peer(sender, |peer, _| {
                 peer.records.mark_refused(id, collection, history_len)
@@ -426,6 +428,13 @@ impl SyncMachine {
             }
         });
         Ok(())
+    }
+
+    /// Keeps the senders of evicted versions from counting as level.
+    fn mark_evicted(&mut self, senders: BTreeSet<Did>) {
+        for sender in senders {
+            self.with_peer(sender, |peer, _| peer.records.mark_evicted());
+        }
     }
 
     /// Returns a connected peer and the context for its components.

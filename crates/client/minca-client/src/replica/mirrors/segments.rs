@@ -4,9 +4,10 @@
 //! segment is noticed and its versions are pushed again.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::io;
 
 use minca_record::content_id::ContentId;
-use minca_record::json::Value;
+use minca_record::json::{Value, count_values};
 use minca_record::segment::{SegmentName, SegmentWriter, segment_versions};
 use minca_record::version::{Version, check_body};
 
@@ -18,6 +19,9 @@ use crate::sync::{Effect, Event};
 
 /// Larger segments are skipped.
 const MAX_SEGMENT_BYTES: u64 = 64 << 20;
+/// Segments with more JSON values are skipped, because each value takes memory when it is parsed. One
+/// message of the largest size can have this many, and so can a segment that this client writes.
+const MAX_SEGMENT_VALUES: usize = 1 << 23;
 /// A new segment is finished once it reaches this size.
 const TARGET_SEGMENT_BYTES: usize = 1 << 20;
 /// Segments below this size are merged once there are [`MAX_SMALL_SEGMENTS`] of them.
@@ -105,6 +109,12 @@ impl SegmentMirror {
                     continue;
                 }
                 match self.writers.join(&key.0).read(&key.1, MAX_SEGMENT_BYTES) {
+                    Ok(Some(bytes)) if count_values(&bytes) > MAX_SEGMENT_VALUES => {
+                        let path = self.writers.join(&key.0).path(&key.1);
+                        let cause = format!("the file has more than {MAX_SEGMENT_VALUES} values");
+                        let error = io::Error::new(io::ErrorKind::FileTooLarge, cause);
+                        self.skip("a segment was skipped", &StorageError::at(&path)(error));
+                    }
                     Ok(Some(bytes)) => {
                         let (versions, status) = self.ingest(&key, &bytes, replica, pulled)?;
                         let is_small = bytes.len() < SMALL_SEGMENT_BYTES;

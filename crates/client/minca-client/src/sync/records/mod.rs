@@ -48,6 +48,9 @@ pub(super) struct RecordSync {
     /// Collections whose session or requests failed. They are not level until a hello compares them
     /// again.
     aborted: BTreeSet<Box<str>>,
+    /// Whether a memory limit has dropped some of the peer's versions, or requests for them. The peer is
+    /// not level until a hello compares all collections again.
+    has_dropped: bool,
     sessions: Sessions,
     wants: Wants,
     refusals: Refusals,
@@ -63,7 +66,7 @@ impl RecordSync {
         match self.unacknowledged.len() {
             _ if self.holds.is_none() => SyncStatus::NoHello,
             _ if !is_idle || !self.differing.is_empty() => SyncStatus::InProgress,
-            _ if !self.aborted.is_empty() => SyncStatus::InProgress,
+            _ if !self.aborted.is_empty() || self.has_dropped => SyncStatus::InProgress,
             0 if self.not_held.is_some() => SyncStatus::NotHeld,
             0 => SyncStatus::Level,
             count => SyncStatus::Unacknowledged(count),
@@ -138,6 +141,7 @@ impl RecordSync {
         // A collection that is still in progress gets no new session from this hello.
         self.aborted
             .retain(|name| self.differing.contains(name) && self.in_progress.contains(name));
+        self.has_dropped &= !self.in_progress.is_empty();
         if self.differing.is_empty() || cx.local < cx.peer {
             let unstarted = self.differing.difference(&self.in_progress);
             self.sessions.set_queue(unstarted.cloned());
@@ -209,7 +213,12 @@ impl RecordSync {
 
     /// See [`Wants::request`].
     pub(super) fn request(&mut self, wanted: impl IntoIterator<Item = Wanted>, cx: &mut Context) {
-        self.wants.request(wanted, cx);
+        self.has_dropped |= self.wants.request(wanted, cx);
+    }
+
+    /// Records that a pending version from the peer was evicted.
+    pub(super) fn mark_evicted(&mut self) {
+        self.has_dropped = true;
     }
 
     /// Records that a version from the peer was refused when the history had `history_len` changes.
@@ -304,8 +313,8 @@ impl RecordSync {
         let need = need.filter(|id| {
             !store.contains(id) && !pending.contains(id) && !self.refusals.contains(id)
         });
-        self.wants
-            .request(need.map(|id| (collection.clone(), id)), cx);
+        let need = need.collect();
+        self.request([(collection.into(), need)], cx);
         self.finish_collections(store, cx);
         self.start_sessions(store, cx);
     }

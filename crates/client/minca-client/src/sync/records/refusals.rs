@@ -6,7 +6,6 @@
 use std::collections::HashMap;
 
 use minca_record::content_id::ContentId;
-use minca_record::version::Version;
 use minca_sync::sum::Sum;
 
 use crate::storage::local_store::LocalStore;
@@ -50,10 +49,9 @@ impl Refusals {
     pub(super) fn sums_if_stored<'a>(
         &'a self,
         store: &LocalStore,
-        pending: impl Iterator<Item = &'a Version>,
+        pending: impl Iterator<Item = (ContentId, &'a str)>,
     ) -> HashMap<&'a str, Sum> {
         let refused = self.versions.iter().map(|(id, name)| (*id, &**name));
-        let pending = pending.map(|version| (version.id(), version.collection()));
         let pending = pending.filter(|(id, _)| !self.contains(id));
         let mut sums = HashMap::new();
         for (id, collection) in refused.chain(pending) {

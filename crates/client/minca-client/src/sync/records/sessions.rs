@@ -23,6 +23,13 @@ const MAX_SESSIONS: usize = 64;
 /// ids.
 const MAX_ROUNDS: u32 = 10_000;
 
+/// A session is aborted once the running sessions have found this many missing versions, which the peer
+/// can invent. The session's result is still requested, and a later session finds the rest.
+const MAX_NEEDED_IDS: usize = 400_000;
+
+/// No session starts while the names of the running sessions' collections have this many bytes.
+const MAX_NAME_BYTES: usize = 1 << 20;
+
 /// The differences that an ended session found, oldest first and without duplicates.
 pub(super) struct SessionResult {
     pub(super) collection: Box<str>,
@@ -114,6 +121,11 @@ impl Sessions {
             .any(|session| *session.collection == *collection)
     }
 
+    /// Adds up a measure of the running sessions.
+    fn total(&self, measure: impl Fn(&Session) -> usize) -> usize {
+        self.running.values().map(measure).sum()
+    }
+
     /// Replaces the collections that are waiting for a session.
     pub(super) fn set_queue(&mut self, collections: impl IntoIterator<Item = Box<str>>) {
         self.queue = collections.into_iter().collect();
@@ -129,6 +141,7 @@ impl Sessions {
     ) -> Vec<Box<str>> {
         let mut started = Vec::new();
         while self.running.len() < MAX_SESSIONS
+            && self.total(|session| session.collection.len()) < MAX_NAME_BYTES
             && let Some(collection) = self.dequeue(&is_ingesting_system)
         {
             let items = store.items(&collection);
@@ -195,7 +208,8 @@ impl Sessions {
             return Some(session.complete());
         };
         session.rounds += 1;
-        if session.rounds > MAX_ROUNDS {
+        let needed = session.need.order.len() + self.total(|other| other.need.order.len());
+        if session.rounds > MAX_ROUNDS || needed > MAX_NEEDED_IDS {
             return Some(session.abort());
         }
         session.last_response_at = cx.now;

@@ -1,6 +1,7 @@
 //! Requests missing versions from one peer with `want` messages (05 §6.4).
 
 use std::collections::{HashMap, HashSet, VecDeque};
+use std::sync::Arc;
 
 use minca_record::content_id::ContentId;
 use minca_record::json::Value;
@@ -15,22 +16,40 @@ const MAX_IN_FLIGHT: usize = 64;
 /// No new `want` is sent while this many ids are in flight.
 const MAX_IDS_IN_FLIGHT: usize = 4 * MAX_IDS;
 
-/// A version to request, and its collection.
-pub(in crate::sync) type Wanted = (Box<str>, ContentId);
+/// Memory limit for the queued requests of one peer, which holds about 450,000 ids. The requests in
+/// flight have the same limit, because the peer chooses the length of a collection's name.
+const MAX_BYTES: usize = 64 << 20;
 
-/// An unanswered `want`.
+/// An upper estimate of the memory per id.
+const ID_BYTES: usize = 128;
+
+/// The charge per request, without its ids and its collection's name. It exceeds the real memory, to
+/// limit the number of requests that [`Wants::has_collection`] scans.
+const REQUEST_BYTES: usize = 4_096;
+
+/// A collection, and versions in it to request.
+pub(in crate::sync) type Wanted = (Arc<str>, Vec<ContentId>);
+
+/// A `want` of at most [`MAX_IDS`] ids.
 #[derive(Debug)]
 struct Request {
-    collection: Box<str>,
+    collection: Arc<str>,
     ids: Vec<ContentId>,
-    sent_at: u64,
+}
+
+impl Request {
+    fn memory(&self) -> usize {
+        REQUEST_BYTES + self.collection.len() + self.ids.len() * ID_BYTES
+    }
 }
 
 /// The versions to request from one peer, queued or in flight.
 #[derive(Debug, Default)]
 pub(super) struct Wants {
-    in_flight: HashMap<RequestId, Request>,
-    queue: VecDeque<Wanted>,
+    /// Each unanswered request, and the time it was sent.
+    in_flight: HashMap<RequestId, (Request, u64)>,
+    queue: VecDeque<Request>,
+    queued_bytes: usize,
     /// All ids in `in_flight` and `queue`.
     ids: HashSet<ContentId>,
 }
@@ -42,45 +61,62 @@ impl Wants {
 
     /// Returns whether a request for `collection` is queued or in flight.
     pub(super) fn has_collection(&self, collection: &str) -> bool {
-        let in_flight = self.in_flight.values().map(|request| &request.collection);
-        let queued = self.queue.iter().map(|(collection, _)| collection);
-        in_flight.chain(queued).any(|name| **name == *collection)
+        let mut requests = self.requests_in_flight().chain(&self.queue);
+        requests.any(|request| *request.collection == *collection)
     }
 
     /// Queues versions, except those already wanted, and sends requests up to the in-flight limits.
-    pub(super) fn request(&mut self, wanted: impl IntoIterator<Item = Wanted>, cx: &mut Context) {
-        for (collection, id) in wanted {
-            if self.ids.insert(id) {
-                self.queue.push_back((collection, id));
+    ///
+    /// Returns whether the queue overflowed. It then drops its first requests. Those are for the newest
+    /// versions, which may depend on the others.
+    pub(super) fn request(
+        &mut self,
+        wanted: impl IntoIterator<Item = Wanted>,
+        cx: &mut Context,
+    ) -> bool {
+        let mut has_overflowed = false;
+        for (collection, mut ids) in wanted {
+            ids.retain(|id| self.ids.insert(*id));
+            self.enqueue(&collection, ids);
+            while self.queued_bytes > MAX_BYTES
+                && let Some(dropped) = self.dequeue()
+            {
+                self.forget(&dropped);
+                has_overflowed = true;
             }
         }
         self.send_queued(cx);
+        has_overflowed
+    }
+
+    fn enqueue(&mut self, collection: &Arc<str>, mut ids: Vec<ContentId>) {
+        if let Some(last) = (self.queue).pop_back_if(|last| last.collection == *collection) {
+            self.queued_bytes -= last.memory();
+            ids.splice(..0, last.ids);
+        }
+        for ids in ids.chunks(MAX_IDS) {
+            let request = Request {
+                collection: Arc::clone(collection),
+                ids: ids.to_vec(),
+            };
+            self.queued_bytes += request.memory();
+            self.queue.push_back(request);
+        }
+    }
+
+    fn dequeue(&mut self) -> Option<Request> {
+        let request = self.queue.pop_front()?;
+        self.queued_bytes -= request.memory();
+        Some(request)
     }
 
     /// Sends queued requests up to the in-flight limits.
     pub(super) fn send_queued(&mut self, cx: &mut Context) {
         while self.has_capacity()
-            && let Some((collection, first)) = self.queue.pop_front()
+            && let Some(request) = self.dequeue()
         {
-            let mut ids = vec![first];
-            while ids.len() < MAX_IDS
-                && self
-                    .queue
-                    .front()
-                    .is_some_and(|(next, _)| *next == collection)
-            {
-                ids.extend(self.queue.pop_front().map(|(_, id)| id));
-            }
-            let id = cx.request(|out, id| write_want(out, id, &ids));
-            let sent_at = cx.now;
-            self.in_flight.insert(
-                id,
-                Request {
-                    collection,
-                    ids,
-                    sent_at,
-                },
-            );
+            let id = cx.request(|out, id| write_want(out, id, &request.ids));
+            self.in_flight.insert(id, (request, cx.now));
         }
     }
 
@@ -105,7 +141,7 @@ impl Wants {
             return Some(Vec::new());
         }
         let rest = request.ids.into_iter().filter(|id| !received.contains(id));
-        Some(rest.map(|id| (request.collection.clone(), id)).collect())
+        Some(vec![(request.collection, rest.collect())])
     }
 
     /// Aborts the requests that have timed out, and returns their collections.
@@ -113,22 +149,70 @@ impl Wants {
         let expired = self
             .in_flight
             .iter()
-            .filter(|(_, request)| cx.is_expired(request.sent_at));
+            .filter(|(_, (_, sent_at))| cx.is_expired(*sent_at));
         let expired: Vec<RequestId> = expired.map(|(id, _)| *id).collect();
         let requests = expired.into_iter().filter_map(|id| self.remove(id));
-        requests.map(|request| request.collection).collect()
+        requests
+            .map(|request| Box::from(&*request.collection))
+            .collect()
+    }
+
+    fn requests_in_flight(&self) -> impl Iterator<Item = &Request> {
+        self.in_flight.values().map(|(request, _)| request)
     }
 
     fn has_capacity(&self) -> bool {
-        let ids_in_flight = self.in_flight.values().map(|request| request.ids.len());
-        self.in_flight.len() < MAX_IN_FLIGHT && ids_in_flight.sum::<usize>() < MAX_IDS_IN_FLIGHT
+        let id_counts = self.requests_in_flight().map(|request| request.ids.len());
+        let sizes = self.requests_in_flight().map(Request::memory);
+        self.in_flight.len() < MAX_IN_FLIGHT
+            && id_counts.sum::<usize>() < MAX_IDS_IN_FLIGHT
+            && sizes.sum::<usize>() < MAX_BYTES
     }
 
     fn remove(&mut self, id: RequestId) -> Option<Request> {
-        let request = self.in_flight.remove(&id)?;
+        let (request, _) = self.in_flight.remove(&id)?;
+        self.forget(&request);
+        Some(request)
+    }
+
+    fn forget(&mut self, request: &Request) {
         for id in &request.ids {
             self.ids.remove(id);
         }
-        Some(request)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use minca_sync::message::Holds;
+
+    use super::*;
+    use crate::identity::Account;
+    use crate::storage::files::MemoryFileStore;
+    use crate::sync::context::Outbox;
+    use crate::sync::pending::PendingBuffer;
+
+    #[test]
+    fn a_full_queue_drops_its_first_requests() {
+        let did = Account::from_seed([1; 16]).did();
+        let mut cx = Context {
+            peer: did,
+            local: did,
+            now: 0,
+            holds: &Holds::All,
+            max_batch_bytes: 0,
+            pending: &PendingBuffer::default(),
+            files: &mut MemoryFileStore::default(),
+            outbox: &mut Outbox::default(),
+        };
+        let collection: Arc<str> = "x".repeat(1 << 20).into();
+        let ids: Vec<ContentId> = (0..20_000_u32)
+            .map(|number| ContentId::of(&number.to_be_bytes()))
+            .collect();
+        let mut wants = Wants::default();
+        assert!(wants.request([(collection, ids.clone())], &mut cx));
+        assert!(wants.queued_bytes <= MAX_BYTES);
+        assert!(!wants.ids.contains(&ids[0]));
+        assert!(wants.ids.contains(&ids[19_999]));
     }
 }

@@ -2,6 +2,7 @@
 
 mod collections;
 mod files;
+mod limits;
 
 use std::collections::VecDeque;
 
