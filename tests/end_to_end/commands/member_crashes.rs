@@ -589,6 +589,29 @@ async fn host_use_resumes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn host_move_resumes() {
+    let flags = [FREE_HOSTING, &["--hosting-new-subscriptions-per-day=10000"]].concat();
+    let kit = Kit::start_with(&flags).await;
+    let old = kit.http_url();
+    let new = old.replace("127.0.0.1", "localhost");
+    let finish = async |device: &Device| {
+        for entry in open_folder(&device.folder()).spaces().unwrap() {
+            assert_eq!(entry.nodes.len(), 1);
+            assert!(entry.nodes[0].contains("localhost"), "{entry:?}");
+        }
+        let status = device.run(&["host", "status"]).await;
+        assert!(status.contains("the same subscription"), "{status}");
+    };
+    Box::pin(assert_resumes(
+        async || Device::subscribed(&kit).await,
+        &["host", "move", &old, &new],
+        finish,
+    ))
+    .await;
+    kit.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn recover_resumes() {
     let kit = Kit::start_with(FREE_HOSTING).await;
     let lost = Device::subscribed(&kit).await;

@@ -196,7 +196,7 @@ impl Site {
         dana("found board --public");
         dana(&format!("write app.note {ORDERED_BODY}"));
         dana(&format!("host use {url}"));
-        dana(&format!("host use http://localhost:{}", self.port));
+        dana(&format!("host move {url} http://localhost:{}", self.port));
 
         let gina = |line: &str| self.run("gina", &format!("holdfast member {line}"));
         gina("init");

@@ -1,5 +1,6 @@
 //! One host under two addresses: following a move, and servers that only claim the host's key.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use axum::Router;
@@ -17,7 +18,7 @@ use testkit::tcp_proxy::TcpProxy;
 use tokio::net::TcpListener;
 
 use crate::support::{
-    FREE_HOSTING, Kit, edit_space, member, now, open_folder, recover, try_member,
+    FREE_HOSTING, Kit, edit_space, member, now, open_folder, recover, run_member, try_member,
 };
 
 /// A device that has subscribed at the host's old address, which is a proxy.
@@ -62,6 +63,25 @@ impl Move {
         member(&second, &["join", card]).await;
         member(&second, &["host", "use", &self.old]).await;
         second
+    }
+
+    /// Declares on `device` that the host has moved.
+    async fn follow(&self, device: &Path) -> String {
+        member(device, &["host", "move", &self.old, &self.new]).await
+    }
+
+    /// Returns every node URL that the device's spaces have.
+    fn nodes(device: &Path) -> BTreeSet<String> {
+        let spaces = open_folder(device).spaces().unwrap().into_iter();
+        spaces
+            .flat_map(|entry| [entry.nodes, entry.invited_nodes].concat())
+            .collect()
+    }
+
+    /// Returns the remedy that a refusal of the new address must name.
+    fn remedy(&self) -> String {
+        let node = |url: &str| format!("{}/peer", url.replace("http", "ws"));
+        format!("host move {} {}", node(&self.old), node(&self.new))
     }
 
     /// Asks the host whether the original subscription still carries the account's spaces.
@@ -116,6 +136,20 @@ async fn addresses(device: &Path) -> Vec<String> {
     status.lines().map(url).collect()
 }
 
+async fn create_invite(device: &Path) -> String {
+    let opened = member(device, &["invite", "open", "editor", "--json"]).await;
+    let opened: Value = serde_json::from_str(&opened).unwrap();
+    member(device, &["sync"]).await;
+    opened["invite"].as_str().unwrap().to_owned()
+}
+
+/// Returns the output of a command, followed by its result.
+async fn output_of(device: &Path, arguments: &[&str]) -> String {
+    let mut out = Vec::new();
+    let result = run_member(device, arguments, &mut out).await;
+    format!("{}{result:#?}", String::from_utf8(out).unwrap())
+}
+
 async fn assert_syncs(device: &Path) {
     let synced = member(device, &["sync"]).await;
     assert!(!synced.contains("Warning"), "{synced}");
@@ -126,14 +160,14 @@ async fn the_subscription_survives_leaving_a_dead_address() {
     let host = Move::start().await;
     let second = host.second_device().await;
     host.proxy.reset();
-    let used = member(&host.device, &["host", "use", &host.new]).await;
+    let used = host.follow(&host.device).await;
     assert!(used.contains("the same subscription"), "{used}");
     let left = member(&host.device, &["host", "leave", &host.old]).await;
     assert!(left.contains("still subscribes"), "{left}");
     assert!(host.is_carrying().await);
     assert_syncs(&host.device).await;
 
-    member(&second, &["host", "use", &host.new]).await;
+    host.follow(&second).await;
     assert_eq!(addresses(&second).await, [host.new.as_str()]);
     assert_syncs(&second).await;
     member(&second, &["host", "leave", &host.new]).await;
@@ -145,7 +179,7 @@ async fn the_subscription_survives_leaving_a_dead_address() {
 async fn another_device_follows_while_both_addresses_work() {
     let host = Move::start().await;
     let second = host.second_device().await;
-    member(&host.device, &["host", "use", &host.new]).await;
+    host.follow(&host.device).await;
     member(&host.device, &["host", "leave", &host.old, "--force"]).await;
     assert_syncs(&second).await;
     host.proxy.reset();
@@ -155,15 +189,17 @@ async fn another_device_follows_while_both_addresses_work() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn leaving_the_dead_address_first_warns_and_keeps_the_subscription() {
+async fn leaving_the_dead_address_first_warns_and_the_subscription_can_be_resumed() {
     let host = Move::start().await;
     let second = host.second_device().await;
     host.proxy.reset();
     let left = member(&second, &["host", "leave", &host.old, "--force"]).await;
     assert!(left.contains("payment may continue"), "{left}");
+    host.follow(&second).await;
+    assert!(!host.is_carrying().await);
     member(&second, &["host", "use", &host.new]).await;
     assert_syncs(&second).await;
-    member(&host.device, &["host", "use", &host.new]).await;
+    host.follow(&host.device).await;
     assert_syncs(&host.device).await;
     assert!(host.is_carrying().await);
     host.kit.finish().await;
@@ -172,7 +208,7 @@ async fn leaving_the_dead_address_first_warns_and_keeps_the_subscription() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_dead_address_does_not_prevent_the_end_of_the_subscription() {
     let host = Move::start().await;
-    member(&host.device, &["host", "use", &host.new]).await;
+    host.follow(&host.device).await;
     host.proxy.reset();
     let refused = try_member(&host.device, &["host", "leave", &host.new]).await;
     let refused = refused.unwrap_err().to_string();
@@ -190,7 +226,7 @@ async fn a_dead_address_does_not_prevent_the_end_of_the_subscription() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leaving_all_addresses_reaches_the_host_if_the_named_one_is_dead() {
     let host = Move::start().await;
-    member(&host.device, &["host", "use", &host.new]).await;
+    host.follow(&host.device).await;
     host.proxy.reset();
     let leave = ["host", "leave", &host.old, "--all-addresses"];
     member(&host.device, &leave).await;
@@ -203,7 +239,7 @@ async fn leaving_all_addresses_reaches_the_host_if_the_named_one_is_dead() {
 async fn the_subscription_survives_two_devices_leaving_different_addresses() {
     let host = Move::start().await;
     let second = host.second_device().await;
-    member(&host.device, &["host", "use", &host.new]).await;
+    host.follow(&host.device).await;
     assert_syncs(&second).await;
     member(&second, &["host", "leave", &host.new]).await;
 
@@ -234,7 +270,7 @@ async fn the_subscription_survives_two_devices_leaving_different_addresses() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn recovery_restores_an_address_if_the_subscription_has_none() {
     let host = Move::start().await;
-    member(&host.device, &["host", "use", &host.new]).await;
+    host.follow(&host.device).await;
     member(&host.device, &["host", "leave", &host.new]).await;
 
     // Remove the last address, as a device that concurrently leaves it does.
@@ -260,7 +296,7 @@ async fn recovery_restores_an_address_if_the_subscription_has_none() {
 async fn an_impostor_neither_ends_the_subscription_nor_prevents_its_end() {
     let host = Move::start().await;
     let impostor = host.start_impostor().await;
-    try_member(&host.device, &["host", "use", &impostor])
+    try_member(&host.device, &["host", "move", &host.old, &impostor])
         .await
         .unwrap_err();
     assert_eq!(addresses(&host.device).await, [host.old.as_str()]);
@@ -297,7 +333,7 @@ async fn a_replayed_status_does_not_confirm_the_end_of_the_subscription() {
 async fn a_separate_subscription_ends_with_its_address_and_the_spaces_stay() {
     let host = Move::start().await;
     host.add_separate_record(&host.new);
-    member(&host.device, &["host", "use", &host.new]).await;
+    host.follow(&host.device).await;
     host.proxy.reset();
     member(&host.device, &["host", "leave", &host.old]).await;
     assert!(!host.is_carrying().await);
@@ -306,19 +342,92 @@ async fn a_separate_subscription_ends_with_its_address_and_the_spaces_stay() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_guest_follows_with_a_new_invite() {
+async fn no_command_accepts_a_new_address_without_a_move() {
     let host = Move::start().await;
+    let invite = create_invite(&host.device).await;
     let guest = host.temporary.path().join("guest");
-    let join = async || {
-        let opened = member(&host.device, &["invite", "open", "editor", "--json"]).await;
-        let opened: Value = serde_json::from_str(&opened).unwrap();
-        member(&host.device, &["sync"]).await;
-        member(&guest, &["join", opened["invite"].as_str().unwrap()]).await;
-        assert_syncs(&guest).await;
-    };
-    join().await;
+    member(&guest, &["join", &invite]).await;
+    assert_syncs(&guest).await;
+    let pinned = host.kit.node_url();
+    let unpinned = pinned.split('#').next().unwrap();
+    let commands = [
+        &["host", "use", &host.new][..],
+        &["host", "keep-space", &host.new],
+        &["sync", "--node", &pinned],
+        &["sync", "--node", unpinned],
+        &["join", &invite, "--node", &pinned],
+    ];
+    for is_old_address_up in [true, false] {
+        if !is_old_address_up {
+            host.proxy.reset();
+        }
+        for device in [&host.device, &guest] {
+            let before = Move::nodes(device);
+            for command in commands {
+                let output = output_of(device, command).await;
+                assert!(output.contains(&host.remedy()), "{command:?}: {output}");
+                assert_eq!(Move::nodes(device), before, "{command:?}");
+            }
+        }
+    }
+    assert_eq!(addresses(&host.device).await, [host.old.as_str()]);
+    host.kit.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_recovery_at_a_new_address_needs_a_move() {
+    let host = Move::start().await;
+    member(&host.device, &["write", "app.note", r#""kept""#]).await;
+    assert_syncs(&host.device).await;
     host.proxy.reset();
-    member(&host.device, &["host", "use", &host.new]).await;
-    join().await;
+    let recovered = host.temporary.path().join("recovered");
+    let code = open_folder(&host.device).account().recovery_code();
+    let refused = recover(&recovered, &host.new, &code).await.unwrap_err();
+    assert!(refused.to_string().contains(&host.remedy()), "{refused}");
+
+    let remedy = host.remedy();
+    let remedy: Vec<&str> = remedy.split(' ').collect();
+    member(&recovered, &remedy).await;
+    assert!(member(&recovered, &["list"]).await.contains("kept"));
+    assert_syncs(&recovered).await;
+    host.kit.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_move_applies_only_to_the_host_that_it_names() {
+    let host = Move::start().await;
+    let other = Kit::start_with(FREE_HOSTING).await;
+    member(&host.device, &["host", "use", &other.http_url()]).await;
+    let before = Move::nodes(&host.device);
+    let command = ["host", "move", &other.http_url(), &host.new];
+    let refused = try_member(&host.device, &command).await.unwrap_err();
+    assert!(refused.to_string().contains("different key"), "{refused}");
+    assert_eq!(Move::nodes(&host.device), before);
+    other.finish().await;
+    host.kit.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_guest_follows_with_a_move_and_not_with_a_new_invite() {
+    let host = Move::start().await;
+    let guests = ["first", "second"].map(|name| host.temporary.path().join(name));
+    let invite = create_invite(&host.device).await;
+    for guest in &guests {
+        member(guest, &["join", &invite]).await;
+        assert_syncs(guest).await;
+    }
+    host.proxy.reset();
+    host.follow(&host.device).await;
+    let invite = create_invite(&host.device).await;
+    let before = Move::nodes(&guests[0]);
+    let joined = member(&guests[0], &["join", &invite]).await;
+    assert!(joined.contains(&host.remedy()), "{joined}");
+    assert_eq!(Move::nodes(&guests[0]), before);
+
+    for (guest, new) in guests.iter().zip([host.new.clone(), host.kit.node_url()]) {
+        member(guest, &["host", "move", &host.old, &new]).await;
+        assert_syncs(guest).await;
+        assert!(addresses(guest).await.is_empty());
+    }
     host.kit.finish().await;
 }

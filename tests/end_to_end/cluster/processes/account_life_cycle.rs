@@ -120,9 +120,13 @@ async fn scenario() {
     member(&carol, &["key", "change", "--space", &garden]).await;
     write(&carol, &garden, "rekeyed").await;
     cluster.kill(a);
-    recover(&new_alice, &url(&cluster, b), code.as_str().unwrap())
+    // The account knows its host only at the other front-end's address.
+    let old_url = url(&cluster, a);
+    let new_url = url(&cluster, b);
+    recover(&new_alice, &new_url, code.as_str().unwrap())
         .await
-        .unwrap();
+        .unwrap_err();
+    member(&new_alice, &["host", "move", &old_url, &new_url]).await;
     let all = [
         "after the removal",
         "from the guest",

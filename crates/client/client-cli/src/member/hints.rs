@@ -13,8 +13,8 @@ use minca_hosting::retention::Cause;
 const CHECK_URL: &str = "Check that the URL is that of a host that accepts subscriptions";
 
 /// The remedy for an address at which nobody, or somebody else, answers.
-const MOVED: &str = "If the host has moved, run `holdfast member host use` with its new address. As a \
-    guest, ask for a new invite instead";
+const MOVED: &str = "If the host's operator has announced a new address, run `holdfast member host move \
+    <old URL> <new URL>`";
 
 /// The remedy for close code 4003, which has several causes.
 const ADMISSION_DENIED: &str = "The account may have been removed, or its invite predates a key change \
@@ -174,9 +174,18 @@ fn hint(error: &MemberError) -> Option<String> {
             "`holdfast member host status` lists its hosts, and `holdfast member host use {url}` subscribes"
         ),
         MemberError::HostKeyChanged(url) => format!(
-            "If the host has moved, run `holdfast member host use` with its new address. If you trust \
-             the new key instead, run `holdfast member host leave {url} --force` and repeat this command"
+            "{MOVED}. If you trust the new key instead, run `holdfast member host leave {url} --force` and \
+             repeat this command"
         ),
+        MemberError::KnownHost { known, new } => format!(
+            "Only if the operator of the host at {known} has announced this move, run `holdfast member host \
+             move {} {}`",
+            quote(known),
+            quote(new)
+        ),
+        MemberError::DifferentHost { new, .. } => {
+            format!("To add it as a separate host, run `holdfast member host use {new}`")
+        }
         // The page pays one of the subscriptions that hosted the space, so a subscriber is not sent there.
         MemberError::Offline { origin, space, notice, is_subscriber: false } if notice.cause == Cause::Lapsed => format!(
             "A payment to the lapsed subscription that hosted it brings it back. Anyone can pay at \
@@ -202,15 +211,15 @@ fn hint(error: &MemberError) -> Option<String> {
         MemberError::PaidTimeUnknown(cause) => {
             let retry = hint(cause).unwrap_or_else(|| "Try again later".to_owned());
             format!(
-                "{retry}. If the host has moved, first run `holdfast member host use` with its new \
-                 address. Use `--force` to leave anyway, although paid time is not refunded"
+                "{retry}. If the host has moved, first run `holdfast member host move <old URL> \
+                 <new URL>`. Use `--force` to leave anyway, although paid time is not refunded"
             )
         }
         MemberError::DetachFailed(cause) => {
             let retry = hint(cause).unwrap_or_else(|| "Try again later".to_owned());
             format!(
-                "{retry}. If the host has moved, first run `holdfast member host use` with its new \
-                 address. Use `--force` to leave anyway, although any monthly payment may then continue"
+                "{retry}. If the host has moved, first run `holdfast member host move <old URL> \
+                 <new URL>`. Use `--force` to leave anyway, although any monthly payment may then continue"
             )
         }
         MemberError::Connect(ConnectError::Dial(
@@ -237,6 +246,17 @@ fn hint(error: &MemberError) -> Option<String> {
         error if error.is_not_served() => NOT_HELD.to_owned(),
         _ => return None,
     })
+}
+
+/// Quotes a URL for a shell if necessary. A stranger may have chosen its path.
+fn quote(url: &str) -> String {
+    let is_plain =
+        |character: char| character.is_ascii_alphanumeric() || ":/.-_".contains(character);
+    if url.chars().all(is_plain) {
+        url.to_owned()
+    } else {
+        format!("'{}'", url.replace('\'', "%27"))
+    }
 }
 
 fn call_hint(error: &CallError, subscriber: Option<&Subscriber>) -> Option<String> {

@@ -47,6 +47,7 @@ pub(super) async fn join(folder: &FolderArgs, args: &JoinArgs, out: Output<'_>) 
     let (entry, account) = read_input(args).await?;
     let mut member = Member::new(folder.open_or_create(account, args.json, out)?);
     let is_new = member.add_space(entry.clone())?;
+    print_notices(&mut member, args.json, out)?;
     let entry = member.folder().space(entry.space.id())?;
     let account = member.folder().account().did();
     if args.json {

@@ -170,12 +170,12 @@ impl Member {
         let now = UnixTime::now();
         self.edit_entries(|entry| {
             let listed = memberships::find(&registry, entry.space.id(), now);
-            !listed.is_some_and(|listed| listed.is_synced_with(node)) && entry.remove_node(node)
+            !listed.is_some_and(|listed| listed.is_synced_with(node)) && entry.remove_host(node)
         })
     }
 
     /// Applies `edit` to every space except carry spaces, and saves those for which it returns true.
-    fn edit_entries(&self, mut edit: impl FnMut(&mut SpaceEntry) -> bool) -> Result<()> {
+    pub(super) fn edit_entries(&self, mut edit: impl FnMut(&mut SpaceEntry) -> bool) -> Result<()> {
         for mut entry in self.folder.spaces()? {
             if entry.purpose != Purpose::Carry && edit(&mut entry) {
                 self.folder.save_space(&entry)?;

@@ -151,6 +151,26 @@ pub enum MemberError {
          address was not added: check it with the host's operator"
     )]
     UnprovenKey(String),
+    /// An address has the key of a host that is known at another address, and was not accepted. If the
+    /// user confirms that the host has moved, pass both to [`move_host`](super::Member::move_host).
+    #[error(
+        "{new} was not accepted, because it claims the key of the host at {known}. Either that host has \
+         moved, or someone is impersonating it and could discard your changes"
+    )]
+    KnownHost {
+        /// The node URL that stays in use, without its pin.
+        known: String,
+        /// The refused node URL, without its pin.
+        new: String,
+    },
+    /// The address that a host has supposedly moved to has another key.
+    #[error("{new} has a different key than the host at {old}, so it is another host")]
+    DifferentHost {
+        /// The origin of the known host.
+        old: String,
+        /// The origin of the other host.
+        new: String,
+    },
     /// The host at this origin confirms that it does not carry the account's spaces, or the carry space
     /// is closed.
     #[error("the subscription at {0} has ended, or this account has left the host")]

@@ -14,11 +14,12 @@ use minca_record::url::RelayUrl;
 use minca_record::version::Version;
 use minca_sync::message::Holds;
 
+use super::addresses::check_address_in;
 use super::registry::record_membership;
 use super::sync::close_after_error;
 use super::{DEFAULT_TIMEOUT, Member, MemberError, Notice, Result, parse_node_url};
 use crate::client::{Connection, Options, mailbox};
-use crate::folder::entry::{Purpose, SpaceEntry, has_same_pin};
+use crate::folder::entry::{Purpose, SpaceEntry};
 use crate::identity::Account;
 use crate::identity::randomness::SystemRandomness;
 use crate::replica::{Replica, WriteError, access};
@@ -159,26 +160,33 @@ impl Member {
     }
 
     /// Adds a space, such as the result of [`resolve_invite`], without using the network. If the
-    /// device has the space, its keys, hosts and invite secret are merged. For a host that an earlier
-    /// invite also listed, the new invite's address applies. Returns whether the space is new.
+    /// device has the space, its keys, hosts and invite secret are merged. A new address for a known
+    /// host is left out, with a notice of [`MemberError::KnownHost`]. Returns whether the space is new.
     ///
     /// # Errors
     /// [`MemberError::AccountSpace`], [`MemberError::Folder`] or [`MemberError::Write`].
     #[doc(hidden)]
-    pub fn add_space(&mut self, entry: SpaceEntry) -> Result<bool> {
+    pub fn add_space(&mut self, mut entry: SpaceEntry) -> Result<bool> {
         let id = entry.space.id();
         if entry.purpose != Purpose::Records {
             return Err(MemberError::AccountSpace);
         }
-        let invited = entry.invited_nodes.clone();
-        let is_new = self.add_or_merge(entry)?;
-        if !is_new && !invited.is_empty() {
-            self.folder.update_space(id, |entry| {
-                let is_replaced = |known: &str| invited.iter().any(|new| has_same_pin(new, known));
-                entry.invited_nodes.retain(|known| !is_replaced(known));
-                entry.invited_nodes.extend_from_slice(&invited);
-            })?;
+        let known: Vec<SpaceEntry> = self.entry(id)?.into_iter().collect();
+        for node in std::mem::take(&mut entry.nodes) {
+            match self.check_address(&node, &known) {
+                Err(error @ MemberError::KnownHost { .. }) => {
+                    self.notices.push(Notice::Failed(error));
+                }
+                checked => checked.map(|()| entry.nodes.push(node))?,
+            }
         }
+        if let Some(known) = known.first() {
+            // The merge skips these addresses.
+            let invited = entry.invited_nodes.iter();
+            let refused = invited.filter_map(|node| check_address_in(known, node).err());
+            self.notices.extend(refused.map(Notice::Failed));
+        }
+        let is_new = self.add_or_merge(entry)?;
         // This supersedes the membership's deletion, if the account left the space earlier.
         if let Some(mut registry) = self.registry()? {
             record_membership(&mut registry, &self.folder.space(id)?, None)?;
@@ -199,13 +207,12 @@ impl Member {
         for key in incoming.space.space_keys() {
             is_changed |= entry.space.add_key(key.clone());
         }
+        // The registry keeps a host's first address, even after this device has followed a move.
         for node in &incoming.nodes {
-            is_changed |= entry.add_node(node);
+            is_changed |= entry.other_address(node).is_none() && entry.add_node(node);
         }
         for node in incoming.invited_nodes {
-            // The registry keeps the first invite's address, which a later invite may have replaced.
-            let is_listed = |known: &String| *known == node || has_same_pin(known, &node);
-            if !entry.invited_nodes.iter().any(is_listed) {
+            if entry.other_address(&node).is_none() && !entry.invited_nodes.contains(&node) {
                 entry.invited_nodes.push(node);
                 is_changed = true;
             }

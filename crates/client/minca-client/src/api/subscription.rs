@@ -12,7 +12,7 @@ use minca_record::derive::identity_key;
 use minca_record::url::NodeUrl;
 use zeroize::Zeroizing;
 
-use super::host_notices::offline_error;
+use super::host_notices::{offline_error, origin_of};
 use super::sync::PassAge;
 use super::{Member, MemberError, Result, Subscriber, SyncOutcome, parse_node_url};
 use crate::client::{Connection, Options};
@@ -84,7 +84,7 @@ impl HostInfo {
 
     /// Checks that the address can answer with the key that its description claims. The host must
     /// sign the status of a random subscription, so a recorded answer does not pass.
-    async fn prove_key(&self) -> Result<()> {
+    pub(super) async fn prove_key(&self) -> Result<()> {
         let seed: [u8; 32] = random_bytes(&mut SystemRandomness)?;
         let client = HostClient::new(&self.origin);
         let subscription = client.subscription(self.description.did, identity_key(&seed));
@@ -112,31 +112,40 @@ impl HostInfo {
 impl Member {
     /// Subscribes to a host, or resumes the account's subscription, and syncs every space.
     ///
-    /// Another address of a host that the account already uses shares that subscription, and this
-    /// device syncs through it from then on. The earlier address stays until the account leaves it.
-    ///
     /// # Errors
     /// [`MemberError::Call`] if the host refuses, for example until it is paid,
-    /// [`MemberError::UnprovenKey`], or a sync error.
+    /// [`MemberError::KnownHost`], [`MemberError::UnprovenKey`], or a sync error.
     pub async fn subscribe(&mut self, info: &HostInfo) -> Result<Vec<SyncOutcome>> {
-        match self.host(&info.origin) {
-            Err(MemberError::UnknownHost(_)) => {}
-            known => info.check_key(&known?)?,
-        }
-        // Another device may already have subscribed there.
+        self.check_host(info)?;
+        // Another device may already have subscribed there, or at another address with that key.
         let is_fetched = self.fetch_registry(&info.node()).await?;
+        self.check_address(&info.node(), &self.folder.spaces()?)?;
         // A completed handshake proves the host's key, but anyone can deny admission.
         if !is_fetched && self.would_share_subscription(info)? {
             Box::pin(info.prove_key()).await?;
         }
-        let host = Box::pin(self.attach(info)).await?;
-        self.prefer_address(&info.node())?;
-        Box::pin(self.update_host(&host, PassAge::New)).await?;
-        // The registry may have added spaces that list an earlier address.
-        self.prefer_address(&info.node())?;
+        Box::pin(self.start_subscription(info)).await?;
         Box::pin(self.close_unused_carry_spaces()).await?;
         self.sync_spaces(self.user_spaces()?, &[], PassAge::New)
             .await
+    }
+
+    /// Fails if the origin of `info` is known with another key, or its key with another address.
+    fn check_host(&mut self, info: &HostInfo) -> Result<()> {
+        match self.host(&info.origin) {
+            Err(MemberError::UnknownHost(_)) => {}
+            known => info.check_key(&known?)?,
+        }
+        self.check_address(&info.node(), &self.folder.spaces()?)
+    }
+
+    /// Attaches the carry space, uploads the passes, and adds the host to every space.
+    pub(super) async fn start_subscription(&mut self, info: &HostInfo) -> Result<()> {
+        let host = Box::pin(self.attach(info)).await?;
+        Box::pin(self.update_host(&host, PassAge::New)).await?;
+        // The handshakes have shown that this address has the key, whichever key it had earlier.
+        let node = self.endpoint(&host)?;
+        self.edit_entries(|entry| entry.add_or_repin_node(&node))
     }
 
     /// Downloads the account's registry from a host that it subscribes to, and then every space that
@@ -168,15 +177,17 @@ impl Member {
     /// ```
     ///
     /// # Errors
-    /// [`MemberError::AccountNotFound`] or a sync error.
+    /// [`MemberError::AccountNotFound`] or a sync error. After [`MemberError::KnownHost`], which means that the
+    /// registry lists the host at another address, [`move_host`](Member::move_host) completes the recovery.
     pub async fn recover(&mut self, info: &HostInfo) -> Result<Vec<SyncOutcome>> {
         let node = info.node();
+        self.check_host(info)?;
         if !self.fetch_registry(&node).await? {
             return Err(MemberError::AccountNotFound(info.origin.clone()));
         }
         // Do not rely on the sync for these: it skips a host whose last known status is outdated.
         self.follow_registry().await?;
-        self.prefer_address(&node)?;
+        self.check_host(info)?;
         self.add_node_to_spaces(&node)?;
         self.add_carry_space_without_address(info)?;
         self.sync_all().await
@@ -223,9 +234,12 @@ impl Member {
     /// §19). The next sync uploads the space.
     ///
     /// # Errors
-    /// [`MemberError::Call`] if the host refuses, for example until it is paid.
+    /// [`MemberError::Call`] if the host refuses, for example until it is paid, or
+    /// [`MemberError::KnownHost`].
     pub async fn subscribe_space(&mut self, space: ContentId, info: &HostInfo) -> Result<Status> {
         let mut entry = self.user_space(space)?;
+        let node = info.node();
+        self.check_address(&node, &self.folder.spaces()?)?;
         let keys = self.open(&entry)?.space().clone();
         let client = HostClient::new(&info.origin);
         let subscription = client.space_subscription(info.description.did, space);
@@ -234,12 +248,17 @@ impl Member {
             let submitted = subscription.put_pass(keys.constitution(), keys.current_key());
             status = submitted.await?.status;
         }
+        // A description states the key of its own origin only, but can name any endpoint.
+        let may_repin = origin_of(&node).as_ref() == Some(&info.origin);
         self.update_entry(&mut entry, |entry| {
-            entry.set_address(&info.node());
-            entry.add_node(&info.node());
+            if may_repin {
+                entry.add_or_repin_node(&node);
+            } else {
+                entry.add_node(&node);
+            }
         })?;
         // List the host even if the account also subscribes there, since that may end.
-        let nodes = (&[info.node()][..], &entry.invited_nodes[..]);
+        let nodes = (&[node][..], &entry.invited_nodes[..]);
         memberships::save(
             &mut self.open_registry()?,
             &keys,
@@ -300,7 +319,7 @@ impl Member {
     }
 }
 
-fn parse_origin(url: &str) -> Result<String> {
+pub(super) fn parse_origin(url: &str) -> Result<String> {
     origin(url).map_err(|source| MemberError::InvalidHostUrl {
         url: url.to_owned(),
         source,

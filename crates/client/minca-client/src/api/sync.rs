@@ -13,6 +13,7 @@ use minca_record::url::NodeUrl;
 use minca_record::version::Version;
 use tokio::time::Instant;
 
+use super::addresses::check_address_in;
 use super::host_notices::offline_error;
 use super::registry::record_membership;
 use super::{Member, MemberError, Notice, Result, parse_node_url};
@@ -69,7 +70,8 @@ pub struct SyncStats {
 
 impl Member {
     /// Syncs the account registry, then one space with each of its hosts and with `new_nodes`. Those
-    /// are remembered once they have been reached.
+    /// are remembered once they have been reached, and must not have the key of a host that the space
+    /// reaches at another address.
     ///
     /// A sync succeeds once the host has all of this device's versions and files. It also completes a
     /// pending join, changes the space key when that is due, shares it with
@@ -140,6 +142,7 @@ impl Member {
         let mut replica = self.open(entry)?;
         let mut nodes = nodes_to_dial(entry, &replica);
         for new in new_nodes {
+            check_address_in(entry, new)?;
             match nodes.iter_mut().find(|known| is_same_node(known, new)) {
                 None => nodes.push(new.clone()),
                 Some(known) if new.contains('#') => known.clone_from(new),
@@ -167,8 +170,7 @@ impl Member {
                     format!("{node}#{}", stats.node)
                 };
                 self.update_entry(entry, |entry| {
-                    entry.remove_node(&pinned);
-                    entry.nodes.push(pinned.clone());
+                    entry.add_or_repin_node(&pinned);
                 })?;
             }
             if result.is_ok() {
@@ -255,8 +257,8 @@ impl Member {
     /// use).
     ///
     /// # Errors
-    /// [`MemberError::InvalidNodeUrl`], [`MemberError::Connect`], [`MemberError::Offline`] or
-    /// [`MemberError::Folder`].
+    /// [`MemberError::InvalidNodeUrl`], [`MemberError::Connect`], [`MemberError::Offline`],
+    /// [`MemberError::KnownHost`] or [`MemberError::Folder`].
     #[doc(hidden)]
     pub async fn connect(
         &self,
@@ -274,13 +276,19 @@ impl Member {
             }
             connection => connection?,
         };
-        if let Some(pinned) = self.pin_node(entry.space.id(), node, connection.node())? {
-            replace_node(entry, node, &pinned);
+        match self.pin_node(entry.space.id(), node, connection.node()) {
+            Ok(Some(pinned)) => replace_node(entry, node, &pinned),
+            Ok(None) => {}
+            Err(error) => {
+                connection.abort(replica);
+                return Err(error);
+            }
         }
         Ok(connection)
     }
 
-    /// If `node` has no pin, pins it to `did` in the space's entry, and returns the pinned URL.
+    /// If `node` has no pin, pins it to `did` in the space's entry, and returns the pinned URL. If the
+    /// space knows `did` at another address, removes `node` instead, and fails.
     pub(super) fn pin_node(
         &self,
         space: ContentId,
@@ -292,6 +300,11 @@ impl Member {
             return Ok(None);
         }
         let pinned = pinned_url(&url, did);
+        if let Err(error) = check_address_in(&self.folder.space(space)?, &pinned) {
+            self.folder
+                .update_space(space, |entry| entry.nodes.retain(|known| known != node))?;
+            return Err(error);
+        }
         self.folder
             .update_space(space, |entry| replace_node(entry, node, &pinned))?;
         Ok(Some(pinned))

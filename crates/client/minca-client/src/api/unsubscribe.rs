@@ -241,7 +241,10 @@ impl Member {
         host: &RegisteredHost,
         successor: &RegisteredHost,
     ) -> Result<()> {
-        self.prefer_address(&successor.node().ok_or(MemberError::NoSyncEndpoint)?)?;
+        // A device that syncs through a third address keeps it.
+        if self.endpoint(host).ok() == host.node() {
+            self.replace_address(&successor.node().ok_or(MemberError::NoSyncEndpoint)?)?;
+        }
         let now = UnixTime::now();
         let account = self.folder.account();
         let carry = account_spaces::carry_space(account, &host.host, host.generation)?.id();
@@ -267,7 +270,7 @@ impl Member {
         let carry = account_spaces::carry_space(account, &host.host, host.generation)?.id();
         if let Ok(node) = self.endpoint(host) {
             if addresses.len() > 1 {
-                self.prefer_address(reached.node().as_ref().unwrap_or(&node))?;
+                self.replace_address(reached.node().as_ref().unwrap_or(&node))?;
             }
             let entry = self.carry_entry(host, &node)?;
             close_carry_space(&mut self.open(&entry)?, now)?;

@@ -98,17 +98,52 @@ impl SpaceEntry {
         is_new
     }
 
-    /// Replaces the address of a node that the space already syncs with. Returns whether it changed.
-    pub(crate) fn set_address(&mut self, node: &str) -> bool {
-        !self.nodes.iter().any(|known| known == node)
-            && self.remove_node(node)
-            && self.add_node(node)
+    /// Returns the address at which the space reaches the host of `node`, unless that is `node`'s own.
+    /// A node of an invite counts only if the space has no node of its own with that key.
+    pub(crate) fn other_address(&self, node: &str) -> Option<&String> {
+        let has_own = self.nodes.iter().any(|known| has_same_pin(known, node));
+        let nodes = if has_own {
+            &self.nodes
+        } else {
+            &self.invited_nodes
+        };
+        other_address(nodes, node)
     }
 
-    /// Removes a node. Returns whether it was present.
-    pub(crate) fn remove_node(&mut self, node: &str) -> bool {
-        let before = self.nodes.len();
+    /// Gives the host with the key of `node` that address. Returns whether the entry changed.
+    pub(crate) fn replace_address(&mut self, node: &str) -> bool {
+        let mut is_changed = false;
+        for nodes in [&mut self.nodes, &mut self.invited_nodes] {
+            let before = nodes.clone();
+            let first = nodes.iter().position(|known| has_same_pin(known, node));
+            if let Some(position) = first {
+                nodes.retain(|known| !has_same_pin(known, node));
+                nodes.insert(position, node.to_owned());
+            }
+            is_changed |= *nodes != before;
+        }
+        is_changed
+    }
+
+    /// Adds a node, or replaces the key that is pinned for its address. The server at that address
+    /// must be known to have the new key. Returns whether the entry changed.
+    pub(crate) fn add_or_repin_node(&mut self, node: &str) -> bool {
+        if !self.nodes.iter().any(|known| has_same_pin(known, node)) {
+            self.remove_node(node);
+        }
+        self.add_node(node)
+    }
+
+    /// Removes the nodes with the address or the key of `node`.
+    fn remove_node(&mut self, node: &str) {
         self.nodes.retain(|known| !is_same_node(known, node));
+    }
+
+    /// Removes the nodes with the key of `node`. Returns whether there were any. The address does not
+    /// count, because a host can advertise another host's address as its own.
+    pub(crate) fn remove_host(&mut self, node: &str) -> bool {
+        let before = self.nodes.len();
+        self.nodes.retain(|known| !has_same_pin(known, node));
         self.nodes.len() < before
     }
 
@@ -161,6 +196,20 @@ pub fn is_same_node(a: &str, b: &str) -> bool {
 pub(crate) fn has_same_pin(a: &str, b: &str) -> bool {
     let pin = |node: &str| NodeUrl::parse(node).ok().and_then(|url| url.pin());
     pin(a).is_some() && pin(a) == pin(b)
+}
+
+/// Returns one of `nodes` that has the key of `node`, unless they also list that key at `node`'s address.
+pub(crate) fn other_address<'a>(nodes: &'a [String], node: &str) -> Option<&'a String> {
+    let address = |node: &str| {
+        NodeUrl::parse(node)
+            .ok()
+            .map(|url| url.address().to_owned())
+    };
+    let with_key = || nodes.iter().filter(|known| has_same_pin(known, node));
+    if with_key().any(|known| address(known) == address(node)) {
+        return None;
+    }
+    with_key().next()
 }
 
 pub(super) fn to_json_strings(list: &[String]) -> Vec<Value> {

@@ -19,8 +19,10 @@ use minca_client::api::Addresses;
 #[derive(Clone, Debug, Subcommand)]
 pub(super) enum HostCommand {
     /// Subscribe to a host and sync this account's spaces with it. Repeat the command to resume.
-    /// If a host has moved, give its new address: the subscription stays the same.
     Use(UseArgs),
+    /// Declare that a host has moved, and sync through its new address. A subscription stays the same.
+    /// Take the new address only from the host's operator, because an impostor could discard your changes.
+    Move(MoveArgs),
     /// Show the status of this account's subscriptions.
     Status(StatusArgs),
     /// Stop using a host. It cancels any monthly payment, and later deletes the spaces that it
@@ -81,6 +83,18 @@ pub(super) struct UseArgs {
     /// Print only the subscription status, as JSON.
     #[arg(long)]
     json: bool,
+}
+
+/// `holdfast member host move`
+#[derive(Clone, Debug, Args)]
+pub(super) struct MoveArgs {
+    /// The host's URL or node URL until now. It need not answer.
+    old: String,
+    /// The host's new URL or node URL.
+    new: String,
+    /// Sync timeout for each space.
+    #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = units::seconds_with_optional_unit(0..=u64::MAX))]
+    timeout: Duration,
 }
 
 /// `holdfast member host status`
@@ -164,6 +178,7 @@ pub(super) struct RemindArgs {
 pub(super) async fn run(mut member: Member, command: &HostCommand, out: Output<'_>) -> Result<()> {
     match command {
         HostCommand::Use(args) => subscribe::use_host(member, args, out).await,
+        HostCommand::Move(args) => subscribe::move_host(member, args, out).await,
         HostCommand::Status(args) => status::status(&mut member, args, out).await,
         HostCommand::Leave(args) => subscribe::leave(member, args, out).await,
         HostCommand::KeepSpace(args) => subscribe::keep_space(&mut member, args, out).await,

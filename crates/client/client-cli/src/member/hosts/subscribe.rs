@@ -1,4 +1,4 @@
-//! `holdfast member host use`, `keep-space` and `leave`: starts and ends subscriptions.
+//! `holdfast member host use`, `move`, `keep-space` and `leave`: starts, moves and ends subscriptions.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use units::describe_size;
 use super::status::{
     StatusOutcome, format_status, print_other_addresses, print_outcome, print_status,
 };
-use super::{KeepSpaceArgs, LeaveArgs, UseArgs};
+use super::{KeepSpaceArgs, LeaveArgs, MoveArgs, UseArgs};
 use crate::member::hints::print_notices;
 use crate::member::output::{Output, display_name, escape_control};
 use crate::member::program::MEMBER;
@@ -37,6 +37,28 @@ pub(super) async fn use_host(member: Member, args: &UseArgs, out: Output<'_>) ->
         print_outcome(&host, &StatusOutcome::Fresh(status), true, out)?
     } else {
         print_status(&host, &status, UnixTime::now().seconds(), out)?;
+        print_other_addresses(&mut member, &host, out)?;
+    }
+    synced
+}
+
+pub(super) async fn move_host(member: Member, args: &MoveArgs, out: Output<'_>) -> Result<()> {
+    let mut member = member.with_timeout(args.timeout);
+    let outcomes = Box::pin(member.move_host(&args.old, &args.new)).await;
+    print_notices(&mut member, false, out)?;
+    let outcomes = outcomes?;
+    writeln!(
+        out,
+        "This device now reaches the host at {}. Existing invites still name the old address.",
+        escape_control(&args.new)
+    )?;
+    let synced = print_space_summaries(&member, &outcomes, false, out);
+    // The registry has origins, and the argument may be a node URL.
+    let new_url = match args.new.strip_prefix("ws") {
+        Some(rest) => format!("http{rest}"),
+        None => args.new.clone(),
+    };
+    if let Ok(host) = member.host(&new_url) {
         print_other_addresses(&mut member, &host, out)?;
     }
     synced
@@ -155,8 +177,8 @@ pub(super) async fn leave(member: Member, args: &LeaveArgs, out: Output<'_>) -> 
         writeln!(
             out,
             "The host has not confirmed the end of the subscription {}, so any monthly payment may \
-             continue. If the host has moved, run `{MEMBER} host use` and then `host leave` with its \
-             new address. Otherwise ask its operator to cancel the subscription.",
+             continue. If the host has moved, run `{MEMBER} host move {url}` with its new \
+             address. Otherwise ask its operator to cancel the subscription.",
             host.subscription_key().did()
         )?;
     }

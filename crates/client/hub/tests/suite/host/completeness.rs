@@ -84,20 +84,22 @@ async fn a_folder_follows_its_host_to_a_new_address() {
     let proxy = TcpProxy::start(host.address());
     let alice = host.init_through("alice", proxy.address());
     write_mostly_deleted_pack(&alice);
-    let laptop = host.recover("laptop", &alice);
+    let old = format!("http://{}", proxy.address());
+    let laptop = host.recover_through("laptop", &alice, proxy.address());
     let batches = batch_count(&laptop);
     proxy.reset();
 
-    assert_eq!(laptop.run(&["sync", "--host", &host.url()])["synced"], true);
+    let refused = failure(&mut laptop.command(&["sync", "--host", &host.url()]));
+    assert!(refused.contains("hub member host move"), "{refused}");
+    let follow = format!("hub member host move {old} {}", host.url());
+    laptop.shell(&follow);
     // Only the host has the earlier versions, but leaving one of its addresses gives nothing up.
-    let left = laptop.shell(&format!(
-        "hub member host leave http://{} 2>&1",
-        proxy.address()
-    ));
+    let left = laptop.shell(&format!("hub member host leave {old} 2>&1"));
     assert!(left.contains("Removed the address"), "{left}");
     assert_synced(&laptop);
     assert_eq!(batch_count(&laptop), batches);
-    assert_eq!(alice.run(&["sync", "--host", &host.url()])["synced"], true);
+    alice.shell(&follow);
+    assert_synced(&alice);
 }
 
 #[test]

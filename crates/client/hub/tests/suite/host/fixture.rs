@@ -125,12 +125,16 @@ impl Host {
     /// Creates another device of the account of `owner`, and clones that working directory. Both
     /// steps fail if one of the account's hosts is down, so the caller must check the files.
     pub fn recover(&self, name: &str, owner: &Device) -> Device {
+        self.recover_through(name, owner, self.address())
+    }
+
+    /// Like [`recover`](Self::recover), for an account that reaches the host through a proxy.
+    pub fn recover_through(&self, name: &str, owner: &Device, address: SocketAddr) -> Device {
         let code = self.path("code").display().to_string();
         owner.shell(&format!("hub member recovery-code > {code}"));
         let device = Device::new(self.path(name));
         device.shell(&format!(
-            "hub member recover {} --passphrase-file {code} || true; hub clone {} || true",
-            self.url(),
+            "hub member recover http://{address} --passphrase-file {code} || true; hub clone {} || true",
             owner.space()
         ));
         device
