@@ -370,6 +370,7 @@ async fn no_command_accepts_a_new_address_without_a_move() {
             }
         }
     }
+    host.proxy.heal();
     assert_eq!(addresses(&host.device).await, [host.old.as_str()]);
     host.kit.finish().await;
 }

@@ -216,7 +216,9 @@ impl ReferenceHost {
             .join("new");
         let card = self.device(&format!("{name}.card"));
         member(&device, &["join", card.to_str().unwrap()]).await;
-        member(&device, &["sync", "--node", &self.kit.node_url()]).await;
+        // The host listens on another port after each start.
+        let old = open_folder(&device).spaces().unwrap()[0].nodes[0].clone();
+        member(&device, &["host", "move", &old, &self.kit.node_url()]).await;
         device
     }
 

@@ -14,7 +14,6 @@ use minca_record::url::RelayUrl;
 use minca_record::version::Version;
 use minca_sync::message::Holds;
 
-use super::addresses::check_address_in;
 use super::registry::record_membership;
 use super::sync::close_after_error;
 use super::{DEFAULT_TIMEOUT, Member, MemberError, Notice, Result, parse_node_url};
@@ -172,19 +171,16 @@ impl Member {
             return Err(MemberError::AccountSpace);
         }
         let known: Vec<SpaceEntry> = self.entry(id)?.into_iter().collect();
-        for node in std::mem::take(&mut entry.nodes) {
-            match self.check_address(&node, &known) {
-                Err(error @ MemberError::KnownHost { .. }) => {
-                    self.notices.push(Notice::Failed(error));
-                }
-                checked => checked.map(|()| entry.nodes.push(node))?,
+        // An invite's address stays in the entry, where a known address for its key takes precedence.
+        for node in &entry.invited_nodes {
+            if !entry.is_synced_with(node) {
+                self.accepts_address(node, &known)?;
             }
         }
-        if let Some(known) = known.first() {
-            // The merge skips these addresses.
-            let invited = entry.invited_nodes.iter();
-            let refused = invited.filter_map(|node| check_address_in(known, node).err());
-            self.notices.extend(refused.map(Notice::Failed));
+        for node in std::mem::take(&mut entry.nodes) {
+            if self.accepts_address(&node, &known)? {
+                entry.nodes.push(node);
+            }
         }
         let is_new = self.add_or_merge(entry)?;
         // This supersedes the membership's deletion, if the account left the space earlier.
@@ -192,6 +188,17 @@ impl Member {
             record_membership(&mut registry, &self.folder.space(id)?, None)?;
         }
         Ok(is_new)
+    }
+
+    /// Like [`check_address`](Member::check_address), but a refusal is a notice.
+    fn accepts_address(&mut self, node: &str, spaces: &[SpaceEntry]) -> Result<bool> {
+        match self.check_address(node, spaces) {
+            Err(error @ MemberError::KnownHost { .. }) => {
+                self.notices.push(Notice::Failed(error));
+                Ok(false)
+            }
+            checked => checked.map(|()| true),
+        }
     }
 
     pub(super) fn add_or_merge(&self, incoming: SpaceEntry) -> Result<bool> {
