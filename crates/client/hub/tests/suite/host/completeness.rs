@@ -90,7 +90,7 @@ async fn a_folder_follows_its_host_to_a_new_address() {
     proxy.reset();
 
     let refused = failure(&mut laptop.command(&["sync", "--host", &host.url()]));
-    assert!(refused.contains("hub member host move"), "{refused}");
+    assert!(refused.contains("host move ws:"), "{refused}");
     let follow = format!("hub member host move {old} {}", host.url());
     laptop.shell(&follow);
     // Only the host has the earlier versions, but leaving one of its addresses gives nothing up.
