@@ -30,15 +30,13 @@ pub enum ConflictKind {
     SameNodeMove { winner: OpId, loser: OpId },
     /// The node was moved while an ancestor was deleted, and is live.
     Revived { delete: OpId, moved: OpId },
-    /// The file does not show the edit `loser`, and no later edit was derived from it.
+    /// The file does not show the edit `loser`, and no later edit was derived from it. See
+    /// [`Tree::patches`](crate::Tree::patches).
     Content {
         winner: OpId,
         loser: OpId,
         winner_blob: BlobId,
         loser_blob: BlobId,
-        /// The losing side's changes that the winning content lacks, oldest first, each as the content before and
-        /// after it. Empty if the conflict is settled.
-        patches: Vec<[BlobId; 2]>,
     },
     /// An edit undid the delete of `restored`, which is the file or an ancestor.
     EditRevived {

@@ -3,153 +3,221 @@
 //! The specification (hub §2.3) lets any later edit settle a conflict, although its author saw only the
 //! winning content. Here an edit supersedes only the content that it was derived from, so the losing
 //! content stays in a conflict until a merge includes it or a user resolves the conflict.
+//!
+//! A content *includes* the edits that have this content, and all edits that those were derived from. A merge
+//! adds no change of its own, so merging means applying each other edit that the result lacks, exactly once.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 use crate::fold::{Slot, Step, edit_steps};
 use crate::{BlobId, ConflictKind, History, OpId, Payload};
 
+/// How many of the latest edits with one content are considered. The limit keeps the lineage of a file that
+/// alternates between two contents linear in size.
+const MAX_EQUAL_EDITS: usize = 32;
+
+#[derive(Clone, Debug)]
 struct Edit {
     op: OpId,
     blob: BlobId,
+    /// The content that the author changed, or `None` for a merge.
+    base: Option<BlobId>,
     /// The positions of the edits that this one was derived from.
     parents: Vec<usize>,
     is_superseded: bool,
 }
 
-/// Returns a conflict for each edit of `file` that is neither current nor superseded, and whether an
-/// equal edit or `is_resolved` settles that conflict.
-pub(crate) fn content_conflicts(
-    history: &History,
-    steps: &[Step],
-    file: &Slot,
-    is_resolved: impl Fn(OpId) -> bool,
-) -> Vec<(ConflictKind, bool)> {
-    if edit_steps(steps, file).nth(1).is_none() {
-        return Vec::new();
-    }
-    let edits = lineage(history, steps, file);
-    let winner = edits.len() - 1;
-    let losers: Vec<_> = (0..winner).filter(|&at| !edits[at].is_superseded).collect();
-    let mut by_blob: HashMap<_, Vec<_>> = HashMap::new();
-    for edit in edits.iter().rev().filter(|_| !losers.is_empty()) {
-        by_blob.entry(edit.blob).or_default().push(edit);
-    }
-    let describe = |at: usize| {
-        let loser = &edits[at];
-        // An earlier state that the loser went back to does not count as an equal edit.
-        let stands_for_loser = |other: &&Edit| {
-            let is_handled = other.is_superseded || is_resolved(other.op);
-            other.op > loser.op || (is_handled && !history.precedes(other.op, loser.op))
-        };
-        let settled = is_resolved(loser.op) || by_blob[&loser.blob].iter().any(stands_for_loser);
-        let kind = ConflictKind::Content {
-            winner: edits[winner].op,
-            loser: loser.op,
-            winner_blob: file.blob,
-            loser_blob: loser.blob,
-            patches: if settled {
-                Vec::new()
-            } else {
-                patches(&edits, winner, at)
-            },
-        };
-        (kind, settled)
-    };
-    losers.into_iter().map(describe).collect()
+/// The edits of one file.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Lineage {
+    /// In id order, so the last edit is the current one.
+    edits: Vec<Edit>,
+    /// The positions of the edits that have each content, in ascending order.
+    by_blob: HashMap<BlobId, Vec<usize>>,
 }
 
-/// Returns the edits of a file in id order.
-fn lineage(history: &History, steps: &[Step], file: &Slot) -> Vec<Edit> {
-    let ops: Vec<_> = edit_steps(steps, file)
-        .filter_map(|at| history.get(steps[at].op))
-        .collect();
-    let mut edits: Vec<Edit> = Vec::with_capacity(ops.len());
-    for op in ops.into_iter().rev() {
-        let Payload::SetContent { blob, replaces, .. } = &op.payload else {
-            continue;
-        };
-        // No ancestor has a greater id than the last dependency.
-        let older = edits.partition_point(|edit| Some(&edit.op) <= op.deps.last());
-        let last_seen = |blob: Option<&BlobId>| {
-            edits[..older].iter().rposition(|edit| {
-                blob.is_none_or(|blob| *blob == edit.blob) && history.precedes(edit.op, op.id)
-            })
-        };
-        let parents = match &replaces[..] {
-            [] => last_seen(None).into_iter().collect::<Vec<_>>(),
-            blobs => blobs
-                .iter()
-                .filter_map(|blob| last_seen(Some(blob)))
-                .collect::<Vec<_>>(),
-        };
-        for &parent in &parents {
-            edits[parent].is_superseded = true;
+impl Lineage {
+    /// Returns the lineage of `file`, or `None` if the file has too few edits for a conflict.
+    pub(crate) fn of(history: &History, steps: &[Step], file: &Slot) -> Option<Lineage> {
+        edit_steps(steps, file).nth(1)?;
+        let ops: Vec<_> = edit_steps(steps, file)
+            .filter_map(|at| history.get(steps[at].op))
+            .collect();
+        let mut lineage = Lineage::default();
+        for op in ops.into_iter().rev() {
+            let Payload::SetContent { blob, replaces, .. } = &op.payload else {
+                continue;
+            };
+            let edits = &lineage.edits;
+            // No ancestor has a greater id than the last dependency.
+            let older = edits.partition_point(|edit| Some(&edit.op) <= op.deps.last());
+            let is_seen = |at: &usize| history.precedes(edits[*at].op, op.id);
+            let mut sources = replaces.clone();
+            if sources.is_empty() {
+                sources.extend((0..older).rfind(is_seen).map(|at| edits[at].blob));
+            }
+            let mut parents = Vec::new();
+            sources.retain(|source| {
+                let known = parents.len();
+                let seen = lineage.with_content(source, older).filter(is_seen);
+                parents.extend(seen.take(MAX_EQUAL_EDITS));
+                parents.len() > known
+            });
+            for &parent in &parents {
+                lineage.edits[parent].is_superseded = true;
+            }
+            let position = lineage.edits.len();
+            lineage.by_blob.entry(*blob).or_default().push(position);
+            lineage.edits.push(Edit {
+                op: op.id,
+                blob: *blob,
+                base: match sources[..] {
+                    [] => Some(BlobId::EMPTY),
+                    [source] => Some(source),
+                    _ => None,
+                },
+                parents,
+                is_superseded: false,
+            });
         }
-        edits.push(Edit {
-            op: op.id,
-            blob: *blob,
-            parents,
-            is_superseded: false,
-        });
+        Some(lineage)
     }
-    edits
-}
 
-/// Returns the edits that `loser` includes and `winner` does not, with consecutive ones combined.
-///
-/// If the two sides have one latest common edit, the only patch leads from that edit to `loser`. Such a patch
-/// does not bring back the changes that an earlier merge has left to a sibling.
-///
-/// After two devices have merged each other's earlier edits, no single content is a valid base for a three-way
-/// merge. The patches then leave out merges, which add nothing of their own. Equal concurrent edits count as one.
-fn patches(edits: &[Edit], winner: usize, loser: usize) -> Vec<[BlobId; 2]> {
-    let mut is_included = ancestors(edits, winner);
-    let of_loser = ancestors(edits, loser);
-    let only_of_winner = (0..=winner).filter(|&at| is_included[at] && !of_loser[at]);
-    let blobs: HashSet<_> = only_of_winner.map(|at| edits[at].blob).collect();
-    for at in (0..=loser).rev().filter(|&at| of_loser[at]) {
-        is_included[at] |= blobs.contains(&edits[at].blob);
-        for &parent in &edits[at].parents {
-            is_included[parent] |= is_included[at];
-        }
-    }
-    let mut bases: HashSet<_> = (0..=loser)
-        .filter(|&at| of_loser[at] && is_included[at])
-        .collect();
-    for at in (0..=loser).filter(|&at| of_loser[at] && is_included[at]) {
-        for parent in &edits[at].parents {
-            bases.remove(parent);
-        }
-    }
-    let blob = |at: Option<usize>| at.map_or(BlobId::EMPTY, |at| edits[at].blob);
-    if bases.len() <= 1 && !is_included[loser] {
-        return vec![[blob(bases.into_iter().next()), edits[loser].blob]];
-    }
-    let mut ranges: Vec<(Option<usize>, usize)> = Vec::new();
-    for at in (0..=loser).filter(|&at| of_loser[at] && !is_included[at]) {
-        let parent = match edits[at].parents[..] {
-            [] => None,
-            [parent] => Some(parent),
-            _ => continue,
+    /// Returns a conflict for each edit that is neither current nor superseded, and whether an equal edit or
+    /// `is_resolved` settles that conflict.
+    pub(crate) fn conflicts(
+        &self,
+        history: &History,
+        is_resolved: impl Fn(OpId) -> bool,
+    ) -> Vec<(ConflictKind, bool)> {
+        let Some((winner, earlier)) = self.edits.split_last() else {
+            return Vec::new();
         };
-        match ranges.iter_mut().rfind(|(_, last)| Some(*last) == parent) {
-            Some((_, last)) => *last = at,
-            None => ranges.push((parent, at)),
-        }
+        let describe = |(at, loser): (usize, &Edit)| {
+            let stands_for_loser = |equal: usize| {
+                let other = &self.edits[equal];
+                let is_handled = other.is_superseded || is_resolved(other.op);
+                // An earlier state that the loser went back to does not count as an equal edit.
+                let is_equal_edit =
+                    other.op > loser.op || (is_handled && !history.precedes(other.op, loser.op));
+                // The successors of `other` must not miss a change that the losing side has made and undone.
+                is_equal_edit
+                    && (!other.is_superseded
+                        || self.changes_only_in(at, equal).all(|own| own == at))
+            };
+            let settled = is_resolved(loser.op)
+                || self.latest_with_content(&loser.blob).any(stands_for_loser);
+            let kind = ConflictKind::Content {
+                winner: winner.op,
+                loser: loser.op,
+                winner_blob: winner.blob,
+                loser_blob: loser.blob,
+            };
+            (kind, settled)
+        };
+        let edits = earlier.iter().enumerate();
+        let losers = edits.filter(|(_, edit)| !edit.is_superseded);
+        losers.map(describe).collect()
     }
-    let patch = |(base, last): (_, usize)| [blob(base), edits[last].blob];
-    ranges.into_iter().map(patch).collect()
-}
 
-/// Marks `edit` and all edits that it was derived from.
-fn ancestors(edits: &[Edit], edit: usize) -> Vec<bool> {
-    let mut marked = vec![false; edits.len()];
-    marked[edit] = true;
-    for at in (0..=edit).rev() {
-        for &parent in &edits[at].parents {
-            marked[parent] |= marked[at];
+    /// See [`Tree::patches`](crate::Tree::patches).
+    ///
+    /// If the two sides have one latest common content, the only patch leads from that content to `theirs`. Such a
+    /// patch does not bring back the changes that an earlier merge has left to a sibling.
+    ///
+    /// After two devices have merged each other's earlier edits, no single content is a valid base for a three-way
+    /// merge. The patches are then the missing edits themselves, with consecutive ones combined.
+    pub(crate) fn patches(&self, ours: &[BlobId], theirs: BlobId) -> Vec<[BlobId; 2]> {
+        let mut is_ours = self.included_in(ours);
+        let is_theirs = self.included_in(&[theirs]);
+        let their_edits = || (0..self.edits.len()).filter(|&at| is_theirs[at]);
+        for at in their_edits().rev() {
+            // Equal edits count as one, unless this edit undoes a change that we have and the equal edit lacks.
+            let stands_for_edit = |equal: usize| {
+                is_ours[equal] && !self.changes_only_in(at, equal).any(|own| is_ours[own])
+            };
+            let edit = &self.edits[at];
+            if is_ours[at] || self.latest_with_content(&edit.blob).any(stands_for_edit) {
+                is_ours[at] = true;
+                for &parent in &edit.parents {
+                    is_ours[parent] = true;
+                }
+            }
         }
+        let (common, missing): (Vec<_>, Vec<_>) = their_edits().partition(|&at| is_ours[at]);
+        if missing.is_empty() {
+            return Vec::new();
+        }
+        let parents = common.iter().flat_map(|&at| &self.edits[at].parents);
+        let parents: HashSet<_> = parents.collect();
+        let latest = common.iter().filter(|at| !parents.contains(at));
+        let bases: HashSet<_> = latest.map(|&at| self.edits[at].blob).collect();
+        if bases.len() <= 1 {
+            return vec![[bases.into_iter().next().unwrap_or(BlobId::EMPTY), theirs]];
+        }
+        // Each run is the content before its first edit, and the position of its last edit.
+        let mut runs: Vec<(BlobId, usize)> = Vec::new();
+        for at in missing {
+            let edit = &self.edits[at];
+            match runs.iter_mut().rfind(|(_, last)| edit.parents == [*last]) {
+                Some((_, last)) => *last = at,
+                None => runs.extend(edit.base.map(|base| (base, at))),
+            }
+        }
+        let patch = |(base, last): (BlobId, usize)| [base, self.edits[last].blob];
+        runs.into_iter().map(patch).collect()
     }
-    marked
+
+    /// Returns whether the current content includes every change that the content `blob` includes.
+    pub(crate) fn is_current_derived_from(&self, blob: BlobId) -> bool {
+        let current = self.edits.last().map(|edit| edit.blob);
+        let is_current = self.included_in(current.as_slice());
+        let is_included = self.included_in(&[blob]);
+        let mut edits = self.edits.iter().enumerate();
+        edits.all(|(at, edit)| !is_included[at] || is_current[at] || edit.base.is_none())
+    }
+
+    /// Returns the positions before `end` of the edits that have the content `blob`, the latest first.
+    fn with_content(&self, blob: &BlobId, end: usize) -> impl Iterator<Item = usize> {
+        let positions = self.by_blob.get(blob).map_or(&[][..], Vec::as_slice);
+        let count = positions.partition_point(|&at| at < end);
+        positions[..count].iter().rev().copied()
+    }
+
+    fn latest_with_content(&self, blob: &BlobId) -> impl Iterator<Item = usize> {
+        self.with_content(blob, self.edits.len())
+            .take(MAX_EQUAL_EDITS)
+    }
+
+    /// Marks the edits that any of the contents `blobs` includes.
+    fn included_in(&self, blobs: &[BlobId]) -> Vec<bool> {
+        let mut marked = vec![false; self.edits.len()];
+        for (at, edit) in self.edits.iter().enumerate().rev() {
+            marked[at] |= blobs.contains(&edit.blob);
+            for &parent in &edit.parents {
+                marked[parent] |= marked[at];
+            }
+        }
+        marked
+    }
+
+    /// Returns `edit` and the edits that it was derived from, without merges, and without `other` and the edits
+    /// that `other` was derived from.
+    fn changes_only_in(&self, edit: usize, other: usize) -> impl Iterator<Item = usize> {
+        // The edits to visit, and whether `other` has them.
+        let mut pending = BTreeMap::from([(edit, false)]);
+        pending.insert(other, true);
+        std::iter::from_fn(move || {
+            while pending.values().any(|is_shared| !is_shared) {
+                let (at, is_shared) = pending.pop_last()?;
+                for &parent in &self.edits[at].parents {
+                    *pending.entry(parent).or_default() |= is_shared;
+                }
+                if !is_shared && self.edits[at].base.is_some() {
+                    return Some(at);
+                }
+            }
+            None
+        })
+    }
 }

@@ -5,10 +5,11 @@ use std::collections::{HashMap, HashSet};
 use crate::conflict::Fate;
 use crate::duplicates::Duplicates;
 use crate::fold::{Effect, ROOT_SLOT, Slot, Step, TRASH_SLOT, slot_of};
+use crate::lineage::Lineage;
 use crate::projection::suffixed_name;
 use crate::{
     BlobId, Conflict, ConflictKind, Entry, Frontier, History, Kind, MAX_PATH_BYTES, NodeId, OpId,
-    Projection, conflict, lineage, revival, sibling,
+    Projection, conflict, revival, sibling,
 };
 
 /// A file or directory (hub §1.2).
@@ -43,6 +44,8 @@ pub struct Tree {
     /// The last parent other than the trash of each node whose last move was a delete.
     former_parents: HashMap<usize, usize>,
     conflicts: Vec<Conflict>,
+    /// The lineage of each file that has an open conflict of contents.
+    lineages: HashMap<NodeId, Lineage>,
     redundant_siblings: Vec<NodeId>,
 }
 
@@ -100,9 +103,17 @@ impl Tree {
                 settled,
             });
         }
+        let mut lineages = HashMap::new();
         for file in &slots {
+            let Some(lineage) = Lineage::of(history, steps, file) else {
+                continue;
+            };
             let is_resolved = |loser| resolved.contains(&(file.id, loser));
-            for (kind, settled) in lineage::content_conflicts(history, steps, file, is_resolved) {
+            let of_file = lineage.conflicts(history, is_resolved);
+            if of_file.iter().any(|(_, settled)| !settled) {
+                lineages.insert(file.id, lineage);
+            }
+            for (kind, settled) in of_file {
                 conflicts.push(Conflict {
                     node: file.id,
                     kind,
@@ -123,6 +134,7 @@ impl Tree {
             suffixed,
             former_parents: former_parents(steps),
             conflicts,
+            lineages,
             redundant_siblings: conflict_siblings.redundant,
         }
     }
@@ -130,6 +142,21 @@ impl Tree {
     /// The canonical frontier of the version.
     pub fn version(&self) -> &Frontier {
         &self.version
+    }
+
+    /// Returns the changes that the content `theirs` of `file` includes, and that none of its contents `ours`
+    /// includes. Each is the content before and after the change, and the oldest comes first. The list is empty
+    /// unless `file` has an open [conflict of contents](ConflictKind::Content).
+    pub fn patches(&self, file: NodeId, ours: &[BlobId], theirs: BlobId) -> Vec<[BlobId; 2]> {
+        let lineage = self.lineages.get(&file);
+        lineage.map_or_else(Vec::new, |lineage| lineage.patches(ours, theirs))
+    }
+
+    /// Returns whether a device that has the content `on_disk` of `file` should keep it until the next merge. The
+    /// current content lacks some of its changes, and an edit of the lines without them would overlap them.
+    pub fn awaits_merge(&self, file: NodeId, on_disk: BlobId) -> bool {
+        let lineage = self.lineages.get(&file);
+        lineage.is_some_and(|lineage| !lineage.is_current_derived_from(on_disk))
     }
 
     /// The node with this id, live or not.

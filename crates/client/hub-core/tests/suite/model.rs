@@ -185,9 +185,11 @@ impl Model {
         }
         for &(loser, node, loser_blob) in &self.edits {
             let &(winner, _, winner_blob) = self.edits.iter().rfind(|e| e.1 == node).unwrap();
-            let edits = || self.edits.iter().filter(|e| e.1 == node).map(|e| e.0);
-            let content_seen_by = |later| edits().rfind(|&earlier| self.saw(later, earlier));
-            if winner != loser && !edits().any(|later| content_seen_by(later) == Some(loser)) {
+            let edits = || self.edits.iter().filter(|e| e.1 == node);
+            let content_seen_by = |later| edits().rfind(|e| self.saw(later, e.0)).map(|e| e.2);
+            let supersedes =
+                |later| self.saw(later, loser) && content_seen_by(later) == Some(loser_blob);
+            if winner != loser && !edits().any(|later| supersedes(later.0)) {
                 self.conflicts.push((
                     node,
                     ConflictKind::Content {
@@ -195,7 +197,6 @@ impl Model {
                         loser,
                         winner_blob,
                         loser_blob,
-                        patches: Vec::new(),
                     },
                 ));
             }
@@ -397,12 +398,6 @@ fn assert_matches_model(history: &History, tree: &Tree) {
         .iter()
         .map(|c| (c.node, c.kind.clone()))
         .collect();
-    // The scenarios cover the choice of a merge base.
-    for (_, kind) in &mut found {
-        if let ConflictKind::Content { patches, .. } = kind {
-            patches.clear();
-        }
-    }
     let mut expected = model.conflicts;
     for conflicts in [&mut found, &mut expected] {
         conflicts.sort_by_key(|(node, kind)| (*node, kind.label(), kind.ops()));

@@ -149,5 +149,7 @@ fn a_very_wide_history() {
     for tip in tips {
         run(&mut ops, &[merge, tip], [edit(file, "2")]);
     }
-    assert_eq!(load(ops).0.conflicts().len(), 2 * width - 1);
+    let (tree, _) = load(ops);
+    let is_new = |conflict: &&Conflict| matches!(conflict.kind, ConflictKind::Content { loser_blob, .. } if loser_blob == blob("2"));
+    assert_eq!(tree.conflicts().iter().filter(is_new).count(), width - 1);
 }

@@ -32,7 +32,6 @@ fn lost(winner: (OpId, &str), loser: (OpId, &str)) -> ConflictKind {
         loser: loser.0,
         winner_blob: blob(winner.1),
         loser_blob: blob(loser.1),
-        patches: vec![[BlobId::EMPTY, blob(loser.1)]],
     }
 }
 
@@ -321,9 +320,14 @@ fn resolve_all(peer: &mut Peer) {
 
 /// The content after and before each patch of each open conflict.
 fn divergences(peer: &Peer) -> Vec<[BlobId; 2]> {
-    let open = peer.conflicts().into_iter();
-    let patches = open.flat_map(|(_, kind)| match kind {
-        Content { patches, .. } => patches,
+    let tree = peer.tree();
+    let open = tree.conflicts().iter().filter(|conflict| !conflict.settled);
+    let patches = open.flat_map(|conflict| match conflict.kind {
+        Content {
+            winner_blob,
+            loser_blob,
+            ..
+        } => tree.patches(conflict.node, &[winner_blob], loser_blob),
         _ => Vec::new(),
     });
     patches.map(|[before, after]| [after, before]).collect()

@@ -2,7 +2,7 @@
 //! operation, the files match the *projection* of the checked-out version, which is its mapping from paths
 //! to contents (hub §1.5).
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::fs::File;
 use std::time::Duration;
 use std::{fmt, io};
@@ -294,6 +294,13 @@ impl Repository {
         Ok(recording.changes)
     }
 
+    /// Scans the working directory, and returns the first path that has an unrecorded change.
+    pub(crate) fn first_unrecorded_path(&self) -> Result<Option<String>> {
+        let worktree = self.location().worktree();
+        let changes = worktree.scan(&self.index)?.changes();
+        Ok(changes.into_iter().next().map(|change| change.path))
+    }
+
     /// Matches the files that a newly cloned directory already has with the files of the folder's latest
     /// version. Call this before recording. Equal files then need neither an upload nor a download, and the
     /// folder's ignore rules apply to the other files. Leftovers of deleted and moved files are set aside.
@@ -418,7 +425,17 @@ impl Repository {
         if has_unfinished_prune(&self.login) {
             keep_displaced_files(&self.login, &self.index, &projection)?;
         }
+        let follows_head = local_changes == LocalChanges::Keep && !target.pinned;
+        let files = self.index.files();
+        let mut unmerged: HashSet<_> = files
+            .filter(|&(node, blob)| follows_head && tree.awaits_merge(node, blob))
+            .filter_map(|(node, _)| Some(tree.node(node)?.blob))
+            .collect();
+        if !unmerged.is_empty() && check_writable(&mut self.replica).is_err() {
+            unmerged.clear();
+        }
         let mut blobs = Blobs {
+            unmerged,
             tree: &tree,
             space: DiskSpace::measure(&self.login, &self.index),
             store: &self.store,
@@ -498,6 +515,8 @@ impl Repository {
 
 struct Blobs<'a> {
     tree: &'a Tree,
+    /// The contents that are not written, because this device has yet to merge them with the files on disk.
+    unmerged: HashSet<BlobId>,
     space: DiskSpace,
     store: &'a Store,
     new_file_time: NewFileTime,
@@ -507,6 +526,9 @@ struct Blobs<'a> {
 
 impl BlobSource for Blobs<'_> {
     fn write_blob(&mut self, blob: BlobId, file: &mut File) -> Result<(), Reason> {
+        if self.unmerged.contains(&blob) {
+            return Err(Reason::NotDownloaded);
+        }
         self.reader
             .read(&blob, file)
             .map(drop)
