@@ -220,6 +220,16 @@ impl From<Event> for EventReport {
                     ..report("conflicts", None, Some(open), &message)
                 }
             }
+            Event::Syncing => report("syncing", None, None, "Syncing"),
+            Event::Deferred(path, files) => {
+                let others = match files {
+                    0 | 1 => String::new(),
+                    _ => format!(" and {} more", files - 1),
+                };
+                let message =
+                    format!("Not synced yet: waiting for {path:?}{others} to stop changing");
+                report("deferred", None, Some(files), &message)
+            }
             Event::Synced(version) => report("synced", Some(version), None, "Synced"),
             Event::PartlySynced(version) => {
                 let message = "Partly synced: see `hub status`";

@@ -56,7 +56,40 @@ impl Syncer {
     /// Syncs the folder: exchanges records with the hosts, records local changes, checks out the latest
     /// version, and uploads the result. If the working directory is pinned to a version, it is neither
     /// recorded nor updated. Each step runs even if an earlier step failed.
-    pub(crate) async fn sync(mut self, options: &SyncOptions) -> Result<(Repository, SyncResult)> {
+    ///
+    /// If a file has changed meanwhile, the sync is repeated once. A later change makes it incomplete.
+    pub(crate) async fn sync(self, options: &SyncOptions) -> Result<(Repository, SyncResult)> {
+        let (repository, mut first) = Box::pin(self.sync_once(options)).await?;
+        if !first.is_complete || repository.first_unrecorded_path()?.is_none() {
+            return Ok((repository, first));
+        }
+        if repository.index().is_pinned() {
+            first.is_complete = false;
+            return Ok((repository, first));
+        }
+        let options = SyncOptions {
+            timeout: options.timeout,
+            ..SyncOptions::default()
+        };
+        let (repository, mut synced) =
+            Box::pin(Syncer::new(repository).sync_once(&options)).await?;
+        synced.recording.changes.extend(first.recording.changes);
+        synced.recording.records.extend(first.recording.records);
+        synced.recording.deleted_files += first.recording.deleted_files;
+        synced.updated += first.updated;
+        synced.merged += first.merged;
+        synced.rescued += first.rescued;
+        if synced.is_complete
+            && let Some(path) = repository.first_unrecorded_path()?
+        {
+            synced.is_complete = false;
+            let problem = format!("{path:?} changed during the sync: sync again");
+            synced.problems.push(problem);
+        }
+        Ok((repository, synced))
+    }
+
+    async fn sync_once(mut self, options: &SyncOptions) -> Result<(Repository, SyncResult)> {
         let mut options = options.clone();
         let mut synced = SyncResult::default();
         let mut recorded = Ok(());

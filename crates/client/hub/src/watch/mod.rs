@@ -52,7 +52,7 @@ const REOPEN_DELAY: Duration = Duration::from_secs(1);
 /// The longest time for which the sync of deferred edits delays the exit.
 const FINAL_SYNC_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Syncs until SIGINT or SIGTERM. Deferred edits are then synced, unless a second signal arrives.
+/// Syncs until SIGINT or SIGTERM. Unrecorded edits are then synced, unless a second signal arrives.
 pub(crate) async fn watch(login: &Login, report: &dyn Fn(Event)) -> Result<()> {
     let _only_watcher = Lock::try_acquire(&login.location().state_path("watch"))?
         .context("`hub watch` is already running in this directory")?;
@@ -83,9 +83,10 @@ pub(crate) async fn watch(login: &Login, report: &dyn Fn(Event)) -> Result<()> {
         result = Box::pin(watcher.run()) => return result.map(drop),
         () = stop_requested() => {}
     }
-    if !watcher.recorder.has_deferred() {
+    if !watcher.recorder.has_pending_change() {
         return Ok(());
     }
+    watcher.reporter.outcome(Outcome::Syncing);
     drop(watcher);
     let cause = tokio::select! {
         result = Box::pin(sync_deferred(login, report)) => match result {
@@ -178,9 +179,14 @@ impl Watcher<'_> {
                 Err(error) => error,
                 Ok(repository) => tokio::select! {
                     Err(error) = Box::pin(self.work(repository)) => error,
-                    () = Lock::contended(login.location()) => continue,
+                    () = Lock::contended(login.location()) => {
+                        // No save is noticed while the other command runs.
+                        self.reporter.outcome(Outcome::Syncing);
+                        continue;
+                    }
                 },
             };
+            self.reporter.outcome(Outcome::Syncing);
             self.reporter.error(error);
             tokio::time::sleep(REOPEN_DELAY).await;
         }
@@ -195,8 +201,8 @@ impl Watcher<'_> {
         self.updater.note_reopened();
         self.update_hosts(&mut repository)?;
         self.reporter.ready();
-        if self.recorder.has_deferred() {
-            // The command that had the lock may have recorded the deferred files.
+        if self.recorder.state() != RecordState::Complete {
+            // The command that had the lock may have recorded the remaining changes, or returned to head.
             self.recorder.request_scan();
         }
         let mut known_counts = None;
@@ -364,6 +370,8 @@ impl Watcher<'_> {
     }
 
     async fn exchange(&mut self, mut repository: Repository) -> Result<Repository> {
+        // No save is noticed during the exchange.
+        self.reporter.outcome(Outcome::Syncing);
         self.session.close(&mut repository.replica).await;
         let mut repository = self.exchanges.run(repository).await?;
         self.update_hosts(&mut repository)?;
@@ -477,24 +485,32 @@ impl Watcher<'_> {
         })
     }
 
-    /// Reports the folder as synced or partly synced, if no work is in progress.
+    /// Reports the state of the folder.
     fn report_outcome(&mut self, repository: &Repository) {
+        let outcome = match (self.final_outcome(repository), self.recorder.deferred()) {
+            (Some(outcome), _) => outcome,
+            (None, Some((path, files))) => Outcome::Deferred(path, files),
+            (None, None) => Outcome::Syncing,
+        };
+        self.reporter.outcome(outcome);
+    }
+
+    /// Reports new problems, and returns whether the folder is synced or partly synced. Returns `None` while work
+    /// is in progress, or no host or mirror is connected.
+    fn final_outcome(&mut self, repository: &Repository) -> Option<Outcome> {
         let mirrors = repository.mirrors();
         let failures = mirrors.iter().filter_map(MirrorReport::describe_failure);
         self.reporter.set_mirror_failures(failures.collect());
         let mut upload_problems = if self.is_connected(repository) {
-            let Some(problems) = self.uploader.problems() else {
-                return;
-            };
-            problems.to_vec()
+            self.uploader.problems()?.to_vec()
         } else if self.session.host_count() == 0 && mirrors.iter().any(|mirror| mirror.connected) {
             if repository.is_removed() {
                 self.reporter.error_message(REMOVED.to_owned());
-                return;
+                return None;
             }
             Vec::new()
         } else {
-            return;
+            return None;
         };
         // No disconnection reports the prune while a host or a mirror still has the old space.
         if repository.has_moved() {
@@ -507,14 +523,9 @@ impl Watcher<'_> {
             OtherHosts::Current
         };
         if other_hosts == OtherHosts::Scheduled {
-            return;
+            return None;
         }
-        // A pinned working directory is not recorded.
-        let recording = if repository.index().is_pinned() {
-            RecordState::Complete
-        } else {
-            self.recorder.state()
-        };
+        let recording = self.recorder.state();
         let is_complete = upload_problems.is_empty()
             && mirrors.iter().all(MirrorReport::is_current)
             && other_hosts == OtherHosts::Current
@@ -523,20 +534,20 @@ impl Watcher<'_> {
             && !repository.has_moved()
             && repository.store.waiting().is_empty();
         if !is_complete && self.uploader.has_recent_change() {
-            return;
+            return None;
         }
         self.reporter.set_problems(Task::Upload, upload_problems);
         if recording == RecordState::Pending {
-            return;
+            return None;
         }
         self.reporter
             .set_problems(Task::Receive, describe_unreceived(repository));
         let head = repository.store.head().clone();
-        self.reporter.outcome(if is_complete {
+        Some(if is_complete {
             Outcome::Synced(head)
         } else {
             Outcome::PartlySynced(head)
-        });
+        })
     }
 }
 

@@ -41,6 +41,8 @@ pub(super) struct Monitor {
     signal: Arc<Notify>,
     /// The times of the first and the last change since the last scan, or `None` if no scan is pending.
     pending: Option<(Instant, Instant)>,
+    /// Whether the pending scan is expected to find a change, unlike a periodic scan.
+    expects_change: bool,
     not_before: Instant,
     /// The number of times that the pending scan was postponed.
     deferrals: u32,
@@ -103,6 +105,7 @@ impl Monitor {
             has_lost_events,
             signal,
             pending: Some((now, now)),
+            expects_change: true,
             not_before: now,
             deferrals: 0,
             rescan_at: now,
@@ -126,11 +129,13 @@ impl Monitor {
             .filter(|path| !(is_deferred(path) && worktree.root().join(path).is_file()))
             .collect();
         if self.has_lost_events.swap(false, Ordering::Relaxed)
-            || (self.pending.is_none() && Instant::now() >= self.rescan_at)
             || (!paths.is_empty()
-                && (self.pending.is_some() || !worktree.matches_index(repository.index(), &paths)))
+                && (self.expects_change || !worktree.matches_index(repository.index(), &paths)))
         {
             self.request_scan();
+        } else if self.pending.is_none() && Instant::now() >= self.rescan_at {
+            let now = Instant::now();
+            self.pending = Some((now, now));
         }
         self.pending.is_some() && Instant::now() >= self.due_at()
     }
@@ -154,7 +159,20 @@ impl Monitor {
         self.pending.map(|(first, _)| first)
     }
 
+    /// Returns whether a file has probably changed since the last scan.
+    pub(super) fn expects_change(&self) -> bool {
+        self.expects_change
+    }
+
+    /// Requests a scan if any event is queued, without examining the event.
+    pub(super) fn flush_events(&mut self) {
+        if self.paths.try_recv().is_ok() || self.has_lost_events.load(Ordering::Relaxed) {
+            self.request_scan();
+        }
+    }
+
     pub(super) fn request_scan(&mut self) {
+        self.expects_change = true;
         let now = Instant::now();
         self.pending = Some((self.pending.map_or(now, |(first, _)| first), now));
     }
@@ -162,6 +180,7 @@ impl Monitor {
     /// Postpones the pending scan after a failed attempt that took `duration`. The delay is a multiple of
     /// `duration`, and doubles with each of the first few failures.
     pub(super) fn defer(&mut self, duration: Duration) {
+        self.expects_change = true;
         self.deferrals = (self.deferrals + 1).min(5);
         let delay = duration * (1 << self.deferrals);
         self.not_before = Instant::now() + delay.clamp(4 * DEBOUNCE, MIN_RESCAN_INTERVAL);
@@ -171,6 +190,7 @@ impl Monitor {
     /// `files`. That scan comes early if a deferred file is due before it, at `deferred_until`.
     pub(super) fn scanned(&mut self, files: usize, deferred_until: Option<Instant>) {
         self.deferrals = 0;
+        self.expects_change = false;
         self.pending = None;
         let interval = match self.failure.get() {
             Some(_) => POLL_INTERVAL,

@@ -3,6 +3,9 @@
 //! Each recording lengthens a file's *quiet period*. A change that follows a recording within that period is
 //! deferred until the file has been unchanged for that long, or until a deadline. Any other change waits only
 //! for the write to end.
+//!
+//! Any save may be the last before a laptop is closed. The wait is therefore short, until the file's recent
+//! recordings have cost a noticeable part of a quota.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -13,6 +16,10 @@ const BYTES_PER_STEP_SECOND: f64 = 20_000.0;
 const MIN_STEP: Duration = Duration::from_millis(500);
 const MAX_STEP: Duration = Duration::from_secs(5);
 const MAX_QUIET_PERIOD: Duration = Duration::from_secs(30);
+/// The longest time for which a file must stay unchanged, until its recordings since the last reset add up to
+/// [`SHORT_WAIT_BYTES`].
+const SHORT_WAIT: Duration = Duration::from_secs(8);
+const SHORT_WAIT_BYTES: u64 = 50_000_000;
 /// A file's quiet period is reset once the file has needed no recording for this long.
 const RESET_AFTER: Duration = Duration::from_secs(120);
 /// A file that keeps changing is recorded after this many quiet periods, within [`MIN_DEFERRAL`] and
@@ -36,6 +43,8 @@ pub(super) struct Pacer {
 struct RecentFile {
     recorded_at: Instant,
     quiet_period: Duration,
+    /// The sum of the file's sizes at its recordings.
+    recorded_bytes: u64,
 }
 
 #[derive(Clone, Copy)]
@@ -93,13 +102,17 @@ impl Pacer {
     }
 
     fn first_deferral(&self, path: &str, now: Instant) -> DeferredFile {
-        let quiet_period = match self.recent.get(path) {
-            Some(file) if now < file.recorded_at + file.quiet_period => file.quiet_period,
-            _ => Duration::ZERO,
-        };
+        let recent = self.recent.get(path);
+        let recent = recent.filter(|file| now < file.recorded_at + file.quiet_period);
+        let quiet_period = recent.map_or(Duration::ZERO, |file| file.quiet_period);
+        let is_costly = recent.is_some_and(|file| file.recorded_bytes >= SHORT_WAIT_BYTES);
         let deferral = quiet_period * QUIET_PERIODS_PER_DEFERRAL;
         DeferredFile {
-            quiet_period,
+            quiet_period: if is_costly {
+                quiet_period
+            } else {
+                quiet_period.min(SHORT_WAIT)
+            },
             changed_at: now,
             deadline: now + deferral.clamp(MIN_DEFERRAL, MAX_DEFERRAL),
             is_released: false,
@@ -117,10 +130,12 @@ impl Pacer {
             let file = self.recent.entry(path).or_insert(RecentFile {
                 recorded_at: now,
                 quiet_period: Duration::ZERO,
+                recorded_bytes: 0,
             });
             let quiet_period = file.quiet_period + step.clamp(MIN_STEP, MAX_STEP);
             file.quiet_period = quiet_period.min(MAX_QUIET_PERIOD);
             file.recorded_at = now;
+            file.recorded_bytes = file.recorded_bytes.saturating_add(size);
         }
         self.recent.shrink_to_fit();
         self.deferred = decisions.deferred;
@@ -165,6 +180,10 @@ impl Pacer {
 
     pub(super) fn is_deferred(&self, path: &str) -> bool {
         self.deferred.contains_key(path)
+    }
+
+    pub(super) fn deferred_paths(&self) -> impl ExactSizeIterator<Item = &str> {
+        self.deferred.keys().map(String::as_str)
     }
 
     /// Returns when the first deferred file is due unless it changes again, or `None` if no file is deferred.
@@ -244,12 +263,36 @@ mod tests {
         for size in [10, NOTE_BYTES, 1 << 30] {
             for interval in [1, 2, 10] {
                 let seconds = recordings(size, (0..=3600).step_by(interval));
-                let limit = if size == 10 { 60 } else { 20 };
+                let limit = match (size, interval) {
+                    // Each of these saves may be the last.
+                    (..=NOTE_BYTES, 10) => 361,
+                    (10, _) => 60,
+                    _ => 20,
+                };
                 assert!(seconds.len() <= limit, "{size}, {interval}: {seconds:?}");
                 assert!(seconds.windows(2).all(|pair| pair[1] - pair[0] <= 310));
                 assert!((3600..=3630).contains(seconds.last().unwrap()));
             }
         }
+    }
+
+    #[test]
+    fn the_last_save_of_a_small_file_is_recorded_within_ten_seconds() {
+        for size in [10, NOTE_BYTES, 1_000_000] {
+            let saves = [0, 7, 19, 36, 58, 85, 87, 89, 91, 93, 95, 97];
+            for count in 1..=saves.len() {
+                let seconds = recordings(size, saves[..count].iter().copied());
+                let delay = seconds.last().unwrap() - saves[count - 1];
+                assert!(delay < 10, "{size}, {count}: {seconds:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_file_that_never_rests_is_recorded_rarely_once_it_has_cost_much() {
+        let seconds = recordings(1_000_000, (0..=3600).step_by(10));
+        let late = seconds.iter().filter(|&&second| second > 600);
+        assert!(late.count() <= 12, "{seconds:?}");
     }
 
     #[test]

@@ -9,7 +9,7 @@ use super::backoff::Backoff;
 use super::deletion_guard::{DeletionGuard, Deletions};
 use super::monitor::Monitor;
 use super::pacer::{Decisions, Pacer};
-use super::reporter::{Event, Reporter, Task};
+use super::reporter::{Reporter, Task};
 use crate::repository::{Login, RecordOptions, Repository, UnstablePathError};
 use crate::space::SpaceError;
 use crate::worktree::SkipReason;
@@ -23,7 +23,7 @@ const PINNED: &str = "not recording while pinned: return to head with `hub check
 pub(super) enum RecordState {
     /// Every change is recorded.
     Complete,
-    /// A scan is due, or a file is deferred because it keeps changing.
+    /// A file has changed since the last scan, or is deferred because it keeps changing.
     Pending,
     /// Some changes stay unrecorded until the user acts.
     Incomplete,
@@ -54,7 +54,7 @@ impl Recorder {
     pub(super) fn state(&self) -> RecordState {
         if self.backoff.has_failed() {
             RecordState::Failing
-        } else if self.monitor.pending_since().is_some() {
+        } else if self.monitor.expects_change() {
             RecordState::Pending
         } else {
             self.last_scan
@@ -71,7 +71,19 @@ impl Recorder {
         self.monitor.request_scan();
     }
 
-    pub(super) fn has_deferred(&self) -> bool {
+    /// Returns whether a change is waiting to be recorded, even one whose event has only just arrived.
+    pub(super) fn has_pending_change(&mut self) -> bool {
+        self.monitor.flush_events();
+        self.state() == RecordState::Pending
+    }
+
+    /// Returns the first deferred path and the number of deferred files, if there are any.
+    pub(super) fn deferred(&self) -> Option<(String, usize)> {
+        let first = self.pacer.deferred_paths().min()?;
+        Some((first.to_owned(), self.pacer.deferred_paths().len()))
+    }
+
+    fn has_deferred(&self) -> bool {
         self.pacer.due_at().is_some()
     }
 
@@ -122,7 +134,7 @@ impl Recorder {
             return Ok(Vec::new());
         }
         if repository.index().is_pinned() {
-            reporter.error_message(PINNED.to_owned());
+            self.check_pinned(repository, reporter)?;
             return Ok(Vec::new());
         }
         if !self.backoff.start() {
@@ -200,13 +212,26 @@ impl Recorder {
         problems.extend(lasting);
         reporter.set_problems(Task::Record, problems);
         if !recording.records.is_empty() {
-            reporter.forget_error();
-            reporter.event(Event::Recorded(
+            reporter.recorded(
                 repository.index().base().clone(),
                 recording.changes.len(),
                 recording.deleted_files,
-            ));
+            );
         }
         Ok(recording.records)
+    }
+
+    /// Scans a pinned working directory, whose changes cannot be recorded.
+    fn check_pinned(&mut self, repository: &Repository, reporter: &mut Reporter<'_>) -> Result<()> {
+        self.pacer = Pacer::default();
+        self.backoff.reset();
+        self.monitor
+            .scanned(repository.index().files().count(), None);
+        self.last_scan = RecordState::Incomplete;
+        match repository.first_unrecorded_path()? {
+            Some(_) => reporter.error_message(PINNED.to_owned()),
+            None => self.last_scan = RecordState::Complete,
+        }
+        Ok(())
     }
 }

@@ -24,8 +24,13 @@ pub(crate) enum Event {
     Updated(Frontier, usize),
     /// New conflicts have appeared. The fields are the number of all open conflicts, and the new conflicts.
     Conflicts(usize, Vec<ConflictReport>),
-    /// Every host has all records and current files, and the files on disk are up to date. The field is the
-    /// folder's latest version.
+    /// The last [`Event::Synced`] may no longer be true, and work is in progress.
+    Syncing,
+    /// Some changed files are recorded only once they stop changing. The fields are the first path and the number
+    /// of files.
+    Deferred(String, usize),
+    /// Every save is recorded. Every host has all records and current files, and the files on disk are up to
+    /// date. The field is the folder's latest version.
     Synced(Frontier),
     /// Nothing is in progress, but something is missing on a host or on this device.
     PartlySynced(Frontier),
@@ -65,9 +70,11 @@ pub(super) enum LinkState {
     Disconnected,
 }
 
-/// The state of the folder when no work is in progress.
+/// The state of the folder. Each variant is reported as the [`Event`] of that name.
 #[derive(Clone, PartialEq)]
 pub(super) enum Outcome {
+    Syncing,
+    Deferred(String, usize),
     Synced(Frontier),
     PartlySynced(Frontier),
 }
@@ -78,7 +85,7 @@ pub(super) struct Reporter<'a> {
     report: &'a dyn Fn(Event),
     is_ready: bool,
     link: LinkState,
-    /// `None` before the first report and after a disconnection.
+    /// `None` before the first report, and after a disconnection or a recording.
     outcome: Option<Outcome>,
     /// The current problems of each task, as sentences for the user.
     problems: BTreeMap<Task, Vec<String>>,
@@ -135,14 +142,30 @@ impl<'a> Reporter<'a> {
         }
     }
 
+    /// Reports the state of the folder if it has changed. [`Outcome::Syncing`] is reported only to retract
+    /// [`Outcome::Synced`].
     pub(super) fn outcome(&mut self, outcome: Outcome) {
-        if self.outcome.as_ref() != Some(&outcome) {
+        let is_news = match outcome {
+            Outcome::Syncing => matches!(self.outcome, Some(Outcome::Synced(_))),
+            _ => self.outcome.as_ref() != Some(&outcome),
+        };
+        if is_news {
             self.outcome = Some(outcome.clone());
             self.event(match outcome {
+                Outcome::Syncing => Event::Syncing,
+                Outcome::Deferred(path, files) => Event::Deferred(path, files),
                 Outcome::Synced(version) => Event::Synced(version),
                 Outcome::PartlySynced(version) => Event::PartlySynced(version),
             });
         }
+    }
+
+    /// Reports a recording. The next outcome is reported even if it is the same, so that the last line names
+    /// the files that are still deferred.
+    pub(super) fn recorded(&mut self, version: Frontier, changes: usize, deleted_files: usize) {
+        self.forget_error();
+        self.outcome = None;
+        self.event(Event::Recorded(version, changes, deleted_files));
     }
 
     /// Replaces the reasons why mirrors cannot be used. After a change, the next outcome is reported even if it
@@ -153,6 +176,7 @@ impl<'a> Reporter<'a> {
             .get(&Task::Mirror)
             .is_some_and(|old| *old != failures)
         {
+            self.outcome(Outcome::Syncing);
             self.outcome = None;
         }
         self.set_problems(Task::Mirror, failures);

@@ -22,6 +22,9 @@ use crate::worktree::{LocalChanges, Reason};
 /// contents.
 const AWAITED_DOWNLOADS: u32 = 8;
 
+/// The interval between checks of the files that another process has locked. Unlocking causes no event.
+const LOCK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
 /// The file contents that this device still has to download.
 pub(super) struct Downloader {
     missing: Vec<BlobId>,
@@ -100,6 +103,8 @@ pub(super) struct Updater {
     outdated_paths_backoff: Backoff,
     /// Whether the last checkout skipped a file with an unrecorded edit. Once recorded, that edit needs a merge.
     has_skipped_edit: bool,
+    /// When the locked files are checked next.
+    lock_check_at: Instant,
     merged_head: MergedHead,
 }
 
@@ -109,12 +114,33 @@ impl Updater {
             backoff: Backoff::for_local_task(),
             outdated_paths_backoff: Backoff::for_local_task(),
             has_skipped_edit: false,
+            lock_check_at: Instant::now(),
             merged_head: MergedHead::default(),
         }
     }
 
-    pub(super) fn timers(&self) -> [Instant; 2] {
-        [self.backoff.due_at(), self.outdated_paths_backoff.due_at()]
+    pub(super) fn timers(&self) -> [Instant; 3] {
+        [
+            self.backoff.due_at(),
+            self.outdated_paths_backoff.due_at(),
+            self.lock_check_at,
+        ]
+    }
+
+    /// Makes the retry of the outdated paths due if one of them is no longer locked.
+    fn check_locks(&mut self, repository: &Repository) {
+        let now = Instant::now();
+        if now < self.lock_check_at {
+            return;
+        }
+        let worktree = repository.location().worktree();
+        let outdated = repository.index().unmaterialized();
+        for (path, _) in outdated.filter(|(_, reason)| *reason == Reason::Locked) {
+            self.lock_check_at = now + LOCK_CHECK_INTERVAL;
+            if !worktree.is_locked(path) {
+                self.outdated_paths_backoff.reset();
+            }
+        }
     }
 
     /// Makes the next update attempt the merge again, because another command may have downloaded contents.
@@ -131,6 +157,7 @@ impl Updater {
         recorder: &mut Recorder,
         reporter: &mut Reporter<'_>,
     ) -> Result<Vec<Version>> {
+        self.check_locks(repository);
         let is_behind = repository.index().base() != repository.store.head()
             || downloader.has_new_contents
             || self.merged_head.is_merge_due(repository)?;
@@ -165,6 +192,7 @@ impl Updater {
             reporter.event(Event::Updated(repository.index().base().clone(), updated));
         }
         self.outdated_paths_backoff.start();
+        self.lock_check_at = Instant::now() + LOCK_CHECK_INTERVAL;
         self.has_skipped_edit = repository
             .index()
             .unmaterialized()

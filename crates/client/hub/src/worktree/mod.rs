@@ -229,6 +229,11 @@ impl Worktree {
         Scan::new(self, index)
     }
 
+    /// Returns whether the system reports that another process has a lock on the file at `path`.
+    pub fn is_locked(&self, path: &str) -> bool {
+        Cursor::new(&self.root).is_ok_and(|mut cursor| cursor.is_locked(path))
+    }
+
     /// Whether a scan would find no change at any of `paths`. Much cheaper than a scan, and `false` if in doubt.
     pub fn matches_index(&self, index: &Index, paths: &[&str]) -> bool {
         let Ok(rules) = IgnoreRules::load(self, index) else {

@@ -6,7 +6,7 @@ use std::process::Child;
 use serde_json::Value;
 use testkit::{eventually, eventually_eq};
 
-use super::fixture::{Directory, HUB, assert_contains, column};
+use super::fixture::{Directory, HUB, assert_contains, column, text};
 
 /// A `hub watch` process. Dropping it kills the process.
 struct Watcher<'a> {
@@ -28,13 +28,22 @@ impl Watcher<'_> {
         watcher
     }
 
-    /// The number of events of one kind so far.
-    fn count(&self, kind: &str) -> usize {
+    /// The kinds of the events so far.
+    fn events(&self) -> Vec<String> {
         let log = fs::read_to_string(self.directory.root.with_extension("log")).unwrap();
         let events = log
             .lines()
             .filter_map(|line| serde_json::from_str::<Value>(line).ok());
-        events.filter(|event| event["event"] == kind).count()
+        events.map(|event| text(&event["event"])).collect()
+    }
+
+    /// The number of events of one kind so far.
+    fn count(&self, kind: &str) -> usize {
+        self.events().iter().filter(|event| *event == kind).count()
+    }
+
+    fn last_event(&self) -> String {
+        self.events().pop().unwrap()
     }
 
     fn stop(mut self, signal: &str) {
@@ -132,6 +141,57 @@ async fn a_deferred_edit_is_merged_with_a_remote_edit_and_recorded_on_request_an
     second.sync();
     assert!(second.read("note").unwrap().ends_with("requested\nlast\n"));
     assert_eq!(first.status()["conflicts"], serde_json::json!([]));
+}
+
+#[tokio::test]
+async fn the_last_line_says_synced_only_once_the_last_save_has_left() {
+    let (first, second) = Directory::pair(&[]);
+    first.shell("mkdir ../drive && hub sync --mirror ../drive");
+    let watcher = watch_note(&first, &second).await;
+    eventually_eq!(watcher.last_event(), "synced");
+    let known = watcher.events().len();
+    first.shell("echo last >> note");
+    eventually!(watcher.events()[known..].contains(&"recorded".to_owned()));
+    eventually_eq!(watcher.last_event(), "synced");
+    let events = watcher.events().split_off(known);
+    assert_eq!(events[0], "syncing");
+    // A stalled test machine can make the save look like a separate edit, which is not deferred.
+    assert!(
+        events == ["syncing", "deferred", "recorded", "synced"] || events.len() == 3,
+        "{events:?}"
+    );
+    second.sync();
+    assert!(second.read("note").unwrap().ends_with("last\n"));
+}
+
+#[tokio::test]
+async fn a_locked_file_is_updated_once_it_is_unlocked_and_is_not_synced_until_then() {
+    let (first, second) = Directory::pair(&["database"]);
+    first.shell("mkdir ../drive && hub sync --mirror ../drive");
+    let database = File::open(first.root.join("database")).unwrap();
+    database.lock().unwrap();
+    let watcher = Watcher::start(&first).await;
+    eventually_eq!(watcher.last_event(), "synced");
+    second.shell("echo new > database && hub sync");
+    eventually_eq!(watcher.count("problem"), 1);
+    eventually_eq!(watcher.last_event(), "partly-synced");
+    database.unlock().unwrap();
+    eventually_eq!(watcher.last_event(), "synced");
+    assert_eq!(first.read("database").unwrap(), "new\n");
+}
+
+#[tokio::test]
+async fn an_edit_of_a_pinned_tree_is_not_reported_as_synced() {
+    let directory = Directory::with_files(&["a"]);
+    let old = directory.record();
+    directory.shell("hub rm a && mkdir ../drive && hub sync --mirror ../drive");
+    directory.run(&["checkout", &old]);
+    assert_eq!(directory.json(&["sync"])["synced"], true);
+    let watcher = Watcher::start(&directory).await;
+    eventually_eq!(watcher.last_event(), "synced");
+    directory.write("a", "edited");
+    eventually_eq!(watcher.last_event(), "partly-synced");
+    assert_eq!(directory.json(&["sync"])["synced"], false);
 }
 
 #[tokio::test]
