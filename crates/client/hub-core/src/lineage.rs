@@ -93,31 +93,41 @@ impl Lineage {
         let Some((winner, earlier)) = self.edits.split_last() else {
             return Vec::new();
         };
-        let describe = |(at, loser): (usize, &Edit)| {
+        // An equal edit can settle a conflict only if it is accounted for itself. Otherwise two losers could
+        // settle each other, and their changes would be in no file.
+        let mut is_handled = vec![false; self.edits.len()];
+        for (at, edit) in self.edits.iter().enumerate() {
+            if edit.op == winner.op || is_resolved(edit.op) {
+                self.mark_with_ancestors(at, &mut is_handled);
+            }
+        }
+        // The contents that the next merge has as its sides.
+        let mut sides = HashSet::from([winner.blob]);
+        let mut conflicts = Vec::new();
+        let edits = earlier.iter().enumerate().rev();
+        for (at, loser) in edits.filter(|(_, edit)| !edit.is_superseded) {
             let stands_for_loser = |equal: usize| {
                 let other = &self.edits[equal];
-                let is_handled = other.is_superseded || is_resolved(other.op);
-                // An earlier state that the loser went back to does not count as an equal edit.
-                let is_equal_edit =
-                    other.op > loser.op || (is_handled && !history.precedes(other.op, loser.op));
-                // The successors of `other` must not miss a change that the losing side has made and undone.
-                is_equal_edit
-                    && (!other.is_superseded
+                // An earlier state that the loser went back to does not count as an equal edit. Nor does an edit
+                // whose successors would miss a change that the losing side has made and undone.
+                is_handled[equal]
+                    && !history.precedes(other.op, loser.op)
+                    && (is_resolved(other.op)
                         || self.changes_only_in(at, equal).all(|own| own == at))
             };
             let settled = is_resolved(loser.op)
-                || self.latest_with_content(&loser.blob).any(stands_for_loser);
+                || self.latest_with_content(&loser.blob).any(stands_for_loser)
+                || !sides.insert(loser.blob);
             let kind = ConflictKind::Content {
                 winner: winner.op,
                 loser: loser.op,
                 winner_blob: winner.blob,
                 loser_blob: loser.blob,
             };
-            (kind, settled)
-        };
-        let edits = earlier.iter().enumerate();
-        let losers = edits.filter(|(_, edit)| !edit.is_superseded);
-        losers.map(describe).collect()
+            conflicts.push((kind, settled));
+        }
+        conflicts.reverse();
+        conflicts
     }
 
     /// See [`Tree::patches`](crate::Tree::patches).
@@ -136,12 +146,9 @@ impl Lineage {
             let stands_for_edit = |equal: usize| {
                 is_ours[equal] && !self.changes_only_in(at, equal).any(|own| is_ours[own])
             };
-            let edit = &self.edits[at];
-            if is_ours[at] || self.latest_with_content(&edit.blob).any(stands_for_edit) {
-                is_ours[at] = true;
-                for &parent in &edit.parents {
-                    is_ours[parent] = true;
-                }
+            let blob = &self.edits[at].blob;
+            if !is_ours[at] && self.latest_with_content(blob).any(stands_for_edit) {
+                self.mark_with_ancestors(at, &mut is_ours);
             }
         }
         let (common, missing): (Vec<_>, Vec<_>) = their_edits().partition(|&at| is_ours[at]);
@@ -192,13 +199,22 @@ impl Lineage {
     /// Marks the edits that any of the contents `blobs` includes.
     fn included_in(&self, blobs: &[BlobId]) -> Vec<bool> {
         let mut marked = vec![false; self.edits.len()];
-        for (at, edit) in self.edits.iter().enumerate().rev() {
-            marked[at] |= blobs.contains(&edit.blob);
-            for &parent in &edit.parents {
-                marked[parent] |= marked[at];
+        for blob in blobs {
+            for at in self.with_content(blob, self.edits.len()) {
+                self.mark_with_ancestors(at, &mut marked);
             }
         }
         marked
+    }
+
+    /// Marks `edit` and all edits that it was derived from. The ancestors of a marked edit must be marked.
+    fn mark_with_ancestors(&self, edit: usize, marked: &mut [bool]) {
+        let mut pending = vec![edit];
+        while let Some(at) = pending.pop() {
+            if !std::mem::replace(&mut marked[at], true) {
+                pending.extend(&self.edits[at].parents);
+            }
+        }
     }
 
     /// Returns `edit` and the edits that it was derived from, without merges, and without `other` and the edits

@@ -401,6 +401,19 @@ fn equal_concurrent_merges_are_the_base_of_the_next_merge() {
 }
 
 #[test]
+fn equal_losers_do_not_settle_each_other() {
+    let (mut peers, [.., x]) = start();
+    peers[0].write(edit(x, "A"));
+    peers[0].write(edit(x, "A"));
+    for (peer, last) in peers[1..].iter_mut().zip(["A", "B"]) {
+        peer.write(touch(ROOT, last));
+        peer.write(edit(x, last));
+    }
+    sync_all(&mut peers);
+    assert_eq!(divergences(&peers[0]), [["A", ""].map(blob)]);
+}
+
+#[test]
 fn a_change_that_a_merge_has_left_out_is_not_patched_again() {
     let (mut peers, [.., x]) = start();
     race(&mut peers, [edit(x, "loser"), edit(x, "winner")]);

@@ -222,8 +222,8 @@ fn simulate(seed: u64) {
 #[test]
 fn edits_of_separate_lines_merge_in_any_interleaving() {
     let is_exhaustive = std::env::var_os("HOLDFAST_EXHAUSTIVE_TESTS").is_some();
-    // This seed checks out a content that lacks an edit and its undoing.
-    for seed in [576]
+    // The first two seeds are rare cases: a checkout lacks an edit and its undoing, and equal losers stand for each other.
+    for seed in [576, 1961]
         .into_iter()
         .chain(0..if is_exhaustive { 2_000 } else { 60 })
     {
