@@ -49,6 +49,6 @@ pub use labels::{
 };
 pub use op::{InvalidOp, Kind, MAX_COUNTER_GAP, Op, Payload, Rejection, is_valid_name};
 pub use projection::{Change, Entry, MAX_PATH_BYTES, Projection};
-pub use sibling::sibling_name;
+pub use sibling::{sibling_name, sibling_original};
 pub use tree::{Node, Tree};
 pub use version::{Frontier, ResolveError, VersionIndex};

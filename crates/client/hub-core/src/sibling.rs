@@ -39,6 +39,19 @@ pub fn sibling_name(name: &str, loser: OpId, is_taken: impl Fn(&str) -> bool) ->
     }
 }
 
+/// Returns the name of the file for which [`sibling_name`] makes `name` on its first attempt, or `None` if `name`
+/// has another form. A stem that was shortened stays so.
+pub fn sibling_original(name: &str) -> Option<String> {
+    name.rmatch_indices('~').find_map(|(at, _)| {
+        let (counter, rest) = name[at + 1..].split_once('-')?;
+        let (replica, extension) = rest.split_at_checked(8)?;
+        let is_sibling = counter.parse::<u64>().is_ok()
+            && replica.bytes().all(|digit| digit.is_ascii_hexdigit())
+            && (extension.is_empty() || extension.starts_with('.'));
+        is_sibling.then(|| [&name[..at], extension].concat())
+    })
+}
+
 /// The state of a version's siblings.
 #[derive(Default)]
 pub(crate) struct Siblings {

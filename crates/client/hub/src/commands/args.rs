@@ -21,8 +21,9 @@ const VERSION: &str = if cfg!(debug_assertions) {
 #[command(
     name = "hub",
     version = VERSION,
-    after_help = "A VERSION is `head`, a ref, `published/NAME`, a checkpoint's message, or at least \
-                  4 digits of a version id."
+    after_help = "A VERSION is `head`, a ref, `published/NAME`, a checkpoint's message, at least 4 digits of a \
+                  version id, or a local date such as `yesterday`, `2026-12-30` or `2026-12-30 14:05`. A day \
+                  means its end."
 )]
 pub struct Cli {
     /// Run as if started in this directory.
@@ -111,6 +112,9 @@ pub(super) enum Command {
         /// Also list ignored paths.
         #[arg(long)]
         ignored: bool,
+        /// Print long lists in full, instead of summarizing them by directory.
+        #[arg(long)]
+        all: bool,
     },
     /// Record the changes in the working directory, without using the network.
     Record {
@@ -158,7 +162,7 @@ pub(super) enum Command {
         /// Files, directories or quoted wildcards. Defaults to the whole folder.
         #[arg(value_name = "PATH")]
         paths: Vec<PathBuf>,
-        /// The version to return to. Without this, only the latest deletion is undone.
+        /// The version or date to return to, such as `yesterday`. Without this, only the latest deletion is undone.
         #[arg(long, value_name = "VERSION")]
         at: Option<String>,
         /// Undo the earlier deletions too.
@@ -185,7 +189,7 @@ pub(super) enum Command {
     Cat {
         #[arg(required_unless_present = "blob")]
         path: Option<PathBuf>,
-        /// Defaults to the version that is checked out.
+        /// A version or a date. Defaults to the version that is checked out.
         #[arg(long, value_name = "VERSION")]
         at: Option<String>,
         /// Print the content with this id, as shown by `status`, `show` or `ls --json`.

@@ -116,7 +116,7 @@ fn not_downloaded(repository: &Repository) -> Option<String> {
     let mut paths = repository.index().unmaterialized();
     let (path, reason) = paths.find(|(_, reason)| *reason == Reason::NotDownloaded)?;
     Some(format!(
-        "{path:?} is not updated: {reason}. `hub status` lists all such files"
+        "{path:?} is not updated: {reason}. `hub status --all` lists all such files"
     ))
 }
 

@@ -13,7 +13,7 @@ use serde::Serialize;
 
 use crate::merge::text::unified_hunks;
 use crate::merge::{MAX_TEXT_BYTES, read_small};
-use crate::repository::{Repository, resolve_version};
+use crate::repository::{Repository, parse_date, resolve_version};
 use crate::sync::Fetcher;
 
 #[derive(Serialize)]
@@ -73,16 +73,32 @@ struct Side {
     blob: Option<BlobId>,
 }
 
+/// Returns the versions with which `arguments` begin. A path that is named like a date is a path.
+fn leading_versions(repository: &Repository, arguments: &[String]) -> Result<Vec<Frontier>> {
+    let mut versions = Vec::new();
+    for argument in arguments.iter().take(2) {
+        let is_date = parse_date(argument).is_some();
+        let path = Path::new(argument);
+        let is_tracked = |path: String| repository.index().node_at(&path).is_some();
+        if is_date && (path.exists() || repository.location().relative(path).is_ok_and(is_tracked))
+        {
+            break;
+        }
+        match resolve_version(repository, argument) {
+            Ok(version) => versions.push(version),
+            Err(error) if is_date => return Err(error),
+            Err(_) => break,
+        }
+    }
+    Ok(versions)
+}
+
 pub(super) async fn diff(
     repository: &mut Repository,
     arguments: &[String],
     paths: &[PathBuf],
 ) -> Result<Diff> {
-    let versions: Vec<_> = arguments
-        .iter()
-        .take(2)
-        .map_while(|argument| resolve_version(repository, argument).ok())
-        .collect();
+    let versions = leading_versions(repository, arguments)?;
     let old = files_of(
         repository,
         versions

@@ -244,7 +244,7 @@ pub(super) fn log(repository: &mut Repository, path: Option<&Path>) -> Result<Lo
             author: Some(batch.author().to_owned()),
             time: Some(batch.time().to_string()),
             ops: batch.op_count(),
-            name: names.get(batch.author()).cloned(),
+            name: names.get(batch.author()).map(str::to_owned),
             conflicted: losers.contains(&batch.replica()),
             changes,
             withdrawn: !batch.is_in_head(),

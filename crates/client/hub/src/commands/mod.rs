@@ -9,6 +9,7 @@ mod folders;
 mod history;
 mod hosts;
 mod labels;
+mod listing;
 mod member;
 mod mirrors;
 mod prune;
@@ -33,6 +34,7 @@ use crate::repository::{
 use crate::restore::RestoreSource;
 use crate::sync::{Repair, SyncOptions};
 use args::Command;
+use listing::Detail;
 use prune::Consent;
 
 /// Runs a command and prints its result or its error. `-C` changes the process's directory.
@@ -235,7 +237,14 @@ async fn dispatch(command: &Command, session: &Session<'_>) -> Result<()> {
         Command::Reid { rescue, dry_run } => {
             print_locked!(|repository| sync::reid(repository, *rescue, *dry_run))
         }
-        Command::Status { ignored } => console.print(&status::status(session, *ignored).await?),
+        Command::Status { ignored, all } => {
+            let detail = if *all {
+                Detail::Everything
+            } else {
+                Detail::Summary
+            };
+            console.print(&status::status(session, *ignored, detail).await?)
+        }
         Command::Unignore { names, all } => {
             let selection = if *all {
                 unignore::Selection::All

@@ -4,16 +4,17 @@ use std::fmt::{self, Display};
 
 use anyhow::Result;
 use client_cli::member::escape_control;
-use serde::Serialize;
+use serde::{Serialize, Serializer};
 use units::plural;
 
 use super::Session;
+use super::listing::{Detail, Row, Sections};
 use super::mirrors::list_mirrors;
 use super::prune::describe_sizes;
 use crate::console::{short, short_id};
 use crate::repository::{
     Change, ConflictReport, Location, Lock, MirrorReport, Repository, Summary, UnsentFile,
-    describe_set_aside,
+    describe_set_aside, split,
 };
 use crate::space::Sizes;
 use crate::watch::watch_problems;
@@ -44,11 +45,22 @@ pub(super) struct Status {
     ignored: Vec<String>,
     /// The paths that are ignored only until the user accepts a change of the rules.
     still_ignored: Vec<String>,
+    /// The number of editor and system files that the default rules exclude.
     hidden_by_defaults: usize,
+    /// The paths named `.git`, unless a rule in `.hubignore` excludes them.
+    git_repositories: Vec<String>,
     tracked_but_ignored: Vec<String>,
     conflicts: Vec<ConflictReport>,
-    warnings: Vec<String>,
+    /// The warnings, grouped by kind.
+    #[serde(serialize_with = "flatten")]
+    warnings: Vec<Vec<String>>,
     sizes: Sizes,
+    #[serde(skip)]
+    detail: Detail,
+}
+
+fn flatten<S: Serializer>(groups: &[Vec<String>], serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_seq(groups.iter().flatten())
 }
 
 #[derive(Serialize)]
@@ -63,6 +75,16 @@ impl PathProblem {
             path: path.to_owned(),
             reason: reason.to_string(),
         }
+    }
+}
+
+impl Row for PathProblem {
+    fn path(&self) -> &str {
+        &self.path
+    }
+
+    fn describe(&self, subject: &str) -> String {
+        PathProblem::new(subject, &self.reason).to_string()
     }
 }
 
@@ -105,58 +127,56 @@ impl Display for Status {
         if self.changes.is_empty() {
             writeln!(f, "Nothing to record.")?;
         }
-        section(f, "Unrecorded changes", &self.changes)?;
-        section(f, "Contents not on the host yet", &self.unsent)?;
+        let mut sections = Sections::new(f, self.detail);
+        sections.paths("Unrecorded changes", &self.changes)?;
+        sections.paths("Contents not on the host yet", &self.unsent)?;
         for mirror in &self.mirrors {
             let title = format!("Contents not on the mirror {:?} yet", mirror.path);
-            section(f, &title, &mirror.missing_files)?;
+            sections.paths(&title, &mirror.missing_files)?;
         }
-        section(f, "Not written to disk", &self.unmaterialized)?;
-        section(
-            f,
+        sections.paths("Not written to disk", &self.unmaterialized)?;
+        sections.paths(
             "Deleted elsewhere, but kept for the files that hub does not sync",
             &self.kept_directories,
         )?;
-        section(f, "Not tracked", &self.skipped)?;
-        section(
-            f,
+        sections.paths("Not tracked", &self.skipped)?;
+        sections.paths(
+            "Git repositories, which hub never syncs (it syncs their checked-out files)",
+            &self.git_repositories,
+        )?;
+        sections.paths(
             "Tracked although ignored (`hub rm --cached PATH` stops that)",
             &self.tracked_but_ignored,
         )?;
-        section(
-            f,
+        sections.paths(
             "Still ignored on this device (see the warnings)",
             &self.still_ignored,
         )?;
-        section(f, "Ignored", &self.ignored)?;
+        let ignored: Vec<_> = self
+            .ignored
+            .iter()
+            .filter(|path| !self.git_repositories.contains(path))
+            .collect();
+        sections.lines("Ignored", &ignored)?;
         if self.hidden_by_defaults > 0 && self.ignored.is_empty() {
             let files = plural(self.hidden_by_defaults, "editor or system file");
-            writeln!(
-                f,
-                "\n{files} ignored by default: see `hub status --ignored`."
-            )?;
+            sections.sentence(&format!(
+                "{files} ignored by default: see `hub status --ignored`."
+            ))?;
         }
-        section(f, "Warnings", &self.warnings)?;
-        if !self.conflicts.is_empty() {
-            writeln!(f, "\nConflicts (run the commands in the top directory):")?;
-        }
-        self.conflicts
-            .iter()
-            .try_for_each(|conflict| write!(f, "  {conflict}"))
+        sections.warnings(&self.warnings)?;
+        sections.conflicts(&self.conflicts)?;
+        sections.finish()
     }
-}
-
-fn section(f: &mut fmt::Formatter<'_>, title: &str, lines: &[impl Display]) -> fmt::Result {
-    if !lines.is_empty() {
-        writeln!(f, "\n{title}:")?;
-    }
-    let mut lines = lines.iter().map(|line| escape_control(&line.to_string()));
-    lines.try_for_each(|line| writeln!(f, "  {line}"))
 }
 
 /// Runs `hub status`. The command normally reads the cached `Summary`. It locks the working directory and
 /// unlocks the account only if that cache must be rebuilt.
-pub(super) async fn status(session: &Session<'_>, list_ignored: bool) -> Result<Status> {
+pub(super) async fn status(
+    session: &Session<'_>,
+    list_ignored: bool,
+    detail: Detail,
+) -> Result<Status> {
     let location = Location::discover()?;
     location.config()?;
     let worktree = location.worktree();
@@ -181,9 +201,8 @@ pub(super) async fn status(session: &Session<'_>, list_ignored: bool) -> Result<
         }
     };
     let scan = worktree.scan(&index)?;
-    let mut warnings = [&summary.waiting[..], &summary.warnings[..]].concat();
+    let mut warnings: Vec<String> = summary.sibling_warning.iter().cloned().collect();
     warnings.extend(scan.mass_deletion(0).map(|deletion| deletion.to_string()));
-    warnings.extend(scan.relaxations().iter().map(ToString::to_string));
     warnings.extend(describe_set_aside(&location));
     warnings.extend(watch_problems(&location));
     let mirrors = MirrorReport::load(&location);
@@ -193,14 +212,27 @@ pub(super) async fn status(session: &Session<'_>, list_ignored: bool) -> Result<
             "a checkout has not finished, and some changes may be its own: run `hub checkout`";
         warnings.push(warning.to_owned());
     }
-    warnings.extend(scan.blocked().into_iter().map(|blocked| {
+    let collisions = scan.blocked().into_iter().map(|blocked| {
         let path = blocked.path;
         let others = blocked.unmaterialized;
         format!("{path:?} collides with {others:?}: rename or remove it before recording")
-    }));
+    });
+    let mut kinds = vec![
+        summary.waiting.clone(),
+        summary.warnings.clone(),
+        scan.relaxations().iter().map(ToString::to_string).collect(),
+        collisions.collect(),
+    ];
+    // Each of the other warnings is of its own kind.
+    kinds.extend(warnings.into_iter().map(|warning| vec![warning]));
     let unmaterialized = index.unmaterialized();
     let skipped = scan.skipped().iter();
     let ignored = scan.ignored().iter();
+    let (git_repositories, hidden_by_defaults): (Vec<_>, Vec<_>) = ignored
+        .clone()
+        .filter(|ignored| ignored.by_default)
+        .map(|ignored| ignored.path.clone())
+        .partition(|path| split(path).1 == ".git");
     Ok(Status {
         version: index.base().id().to_string(),
         head: summary.head.id().to_string(),
@@ -218,7 +250,8 @@ pub(super) async fn status(session: &Session<'_>, list_ignored: bool) -> Result<
             .map(|skipped| PathProblem::new(&skipped.path, skipped.reason))
             .collect::<Vec<_>>(),
         still_ignored: scan.formerly_ignored().map(str::to_owned).collect(),
-        hidden_by_defaults: ignored.clone().filter(|path| path.by_default).count(),
+        hidden_by_defaults: hidden_by_defaults.len(),
+        git_repositories,
         ignored: ignored
             .filter(|_| list_ignored)
             .map(|ignored| ignored.path.clone())
@@ -229,7 +262,8 @@ pub(super) async fn status(session: &Session<'_>, list_ignored: bool) -> Result<
             .map(Into::into)
             .collect::<Vec<_>>(),
         conflicts: summary.conflicts().cloned().collect(),
-        warnings,
+        warnings: kinds,
+        detail,
         sizes: summary.sizes,
         removed: summary.is_shut_out,
         kept_directories: index.kept_directories().to_vec(),
@@ -256,6 +290,7 @@ impl Display for Warnings {
 pub(super) fn warnings(repository: &mut Repository) -> Result<Warnings> {
     let summary = repository.save_caches()?;
     let mut warnings = [summary.waiting, summary.warnings].concat();
+    warnings.extend(summary.sibling_warning);
     // List the withdrawn folder versions here and not in the cached summary. A command loads another
     // device's withdrawn changes only while something refers to them, so a cached list could name versions
     // that `hub show` no longer finds.

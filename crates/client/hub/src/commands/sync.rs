@@ -128,7 +128,7 @@ pub(super) fn list_conflicts(
         .try_for_each(|conflict| write!(f, "  {conflict}"))?;
     match conflicts.len().saturating_sub(MAX_LISTED_CONFLICTS) {
         0 => Ok(()),
-        more => writeln!(f, "  and {more} more: see `hub status`."),
+        more => writeln!(f, "  and {more} more: see `hub status --all`."),
     }
 }
 
@@ -154,6 +154,9 @@ pub(super) async fn sync(
     let (repository, synced) = Box::pin(Syncer::new(repository).sync(&options)).await?;
     let mirrors = repository.mirrors().to_vec();
     let summary = &synced.summary;
+    if let Some(warning) = &summary.sibling_warning {
+        session.console.warn(warning);
+    }
     Ok(SyncReport {
         synced: synced.is_complete && !(synced.hosts.is_empty() && mirrors.is_empty()),
         version: summary.target.version.id().to_string(),

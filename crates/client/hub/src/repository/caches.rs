@@ -4,7 +4,7 @@ use anyhow::Result;
 use minca_client::replica::mirrors::{MirrorFailure, MirrorStatus};
 
 use super::completeness::{UnsentReport, describe_unchecked_hosts, unsent_report};
-use super::conflicts::{describe_ref, describe_tree};
+use super::conflicts::{describe_many_siblings, describe_ref, describe_tree};
 use super::files::files_where;
 use super::mirrors::{CheckedMirrors, MirrorReport, is_connected};
 use super::open::Repository;
@@ -69,16 +69,18 @@ fn summarize(repository: &mut Repository) -> Result<Summary> {
         let tree = repository.tree(&head)?;
         repository.store.sizes(&repository.replica, &tree)
     };
-    let tree_conflicts = if last.target.version == target.version {
-        last.tree_conflicts
+    let names = repository.member_names();
+    // Open conflicts are described again even in the same version, because a member's name may have changed.
+    let is_cached = last.target.version == target.version
+        && !last.is_outdated
+        && last.tree_conflicts.is_empty();
+    let (tree_conflicts, sibling_warning) = if is_cached {
+        (Vec::new(), last.sibling_warning)
     } else {
         let tree = repository.base_tree()?;
-        let worktree = repository.location().worktree();
-        describe_tree(
-            &tree,
-            repository.store.history(),
-            worktree,
-            &repository.index,
+        (
+            describe_tree(repository, &tree, &names),
+            describe_many_siblings(&tree),
         )
     };
     let previous = last.target.version;
@@ -91,9 +93,13 @@ fn summarize(repository: &mut Repository) -> Result<Summary> {
         }
     }
     past_versions.drain(..past_versions.len().saturating_sub(MAX_PAST_VERSIONS));
-    let mut warnings = repository.store.warnings();
-    warnings.retain(|warning| *warning != Warning::SnapshotIgnored);
-    let mut warnings: Vec<_> = warnings.iter().map(Warning::to_string).collect();
+    let mut record_warnings: Vec<_> = repository
+        .store
+        .warnings()
+        .iter()
+        .filter(|warning| **warning != Warning::SnapshotIgnored)
+        .map(|warning| names.insert_into(warning.to_string()))
+        .collect();
     let mut ref_conflicts = Vec::new();
     for (name, state) in repository
         .store
@@ -103,12 +109,13 @@ fn summarize(repository: &mut Repository) -> Result<Summary> {
         if state.is_conflicted() {
             ref_conflicts.push(describe_ref(name, &state));
         }
-        warnings.extend(state.warnings.iter().map(|warning| {
+        record_warnings.extend(state.warnings.iter().map(|warning| {
             let peer = &warning.peer;
             let reason = warning.reason;
             format!("ignoring a move of the ref {name:?} by {peer}: {reason}")
         }));
     }
+    let mut warnings = Vec::new();
     if repository.is_removed() {
         warnings.push(REMOVED.to_owned());
     } else if repository.has_moved() {
@@ -135,6 +142,8 @@ fn summarize(repository: &mut Repository) -> Result<Summary> {
             warnings.extend(describe_unchecked_hosts(repository)?);
         }
     }
+    // These come last, because `hub status` shortens a long list from its end.
+    warnings.extend(record_warnings);
     Ok(Summary {
         space: repository.login.space()?.to_string(),
         target,
@@ -153,13 +162,14 @@ fn summarize(repository: &mut Repository) -> Result<Summary> {
             .store
             .waiting()
             .iter()
-            .map(ToString::to_string)
+            .map(|batch| names.insert_into(batch.to_string()))
             .collect::<Vec<_>>(),
         warnings,
         tree_conflicts,
         ref_conflicts,
         past_versions,
         sizes,
+        sibling_warning,
         is_outdated: false,
     })
 }

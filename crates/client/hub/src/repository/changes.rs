@@ -49,6 +49,14 @@ impl Change {
             blob: None,
         }
     }
+
+    pub(crate) fn kind(&self) -> &'static str {
+        self.kind
+    }
+
+    pub(crate) fn path(&self) -> &str {
+        &self.path
+    }
 }
 
 impl From<worktree::Change> for Change {

@@ -1,18 +1,26 @@
 //! Describes open conflicts for the user, together with the commands that show and resolve them. Also
 //! implements `hub resolve`.
 
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use client_cli::member::escape_control;
 use hub_core::{
-    Conflict, ConflictKind, Draft, DraftError, History, Kind, Node, OpId, Payload, Projection,
-    PublishedRef, Tree,
+    Conflict, ConflictKind, Draft, DraftError, Kind, Node, OpId, Payload, Projection, PublishedRef,
+    Tree, sibling_original,
 };
 use serde::{Deserialize, Serialize};
 
+use super::dates::format_local;
+use super::files::name_files;
+use super::members::MemberNames;
+use super::open::Repository;
 use super::paths::{directory_at, split};
 use crate::console::{shell_word, short_id};
-use crate::worktree::{Index, Worktree};
+
+/// The number of siblings that a file can have without a warning.
+const MAX_SIBLINGS: usize = 10;
 
 /// An open conflict, as shown to the user.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,6 +49,10 @@ fn step(description: &str, command: String) -> Step {
 }
 
 impl ConflictReport {
+    pub(crate) fn path(&self) -> &str {
+        &self.path
+    }
+
     /// Returns whether two reports have the same kind, path and description. Their commands are not compared,
     /// because the commands for one conflict change when the file changes.
     pub(crate) fn is_like(&self, other: &ConflictReport) -> bool {
@@ -61,10 +73,9 @@ impl fmt::Display for ConflictReport {
 
 /// Describes the open conflicts of a tree, sorted by path.
 pub(super) fn describe_tree(
+    repository: &Repository,
     tree: &Tree,
-    history: &History,
-    worktree: &Worktree,
-    index: &Index,
+    names: &MemberNames,
 ) -> Vec<ConflictReport> {
     let mut open = tree
         .conflicts()
@@ -76,14 +87,48 @@ pub(super) fn describe_tree(
     }
     let describer = Describer {
         tree,
-        history,
-        worktree,
-        index,
+        repository,
+        names,
         paths: tree.projection(),
     };
     let mut reports: Vec<_> = open.map(|conflict| describer.describe(conflict)).collect();
     reports.sort_by(|a, b| a.path.cmp(&b.path));
     reports
+}
+
+/// Returns a warning about the files that have more than [`MAX_SIBLINGS`] siblings. It finds siblings by their
+/// names, because a prune keeps the files but not their conflicts.
+pub(super) fn describe_many_siblings(tree: &Tree) -> Option<String> {
+    let mut siblings: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+    for node in tree.nodes() {
+        if node.live
+            && node.kind == Kind::File
+            && let Some(original) = sibling_original(node.name)
+            && let Some(path) = tree.path(node.id)
+        {
+            let directory = &path[..path.len() - split(&path).1.len()];
+            let file = [directory, &original].concat();
+            siblings.entry(file).or_default().insert(path);
+        }
+    }
+    let mut counts: Vec<_> = siblings
+        .iter()
+        .map(|(file, siblings)| (file, siblings.len()))
+        .filter(|(_, count)| *count > MAX_SIBLINGS)
+        .collect();
+    counts.sort_by_key(|(_, count)| Reverse(*count));
+    let files: Vec<_> = counts
+        .iter()
+        .map(|(file, count)| format!("{file} ({count})"))
+        .collect();
+    (!files.is_empty()).then(|| {
+        format!(
+            "these files have more than {MAX_SIBLINGS} siblings: {}. hub deletes none, because each may be an \
+             unread edit. Delete those that you do not need, and edit such a file on one device at a time, or \
+             stop syncing it with `hub rm --cached PATH`",
+            name_files(&files, 5)
+        )
+    })
 }
 
 /// Describes concurrent moves of a published ref (hub §4.11).
@@ -155,9 +200,8 @@ fn live_node<'a>(tree: &'a Tree, conflict: &Conflict) -> Option<Node<'a>> {
 
 struct Describer<'a> {
     tree: &'a Tree,
-    history: &'a History,
-    worktree: &'a Worktree,
-    index: &'a Index,
+    repository: &'a Repository,
+    names: &'a MemberNames,
     paths: Projection,
 }
 
@@ -251,19 +295,39 @@ impl Describer<'_> {
             }
             ConflictKind::InvalidOp { .. } => "an invalid change was ignored",
         };
+        let loser = conflict.kind.ops().get(1).copied();
+        let description = match (loser.and_then(|op| self.origin(op)), &conflict.kind) {
+            (Some(origin), ConflictKind::Sibling { .. }) => format!("{description}, {origin}"),
+            (Some(origin), _) => format!("{description}. The other side was {origin}"),
+            (None, _) => description.to_owned(),
+        };
         ConflictReport {
             kind: conflict.kind.label().to_owned(),
             path,
-            description: description.to_owned(),
+            description,
             show,
             resolve,
         }
     }
 
+    /// Says who recorded `op`, and when.
+    fn origin(&self, op: OpId) -> Option<String> {
+        let batch = self.repository.store.batch(op.replica)?;
+        let member = self.names.describe(batch.author());
+        let device = if batch.is_from_device(&self.repository.replica) {
+            " on this device"
+        } else {
+            ""
+        };
+        let time = format_local(batch.time());
+        Some(format!("recorded by {member}{device} at {time}"))
+    }
+
     /// Returns the path to which the operation `op` moves a file or directory. Returns `None` if `op` is
     /// not a move, or if the destination directory has no path.
     fn destination(&self, op: OpId) -> Option<String> {
-        let Payload::Move { parent, name, .. } = &self.history.get(op)?.payload else {
+        let Payload::Move { parent, name, .. } = &self.repository.store.history().get(op)?.payload
+        else {
             return None;
         };
         let path = format!("{}/{name}", self.tree.path(*parent)?);
@@ -276,9 +340,14 @@ impl Describer<'_> {
         let parent = split(path).0;
         let is_directory = directory_at(&self.paths, parent).is_some();
         self.paths.get(path).is_none()
-            && self.worktree.unusable(path).is_none()
+            && self
+                .repository
+                .location()
+                .worktree()
+                .unusable(path)
+                .is_none()
             && is_directory
-            && (parent.is_empty() || self.index.node_at(parent).is_some())
+            && (parent.is_empty() || self.repository.index.node_at(parent).is_some())
     }
 
     fn view(&self, path: &str) -> String {

@@ -9,7 +9,7 @@ use units::describe_size;
 
 use crate::space::Store;
 
-/// The maximum number of files that a message names. `hub status` lists all files.
+/// The maximum number of files that a message names. `hub status --all` lists all files.
 const MAX_NAMED_FILES: usize = 20;
 
 /// A file in the folder's latest version whose content may be missing on a host. Either a host has reported
@@ -19,6 +19,12 @@ pub(crate) struct UnsentFile {
     path: String,
     /// The file's size in bytes.
     size: u64,
+}
+
+impl UnsentFile {
+    pub(crate) fn path(&self) -> &str {
+        &self.path
+    }
 }
 
 impl std::fmt::Display for UnsentFile {

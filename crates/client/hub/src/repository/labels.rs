@@ -7,6 +7,7 @@ use anyhow::{Context, Result, bail, ensure};
 use clock::UnixTime;
 use hub_core::{Checkpoint, Frontier, Labels, ResolveError, VersionIndex, Visibility};
 
+use super::dates::{parse_date, version_at};
 use super::open::Repository;
 use super::private_labels::{load_private_labels, save_private_labels};
 use crate::console::short_id;
@@ -16,7 +17,7 @@ const HEAD: &str = "head";
 const PUBLISHED: &str = "published/";
 
 /// Returns the folder version that `name` refers to. Tries `name` as the word `head`, a ref, a
-/// checkpoint's message and a version id, in that order.
+/// checkpoint's message, a version id and a date, in that order.
 pub(crate) fn resolve_version(repository: &Repository, name: &str) -> Result<Frontier> {
     if name == HEAD {
         return Ok(repository.store.head().clone());
@@ -53,7 +54,13 @@ pub(crate) fn resolve_version(repository: &Repository, name: &str) -> Result<Fro
     match VersionIndex::new(history, others).resolve(name) {
         Ok(version) => Ok(version.clone()),
         Err(error @ ResolveError::Ambiguous(_)) => Err(error.into()),
-        Err(_) => bail!("{name:?} is not a ref, a checkpoint or a version id: see `hub log`"),
+        Err(_) => match parse_date(name) {
+            Some(time) => version_at(&repository.store, time),
+            None => bail!(
+                "{name:?} is not a ref, a checkpoint, a version id from `hub log`, or a date such as `yesterday`, \
+                 `2026-12-30` or `2026-12-30 14:05`"
+            ),
+        },
     }
 }
 

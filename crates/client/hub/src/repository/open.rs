@@ -1,6 +1,6 @@
 //! Opens a working directory, and gives access to its history, its trees and its account.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashSet;
 use std::io::Write;
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,6 +18,7 @@ use minca_record::version::Version;
 use super::files::contents_of;
 use super::location::{Location, Login};
 use super::lock::Lock;
+use super::members::MemberNames;
 use super::mirrors::CheckedMirrors;
 use super::packs::{MissingPacks, RefusedPacks};
 use super::private_labels::private_versions;
@@ -261,11 +262,10 @@ impl Repository {
 
     /// Returns the display name of each member, by account DID. Members choose their own names, so the
     /// names are untrusted and not unique.
-    pub(crate) fn member_names(&self) -> HashMap<String, String> {
+    pub(crate) fn member_names(&self) -> MemberNames {
         let profiles = self.replica.profiles().into_iter();
-        profiles
-            .map(|(account, profile)| (account.to_string(), profile.name))
-            .collect()
+        let names = profiles.map(|(account, profile)| (account.to_string(), profile.name));
+        MemberNames::new(names.collect())
     }
 
     /// Runs `call` on the [`Member`], and then refreshes the store. The replica is closed during the call,

@@ -19,8 +19,8 @@ use crate::worktree::Target;
 const FILE: &str = "summary";
 const FORMAT: &str = "hub/summary/1";
 
-/// The version of hub, which is stored after the summary in the same file, together with the sizes. Version 0.1.0
-/// neither writes nor reads these values.
+/// The version of hub, which is stored after the summary in the same file, together with the fields that
+/// later versions added. Earlier versions ignore these values, and a file that lacks one of them is outdated.
 const WRITER: &str = env!("CARGO_PKG_VERSION");
 
 /// The state of the space when a command last opened it.
@@ -50,6 +50,9 @@ pub(crate) struct Summary {
     /// The sizes of `head` and of the history.
     #[serde(skip)]
     pub(crate) sizes: Sizes,
+    /// A warning if files in `target` have many siblings.
+    #[serde(skip)]
+    pub(crate) sibling_warning: Option<String>,
     /// Whether a different version of hub wrote the summary. That version may have derived a different
     /// state from the same records.
     #[serde(skip)]
@@ -60,23 +63,27 @@ impl Summary {
     /// Reads the cached summary from `directory`, which is `.hub`. Returns `None` if the file is missing or damaged.
     pub(crate) fn load(directory: &Path) -> Option<Summary> {
         let path = directory.join(FILE);
-        let (mut summary, writer, sizes): (Summary, String, Sizes) = match read_state(&path, FORMAT)
-        {
-            Ok(loaded) => loaded?,
-            Err(_) => (
-                read_state(&path, FORMAT).ok()??,
-                String::new(),
-                Sizes::default(),
-            ),
-        };
-        summary.sizes = sizes;
-        summary.is_outdated = writer != WRITER;
-        Some(summary)
+        match read_state::<(Summary, String, Sizes, Option<String>)>(&path, FORMAT) {
+            Ok(loaded) => {
+                let (summary, writer, sizes, sibling_warning) = loaded?;
+                Some(Summary {
+                    sizes,
+                    sibling_warning,
+                    is_outdated: writer != WRITER,
+                    ..summary
+                })
+            }
+            Err(_) => Some(Summary {
+                is_outdated: true,
+                ..read_state(&path, FORMAT).ok()??
+            }),
+        }
     }
 
     /// Writes the summary to `directory`, which is `.hub`.
     pub(super) fn save(&self, directory: &Path) -> Result<(), StateError> {
-        write_state(&directory.join(FILE), FORMAT, &(self, WRITER, self.sizes))
+        let state = (self, WRITER, self.sizes, &self.sibling_warning);
+        write_state(&directory.join(FILE), FORMAT, &state)
     }
 
     /// Returns whether the folder was known to continue in another space.

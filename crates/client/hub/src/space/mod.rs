@@ -137,6 +137,13 @@ impl Batch {
         &self.author
     }
 
+    /// Returns whether the current device key of `replica` signed the batch.
+    pub fn is_from_device(&self, replica: &Replica) -> bool {
+        let version = replica.store().get(&self.id.version());
+        let signer = version.and_then(|version| version.author().as_str());
+        signer == Some(replica.device().did().to_string().as_str())
+    }
+
     /// Returns when the batch was written, according to the author's clock and in whole seconds.
     pub fn time(&self) -> UnixTime {
         UnixTime::from_milliseconds(self.unix_seconds.saturating_mul(1000))

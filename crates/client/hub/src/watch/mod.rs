@@ -314,8 +314,11 @@ impl Watcher<'_> {
             self.uploader.note_write();
         }
         if is_changed || base != repository.target() {
-            let open = repository.save_caches()?.conflicts().cloned().collect();
+            let summary = repository.save_caches()?;
+            let open = summary.conflicts().cloned().collect();
             self.reporter.set_conflicts(open);
+            let warnings = summary.sibling_warning.into_iter().collect();
+            self.reporter.set_problems(Task::Merge, warnings);
         }
         if is_changed || !records.is_empty() {
             self.uploader.note_change();

@@ -49,6 +49,7 @@ pub(super) enum Task {
     Upload,
     Receive,
     Update,
+    Merge,
 }
 
 /// Returns the current problems of the `hub watch` that runs in this working directory, if there is such a

@@ -4,6 +4,7 @@
 mod basics;
 mod conflicts;
 mod damage;
+mod dates;
 mod file_systems;
 mod fixture;
 mod ignore_rules;
@@ -12,6 +13,7 @@ mod merges;
 mod moves;
 mod ownership;
 mod siblings;
+mod status;
 mod times;
 mod undo;
 mod watch;

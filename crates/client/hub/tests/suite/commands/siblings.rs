@@ -85,3 +85,43 @@ fn a_file_with_the_longest_name_gets_a_sibling() {
     converge(&[&b, &a]);
     assert_eq!(a.shell("sort *.md"), "a\nb\n");
 }
+
+#[test]
+fn a_conflict_says_whose_side_the_sibling_is_under_the_current_name() {
+    let (a, b) = Directory::pair(&["list"]);
+    a.shell("echo a > list && hub record");
+    b.write("list", "b\n");
+    converge(&[&b, &a]);
+    a.run(&["member", "profile", "Ann \"B\""]);
+    converge(&[&a, &b]);
+    let (loser, winner) = match a.read("list").unwrap().as_str() {
+        "a\n" => (&b, &a),
+        _ => (&a, &b),
+    };
+    let status = loser.run(&["status"]);
+    assert_contains(&status, r#"recorded by "Ann \"B\"" …"#);
+    assert_contains(&status, " on this device at 2");
+    assert!(!winner.run(&["status"]).contains("on this device at"));
+}
+
+#[test]
+fn more_than_ten_siblings_cause_a_warning_and_all_stay() {
+    let (a, b) = Directory::pair(&["notes.db"]);
+    let warning = "more than 10 siblings: notes.db (11)";
+    for round in 0..11 {
+        assert!(!b.run(&["status"]).contains("siblings"));
+        a.shell(&format!(
+            "hub sync && echo a{round} > notes.db && hub record"
+        ));
+        b.write("notes.db", format!("b{round}\n"));
+        let output = b.shell("hub sync 2>&1");
+        assert_eq!(output.contains(warning), round == 10, "{output}");
+    }
+    let status = b.run(&["status"]);
+    assert_contains(&status, warning);
+    assert_contains(&status, "9 more conflicts:\n  notes.db\n");
+    assert_eq!(b.files().len(), 12);
+
+    b.shell("rm $(ls notes~* | head -1) && hub sync");
+    assert!(!b.run(&["status"]).contains("siblings"));
+}

@@ -241,3 +241,12 @@ async fn an_error_is_reported_and_retried() {
     eventually_eq!(watcher.count("recorded"), 1);
     assert_eq!(directory.run(&["cat", "a"]), "a");
 }
+
+#[tokio::test]
+async fn watch_warns_of_many_siblings_that_are_plain_files_as_after_a_prune() {
+    let directory = Directory::with_files(&["notes.db"]);
+    directory.shell("touch notes~{1..11}-3fa9c1d0.db && hub record");
+    let _watcher = Watcher::start(&directory).await;
+    let log = directory.root.with_extension("log");
+    eventually!(fs::read_to_string(&log).unwrap().contains("notes.db (11)"));
+}
