@@ -169,6 +169,15 @@ fn describe_plan(plan: &PrunePlan) -> String {
             lines.extend(describe_paths(paths));
         }
     }
+    let deleted_work = plan.preview.deleted_work.iter();
+    let deleted_work: Vec<String> = deleted_work.map(|(path, _)| path.clone()).collect();
+    if !deleted_work.is_empty() {
+        lines.push(format!(
+            "Other members have recently deleted {} that you wrote. The move keeps those contents in .hub/set-aside:",
+            plural(deleted_work.len(), "file")
+        ));
+        lines.extend(describe_paths(&deleted_work));
+    }
     for path in &plan.full_mirrors {
         lines.push(format!(
             "The mirror {path:?} is too full to keep the old space, so the old contents are deleted from it."

@@ -33,7 +33,7 @@ use crate::merge::Merger;
 use crate::repository::{
     Login, REMOVED, RecordOptions, Repository, UnsentFile, begin_switch, contents_of,
     describe_unreceived, earlier_spaces, files_where, forget_earlier_spaces, has_unfinished_prune,
-    label_names, list_files, unsent_report,
+    keep_contents, label_names, list_files, unsent_report,
 };
 use crate::space::{Sizes, check_writable};
 use crate::sync::{
@@ -168,6 +168,7 @@ impl<'a> Pruner<'a> {
             Some(new) => Preview::of_following(self.repository, &tree, new)?,
             None => Preview::of_founding(self.repository, &tree),
         };
+        let preview = preview.with_set_aside(self.repository, &tree)?;
         room::check_disk(self.repository, preview.demand)?;
         let mut full_mirrors = Vec::new();
         // A viewer transfers nothing, so it must leave the other members' contents on a mirror.
@@ -402,6 +403,7 @@ pub(crate) async fn begin_prune(mut repository: Repository, plan: PrunePlan) -> 
         Some(destination) => destination,
         None => Destination::open(repository.member.found_successor(&repository.replica)?)?,
     };
+    keep_contents(&mut repository, &plan.preview.deleted_work)?;
     let announced = &plan.unavailable_blobs;
     Box::pin(Pruner::new(&mut repository).transfer(&mut new, plan.role, announced)).await?;
     let space = new.replica.space().id();

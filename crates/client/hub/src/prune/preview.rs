@@ -1,15 +1,19 @@
 //! Predicts which files on this device a move deletes or replaces, and how much it writes.
 
 use std::collections::HashSet;
+use std::io;
+use std::iter::successors;
 
 use anyhow::Result;
-use hub_core::{BlobId, Tree};
+use clock::UnixTime;
+use hub_core::{BlobId, Payload, Tree};
 
 use super::destination::{Destination, Role, Source};
 use super::room::Demand;
 use super::transfer::hidden_files;
 use crate::repository::{Repository, contents_by_node, contents_of};
 use crate::space::check_writable;
+use crate::worktree::SetAside;
 
 /// The expected effect of a move on this device.
 #[derive(Default)]
@@ -18,8 +22,16 @@ pub(crate) struct Preview {
     pub(crate) deleted: Vec<String>,
     /// The paths of the files that get another content, sorted.
     pub(crate) replaced: Vec<String>,
+    /// The files that are only in the old history, and that the move must keep. See [`deleted_work`].
+    pub(crate) deleted_work: Vec<(String, BlobId)>,
     pub(super) demand: Demand,
 }
+
+/// For this long, another member's deletion may be a mistake that nobody has noticed yet.
+const RECENT_DELETION_SECONDS: u64 = 30 * units::DAY;
+
+/// A longer path may not fit below `.hub/set-aside`.
+const MAX_KEPT_PATH_BYTES: usize = 2048;
 
 impl Preview {
     /// For the device that founds the new space with the files of `head`.
@@ -57,7 +69,7 @@ impl Preview {
         let ops = repository.store.history().ops().iter();
         let known: HashSet<BlobId> = ops
             .filter_map(|op| match op.payload {
-                hub_core::Payload::SetContent { blob, .. } => Some(blob),
+                Payload::SetContent { blob, .. } => Some(blob),
                 _ => None,
             })
             .collect();
@@ -89,6 +101,25 @@ impl Preview {
         Ok(preview)
     }
 
+    /// Adds what `.hub/set-aside` receives apart from the files on disk, and the room that it needs.
+    pub(super) fn with_set_aside(
+        mut self,
+        repository: &mut Repository,
+        head: &Tree,
+    ) -> Result<Preview> {
+        self.deleted_work = deleted_work(repository, head)?;
+        let mut copied: Vec<BlobId> = self.deleted_work.iter().map(|(_, blob)| *blob).collect();
+        if SetAside::new(repository.location().worktree()).needs_room() {
+            let displaced = self.deleted.iter().chain(&self.replaced);
+            copied.extend(displaced.filter_map(|path| repository.index().blob_at(path)));
+        }
+        let sizes = copied
+            .iter()
+            .filter_map(|blob| repository.store.blob_size(blob));
+        self.demand.written = sizes.fold(self.demand.written, u64::saturating_add);
+        Ok(self)
+    }
+
     /// Notes that the file at `path` goes from the content `before` to `after`, which is `None` if it is deleted.
     fn note(&mut self, path: &str, before: BlobId, after: Option<BlobId>) {
         match after {
@@ -97,4 +128,50 @@ impl Preview {
             Some(_) => {}
         }
     }
+}
+
+/// Returns the last path and content of each file that this account wrote last, and that another account has deleted
+/// recently. A sync has already removed such a file from the disk, so the old history has its last copy.
+fn deleted_work(repository: &mut Repository, head: &Tree) -> Result<Vec<(String, BlobId)>> {
+    let store = &repository.store;
+    let account = repository.login().account();
+    let since = UnixTime::now()
+        .seconds()
+        .saturating_sub(RECENT_DELETION_SECONDS);
+    let mut written = HashSet::new();
+    let mut deleted = HashSet::new();
+    for op in store.history().closure(head.version())? {
+        let Some(batch) = store.batch(op.id.replica) else {
+            continue;
+        };
+        let is_own = batch.author() == account;
+        match op.payload {
+            Payload::SetContent { node, blob, .. } if is_own => _ = written.insert((node, blob)),
+            Payload::Delete { node } if !is_own && batch.time().seconds() >= since => {
+                deleted.insert(node);
+            }
+            _ => {}
+        }
+    }
+    let mut present = contents_of(head);
+    present.insert(BlobId::EMPTY);
+    present.extend(repository.index().files().map(|(_, blob)| blob));
+    let mut files = Vec::new();
+    for node in head.nodes() {
+        let mut ancestors = successors(Some(node.id), |id| head.node(*id)?.parent);
+        if !present.contains(&node.blob)
+            && written.contains(&(node.id, node.blob))
+            && ancestors.any(|id| deleted.contains(&id))
+            && let Some(path) = head.last_path(node.id)
+            // Another member may have chosen the names.
+            && path.split('/').all(|name| repository.location().worktree().unusable(name).is_none())
+            && path.len() <= MAX_KEPT_PATH_BYTES
+        {
+            files.push((path, node.blob));
+        }
+    }
+    let mut reader = store.reader(&mut repository.replica);
+    files.retain(|(_, blob)| reader.read(blob, &mut io::sink()).is_ok());
+    files.sort();
+    Ok(files)
 }

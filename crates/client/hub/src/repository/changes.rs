@@ -15,6 +15,7 @@ use minca_record::version::Version;
 use serde::Serialize;
 
 use super::disk::DiskSpace;
+use super::files::list_paths;
 use super::labels::add_checkpoint;
 use super::open::Repository;
 use super::paths::split;
@@ -207,7 +208,7 @@ impl Repository {
             index
         });
         let mut scan = worktree.scan(accepted.as_ref().unwrap_or(&self.index))?;
-        scan.detect_edited_moves(|blob| {
+        scan.detect_moves_by_content(|blob| {
             let mut content = Vec::new();
             let read = self
                 .store
@@ -215,6 +216,14 @@ impl Repository {
                 .read(&blob, &mut content);
             read.ok().map(|_| content)
         })?;
+        let still_ignored: Vec<&str> = scan.formerly_ignored().collect();
+        if still_ignored != self.still_ignored && !still_ignored.is_empty() {
+            self.login.console.warn(format!(
+                "not synced, because earlier ignore rules stay in force on this device (see `hub status`): {}",
+                list_paths(&still_ignored)
+            ));
+        }
+        self.still_ignored = still_ignored.into_iter().map(str::to_owned).collect();
         let withheld = scan.mass_deletion(options.recent_deletions);
         let withheld = withheld.filter(|_| !options.confirm_deletions);
         if withheld.is_some() {

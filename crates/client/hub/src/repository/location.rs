@@ -101,11 +101,19 @@ impl Location {
         let target = fs::metadata(&directory);
         let target = target.with_context(|| format!("cannot read {directory:?}"))?;
         let user = rustix::process::geteuid().as_raw();
+        let is_shared =
+            |metadata: &fs::Metadata| metadata.uid() != user || metadata.mode() & 0o022 != 0;
+        // Whoever can write to the root can rename one of the user's synced directories to `.hub`, and so choose
+        // its files. hub creates `.hub` with the mode 700, and never with another `.hub` inside.
+        let may_be_renamed = self.root().metadata().is_ok_and(|root| is_shared(&root))
+            && (target.mode() & 0o077 != 0 || directory.join(STATE_DIRECTORY).exists());
         let problem = if link.uid() != user || target.uid() != user {
             "belongs to another user".to_owned()
-        } else if target.mode() & 0o022 != 0 {
+        } else if is_shared(&target) {
             let path = shell_word(&directory.to_string_lossy());
-            format!("is writable by other users (`chmod go-w {path}` changes that)")
+            format!("is writable by other users (`chmod 700 {path}` changes that)")
+        } else if may_be_renamed {
+            "was not created by hub, and is in a directory that other users can write to".to_owned()
         } else {
             return Ok(());
         };

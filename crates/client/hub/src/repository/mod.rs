@@ -54,7 +54,7 @@ pub(crate) use lock::Lock;
 pub(crate) use mirrors::{MirrorReport, is_connected};
 pub(crate) use open::Repository;
 pub(crate) use paths::{directory_at, split};
-pub(crate) use set_aside::{contents_by_node, describe_set_aside};
+pub(crate) use set_aside::{contents_by_node, describe_set_aside, keep_contents};
 pub(crate) use standing::{MOVED, REMOVED, UNFINISHED};
 pub(crate) use summary::Summary;
 pub(crate) use switch::{

@@ -45,6 +45,8 @@ pub(crate) struct Repository {
     pub(crate) missing_packs: MissingPacks,
     pub(super) mirrors: CheckedMirrors,
     pub(crate) standing: Standing,
+    /// The paths that only a former ignore rule holds back, as of the last warning about them.
+    pub(super) still_ignored: Vec<String>,
     // Fields are dropped in the order of their declaration. `_lock` must stay last, so that the lock is
     // released only after `replica` and `member` are closed.
     pub(crate) replica: Replica,
@@ -129,6 +131,7 @@ impl Repository {
             login: login.clone(),
             store,
             index: Index::default(),
+            still_ignored: Vec::new(),
             trees: TreeCache {
                 fold: Fold::new(),
                 last: None,

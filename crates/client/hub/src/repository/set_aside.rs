@@ -2,6 +2,7 @@
 //! joins a folder.
 
 use std::collections::{HashMap, HashSet};
+use std::io;
 use std::iter::successors;
 
 use anyhow::Result;
@@ -11,6 +12,7 @@ use units::{describe_size, format_date, plural};
 
 use super::files::list_paths;
 use super::location::{Location, Login};
+use super::open::Repository;
 use crate::space::Store;
 use crate::worktree::{Index, SetAside};
 
@@ -44,6 +46,19 @@ pub(super) fn keep_displaced_files(
             set_aside.directory(),
             list_paths(&kept)
         ));
+    }
+    Ok(())
+}
+
+/// Keeps recorded contents, each under a path, as [`keep_displaced_files`] does for files on disk.
+pub(crate) fn keep_contents(repository: &mut Repository, files: &[(String, BlobId)]) -> Result<()> {
+    let worktree = repository.location().worktree().clone();
+    let label = label("prune");
+    for (path, blob) in files {
+        SetAside::new(&worktree).keep_content(&label, path, *blob, |file| {
+            let read = repository.read_blob(blob, file);
+            read.map(drop).map_err(io::Error::other)
+        })?;
     }
     Ok(())
 }

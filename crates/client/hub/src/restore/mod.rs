@@ -313,7 +313,7 @@ impl<'a> Restorer<'a> {
         Some(format!(
             "there is no deletion to undo at {described}. A shell's wildcard matches only existing files, so name \
              the directory of a deleted file, as in `hub restore {}`. For an earlier content, name a version from \
-             `hub log` with --at VERSION",
+             `hub log` with --at VERSION. The files that a prune removed from this device are in .hub/set-aside",
             self.argument(split(unaffected[0]).0)
         ))
     }

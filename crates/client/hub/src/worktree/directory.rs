@@ -105,9 +105,14 @@ impl Cursor {
     /// Returns whether the system reports that another process has a lock on the file at `path`. SQLite locks a
     /// database on behalf of its journals.
     pub(super) fn is_locked(&mut self, path: &str) -> bool {
+        self.has_lock(path) || self.is_open_journal(path)
+    }
+
+    /// Returns whether `path` is a journal of an SQLite database on which another process has a lock.
+    pub(super) fn is_open_journal(&mut self, path: &str) -> bool {
         let suffixes = ["-wal", "-shm", "-journal"];
         let database = suffixes.iter().find_map(|suffix| path.strip_suffix(suffix));
-        self.has_lock(path) || database.is_some_and(|database| self.has_lock(database))
+        database.is_some_and(|database| self.has_lock(database))
     }
 
     fn has_lock(&mut self, path: &str) -> bool {

@@ -69,6 +69,7 @@ impl From<Errno> for Reason {
     fn from(error: Errno) -> Self {
         match error {
             Errno::NOSPC | Errno::DQUOT => Self::NoSpace,
+            Errno::WOULDBLOCK => Self::Locked,
             _ if is_bad_name(error) => Self::ReservedName,
             _ if is_absent(error) || error == Errno::EXIST => Self::Obstructed,
             _ => Self::Unwritable(error.raw_os_error()),

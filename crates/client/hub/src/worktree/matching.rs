@@ -25,14 +25,14 @@ pub(super) struct Matching {
     pub(super) is_renumbered: bool,
 }
 
-/// The new path and the index entry of each file that has kept its inode number and most of its content.
-pub(super) type EditedMoves = HashSet<(String, usize)>;
+/// The index entry of each file whose content has shown that it was moved, by the file's new path.
+pub(super) type ProvenMoves = HashMap<String, usize>;
 
 impl Matching {
     pub(super) fn new(
         index: &Index,
         items: &[Item],
-        edited_moves: &EditedMoves,
+        proven_moves: &ProvenMoves,
         hash: impl Fn(&Item) -> Option<BlobId> + Sync,
     ) -> Self {
         let mut matching = Self {
@@ -40,7 +40,12 @@ impl Matching {
             item_of: vec![None; index.entries.len()],
             is_renumbered: items.iter().any(|item| is_renumbered(index, item)),
         };
-        matching.pair_by_inode(index, items, edited_moves, &hash);
+        for (position, item) in items.iter().enumerate() {
+            if let Some(&entry) = proven_moves.get(&item.path).filter(|_| !item.is_directory) {
+                matching.pair(position, entry);
+            }
+        }
+        matching.pair_by_inode(index, items, &hash);
         matching.pair_by_position(index, items);
         if matching.entry_of.contains(&None) && matching.item_of.contains(&None) {
             matching.pair_by_content(index, items, hash);
@@ -99,7 +104,6 @@ impl Matching {
         &mut self,
         index: &Index,
         items: &[Item],
-        edited_moves: &EditedMoves,
         hash: &impl Fn(&Item) -> Option<BlobId>,
     ) {
         let mut item_at = vec![None; index.entries.len()];
@@ -135,10 +139,7 @@ impl Matching {
             let key = (item.stat.identity, item.is_directory);
             if self.entry_of[position].is_none()
                 && let Some(&entry) = missing.get(&key)
-                && (self.is_inode_conclusive(item)
-                    || is_unedited_move(item, entry)
-                    || (!edited_moves.is_empty()
-                        && edited_moves.contains(&(item.path.clone(), entry))))
+                && (self.is_inode_conclusive(item) || is_unedited_move(item, entry))
             {
                 missing.remove(&key);
                 self.pair(position, entry);
@@ -247,9 +248,10 @@ fn is_renumbered(index: &Index, item: &Item) -> bool {
     })
 }
 
-/// Returns whether more than half of the longer content is also in the other one. As in git, the unit of
-/// comparison is a line, or 64 bytes of a longer line.
-pub(super) fn is_similar(old: &[u8], new: &[u8]) -> bool {
+/// Returns whether `new` has all of `old`, which makes up more than half of it. A changed line rules that out, because
+/// separate files from one template differ in just a few lines. As in git, the unit of comparison is a line, or 64
+/// bytes of a longer line.
+pub(super) fn is_extension(old: &[u8], new: &[u8]) -> bool {
     fn pieces(content: &[u8]) -> impl Iterator<Item = &[u8]> {
         let lines = content.split_inclusive(|&byte| byte == b'\n');
         lines.flat_map(|line| line.chunks(64))
@@ -265,16 +267,20 @@ pub(super) fn is_similar(old: &[u8], new: &[u8]) -> bool {
             shared += piece.len();
         }
     }
-    2 * shared > old.len().max(new.len())
+    shared == old.len() && 2 * shared > new.len()
 }
 
 /// Whether `moved` looks like an editor's backup of `file`, judging by its directory and name.
 fn is_backup(moved: &Item, file: &Item) -> bool {
     let name = split(&moved.path).1;
     let original = split(&file.path).1;
-    let stem = original.rsplit_once('.').map_or(original, |(stem, _)| stem);
+    let (stem, extension) = original.split_at(original.rfind('.').unwrap_or(original.len()));
+    // `notes.bak` and `notes.txt.1` are backups of `notes.txt`, but `notes-2025.txt` and `notes.old.txt` are not.
+    let has_suffix = name.strip_prefix(stem).is_some_and(|rest| {
+        rest.starts_with(['.', '~']) && (extension.is_empty() || !rest.ends_with(extension))
+    });
     moved.parent == file.parent
-        && (name.starts_with(stem) || name.starts_with(['.', '~']) || name.ends_with(".tmp"))
+        && (has_suffix || name.starts_with(['.', '~']) || name.ends_with(".tmp"))
 }
 
 fn unpaired(partners: &[Option<usize>]) -> impl Iterator<Item = usize> {

@@ -42,8 +42,8 @@ use serde::{Deserialize, Serialize};
 use self::apply::NextChange;
 use self::directory::Cursor;
 pub use self::error::{BoxError, Error};
-use self::ignore_rules::IgnoreRules;
 pub use self::ignore_rules::{FILE_NAME as IGNORE_FILE, Relaxation};
+use self::ignore_rules::{IgnoreRules, Rule};
 pub use self::index::{Index, Reason};
 use self::moves::RenamedTree;
 pub(crate) use self::names::fold_case;
@@ -247,7 +247,9 @@ impl Worktree {
             let Some(entry) = position.map(|position| &index.entries[position]) else {
                 return match std::fs::symlink_metadata(self.root.join(path)) {
                     Ok(metadata) => {
-                        rules.ignores(path, metadata.is_dir())
+                        // A scan must report a new file that only a former rule ignores.
+                        let is_former = rules.rule(path, metadata.is_dir()) == Some(Rule::Former);
+                        (rules.ignores(path, metadata.is_dir()) && !is_former)
                             || names::ancestors(path).any(|at| self.unusable(at).is_some())
                     }
                     Err(error) => error.kind() == std::io::ErrorKind::NotFound,
@@ -379,7 +381,10 @@ impl Worktree {
         let plan = Plan::new(self, &rules, moved, wanted, local_changes, is_resumed)?;
         let checkout = apply::apply(self, &mut rules, index, plan, blobs, &mut before_change)?;
         let mut relaxations = rules.relaxations();
-        relaxations.retain(|relaxation| earlier_relaxations.binary_search(relaxation).is_err());
+        relaxations.retain(|relaxation| {
+            earlier_relaxations.binary_search(relaxation).is_err()
+                && !relaxation.is_tracked_file(&checkout.index)
+        });
         Ok(Checkout {
             moved: renames,
             relaxations,

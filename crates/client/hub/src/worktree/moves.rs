@@ -341,6 +341,10 @@ impl Mover<'_, '_> {
             }
             Err(error) => !Errno::from_io_error(error).is_some_and(is_absent),
         };
+        // A database that is renamed while it is open loses the connection to its journal.
+        if is_present && !is_directory && self.cursor.is_locked(from) {
+            return Ok(Err(Errno::WOULDBLOCK));
+        }
         if is_present {
             (self.before_change)()?;
             self.rules.follow_rename(from, to, is_directory)?;

@@ -5,7 +5,7 @@ use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-use super::{STATE_DIRECTORY, Worktree};
+use super::{INDEX, STATE_DIRECTORY, Worktree};
 
 /// Returns whether names that differ only in case refer to the same file.
 pub(super) fn folds_case(worktree: &Worktree) -> bool {
@@ -31,6 +31,14 @@ pub(super) fn stores_executable_bit(worktree: &Worktree) -> bool {
     let is_stored = keeps(0o700) && keeps(0o600);
     fs::remove_file(&path).ok();
     is_stored
+}
+
+/// Returns whether a file can have a second name.
+pub(super) fn has_hard_links(worktree: &Worktree) -> bool {
+    let link = worktree.state_path(&format!("probe-{}", std::process::id()));
+    let is_linked = fs::hard_link(worktree.state_path(INDEX), &link).is_ok();
+    fs::remove_file(link).ok();
+    is_linked
 }
 
 /// Returns the mode that the file has afterwards.

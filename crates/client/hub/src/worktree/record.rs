@@ -13,7 +13,7 @@ use super::index::Entry;
 use super::names::{ancestors, split};
 use super::scan::Content;
 use super::stat::Stat;
-use super::{BoxError, Error, Index, Scan, SkipReason, SkippedPath, Target};
+use super::{BoxError, ChangeKind, Error, Index, Scan, SkipReason, SkippedPath, Target};
 use crate::file_time::FileTime;
 
 /// The result of [`Scan::record`].
@@ -179,8 +179,17 @@ impl Scan<'_> {
             modes: Vec::new(),
         };
         index.remember_modes(self.index);
-        self.rules
-            .finish_recording(&self.listing.withheld, &index)?;
+        let renamed: Vec<(&str, &str)> = changes
+            .iter()
+            .filter_map(|change| match &change.kind {
+                ChangeKind::Renamed { from, .. } if change.is_directory => {
+                    Some((from.as_str(), change.path.as_str()))
+                }
+                _ => None,
+            })
+            .collect();
+        let rules = self.rules.clone();
+        rules.finish_recording(&renamed, &self.listing.withheld, &index)?;
         Ok(RecordOutcome {
             index,
             skipped,

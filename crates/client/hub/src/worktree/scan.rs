@@ -8,13 +8,14 @@ use std::{fmt, io};
 
 use hub_core::{BlobId, NodeId};
 
-use super::directory::open_regular;
+use super::directory::{Cursor, open_regular};
 use super::ignore_rules::{IgnoreRules, Relaxation, is_being_saved};
 use super::index::Entry;
-use super::matching::{EditedMoves, Matching, is_similar};
+use super::matching::{Matching, ProvenMoves, is_extension};
 use super::names::{ancestors, fold_case, join, split};
 use super::walk::{IgnoredPath, Item, Listing, SkipReason, SkippedPath, walk};
 use super::{Error, Index, Reason, Worktree, parallel, probes, stat};
+use crate::file_time::FileTime;
 
 /// The minimum number of deleted files that can count as a mass deletion.
 const MIN_MASS_DELETION: usize = 10;
@@ -99,7 +100,7 @@ pub struct Scan<'a> {
     pub(super) started: SystemTime,
     pub(super) listing: Listing,
     pub(super) matching: Matching,
-    edited_moves: EditedMoves,
+    proven_moves: ProvenMoves,
     /// Whether the disk stores the executable bit. It is probed on first use.
     stores_executable_bit: OnceLock<bool>,
     /// The result of the content comparison for each item of `listing`.
@@ -116,18 +117,18 @@ pub struct Scan<'a> {
 
 impl<'a> Scan<'a> {
     pub(super) fn new(worktree: &'a Worktree, index: &'a Index) -> Result<Self, Error> {
-        Scan::with_edited_moves(worktree, index, EditedMoves::new())
+        Scan::with_proven_moves(worktree, index, ProvenMoves::new())
     }
 
-    fn with_edited_moves(
+    fn with_proven_moves(
         worktree: &'a Worktree,
         index: &'a Index,
-        edited_moves: EditedMoves,
+        proven_moves: ProvenMoves,
     ) -> Result<Self, Error> {
         let started = SystemTime::now();
         let rules = IgnoreRules::load(worktree, index)?;
         let listing = walk(worktree.root(), index, &rules)?;
-        let matching = Matching::new(index, &listing.items, &edited_moves, |item| {
+        let matching = Matching::new(index, &listing.items, &proven_moves, |item| {
             hash(worktree, item).ok()
         });
         let mut scan = Self {
@@ -137,7 +138,7 @@ impl<'a> Scan<'a> {
             started,
             listing,
             matching,
-            edited_moves,
+            proven_moves,
             stores_executable_bit: OnceLock::new(),
             contents: Vec::new(),
             deleted: Vec::new(),
@@ -146,47 +147,64 @@ impl<'a> Scan<'a> {
         };
         scan.compare_contents();
         scan.skip_withheld_contents();
+        scan.skip_open_journals()?;
         scan.classify_missing_entries();
         scan.listing.skipped.sort_by(|a, b| a.path.cmp(&b.path));
         Ok(scan)
     }
 
-    /// Finds the files that were both moved and edited on a disk whose inode numbers prove nothing. Without this,
-    /// each of them counts as a deletion and a new file. `read_recorded` returns a recorded content, if this device
-    /// has it. Call this before the other methods that change the scan.
-    pub fn detect_edited_moves(
+    /// Finds further moves on a disk whose inode numbers prove nothing: a file that has taken the place of another
+    /// tracked file, and a file that has kept its inode number and only gained lines. `read_recorded` returns a
+    /// recorded content, if this device has it. Call this before the other methods that change the scan.
+    pub fn detect_moves_by_content(
         &mut self,
         mut read_recorded: impl FnMut(BlobId) -> Option<Vec<u8>>,
     ) -> Result<(), Error> {
         let is_changed = |item: usize| self.contents[item] == Content::Different;
         let entries = self.index.entries.iter().enumerate();
-        let departed: HashMap<_, _> = entries
+        let departed: Vec<(usize, &Entry)> = entries
             .filter(|&(position, _)| self.matching.item_of[position].is_none_or(is_changed))
-            .map(|(position, entry)| (entry.stat.identity, position))
             .collect();
-        let mut moves = EditedMoves::new();
+        let mut by_identity = HashMap::new();
+        let mut by_content = HashMap::new();
+        let mut sizes = HashSet::new();
+        for (position, entry) in departed {
+            by_identity.insert(entry.stat.identity, position);
+            by_content.insert(entry.blob, position);
+            sizes.insert(entry.stat.size);
+        }
+        let mut moves = ProvenMoves::new();
         for (position, item) in self.listing.items.iter().enumerate() {
-            if is_changed(position)
-                && !self.matching.is_inode_conclusive(item)
-                && item.stat.size <= MAX_COMPARED_BYTES
-                && let Some(&source) = departed.get(&item.stat.identity)
-                && self.matching.entry_of[position] != Some(source)
+            if !is_changed(position) || self.matching.is_inode_conclusive(item) {
+                continue;
+            }
+            let own = self.matching.entry_of[position];
+            if own.is_some()
+                && item.stat.size > 0
+                && sizes.contains(&item.stat.size)
+                && let Ok(blob) = hash(self.worktree, item)
+                && let Some(source) = by_content.remove(&Some(blob))
+            {
+                moves.insert(item.path.clone(), source);
+            } else if item.stat.size <= MAX_COMPARED_BYTES
+                && let Some(&source) = by_identity.get(&item.stat.identity)
+                && own != Some(source)
                 && let Ok(content) = read_small(self.worktree, item)
             {
-                let mut is_similar_to = |entry: &Entry| {
+                let mut extends = |entry: &Entry| {
                     let blob = entry.blob.filter(|_| entry.stat.size <= MAX_COMPARED_BYTES);
                     let recorded = blob.and_then(&mut read_recorded);
-                    recorded.is_some_and(|recorded| is_similar(&recorded, &content))
+                    recorded.is_some_and(|recorded| is_extension(&recorded, &content))
                 };
-                if is_similar_to(&self.index.entries[source])
-                    && !self.entry(position).is_some_and(is_similar_to)
+                if extends(&self.index.entries[source])
+                    && !self.entry(position).is_some_and(extends)
                 {
-                    moves.insert((item.path.clone(), source));
+                    moves.insert(item.path.clone(), source);
                 }
             }
         }
         if !moves.is_empty() {
-            *self = Scan::with_edited_moves(self.worktree, self.index, moves)?;
+            *self = Scan::with_proven_moves(self.worktree, self.index, moves)?;
         }
         Ok(())
     }
@@ -344,9 +362,16 @@ impl<'a> Scan<'a> {
         former.map(|ignored| ignored.path.as_str())
     }
 
-    /// The changes of the ignore rules that the user has not accepted, sorted.
+    /// The changes of the ignore rules that the user has not accepted, sorted. A tracked file is listed only if it
+    /// has been edited.
     pub fn relaxations(&self) -> Vec<Relaxation> {
-        self.rules.relaxations()
+        let edited = self.skipped().iter();
+        let edited: HashSet<String> = edited.map(|skipped| format!("/{}", skipped.path)).collect();
+        let mut relaxations = self.rules.relaxations();
+        relaxations.retain(|relaxation| {
+            !relaxation.is_tracked_file(self.index) || edited.contains(relaxation.name())
+        });
+        relaxations
     }
 
     /// The tracked paths that match an ignore rule, sorted.
@@ -416,8 +441,8 @@ impl<'a> Scan<'a> {
             .iter()
             .filter(|(path, _)| is_being_saved(self.worktree.root(), path));
         let mut paths: BTreeSet<_> = saving.map(|&(path, _)| path.clone()).collect();
-        let edited_moves = self.edited_moves.clone();
-        let mut second = Scan::with_edited_moves(self.worktree, self.index, edited_moves)?;
+        let proven_moves = self.proven_moves.clone();
+        let mut second = Scan::with_proven_moves(self.worktree, self.index, proven_moves)?;
         if self.withholds_deletions {
             second.withhold_deletions();
         }
@@ -457,7 +482,37 @@ impl<'a> Scan<'a> {
         entries.filter_map(|(entry, item)| item.is_none().then_some(entry))
     }
 
+    /// Returns each size and modification time that several different files without a birth time share. Some drivers
+    /// number inodes by path, so the metadata does not change if such files exchange their names.
+    fn lookalikes(&self) -> HashSet<(u64, FileTime)> {
+        let mut first = HashMap::new();
+        let mut shared = HashSet::new();
+        for entry in &self.index.entries {
+            if !entry.is_directory() && !entry.stat.identity.has_birth_time() {
+                let key = (entry.stat.size, entry.stat.modified());
+                if *first.entry(key).or_insert(entry.blob) != entry.blob {
+                    shared.insert(key);
+                }
+            }
+        }
+        shared
+    }
+
+    /// Skips the journals of a database that is in use. They would damage another device's copy of the database.
+    fn skip_open_journals(&mut self) -> Result<(), Error> {
+        let mut cursor = Cursor::new(self.worktree.root()).map_err(Error::io("."))?;
+        for position in 0..self.listing.items.len() {
+            let path = &self.listing.items[position].path;
+            if self.contents[position] == Content::Different && cursor.is_open_journal(path) {
+                self.contents[position] = Content::Skipped;
+                self.listing.skip(path.clone(), SkipReason::InUse);
+            }
+        }
+        Ok(())
+    }
+
     fn compare_contents(&mut self) {
+        let lookalikes = self.lookalikes();
         let mut uncertain = Vec::new();
         for (position, item) in self.listing.items.iter().enumerate() {
             let content = match self.entry(position) {
@@ -466,7 +521,8 @@ impl<'a> Scan<'a> {
                 Some(entry)
                     if entry.stat == item.stat
                         && entry.path == item.path
-                        && !self.matching.is_renumbered =>
+                        && !self.matching.is_renumbered
+                        && !lookalikes.contains(&(item.stat.size, item.stat.modified())) =>
                 {
                     Content::Same
                 }

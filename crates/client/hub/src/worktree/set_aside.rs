@@ -11,7 +11,7 @@ use rustix::fs::{AtFlags, CWD, linkat, unlinkat};
 use super::directory::{Cursor, flush_file_system, open_regular};
 use super::names::{ancestors, split};
 use super::plan::Occupant;
-use super::{Error, Index, Worktree, stat};
+use super::{Error, Index, Worktree, probes, stat};
 
 const DIRECTORY: &str = "set-aside";
 
@@ -30,6 +30,32 @@ impl<'w> SetAside<'w> {
     /// Returns the directory, which may not exist.
     pub fn directory(&self) -> PathBuf {
         self.worktree.state_path(DIRECTORY)
+    }
+
+    /// Returns whether [`keep_copies`](Self::keep_copies) needs room for the files on this disk.
+    pub fn needs_room(&self) -> bool {
+        !probes::has_hard_links(self.worktree)
+    }
+
+    /// Durably keeps a content under `path` in the subdirectory `label`, unless it is already kept there. `write`
+    /// writes that content, which has the hash `blob`.
+    pub fn keep_content(
+        &self,
+        label: &str,
+        path: &str,
+        blob: BlobId,
+        write: impl FnOnce(&mut File) -> io::Result<()>,
+    ) -> Result<(), Error> {
+        let kept = self
+            .free_place(label, path, blob)
+            .and_then(|place| match place {
+                Some(copy) => self.write_copy(&copy, write),
+                None => Ok(()),
+            });
+        kept.map_err(|source| Error::SetAside {
+            path: path.to_owned(),
+            source,
+        })
     }
 
     /// Durably keeps a copy of each of `files` in the subdirectory `label`, under its path. Skips a file that no
@@ -121,12 +147,21 @@ impl<'w> SetAside<'w> {
         if linkat(parent, name, CWD, copy, AtFlags::empty()).is_ok() {
             return Ok(());
         }
-        let unfinished = self.worktree.state_path("set-aside.tmp");
         let mut original = cursor.open(path)?;
+        self.write_copy(copy, |file| io::copy(&mut original, file).map(drop))
+    }
+
+    fn write_copy(
+        &self,
+        copy: &Path,
+        write: impl FnOnce(&mut File) -> io::Result<()>,
+    ) -> io::Result<()> {
+        let unfinished = self.worktree.state_path("set-aside.tmp");
         let mut file = File::create(&unfinished)?;
-        io::copy(&mut original, &mut file)
-            .and_then(|_| file.sync_all())
+        write(&mut file)
+            .and_then(|()| file.sync_all())
             .and_then(|()| fs::rename(&unfinished, copy))
+            .and_then(|()| durable_fs::sync_parent(copy))
             .inspect_err(|_| _ = fs::remove_file(&unfinished))
     }
 }

@@ -56,6 +56,8 @@ pub enum SkipReason {
     /// The file has changed, but another device added its path to the folder while it was ignored here. Its
     /// last recorded state is kept.
     Withheld,
+    /// The file is the journal of a database that another process has locked.
+    InUse,
 }
 
 impl fmt::Display for SkipReason {
@@ -70,7 +72,10 @@ impl fmt::Display for SkipReason {
             Self::MountChanged => formatter.write_str(MOUNT_CHANGED),
             Self::NoSpace => write!(formatter, "{}", Reason::NoSpace),
             Self::Withheld => formatter.write_str(
-                "it is ignored here, and another device added it; see `hub status` to sync it, or run `hub rm --cached` on it",
+                "an ignore rule matched it when it arrived on this device; see `hub status` to sync it, or run `hub rm --cached` on it",
+            ),
+            Self::InUse => formatter.write_str(
+                "its database is open, so the latest changes to that are not synced; close the program",
             ),
             Self::UnusableRules => write!(
                 formatter,

@@ -28,10 +28,11 @@ impl Clause {
         let mut clauses = Vec::new();
         let mut exceptions = BTreeSet::new();
         for line in text.lines().rev() {
-            let line = if line.ends_with("\\ ") {
+            // The matcher drops trailing spaces unless they are escaped, and no other whitespace.
+            let line = if line.contains('\\') {
                 line
             } else {
-                line.trim_end()
+                line.trim_end_matches(' ')
             };
             if let Some(negated) = line.strip_prefix('!') {
                 exceptions.insert(negated.to_owned());
@@ -187,7 +188,8 @@ const WILDCARDS: [char; 7] = ['*', '?', '[', ']', '{', '}', '\\'];
 /// Returns `false` only if no file name can match both patterns, judging by their literal starts and ends.
 fn may_overlap(first: &str, second: &str) -> bool {
     fn literal_ends(pattern: &str) -> (&str, &str) {
-        if pattern.contains('{') {
+        // A class, an alternative or an escape can hide a slash or a wildcard.
+        if pattern.contains(['[', '{', '\\']) {
             return ("", "");
         }
         let name = pattern.trim_end_matches('/').rsplit('/').next();

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::clause::Clause;
 use crate::console::shell_word;
+use crate::worktree::Index;
 
 /// What changed `.hubignore` since hub last read it.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -32,6 +33,11 @@ pub enum Relaxation {
 }
 
 impl Relaxation {
+    /// Returns whether this is a tracked file. Such a file needs the user's attention only once it is edited.
+    pub(crate) fn is_tracked_file(&self, index: &Index) -> bool {
+        matches!(self, Self::Path(path) if index.blob_at(&path[1..]).is_some())
+    }
+
     /// Returns the argument with which `hub unignore` accepts the change.
     pub fn name(&self) -> &str {
         match self {
@@ -78,6 +84,10 @@ pub(super) struct FormerRules {
 }
 
 impl FormerRules {
+    pub(super) fn seen(&self) -> &str {
+        &self.seen
+    }
+
     pub(super) fn clauses(&self) -> impl Iterator<Item = &Clause> {
         self.clauses.iter()
     }
@@ -117,18 +127,19 @@ impl FormerRules {
         self.remove_covered();
     }
 
-    /// Forgets the paths, and the rules of moved directories, for which `exists` returns false.
-    pub(super) fn remove_vanished(&mut self, exists: impl Fn(&str) -> bool) {
-        self.paths.retain(|path| exists(path));
-        self.clauses
-            .retain(|clause| clause.base.is_empty() || exists(&clause.base));
+    pub(super) fn retain_paths(&mut self, is_kept: impl Fn(&str) -> bool) {
+        self.paths.retain(|path| is_kept(path));
     }
 
-    /// Returns the changes that the user has not accepted, sorted.
-    pub(super) fn relaxations(&self) -> Vec<Relaxation> {
+    /// Returns the changes that the user has not accepted, sorted. The rules of a moved directory are omitted while
+    /// `exists` returns false for it. They apply again if the directory returns.
+    pub(super) fn relaxations(&self, exists: impl Fn(&str) -> bool) -> Vec<Relaxation> {
         let current = Clause::parse(&self.seen);
         let mut relaxations = BTreeSet::new();
         for clause in &self.clauses {
+            if !clause.base.is_empty() && !exists(&clause.base) {
+                continue;
+            }
             let negations = current
                 .iter()
                 .filter_map(|current| current.negations_beyond(clause))

@@ -63,6 +63,7 @@ pub(super) enum Rule {
 }
 
 /// The rules in force in one working tree.
+#[derive(Clone)]
 pub(super) struct IgnoreRules<'a> {
     worktree: &'a Worktree,
     /// `None` if `.hubignore` is unreadable, too large or too complex.
@@ -71,9 +72,14 @@ pub(super) struct IgnoreRules<'a> {
     former_patterns: Vec<FormerPatterns>,
     /// The contents of the state file, or `None` if the file is missing.
     saved: Option<FormerRules>,
+    /// The files that the running checkout adds to the index.
+    arrivals: Vec<String>,
+    /// The old and new paths of the directories that the running checkout has renamed.
+    renamed: Vec<(String, String)>,
 }
 
 /// The compiled form of the former clauses that have the same base and exceptions.
+#[derive(Clone)]
 struct FormerPatterns {
     base: String,
     has_defaults: bool,
@@ -82,7 +88,8 @@ struct FormerPatterns {
 }
 
 impl<'a> IgnoreRules<'a> {
-    /// Reads the rules. A change of `.hubignore` counts as the user's edit, unless a checkout was interrupted.
+    /// Reads the rules. A change of `.hubignore` counts as the user's edit, unless a checkout was interrupted. While
+    /// the tree is pinned to a version, the rules from before stay in force instead of that version's.
     pub(super) fn load(worktree: &'a Worktree, index: &Index) -> Result<Self, Error> {
         let saved: Option<FormerRules> =
             match crate::fs::read_state(&worktree.state_path(STATE), STATE_FORMAT) {
@@ -95,9 +102,16 @@ impl<'a> IgnoreRules<'a> {
             former: saved.clone().unwrap_or_default(),
             former_patterns: Vec::new(),
             saved,
+            arrivals: Vec::new(),
+            renamed: Vec::new(),
         };
         // Before 0.3.0, the index listed the ignored paths instead, and no rules were remembered.
         let is_first_use = rules.saved.is_none();
+        if index.is_pinned() && !is_first_use {
+            rules.patterns = compile(true, rules.former.seen().lines());
+            rules.compile_former();
+            return Ok(rules);
+        }
         let is_interrupted = !matches!(worktree.interrupted_checkout(), Ok(None));
         rules.read_lines(if is_interrupted && !is_first_use {
             Cause::Other
@@ -203,27 +217,49 @@ impl<'a> IgnoreRules<'a> {
 
     /// Returns the changes that the user has not accepted, sorted.
     pub(super) fn relaxations(&self) -> Vec<Relaxation> {
-        self.former.relaxations()
+        self.former.relaxations(|path| self.exists(path))
     }
 
-    /// Accepts one of the [`relaxations`](Self::relaxations).
+    /// Accepts one of the [`relaxations`](Self::relaxations). This also releases the files that were withheld
+    /// because of the accepted rule.
     pub(super) fn accept(&mut self, relaxation: &Relaxation) {
+        let paths = self.former.paths();
+        let matched = paths.filter(|path| self.matches_a_pattern(path));
+        let matched: Vec<String> = matched.map(str::to_owned).collect();
         self.former.accept(relaxation);
         self.compile_former();
+        let released: BTreeSet<String> = matched
+            .into_iter()
+            .filter(|path| !self.matches_a_pattern(path))
+            .collect();
+        self.former.retain_paths(|path| !released.contains(path));
     }
 
-    /// Saves the rules of a scan whose changes are being recorded. `withheld` are the paths that the user's own
-    /// renames have taken out of a rule's reach.
-    pub(super) fn finish_recording(&self, withheld: &[String], index: &Index) -> Result<(), Error> {
-        let mut former = self.former.clone();
+    /// Saves the rules after the user's changes were recorded, with `index` as the result. `renamed` has the old and
+    /// new paths of the directories that the user renamed. `withheld` are the paths that must stay ignored.
+    pub(super) fn finish_recording(
+        mut self,
+        renamed: &[(&str, &str)],
+        withheld: &[String],
+        index: &Index,
+    ) -> Result<(), Error> {
+        for (from, to) in renamed {
+            self.move_clauses(from, to);
+        }
         for path in withheld {
-            former.add_path(path.clone());
+            if index.node_at(path).is_some() || !self.matches_a_pattern(path) {
+                self.former.add_path(path.clone());
+            }
         }
-        former.remove_vanished(|path| index.node_at(path).is_some() || self.exists(path));
-        if self.saved.as_ref() != Some(&former) {
-            crate::fs::write_state(&self.worktree.state_path(STATE), STATE_FORMAT, &former)?;
-        }
-        Ok(())
+        self.forget_vanished_paths(index);
+        self.save()
+    }
+
+    fn forget_vanished_paths(&mut self, index: &Index) {
+        let root = self.worktree.root();
+        self.former.retain_paths(|path| {
+            index.node_at(path).is_some() || root.join(path).symlink_metadata().is_ok()
+        });
     }
 
     /// Keeps everything at and below `from` as ignored as it is, once a checkout has renamed it to `to`. Call this
@@ -246,8 +282,29 @@ impl<'a> IgnoreRules<'a> {
         self.withhold_backups_of(from);
         if is_directory {
             self.move_clauses(from, to);
+            self.withhold_uncovered(from, to);
+            self.renamed.push((from.to_owned(), to.to_owned()));
         }
         self.save()
+    }
+
+    /// Withholds the ignored paths below `from` that no rule would match below `to`. This covers the patterns that
+    /// [`Clause::moved`] cannot split at their slashes, such as `{a/x,b/x}`.
+    fn withhold_uncovered(&mut self, from: &str, to: &str) {
+        let children = fs::read_dir(self.worktree.root().join(from));
+        for child in children.into_iter().flatten().flatten() {
+            let name = child.file_name();
+            let old = join(from, &name.to_string_lossy());
+            let new = join(to, &name.to_string_lossy());
+            let is_directory = child.file_type().is_ok_and(|kind| kind.is_dir());
+            if self.matching_rule(&old, is_directory).is_none() {
+                if is_directory {
+                    self.withhold_uncovered(&old, &new);
+                }
+            } else if !self.matches_at_or_above(&new, is_directory) && !self.is_editor_file(&old) {
+                self.former.add_path(new);
+            }
+        }
     }
 
     fn move_clauses(&mut self, from: &str, to: &str) {
@@ -280,10 +337,11 @@ impl<'a> IgnoreRules<'a> {
         let pairs = wanted.paired_with(old).zip(wanted.paired_with(renamed));
         for ((entry, in_old), (_, in_renamed)) in pairs {
             let is_new = in_old.is_none() || in_renamed.is_none();
-            if is_new && !entry.is_directory() && self.matches_at_or_above(&entry.path, false) {
-                self.former.add_path(entry.path.clone());
+            if is_new && !entry.is_directory() {
+                self.arrivals.push(entry.path.clone());
             }
         }
+        self.withhold_ignored_arrivals();
         for (entry, in_wanted) in renamed.paired_with(wanted) {
             if in_wanted.is_none() {
                 self.withhold_backups_of(&entry.path);
@@ -295,12 +353,27 @@ impl<'a> IgnoreRules<'a> {
     /// Saves the rules after a checkout that has resulted in `index`. Call this before removing the checkout's
     /// marker, because a change of `.hubignore` counts as the user's edit afterwards.
     pub(super) fn finish_checkout(&mut self, index: &Index) -> Result<(), Error> {
-        self.read_lines(Cause::Other);
-        let root = self.worktree.root();
-        self.former.remove_vanished(|path| {
-            index.node_at(path).is_some() || root.join(path).symlink_metadata().is_ok()
-        });
+        if !index.is_pinned() {
+            let earlier = self.former.seen().to_owned();
+            self.read_lines(Cause::Other);
+            // A rule can arrive together with a rename of its directory, or with a file that it matches.
+            if self.former.seen() != earlier {
+                for (from, to) in std::mem::take(&mut self.renamed) {
+                    self.move_clauses(&from, &to);
+                }
+                self.withhold_ignored_arrivals();
+            }
+        }
+        self.forget_vanished_paths(index);
         self.save()
+    }
+
+    fn withhold_ignored_arrivals(&mut self) {
+        for path in &self.arrivals {
+            if self.matches_at_or_above(path, false) {
+                self.former.add_path(path.clone());
+            }
+        }
     }
 
     /// An editor's backup is ignored only while its original exists.
@@ -322,7 +395,21 @@ impl<'a> IgnoreRules<'a> {
         ancestors(path).any(|at| self.matching_rule(at, at != path || is_directory).is_some())
     }
 
+    /// Whether a current or former pattern ignores the existing `path`, as opposed to the path being withheld.
+    fn matches_a_pattern(&self, path: &str) -> bool {
+        let is_directory = self.worktree.root().join(path).is_dir();
+        ancestors(path).any(|at| {
+            self.matching_pattern(at, at != path || is_directory)
+                .is_some()
+        })
+    }
+
     fn matching_rule(&self, path: &str, is_directory: bool) -> Option<Rule> {
+        self.matching_pattern(path, is_directory)
+            .or_else(|| self.is_withheld(path).then_some(Rule::Former))
+    }
+
+    fn matching_pattern(&self, path: &str, is_directory: bool) -> Option<Rule> {
         let is_editor_file = || !is_directory && self.is_editor_file(path);
         let matched = self.patterns.as_ref();
         match matched.map(|patterns| patterns.matched(path, is_directory)) {
@@ -342,7 +429,10 @@ impl<'a> IgnoreRules<'a> {
                 Some(Match::Whitelist(_)) => false,
             }
         };
-        (self.is_withheld(path) || self.former_patterns.iter().any(matches)).then_some(Rule::Former)
+        self.former_patterns
+            .iter()
+            .any(matches)
+            .then_some(Rule::Former)
     }
 
     /// Returns whether `path` is an editor's temporary file. The name alone does not decide this, because a

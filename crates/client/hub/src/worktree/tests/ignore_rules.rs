@@ -79,6 +79,9 @@ fn a_removed_negated_or_reordered_rule_stays_in_force() {
     for (old, new, expected) in [
         ("*.key\n*.o", "*.o", "*.key"),
         ("*.key", "*.key\n!*.key", "!*.key"),
+        ("*.key", "*.key\t", "*.key"),
+        ("*.key", "*.key\n!*.[k/x]ey", "!*.[k/x]ey"),
+        ("*.key", "*.key\n!*.key  ", "!*.key"),
         ("!*.key\n*.key", "*.key\n!*.key", "!*.key"),
     ] {
         assert_held_until_accepted(
@@ -243,6 +246,9 @@ fn an_ignored_file_stays_ignored_when_the_user_renames_its_directory() {
     tree.write("conf/key=secret");
     tree.rename("conf", "settings");
     assert_no_secret_is_recorded(&mut tree);
+    tree.remove("settings/key");
+    tree.record();
+    tree.write("settings/key=secret");
     assert_no_secret_is_recorded(&mut tree);
     assert_eq!(relaxations(&tree), ["/settings/key"]);
 }
@@ -270,4 +276,35 @@ fn a_checkout_leaves_the_rules_of_a_nested_working_directory_alone() {
     let version = tree.remote(|draft, blobs| draft.set_content(node, blobs.add("x")).unwrap());
     tree.receive(&version);
     assert_eq!(fs::read(tree.path("inner/.hubignore")).unwrap(), b".env");
+}
+
+#[test]
+fn a_pattern_with_a_slash_in_braces_follows_a_renamed_directory() {
+    assert_held_until_accepted(
+        || with_rules("{web/.env,api/.env}", "web/index=1"),
+        |tree| rename(tree, "web", "site"),
+        ["web/.env=secret", ""],
+        &["/site/.env"],
+    );
+}
+
+#[test]
+fn the_rules_of_a_moved_directory_apply_again_when_it_returns() {
+    let mut tree = with_rules("/conf/key", "conf/readme=1");
+    let renamed = rename(&mut tree, "conf", "other");
+    tree.receive(&renamed);
+    let node = tree.node("other");
+    let deleted = tree.remote(|draft, _| draft.delete(node).unwrap());
+    tree.receive(&deleted);
+    assert_eq!(relaxations(&tree), [""; 0]);
+    tree.write("other/key=secret");
+    assert_no_secret_is_recorded(&mut tree);
+}
+
+#[test]
+fn a_file_that_arrives_together_with_its_rule_is_not_recorded() {
+    let mut tree = Fixture::new("");
+    tree.switch(".hubignore=.env .env=planted").unwrap();
+    tree.write(".env=secret");
+    assert_no_secret_is_recorded(&mut tree);
 }

@@ -114,6 +114,51 @@ fn a_case_insensitive_disk_names_what_it_cannot_hold_and_follows_renames_as_root
 }
 
 #[test]
+#[ignore = "needs root and FUSE"]
+fn a_new_file_from_the_same_template_does_not_get_a_deleted_files_edit_as_root() {
+    let script = r#"
+        invoice() { echo "for $1"; seq -f 'clause %g' 10; echo open; }
+        for i in 1 2 3 4; do invoice old$i > a/old$i; done; s a
+        mount_it; clone_it; unmount_it; mount_it; s usb/b; unmount_it
+        rm server/b/old?; for i in 1 2 3 4; do invoice new$i > server/b/new$i; done
+        sed -i s/open/paid/ a/old?
+        mount_it; s a usb/b a; grep -l paid a/*
+    "#;
+    assert_eq!(run(SSHFS, script), "a/old1\na/old2\na/old3\na/old4\n");
+}
+
+#[test]
+#[ignore = "needs root and FUSE"]
+fn files_with_equal_metadata_can_exchange_names_between_mounts_as_root() {
+    let script = r#"
+        seq -f 'draft %g' 5 > a/n1; seq -f 'final %g' 5 > a/n2; touch -d 2026-01-01 a/n?; s a
+        mount_it; clone_it; unmount_it; mount_it; s usb/b; unmount_it
+        (cd server/b; mv n1 t; mv n2 n1; mv t n2); echo edit >> a/n1
+        mount_it; s a usb/b a; diff -r -x .hub a usb/b; tail -qn 2 a/n1 a/n2
+    "#;
+    assert_eq!(run(SSHFS, script), "final 4\nfinal 5\ndraft 5\nedit\n");
+}
+
+#[test]
+fn an_open_database_is_not_renamed_and_its_journal_is_not_synced() {
+    let (a, b) = Directory::pair(&["notes.db"]);
+    let database = File::open(b.root.join("notes.db")).unwrap();
+    database.lock_shared().unwrap();
+    b.write("notes.db-wal", "rows");
+    a.shell("mv notes.db renamed.db && hub sync");
+    assert_contains(&b.error(&["sync"]), "another program has locked it");
+    assert_eq!(b.files(), ["notes.db-wal=rows", "notes.db=notes.db"]);
+    assert_contains(&b.run(&["status"]), "its database is open");
+    a.sync();
+    assert_eq!(a.files(), ["renamed.db=notes.db"]);
+
+    b.shell("rm notes.db-wal");
+    database.unlock().unwrap();
+    b.sync();
+    assert_eq!(b.files(), a.files());
+}
+
+#[test]
 fn a_locked_file_is_neither_replaced_nor_deleted() {
     let (a, b) = Directory::pair(&["database", "database-wal", "journal", "other"]);
     let open = |name: &str| File::options().write(true).open(b.root.join(name)).unwrap();

@@ -54,3 +54,26 @@ fn damaged_former_rules_stop_the_recording_until_the_user_discards_them() {
     bob.sync();
     assert_eq!(bob.read(".env"), None);
 }
+
+#[test]
+fn looking_at_an_old_version_leaves_the_rules_as_they_are() {
+    let directory = Directory::with_files(&["readme"]);
+    directory.shell(
+        "echo '*.md' > .hubignore && hub commit -m old && echo other > .hubignore && echo 1 > a.md
+         hub record && hub checkout old && hub checkout && echo 2 | tee a.md b.md && hub record",
+    );
+    assert_eq!(directory.shell("hub cat a.md && hub cat b.md"), "2\n2\n");
+    assert_eq!(directory.status()["warnings"], serde_json::json!([]));
+}
+
+#[test]
+fn every_sync_names_the_files_that_wait_and_one_command_releases_them() {
+    let (alice, bob) = Directory::pair(&["readme"]);
+    alice.shell("echo '*.md' > .hubignore && hub sync");
+    bob.shell("hub sync && echo other > .hubignore && echo bob > theirs.md && hub sync");
+    alice.shell("hub sync && echo alice > mine.md");
+    assert_contains(&alice.shell("hub sync 2>&1"), "(see `hub status`): mine.md");
+    alice.shell("echo alice > theirs.md && hub unignore '*.md' && hub sync");
+    bob.sync();
+    assert_eq!(bob.shell("cat mine.md theirs.md"), "alice\nalice\n");
+}

@@ -113,3 +113,11 @@ fn a_change_of_mounts_deletes_nothing_until_it_is_confirmed_as_root() {
     b.sync();
     assert_eq!(b.files(), ["covered/f=covered/f"]);
 }
+
+#[test]
+fn an_edit_follows_a_file_that_was_archived_under_a_longer_name() {
+    let (a, b) = Directory::pair(&["invoice.txt"]);
+    b.shell("mv invoice.txt invoice-2025.txt && echo next > invoice.txt && hub record");
+    a.shell("echo paid > invoice.txt && hub sync");
+    assert_eq!(a.files(), ["invoice-2025.txt=paid\n", "invoice.txt=next\n"]);
+}

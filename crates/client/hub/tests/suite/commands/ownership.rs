@@ -49,3 +49,16 @@ fn another_users_state_directory_or_link_is_refused_as_root() {
     assert_contains(&shared.error(&["checkout"]), "belongs to another user");
     assert!(shared.files().is_empty());
 }
+
+#[test]
+fn a_synced_directory_that_was_renamed_to_the_state_directory_is_refused() {
+    let private = Directory::with_files(&["secret"]);
+    let shared = private.sibling("shared");
+    shared.shell("chmod 777 . && mkdir -m 755 .hub && cp ../first/.hub/{config,index} .hub");
+    assert_contains(&shared.error(&["checkout"]), "was not created by hub");
+    shared.shell("chmod 700 .hub && mkdir .hub/.hub");
+    assert_contains(&shared.error(&["checkout"]), "was not created by hub");
+
+    private.shell("chmod 777 .");
+    private.sync();
+}

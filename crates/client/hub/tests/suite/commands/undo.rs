@@ -64,7 +64,7 @@ fn an_untracked_file_stays_private_when_its_directory_is_renamed() {
     a.shell("hub rm --cached d/local && echo secret > d/local && hub sync && mv d e && hub sync");
     a.sync();
     assert!(!b.shell("hub sync > /dev/null; hub ls").contains("local"));
-    assert_contains(&a.run(&["status"]), "\"/e/local\" stays ignored");
+    assert_contains(&a.run(&["status"]), "`hub unignore /e/local`");
 }
 
 #[test]

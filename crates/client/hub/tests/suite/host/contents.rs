@@ -56,8 +56,11 @@ async fn watch_reports_small_files_over_the_quota_and_syncs_those_that_remain() 
     for name in 0..8 {
         alice.write(&name.to_string(), noise(&name.to_string(), 800_000));
     }
+    // Otherwise `watch` could defer the newest files, and report only the others.
+    alice.run(&["record"]);
     let watchers = [alice.watch(), bob.watch()];
-    assert!(watchers[0].wait_for("problem").contains("and 7 more"));
+    let problem = watchers[0].wait_for("problem");
+    assert!(problem.contains("and 7 more"), "{problem}");
     alice.shell("rm [1-7]");
     eventually!(bob.root.join("0").exists());
     watchers[0].wait_for("synced");

@@ -59,6 +59,21 @@ fn the_founder_keeps_the_files_whose_deletion_arrives_with_the_prune() {
 }
 
 #[test]
+fn a_move_keeps_the_members_own_files_whose_deletion_has_already_arrived() {
+    let directory = tempfile::tempdir().unwrap();
+    let (alice, bob) = pair_on_a_drive(directory.path());
+    bob.shell("mkdir thesis; echo one > thesis/c1; echo own > scrap; hub sync; rm scrap; hub sync");
+    alice.shell("hub sync; rm -r thesis notes; hub sync");
+    bob.sync();
+    alice.run(&["prune", "--yes"]);
+    assert_contains(&bob.shell("hub prune --yes 2>&1"), "  thesis/c1");
+    assert_eq!(
+        bob.shell("cd .hub/set-aside/prune-* && grep -r ."),
+        "thesis/c1:one\n"
+    );
+}
+
+#[test]
 fn the_founder_is_told_of_a_drive_that_is_not_connected() {
     let directory = tempfile::tempdir().unwrap();
     let (alice, _) = pair_on_a_drive(directory.path());
