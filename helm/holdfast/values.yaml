@@ -120,7 +120,11 @@ front:
     maxReplicas: 4
     # Relative to resources.requests.cpu.
     targetCPUUtilizationPercentage: 70
-    # Removing a pod makes its devices reconnect, so scale down slowly.
+    # A custom pod metric with the fraction of limits.sockets in use (docs/operations/kubernetes.md).
+    # Without one, the autoscaler never removes a pod, and does not add one for idle sockets.
+    socketMetric: ""
+    targetSocketUtilizationPercentage: 70
+    # Removing a pod makes its devices reconnect, so scale down slowly. scaleDown needs socketMetric.
     behavior: &behavior
       scaleDown:
         stabilizationWindowSeconds: 600
@@ -157,6 +161,8 @@ worker:
     minReplicas: 2
     maxReplicas: 4
     targetCPUUtilizationPercentage: 70
+    socketMetric: ""
+    targetSocketUtilizationPercentage: 70
     behavior: *behavior
   settings: {}
   resources:

@@ -52,7 +52,18 @@ spec:
       resource:
         name: cpu
         target: {type: Utilization, averageUtilization: {{ $own.autoscaling.targetCPUUtilizationPercentage }}}
-  {{- with $own.autoscaling.behavior }}
+  {{- $behavior := deepCopy ($own.autoscaling.behavior | default dict) }}
+  {{- if $own.autoscaling.socketMetric }}
+    # Kubernetes removes no pod while this metric is unavailable.
+    - type: Pods
+      pods:
+        metric: {name: {{ quote $own.autoscaling.socketMetric }}}
+        target: {type: AverageValue, averageValue: {{ mul 10 ($own.autoscaling.targetSocketUtilizationPercentage | default 70) }}m}
+  {{- else }}
+    {{- /* A pod that is full of idle sockets uses almost no CPU time, so CPU time alone must not remove one. */}}
+    {{- $_ := set $behavior "scaleDown" (dict "selectPolicy" "Disabled") }}
+  {{- end }}
+  {{- with $behavior }}
   behavior: {{- toYaml . | nindent 4 }}
   {{- end }}
 {{- end }}
