@@ -71,6 +71,7 @@ struct Account {
     clock: Option<fn() -> u64>,
     requests: Vec<ApiRequest>,
     failure: Option<StatusCode>,
+    checkout_error: Option<&'static str>,
 }
 
 impl StripeServer {
@@ -106,6 +107,11 @@ impl StripeServer {
     /// Answers every request with this HTTP status, until it is reset with `None`.
     pub fn fail_with(&self, status: Option<u16>) {
         self.account().failure = status.map(|status| StatusCode::from_u16(status).unwrap());
+    }
+
+    /// Refuses new Checkout sessions with HTTP 400 and this error code, until it is reset with `None`.
+    pub fn refuse_checkouts(&self, code: Option<&'static str>) {
+        self.account().checkout_error = code;
     }
 
     /// Creates a session as another client of the account would, and returns the URL of its page.
@@ -533,6 +539,13 @@ async fn serve(
             version: header("stripe-version"),
             params: params.clone(),
         });
+    }
+    if let Some(code) = account.checkout_error
+        && method == Method::POST
+        && uri.path() == "/v1/checkout/sessions"
+    {
+        let error = json!({ "type": "invalid_request_error", "code": code });
+        return (StatusCode::BAD_REQUEST, Json(json!({ "error": error })));
     }
     let is_authorized = header("authorization") == Some(format!("Bearer {SECRET_KEY}"));
     let status = match account.failure {

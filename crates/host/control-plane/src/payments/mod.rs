@@ -170,6 +170,9 @@ pub enum ProviderError {
     /// The provider refused the request, or its response is unusable.
     #[error("the payment provider rejected a request: {0}")]
     Rejected(String),
+    /// The payer chose an amount above the provider's maximum.
+    #[error("the payment provider rejected an amount as too large")]
+    AmountTooLarge,
 }
 
 /// Why a webhook was not accepted.

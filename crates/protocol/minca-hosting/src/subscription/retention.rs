@@ -52,7 +52,8 @@ pub enum PaymentAttempt {
     Checkout,
     /// The provider may retry a monthly payment that has failed.
     Retry,
-    /// A payment has yet to settle, a monthly one works, or one that was too small has just arrived.
+    /// A payment has yet to settle, a monthly one works, one that was too small has just arrived, or the
+    /// host could not take one.
     Payment,
     /// The outcome of a dispute may still pay.
     Dispute,
@@ -101,6 +102,9 @@ struct OpenNotice {
     /// When it was due before a payment attempt first postponed it.
     #[serde(default)]
     postponed_from: Option<u64>,
+    /// Whether the host has failed to open a checkout page for a payment that would keep the data.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    has_failed_checkout: bool,
 }
 
 /// Three readings of the time. They differ after an outage, and while the system clock is in doubt.
@@ -179,6 +183,12 @@ impl Notice {
     /// When the data may be deleted: once the stated day has ended in every time zone.
     pub fn due_at(&self) -> u64 {
         self.delete_at.saturating_add(STATED_DAY_SECONDS)
+    }
+
+    /// Whether a host that last took payments at `until` has kept the subscriber from paying in
+    /// response to this notice.
+    pub fn outlasts_payments(&self, until: u64) -> bool {
+        self.ends_at.saturating_sub(NOTICE_SECONDS) <= until
     }
 
     /// The earliest of the endings that it covers.
@@ -292,6 +302,12 @@ impl Retention {
                 ending.at.max(now)
             };
             let new_date = deletion_date(start, retention_days).max(self.kept_until);
+            // A predicted end moves with the subscription's size, which replaces its notice.
+            let has_failed_checkout = self.notices.iter().any(|open| {
+                let is_moved =
+                    open.notice.cause == ending.cause && ending.cause.is_undone_by_payment();
+                open.has_failed_checkout && (is_moved || open.notice.covers(ending))
+            });
             OpenNotice {
                 notice: Notice {
                     cause: ending.cause,
@@ -300,6 +316,7 @@ impl Retention {
                 },
                 waiting_since: existing.and_then(|open| open.waiting_since),
                 postponed_from: existing.and_then(|open| open.postponed_from),
+                has_failed_checkout,
             }
         };
         self.notices = endings.into_iter().map(open).collect();
@@ -344,8 +361,23 @@ impl Retention {
         self.raise_kept_until();
     }
 
-    /// Postpones each deletion that is due and has a payment `attempt`, and returns whether there was
-    /// one. Only a dispute postpones without a limit.
+    /// Records that the host could not open a checkout page for a valid request. The failure counts as a
+    /// pending payment for each open notice for which `is_affected` is true.
+    pub fn record_failed_checkout(&mut self, is_affected: impl Fn(&Notice) -> bool) {
+        for open in &mut self.notices {
+            open.has_failed_checkout |= is_affected(&open.notice);
+        }
+    }
+
+    /// Records that the host has opened a checkout page, so that earlier failures no longer count.
+    pub fn clear_failed_checkouts(&mut self) {
+        for open in &mut self.notices {
+            open.has_failed_checkout = false;
+        }
+    }
+
+    /// Postpones each deletion that is due and has a payment `attempt` or a failed checkout, and returns
+    /// whether there was one. Only a dispute postpones without a limit.
     pub fn wait_for_payment(
         &mut self,
         attempt: impl Fn(&Notice) -> Option<PaymentAttempt>,
@@ -354,7 +386,9 @@ impl Retention {
         let mut is_postponed = false;
         for open in &mut self.notices {
             let due_at = open.notice.due_at();
-            let (from, days) = match attempt(&open.notice).filter(|_| due_at <= clocks.passed()) {
+            let failed = open.has_failed_checkout.then_some(PaymentAttempt::Payment);
+            let strongest = attempt(&open.notice).max(failed);
+            let (from, days) = match strongest.filter(|_| due_at <= clocks.passed()) {
                 None => continue,
                 Some(PaymentAttempt::Checkout) => (open.postponed_from.or(Some(due_at)), 1),
                 Some(PaymentAttempt::Retry) => (open.postponed_from.or(Some(due_at)), 14),
@@ -377,6 +411,9 @@ impl Retention {
         if self != other {
             for open in &mut self.notices {
                 open.notice.delete_at = open.notice.delete_at.max(other.kept_until);
+                open.has_failed_checkout |= other.notices.iter().any(|theirs| {
+                    theirs.has_failed_checkout && theirs.notice.covers(open.notice.ending())
+                });
             }
             self.kept_until = self.kept_until.max(other.kept_until);
             self.pass_deleted_at = self.pass_deleted_at.max(other.pass_deleted_at);

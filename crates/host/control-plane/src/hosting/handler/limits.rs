@@ -99,19 +99,20 @@ impl RateLimits {
         result.map_err(ApiError::too_many_requests)
     }
 
-    /// Counts a request for a checkout page against two limits: that of the client's address, and the one
-    /// that all addresses share for `budget`. Subscriptions with an attached carry space have their own
-    /// shared limit, so that strangers cannot use it up.
-    pub(super) fn charge_checkout(
-        &self,
-        client: AddressKey,
-        budget: CheckoutBudget,
-    ) -> Result<(), ApiError> {
+    /// Counts a request for a checkout page against the limit of the client's address.
+    pub(super) fn charge_checkout(&self, client: AddressKey) -> Result<(), ApiError> {
         let now = Instant::now();
         let result = self.checkouts.lock().try_acquire(client.site(), now);
-        result
-            .and_then(|()| self.total_checkouts.lock().try_acquire(budget, now))
-            .map_err(ApiError::too_many_requests)
+        result.map_err(ApiError::too_many_requests)
+    }
+
+    /// Counts a request for a checkout page against the limit that all addresses share for `budget`.
+    /// Subscriptions with an attached carry space have their own shared limit, so that strangers cannot
+    /// use it up.
+    pub(super) fn charge_checkout_budget(&self, budget: CheckoutBudget) -> Result<(), ApiError> {
+        let now = Instant::now();
+        let result = self.total_checkouts.lock().try_acquire(budget, now);
+        result.map_err(ApiError::too_many_requests)
     }
 
     /// Whether to log a webhook that failed verification. Anyone can send such a webhook, so most are

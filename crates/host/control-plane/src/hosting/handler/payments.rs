@@ -20,6 +20,36 @@ use crate::web::{FormatNumber, PriceList};
 /// which may be large.
 const MAX_WEBHOOK_BYTES: usize = 1 << 20;
 
+/// Why no checkout page was opened.
+enum CheckoutError {
+    /// The host does not accept the request. This postpones no deletion.
+    Request(ApiError),
+    /// The host or its payment provider could not take the payment.
+    Host(ApiError),
+}
+
+impl From<PayError> for CheckoutError {
+    fn from(error: PayError) -> CheckoutError {
+        CheckoutError::Request(error.into())
+    }
+}
+
+impl From<StoreError> for CheckoutError {
+    fn from(error: StoreError) -> CheckoutError {
+        CheckoutError::Host(error.into())
+    }
+}
+
+impl From<ApiError> for CheckoutError {
+    fn from(error: ApiError) -> CheckoutError {
+        if error.status.is_server_error() {
+            CheckoutError::Host(error)
+        } else {
+            CheckoutError::Request(error)
+        }
+    }
+}
+
 impl Handler {
     /// Creates the subscription if necessary, and returns the address of a checkout page as JSON.
     ///
@@ -30,23 +60,48 @@ impl Handler {
         body: &[u8],
         client: AddressKey,
     ) -> Result<String, ApiError> {
-        self.service.provider().ok_or(PayError::NotOffered)?;
+        // A host that has lost its provider goes on, so that it records the failed checkout.
+        if !self.service.takes_payments() && self.service.payments_ended_at().await?.is_none() {
+            return Err(PayError::NotOffered.into());
+        }
         let request = PayRequest::parse(body, &id, &self.service.policy())?;
         let url = self.create_checkout(id, request, client).await?;
         Ok(json!({ "checkout": url }).to_string())
     }
 
     /// Checks that the host accepts this payment, creates a checkout page at the payment provider, and
-    /// returns the page's URL.
+    /// returns the page's URL. If the host cannot take the payment, the deletions that the payment would
+    /// have prevented wait as for a pending payment.
     pub(super) async fn create_checkout(
         &self,
         id: SubscriptionId,
         request: PayRequest,
         client: AddressKey,
     ) -> Result<String, ApiError> {
+        let service = &self.service;
+        let (result, recorded) = match Box::pin(self.try_checkout(id, request, client)).await {
+            Ok(url) => (Ok(url), service.clear_failed_checkouts(&id).await),
+            Err(CheckoutError::Request(error)) => return Err(error),
+            Err(CheckoutError::Host(error)) => {
+                let recorded = Box::pin(service.record_failed_checkout(&id)).await;
+                (Err(error), recorded)
+            }
+        };
+        if let Err(error) = recorded {
+            // Anyone can repeat the request, and the background jobs already report a database outage.
+            tracing::debug!(%error, "could not record the outcome of a checkout");
+        }
+        result
+    }
+
+    async fn try_checkout(
+        &self,
+        id: SubscriptionId,
+        request: PayRequest,
+        client: AddressKey,
+    ) -> Result<String, CheckoutError> {
         let store = &self.service.store;
         let settings = &self.settings;
-        let provider = self.service.provider().ok_or(PayError::NotOffered)?;
         let current = store.subscription(&id).await?;
         let carry = current.as_ref().and_then(|current| current.carry.as_ref());
         let (payee, product) = match id {
@@ -64,7 +119,7 @@ impl Handler {
         }
         if is_suspended {
             let message = "this host takes no payments for this subscription, because its operator has suspended it";
-            return Err(ApiError::new(StatusCode::FORBIDDEN, message));
+            return Err(ApiError::new(StatusCode::FORBIDDEN, message).into());
         }
         // Refuse a payment for an account that the host no longer admits. Such an account has the status
         // `lapsed`, so apps suggest paying, but a payment would not restore its service.
@@ -74,7 +129,7 @@ impl Handler {
                 .is_some_and(|current| !current.is_allowed(&self.service.policy()))
         {
             let message = "this host no longer admits the account, and a payment would not change that: contact its operator";
-            return Err(ApiError::new(StatusCode::FORBIDDEN, message));
+            return Err(ApiError::new(StatusCode::FORBIDDEN, message).into());
         }
         let now = self.service.subscription_time().await?;
         let payer = Subscription {
@@ -125,7 +180,14 @@ impl Handler {
             Some(_) => CheckoutBudget::Attached,
             None => CheckoutBudget::Unattached,
         };
-        self.limits.charge_checkout(client, budget)?;
+        self.limits.charge_checkout(client)?;
+        // Other clients can use up the shared budget, so that refusal is not this client's mistake.
+        self.limits
+            .charge_checkout_budget(budget)
+            .map_err(CheckoutError::Host)?;
+        let Some(provider) = self.service.provider() else {
+            return Err(CheckoutError::Host(PayError::NotOffered.into()));
+        };
         if current.is_none() {
             self.limits.charge_first_checkout(client).await?;
             let new = Subscription::new(id, (self.service.clock)());
@@ -150,7 +212,7 @@ impl Handler {
         if let Some(metrics) = &self.service.metrics {
             metrics.record_checkout(match &created {
                 Ok(_) => "created",
-                Err(ProviderError::Rejected(_)) => "rejected",
+                Err(ProviderError::Rejected(_) | ProviderError::AmountTooLarge) => "rejected",
                 Err(ProviderError::Unavailable(_)) => "unavailable",
             });
         }
@@ -281,6 +343,10 @@ fn second_renewal_note(
 fn provider_failure(error: ProviderError) -> ApiError {
     tracing::warn!(%error, "a call to the payment provider failed");
     match error {
+        ProviderError::AmountTooLarge => ApiError::new(
+            StatusCode::BAD_REQUEST,
+            "the payment provider does not accept so large an amount: pay less",
+        ),
         ProviderError::Unavailable(_) => ApiError::new(
             StatusCode::SERVICE_UNAVAILABLE,
             "the payment provider is unavailable: try again later",

@@ -49,6 +49,9 @@ struct Attempts {
     /// the greatest `PaymentAttempt`. The payment may be for a different subscription than the one that
     /// retains the space.
     by_space: BTreeMap<ContentId, PaymentAttempt>,
+    /// See [`SubscriptionService::payments_ended_at`]. Apps offer no way to pay a host that has lost its
+    /// provider, so such a host cannot know who would have paid.
+    payments_ended_at: Option<u64>,
 }
 
 impl SubscriptionService {
@@ -177,7 +180,10 @@ impl SubscriptionService {
             .store
             .subscriptions_to_sweep(now, None, PAGE_SIZE)
             .await?;
-        let mut attempts = Attempts::default();
+        let mut attempts = Attempts {
+            payments_ended_at: self.payments_ended_at().await?,
+            ..Attempts::default()
+        };
         if !page.is_empty() && self.takes_payments() {
             attempts = self.find_attempts(now).await?;
         }
@@ -218,6 +224,7 @@ impl SubscriptionService {
         Ok(Attempts {
             by_subscription,
             by_space,
+            payments_ended_at: None,
         })
     }
 
@@ -253,8 +260,15 @@ impl SubscriptionService {
                 .chain(all.map(|passed| passed.space));
             let by_others = spaces.filter_map(|space| attempts.by_space.get(&space));
             let reported = by_others.chain(attempts.by_subscription.get(id)).max();
+            let is_payable =
+                notice.cause.is_undone_by_payment() || notice.cause == Cause::SharedSpaceLimit;
+            let prevented = attempts
+                .payments_ended_at
+                .filter(|at| is_payable && notice.outlasts_payments(*at))
+                .map(|_| PaymentAttempt::Payment);
             reported
                 .copied()
+                .max(prevented)
                 .max(before.payment_attempt(notice, clocks.now))
         };
         let subscription = &mut reviewed.subscription;

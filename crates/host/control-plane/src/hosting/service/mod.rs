@@ -3,6 +3,7 @@
 //! All state is in the database and the bucket, so every process gives the same answers.
 
 mod backup;
+mod failed_checkouts;
 mod forecast;
 mod ledger;
 mod notices;

@@ -21,7 +21,7 @@ pub(in crate::hosting) const MAX_SPACES_PER_NOTICE: usize = 10;
 
 /// How many passes are examined to explain why a space is offline. Anyone may ask for that
 /// explanation, so its cost must be bounded.
-const MAX_RETAINING_PASSES: usize = 8;
+pub(super) const MAX_RETAINING_PASSES: usize = 8;
 
 impl SubscriptionService {
     /// The subscription's open notices, with the spaces that they affect.
@@ -151,7 +151,7 @@ impl SubscriptionService {
         }
     }
 
-    async fn usage_of(&self, subscription: &Subscription) -> Result<Usage, StoreError> {
+    pub(super) async fn usage_of(&self, subscription: &Subscription) -> Result<Usage, StoreError> {
         match subscription.referrer_id() {
             Some(referrer) => self.store.usage(&referrer).await,
             None => Ok(Usage::default()),

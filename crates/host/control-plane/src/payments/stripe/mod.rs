@@ -176,6 +176,9 @@ impl Stripe {
         // Report only the error code, because Stripe's message may quote a parameter or part of the
         // key.
         let code = body["error"]["code"].as_str().unwrap_or("no error code");
+        if code == "amount_too_large" {
+            return Err(ProviderError::AmountTooLarge);
+        }
         let remedy = match status {
             StatusCode::UNAUTHORIZED => "check the secret key",
             StatusCode::FORBIDDEN => {

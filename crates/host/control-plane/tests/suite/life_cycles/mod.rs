@@ -4,6 +4,7 @@
 //! production code. The tests stand in for the worker, which applies passes and deletes orphans.
 
 mod deletion;
+mod failed_checkouts;
 mod inbox;
 mod isolation;
 mod model;

@@ -117,7 +117,7 @@ pub(super) struct World {
     passes: BTreeMap<(ContentId, ContentId), bool>,
     database: Database,
     bucket: HostBucket,
-    provider: Arc<Stripe>,
+    provider: Option<Arc<Stripe>>,
     smtp: SmtpClient,
     routes: Router,
     requests: Cell<u32>,
@@ -182,7 +182,7 @@ impl World {
         let service =
             SubscriptionService::new(store, bucket.clone(), secret(), policy.clone(), now);
         let mut world = World {
-            provider: Arc::new(stripe_client(&stripe, SECRET_KEY)),
+            provider: Some(Arc::new(stripe_client(&stripe, SECRET_KEY))),
             smtp: SmtpClient::new(&inbox.url, "host@host.example", None).unwrap(),
             service: Arc::new(service),
             deleted: BTreeMap::new(),
@@ -221,7 +221,10 @@ impl World {
         let policy = self.policy.clone();
         let service =
             SubscriptionService::new(Arc::clone(&store), bucket, secret(), policy, host_time)
-                .with_payments(Some(Arc::clone(&self.provider) as _), key("host").did())
+                .with_payments(
+                    self.provider.clone().map(|stripe| stripe as _),
+                    key("host").did(),
+                )
                 .with_mailer(Some(Mailer::new(self.smtp.clone(), &settings)));
         self.service = Arc::new(service);
         // The tests are the worker, and apply no changes that a request could wait for.
@@ -234,7 +237,12 @@ impl World {
     }
 
     pub(super) async fn use_stripe_key(&mut self, secret_key: &str) {
-        self.provider = Arc::new(stripe_client(&self.stripe, secret_key));
+        self.provider = Some(Arc::new(stripe_client(&self.stripe, secret_key)));
+        self.restart().await;
+    }
+
+    pub(super) async fn remove_stripe_key(&mut self) {
+        self.provider = None;
         self.restart().await;
     }
 
