@@ -35,6 +35,7 @@ async fn doctor_passes_before_and_during_a_run_and_changes_nothing() {
     let data = kit.config().data;
     let text = doctor(&data, &[&format!("--listen={}", kit.host().address())], &[]);
     assert!(text.contains("while the host runs"), "{text}");
+    assert!(text.contains("is supported; it takes"), "{text}");
     kit.stop().await;
     let before = snapshot(&data);
     doctor(&data, &[], &["host"]);
@@ -63,7 +64,9 @@ async fn doctor_reports_every_fault_and_does_not_migrate_postgres() {
     doctor(data.path(), &["--store-url="], &["configuration"]);
     assert!(doctor(data.path(), &[&store], &["database"]).contains("holdfast migrate"));
     migrate_with_shards(&server, 1).await;
-    doctor(data.path(), &[&store], &[]);
+    let text = doctor(data.path(), &[&store], &[]);
+    assert!(text.contains("ok    database"), "{text}");
+    assert!(text.contains("its largest partition"), "{text}");
 }
 
 #[test]

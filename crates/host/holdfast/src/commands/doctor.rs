@@ -24,7 +24,7 @@ use server::storage::bucket::CommandBucket;
 use server::storage::database::Database;
 use server::storage::ownership::{self, OpenMode, Ownership};
 use server::storage::{StorageError, data_folder, host_key};
-use store::{BucketHealth, IntegrityCheck, Milestone};
+use store::{BucketHealth, DatabaseSize, IntegrityCheck, Milestone};
 
 /// Longest time that one check may take.
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -34,6 +34,12 @@ const FILE_CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Less free space than this in the data folder is a warning.
 const LOW_DISK_MIB: u64 = 128;
+
+/// Longest time for measuring the database, which waits while a command locks a table.
+const SIZE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A larger partition is a warning. Postgres limits a partition to 32 TB.
+const PARTITION_WARNING_BYTES: u64 = 24_000_000_000_000;
 
 /// A certificate that expires sooner is a warning, unless its lifetime is short.
 const EXPIRY_WARNING_SECONDS: u64 = 14 * units::DAY;
@@ -394,14 +400,40 @@ async fn check_database(config: Arc<Config>) -> Result<(Finding, Option<Database
         "{} is reachable and its schema is supported",
         config.store_kind()
     );
-    let finding = if is_file_checked {
-        Finding::Ok(text)
-    } else {
+    let size = tokio::time::timeout(SIZE_TIMEOUT, database.store().database_size()).await;
+    let finding = if !is_file_checked {
         Finding::Warn(format!(
             "{text}, but the file is too large or slow to check here: `holdfast verify` reads all of it"
         ))
+    } else if let Ok(Ok(size)) = size {
+        check_size(&text, &size, PARTITION_WARNING_BYTES)
+    } else {
+        Finding::Warn(format!(
+            "{text}, but its size cannot be read: check whether a command locks one of its tables"
+        ))
     };
     Ok((finding, Some(database)))
+}
+
+/// Appends the database's size to `text`. Warns if a partition has more than `warning_bytes`.
+fn check_size(text: &str, size: &DatabaseSize, warning_bytes: u64) -> Finding {
+    let text = format!("{text}; it takes {}", units::describe_size(size.bytes));
+    let Some(partition) = &size.largest_partition else {
+        return Finding::Ok(text);
+    };
+    let text = format!(
+        "{text}, and its largest partition, {}, takes {} of at most 32 TB",
+        partition.name,
+        units::describe_size(partition.bytes)
+    );
+    if partition.bytes > warning_bytes {
+        Finding::Warn(format!(
+            "{text}: writes fail when it is full, so see \"The limit of one database\" in \
+             docs/operations/postgres.md"
+        ))
+    } else {
+        Finding::Ok(text)
+    }
 }
 
 async fn check_bucket(config: Arc<Config>) -> Result<(Finding, Option<CommandBucket>)> {
@@ -625,5 +657,28 @@ impl Storage {
         if let Some(database) = self.database {
             database.close().await;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use store::PartitionSize;
+
+    use super::*;
+
+    #[test]
+    fn a_partition_above_the_threshold_is_named_in_a_warning() {
+        let size = DatabaseSize {
+            bytes: 90_000_000_000_000,
+            largest_partition: Some(PartitionSize {
+                name: "versions_3".to_owned(),
+                bytes: 9_000_000_000_000,
+            }),
+        };
+        let sizes = "it takes 90 TB, and its largest partition, versions_3, takes 9 TB";
+        let by_default = check_size("", &size, PARTITION_WARNING_BYTES);
+        assert!(matches!(by_default, Finding::Ok(text) if text.contains(sizes)));
+        let with_low_threshold = check_size("", &size, 1_000);
+        assert!(matches!(with_low_threshold, Finding::Warn(text) if text.contains(sizes)));
     }
 }

@@ -19,6 +19,7 @@ mod reference;
 mod scrub;
 mod search;
 mod shared_space_limit;
+mod size;
 mod space;
 mod subscription;
 mod support;
@@ -59,6 +60,7 @@ pub use scrub::{
 };
 pub use search::{SubscriptionMatch, SubscriptionSearch};
 pub use shared_space_limit::{SharedSpaceStatus, UserAction, UserEvent};
+pub use size::{DatabaseSize, PartitionSize};
 pub use space::{
     Bounded, CarrySpaceState, HostedSpace, NewSpace, PendingDeletion, PolicyLookup, ReadPolicy,
     SMALL_CONSTITUTION_BYTES, SpaceBatch, SpaceCounters, SpaceStatus, SpaceSummary, Totals,

@@ -336,3 +336,20 @@ async fn a_reader_streams_a_consistent_snapshot() {
     .await;
     store.close().await;
 }
+
+#[tokio::test]
+#[ignore = "needs Postgres"]
+async fn the_size_names_the_partition_that_has_grown() {
+    let fixture = setup().await;
+    let store = &fixture.store;
+    let before = store.database_size().await.unwrap();
+    let (space_id, lease) = host_space(store, 1).await;
+    let batch = insert_batch((0..3_000).map(version).collect());
+    commit(store, &lease, space_id, batch).await;
+
+    let after = store.database_size().await.unwrap();
+    let largest = after.largest_partition.unwrap();
+    assert!(largest.name.starts_with("versions_"), "{largest:?}");
+    assert!(largest.bytes > before.largest_partition.unwrap().bytes);
+    assert!(after.bytes > before.bytes.max(largest.bytes));
+}

@@ -6,4 +6,5 @@ pub(crate) mod decisions;
 pub(crate) mod erasure;
 pub(crate) mod search;
 pub(crate) mod sessions;
+mod size;
 pub(crate) mod support;
