@@ -119,9 +119,12 @@ fn describe_paths(paths: &[String]) -> Vec<String> {
         let top = path.split_inclusive('/').next().unwrap_or(path);
         *counts.entry(top).or_default() += 1;
     }
-    let describe = |(top, count): (&str, usize)| match top.ends_with('/') {
-        true => format!("  {} ({})", escape_control(top), plural(count, "file")),
-        false => format!("  {}", escape_control(top)),
+    let describe = |(top, count): (&str, usize)| {
+        if top.ends_with('/') {
+            format!("  {} ({})", escape_control(top), plural(count, "file"))
+        } else {
+            format!("  {}", escape_control(top))
+        }
     };
     counts.into_iter().map(describe).collect()
 }
