@@ -62,6 +62,8 @@ export default dashboard("holdfast-cluster", "Holdfast / Cluster and storage", {
         by("instance", metric("sockets_parked"))),
       graph("Socket wake-ups", "ops", "Parked sockets that became active. Device means that the device sent something, and space that the space changed or was opened.",
         rateBy("cause", "socket_wakeups_total")),
+      graph("Abandoned writes", "ops", "Messages of closed sockets that no worker is known to have stored. Their devices send them again at their next sync. Superseded is harmless.",
+        rateBy("cause", "abandoned_writes_total")),
     ],
   ],
   Saturation: [

@@ -92,7 +92,7 @@ impl FrontHandle {
         self.shared.is_stopping.store(true, Relaxed);
     }
 
-    /// Waits until the workers have handled the writes that arrived on parked or detached sockets, for at
+    /// Waits until the workers have handled the writes of parked, detached and closed sockets, for at
     /// most [`Timeouts::grace`](crate::Timeouts::grace).
     ///
     /// Call this before a worker in this process stops admitting peers. The devices may have left, and

@@ -65,6 +65,29 @@ impl Reattachment {
     ];
 }
 
+/// Why the front-end gave up the writes of a closed socket.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Abandonment {
+    /// No worker handled them in time.
+    Expired,
+    /// Two workers failed while they had the writes.
+    Failed,
+    /// The host refused the device, or needed the memory or the socket's place.
+    Refused,
+    /// The device has connected again, and syncs the writes itself.
+    Superseded,
+    /// The process stopped.
+    Stopped,
+}
+
+impl Abandonment {
+    const LABELS: [&str; 5] = ["expired", "failed", "refused", "superseded", "stopped"];
+
+    pub(crate) fn label(self) -> &'static str {
+        Self::LABELS[self as usize]
+    }
+}
+
 /// The limits of 04 §7.
 const LIMITS: &[&str] = &[
     "sockets",
@@ -92,6 +115,7 @@ pub struct FrontMetrics {
     pub sockets_limit: IntGauge,
     pub detached_sockets: IntGauge,
     pub reattachments: IntCounterVec,
+    pub abandoned_writes: IntCounterVec,
     pub parked_sockets: IntGauge,
     pub wakeups: IntCounterVec,
     pub admission_requests: IntGaugeVec,
@@ -154,6 +178,13 @@ impl FrontMetrics {
                  socket open. A busy socket was in the middle of an exchange, an expired one found no \
                  owner in time, and unsupported means that the owner runs 0.1.0.",
                 &[("result", &Reattachment::LABELS)],
+            )?,
+            abandoned_writes: registry.counters(
+                "minca_host_abandoned_writes_total",
+                "Messages from closed WebSockets that may contain writes, and that no worker is known \
+                 to have stored. Their devices send the writes again at their next sync, which has \
+                 already begun if the cause is superseded.",
+                &[("cause", &Abandonment::LABELS)],
             )?,
             parked_sockets: registry.gauge(
                 "minca_host_sockets_parked",

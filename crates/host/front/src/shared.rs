@@ -48,8 +48,8 @@ pub(crate) struct Shared {
     pub(crate) phase: watch::Sender<Phase>,
     /// Set by [`FrontHandle::announce_shutdown`](crate::FrontHandle::announce_shutdown).
     pub(crate) is_stopping: AtomicBool,
-    /// Has a token for each socket with a write that arrived while the socket had no worker, until a worker
-    /// has handled that write.
+    /// Has a token for each socket with a write that arrived while the socket had no worker, and for each
+    /// closed socket with an unhandled write, until a worker has handled that write.
     pub(crate) held_writes: TaskTracker,
     pub(crate) address_hasher: AddressHasher,
 }

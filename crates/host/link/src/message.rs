@@ -21,6 +21,9 @@ pub struct Resumption {
     pub socket: SocketId,
     /// The socket's latest [ticket](ToFront::Ticket), or `None` in a handshake. A ticket may be sent
     /// only to a worker that [supports tickets](crate::LinkSender::supports_tickets).
+    ///
+    /// The ticket is empty if the socket closed before it was issued one. Such a peer starts as after a
+    /// handshake, but replaces no other socket. Release 0.2.0 refuses it.
     pub ticket: Option<Bytes>,
 }
 

@@ -1,6 +1,7 @@
 //! Drives an admitted socket's [`Relay`]: forwards its messages, and finds it a new connection when
 //! it loses its worker, is parked or is woken.
 
+use crate::connection::delivery::Delivery;
 use crate::connection::peer::{Disconnect, Event, Peer};
 use crate::inbox::Inbox;
 use crate::metrics::Reattachment;
@@ -14,14 +15,11 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{Instant, timeout};
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
 /// A socket counts as detached once it has been without a worker for this long.
 const DETACHED_THRESHOLD: Duration = Duration::from_secs(1);
-
-/// The pause before a closed socket's writes are offered again to a worker that was too busy for them.
-const BUSY_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// An admitted socket's state, and its connection to a worker.
 pub(super) struct Attachment {
@@ -30,8 +28,8 @@ pub(super) struct Attachment {
     /// While the socket is being parked or woken, this is its previous connection. That one stays
     /// open until the worker has answered, so that the socket keeps its place in a full worker.
     route: Option<Route>,
-    /// Set once the socket cannot get another worker.
-    has_failed: bool,
+    /// Set if the socket closes because it could not get another worker.
+    failure: Option<Reattachment>,
     parked: Option<GaugeGuard>,
     /// A token of [`Shared::held_writes`].
     held_writes: Option<TaskTrackerToken>,
@@ -50,7 +48,7 @@ impl Attachment {
             applicant,
             relay: Relay::new(shared.identity.did),
             route: Some(route),
-            has_failed: false,
+            failure: None,
             parked: None,
             held_writes: None,
         }
@@ -186,7 +184,7 @@ impl Attachment {
             }
         };
         count(result);
-        self.has_failed = true;
+        self.failure = Some(result);
         Err(Disconnect::Close {
             code,
             after_output: true,
@@ -266,112 +264,13 @@ impl Attachment {
         }
     }
 
-    /// The memory in bytes of the input that [`Attachment::deliver_held_writes`] would deliver.
-    pub(super) fn held_bytes(&self) -> usize {
-        if self.has_failed || !self.relay.has_held_writes() {
-            return 0;
-        }
-        self.relay.buffered_bytes()
+    /// Ends the service of a socket that must close for the reason `end`.
+    pub(super) fn into_delivery<S>(mut self, end: Disconnect, peer: &mut Peer<S>) -> Delivery {
+        apply_signals(&peer.permit.inbox, &mut self.relay);
+        let mut delivery = Delivery::new(self.applicant, self.relay, self.route, &peer.shared);
+        delivery.start(end, self.failure, peer);
+        delivery
     }
-
-    /// After the socket has closed, delivers the input that arrived while it had no worker. A device
-    /// counts a write as kept once it is sent, and may then exit (05 §9).
-    ///
-    /// Gives up when a live socket would be closed. Cancel-safe.
-    pub(super) async fn deliver_held_writes<S>(&mut self, peer: &mut Peer<S>)
-    where
-        S: AsyncRead + AsyncWrite + Unpin,
-    {
-        let shared = Arc::clone(&peer.shared);
-        // The socket's inbox may hold a close command, which would hide the next worker's.
-        let inbox = Arc::new(Inbox::default());
-        self.stop_receiving(&peer.permit.inbox);
-        while self.relay.leave(0, Instant::now().into_std()).is_ok() {
-            report_held_input(peer, &self.relay, &inbox);
-            let route = match self.attach_closed_socket(&inbox, &shared).await {
-                Ok(route) => route,
-                Err(Refusal::Expired) => {
-                    tracing::warn!(
-                        "discarded a closed socket's input, because no worker took it in time; the device sends any writes again at its next sync"
-                    );
-                    return;
-                }
-                Err(_) => return,
-            };
-            self.relay.on_admitted();
-            let delivery = send_input(peer, &mut self.relay, &route, &inbox);
-            let is_over = timeout(shared.timeouts.reattach, delivery).await.is_err();
-            if is_over || self.relay.is_drained() || inbox.close_command().is_some() {
-                return;
-            }
-            self.route = Some(route);
-            self.stop_receiving(&inbox);
-        }
-    }
-
-    /// Gets a connection for a socket that has closed. If the worker says to try again later, a live
-    /// socket's device redials. Here the device has left, so the front-end repeats the request itself.
-    async fn attach_closed_socket(
-        &self,
-        inbox: &Arc<Inbox>,
-        shared: &Shared,
-    ) -> Result<Route, Refusal> {
-        let caller = reattaching(&self.applicant, shared, Urgency::Urgent);
-        let deadline = Instant::now() + shared.timeouts.reattach;
-        let busy = Refusal::Code(Close::TryAgainLater.code());
-        let router = &shared.router;
-        loop {
-            let request = self.relay.request();
-            match router
-                .attach(&self.applicant, request, inbox, &caller)
-                .await
-            {
-                Err(refusal) if refusal == busy && Instant::now() < deadline => {}
-                answer => return answer,
-            }
-            sleep(BUSY_RETRY_DELAY).await;
-        }
-    }
-}
-
-/// Sends a closed socket's input until the worker has handled all of it, or the connection ends.
-async fn send_input<S>(peer: &mut Peer<S>, relay: &mut Relay, route: &Route, inbox: &Inbox)
-where
-    S: AsyncRead + AsyncWrite + Unpin,
-{
-    loop {
-        inbox.discard_outgoing();
-        apply_signals(inbox, relay);
-        report_held_input(peer, relay, inbox);
-        let now = Instant::now();
-        if relay.is_drained()
-            || relay.should_leave(now.into_std())
-            || inbox.close_command().is_some()
-        {
-            return;
-        }
-        let until = relay.next_wake().map(Instant::from_std);
-        tokio::select! {
-            () = inbox.changed() => {}
-            () = sleep_until(until.unwrap_or(now)), if until.is_some() => {}
-            Ok(slot) = route.link().reserve(), if relay.has_message_for_worker() => {
-                if let Some(message) = relay.next_for_worker(route.id()) {
-                    slot.send(message);
-                }
-            }
-        }
-    }
-}
-
-/// Reports a closed socket's input to the memory budget. `inbox` is that of its current connection.
-/// As with an open socket, input that the peer's own rate limit delays can be evicted.
-fn report_held_input<S>(peer: &mut Peer<S>, relay: &Relay, inbox: &Inbox)
-where
-    S: AsyncRead + AsyncWrite + Unpin,
-{
-    peer.permit.inbox.set_throttled(inbox.is_throttled());
-    peer.held_input = relay.buffered_bytes();
-    peer.report_closing_memory();
 }
 
 /// The caller for a socket that has just lost its connection. Its deadline is up to a quarter later
@@ -391,7 +290,7 @@ fn classify(refusal: Refusal) -> Reattachment {
     }
 }
 
-fn apply_signals(inbox: &Inbox, relay: &mut Relay) {
+pub(super) fn apply_signals(inbox: &Inbox, relay: &mut Relay) {
     for signal in inbox.take_signals() {
         relay.on_signal(signal);
     }

@@ -2,6 +2,7 @@
 
 mod attachment;
 mod closing;
+mod delivery;
 mod handshake;
 pub(crate) mod peer;
 mod proof;

@@ -2,7 +2,7 @@
 
 use super::attachment::Attachment;
 use super::{closing, handshake};
-use crate::connection::peer::{Disconnect, DropReason, Peer};
+use crate::connection::peer::{Disconnect, Peer};
 use crate::http::server::{PeerRequest, Upgrade};
 use crate::inbox::CloseCommand;
 use crate::shared::{Phase, Shared};
@@ -29,13 +29,7 @@ where
     }
     tokio::select! {
         () = run(&mut peer, request.target) => {}
-        () = shared.reached(Phase::Stopped) => {
-            if peer.held_input > 0 {
-                tracing::warn!(
-                    "discarded a closed socket's input, because the front-end stopped before a worker took it; the device sends any writes again at its next sync"
-                );
-            }
-        }
+        () = shared.reached(Phase::Stopped) => {}
     }
 }
 
@@ -47,24 +41,13 @@ where
         Ok(admitted) => admitted,
         Err(end) => return close(peer, end).await,
     };
-    // The worker is notified when the attachment is dropped, so keep it until the socket has closed.
     let mut attachment = Attachment::new(applicant, route, &peer.shared);
     let end = serve_admitted(peer, &mut attachment).await;
-    if keeps_input(end) {
-        peer.held_input = attachment.held_bytes();
-    }
+    // The worker is notified when the delivery is dropped, so keep it until the socket has closed.
+    let mut delivery = Box::new(attachment.into_delivery(end, peer));
     close(peer, end).await;
-    if peer.held_input > 0 {
-        let _gauge = peer.shared.metrics.socket_in("closing");
-        let inbox = Arc::clone(&peer.permit.inbox);
-        inbox.discard_outgoing();
-        // The socket still counts against the limits, and the memory budget evicts no other socket
-        // until an evicted one has ended.
-        tokio::select! {
-            () = Box::pin(attachment.deliver_held_writes(peer)) => {}
-            () = inbox.dropped() => {}
-        }
-    }
+    let _gauge = peer.shared.metrics.socket_in("closing");
+    Box::pin(delivery.run(peer)).await;
 }
 
 async fn close<S>(peer: &mut Peer<S>, end: Disconnect)
@@ -74,16 +57,6 @@ where
     tracing::debug!(reason = ?end, "closing a socket");
     let _gauge = peer.shared.metrics.socket_in("closing");
     Box::pin(closing::close(peer, end)).await;
-}
-
-/// Whether a socket's input is still wanted after this end. It is not if the host refused the peer or
-/// needs the memory.
-fn keeps_input(end: Disconnect) -> bool {
-    match end {
-        Disconnect::ByPeer(_) => true,
-        Disconnect::Dropped(reason) => reason != DropReason::Evicted,
-        Disconnect::Close { code, .. } => code == Close::ShuttingDown.code(),
-    }
 }
 
 async fn serve_admitted<S>(peer: &mut Peer<S>, attachment: &mut Attachment) -> Disconnect

@@ -130,7 +130,7 @@ impl Session {
         table.is_closed = true;
         table.pending.clear();
         for (_, inbox) in table.admitted.values() {
-            inbox.signal(Signal::LinkLost);
+            inbox.signal(Signal::Lost);
         }
     }
 
@@ -150,7 +150,12 @@ fn deliver(inbox: &Inbox, message: ToFront) {
         }
         ToFront::Throttled { is_throttled, .. } => inbox.set_throttled(is_throttled),
         ToFront::Payer { payer, .. } => inbox.set_payer(payer),
-        ToFront::Close { code, .. } => inbox.close(CloseCommand::AfterOutput(code)),
+        ToFront::Close { code, .. } => {
+            // The command comes first, so that an open socket obeys it instead of seeking another
+            // worker. The signal is for the writes that outlive the socket.
+            inbox.close(CloseCommand::AfterOutput(code));
+            inbox.signal(Signal::Lost);
+        }
         message => {
             if let Some(signal) = Signal::from_message(message) {
                 inbox.signal(signal);

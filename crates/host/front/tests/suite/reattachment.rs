@@ -169,6 +169,95 @@ async fn a_write_is_delivered_although_its_device_left_while_detached() {
     assert_eq!(b.recv().await, ToWorker::Closed { connection });
 }
 
+fn abandoned(cluster: &Cluster, cause: &str) -> u64 {
+    let counters = &cluster.metrics.abandoned_writes;
+    counters.with_label_values(&[cause]).get()
+}
+
+impl Fixture {
+    /// Sends a write that worker `a` receives and does not credit, and closes the socket.
+    async fn write_and_close(&mut self) {
+        self.client.send(FIN | BINARY, WRITE.as_bytes()).await;
+        assert_eq!(self.a.message().await, WRITE);
+        self.client.send(FIN | CLOSE, &1000_u16.to_be_bytes()).await;
+        assert_eq!(self.client.closed().await, Some(1000));
+    }
+}
+
+#[tokio::test]
+async fn an_uncredited_write_reaches_the_next_owner_although_its_device_has_closed() {
+    for fault in ["handover", "lost lease", "crash", "hang"] {
+        let mut fixture = Fixture::start(|_| {}).await;
+        fixture.write_and_close().await;
+        let connection = fixture.connection;
+        let cluster = &fixture.cluster;
+        let mut b = cluster.worker("b", Behavior::default());
+        cluster.assign(public_space(), Some("b"));
+        let link = &fixture.a.link;
+        let code = 1013;
+        match fault {
+            "handover" => link.send(ToFront::Detach { connection }).await.unwrap(),
+            "lost lease" => link
+                .send(ToFront::Close { connection, code })
+                .await
+                .unwrap(),
+            "crash" => fixture.a.kill(),
+            _ => {}
+        }
+        let connection = next_reattachment(&mut b).await;
+        assert_eq!(b.message().await, WRITE, "{fault}");
+        assert_eq!(b.recv().await, ToWorker::Closed { connection });
+        for cause in ["expired", "failed", "refused", "stopped"] {
+            assert_eq!(abandoned(cluster, cause), 0);
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_closed_socket_ends_its_connection_once_its_write_is_credited() {
+    let mut fixture = Fixture::start(|_| {}).await;
+    fixture.write_and_close().await;
+    let connection = fixture.connection;
+    let bytes = u32::try_from(WRITE.len()).unwrap();
+    let credit = ToFront::Credit { connection, bytes };
+    fixture.a.link.send(credit).await.unwrap();
+    assert_eq!(fixture.a.recv().await, ToWorker::Closed { connection });
+    let closing = fixture
+        .cluster
+        .metrics
+        .sockets
+        .with_label_values(&["closing"]);
+    eventually_eq!(closing.get(), 0);
+}
+
+#[tokio::test]
+async fn the_write_of_a_socket_that_closes_in_mid_exchange_is_delivered_without_its_request() {
+    const WANT: &str = r#"{"type":"sync","payload":{"v":8,"type":"want","id":1,"ids":[]}}"#;
+    let mut fixture = Fixture::start(|_| {}).await;
+    for message in [WANT, WRITE] {
+        fixture.client.send(FIN | BINARY, message.as_bytes()).await;
+        assert_eq!(fixture.a.message().await, message);
+    }
+    fixture.a.kill();
+    assert_eq!(fixture.client.closed().await, Some(1011));
+    drop(fixture.client);
+
+    let mut b = fixture.cluster.worker("b", Behavior::default());
+    fixture.cluster.assign(public_space(), Some("b"));
+    let connection = next_reattachment(&mut b).await;
+    assert_eq!(b.message().await, WRITE);
+    assert_eq!(b.recv().await, ToWorker::Closed { connection });
+}
+
+#[tokio::test]
+async fn a_write_that_no_worker_takes_in_time_is_counted() {
+    let mut fixture =
+        Fixture::start(|config| config.timeouts.reattach = Duration::from_millis(50)).await;
+    fixture.write_and_close().await;
+    fixture.a.kill();
+    eventually_eq!(abandoned(&fixture.cluster, "expired"), 1);
+}
+
 #[tokio::test]
 async fn a_closed_sockets_throttled_input_is_evicted_when_memory_is_short() {
     let Fixture {
@@ -184,7 +273,8 @@ async fn a_closed_sockets_throttled_input_is_evicted_when_memory_is_short() {
     .await;
     a.kill();
     eventually_eq!(cluster.metrics.detached_sockets.get(), 1);
-    client.send(FIN | BINARY, &vec![b'x'; 40_000]).await;
+    let write = format!("{WRITE}{}", " ".repeat(40_000 - WRITE.len()));
+    client.send(FIN | BINARY, write.as_bytes()).await;
     drop(client);
     eventually_eq!(results(&cluster, "abandoned"), 1);
 

@@ -83,10 +83,10 @@ async fn a_frozen_worker_blocks_no_other_and_loses_its_sockets_when_the_shard_mo
     eventually!(received.get() > 1024);
     let mut held = cluster.dial(public_space()).await;
     let mut on_b = cluster.join(private_space()).await;
+    assert!(received.get() < 5000);
 
     cluster.assign(public_space(), Some("b"));
     assert_eq!(stuck.closed().await, Some(1001));
-    assert!(received.get() < 5000);
     held.log_in(&public_space(), 3, None).await;
     on_b.send(FIN | BINARY, b"unaffected").await;
     assert_eq!(b.message().await, "unaffected");

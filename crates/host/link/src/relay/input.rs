@@ -10,12 +10,12 @@ use minca_sync::message::{Hello, Message, WantFile};
 
 use crate::{INBOUND_WINDOW, Window};
 
-/// The most bytes of sent messages that are kept for resending. A hung worker is replaced only after
-/// a lease TTL, and a device may send it a whole window meanwhile.
-const MAX_KEPT_BYTES: usize = INBOUND_WINDOW;
+/// The most sent messages that are kept for resending. The window bounds their bytes, and this
+/// bounds their overhead.
+const MAX_KEPT_MESSAGES: usize = INBOUND_WINDOW / MESSAGE_OVERHEAD;
 
-/// The most bytes that may be credited while the sent messages are kept. A writer that always has a
-/// message in flight would otherwise keep a whole window of messages that were handled long ago.
+/// The credited bytes above which the oldest sent messages are dropped. A writer that always has a
+/// message in flight would otherwise keep messages that were handled long ago.
 const MAX_CREDITED_BYTES: usize = 64 << 10;
 
 /// The size of the largest message that a front-end parses.
@@ -29,15 +29,21 @@ pub(super) enum Meaning {
     Hello(Hello),
     /// Versions that the host did not request. Receiving them twice is harmless.
     Write,
+    /// An answer to the host's `want`, or a message that is too large to parse here.
+    PossibleWrite,
+    Who,
     WantFile(WantFile),
     /// An acknowledgement or a live message, which a host drops.
     Ignored,
-    /// Any other message, including one that is too large to parse here.
+    /// Any other message.
     Other,
 }
 
 impl Meaning {
     pub(super) fn of(message: &[u8]) -> Meaning {
+        if message.len() > MAX_PARSED_BYTES {
+            return Meaning::PossibleWrite;
+        }
         let Some(envelope) = parse_envelope(message) else {
             return Meaning::Other;
         };
@@ -46,13 +52,20 @@ impl Meaning {
                 Ok(Message::Hello(hello)) => Meaning::Hello(hello),
                 Ok(Message::PushUpdate(_)) => Meaning::Write,
                 Ok(Message::Versions(versions)) if versions.id.is_none() => Meaning::Write,
+                Ok(Message::Versions(_)) => Meaning::PossibleWrite,
                 Ok(Message::WantFile(want)) => Meaning::WantFile(want),
                 Ok(Message::Stored(_)) => Meaning::Ignored,
                 _ => Meaning::Other,
             },
             Kind::Live => Meaning::Ignored,
-            Kind::Who | Kind::Other(_) => Meaning::Other,
+            Kind::Who => Meaning::Who,
+            Kind::Other(_) => Meaning::Other,
         }
+    }
+
+    /// Whether the message may contain versions.
+    pub(super) fn may_write(&self) -> bool {
+        matches!(self, Meaning::Write | Meaning::PossibleWrite)
     }
 }
 
@@ -127,6 +140,10 @@ impl Unsent {
         self.messages.front().map(|(message, _)| message)
     }
 
+    pub(super) fn messages(&self) -> impl Iterator<Item = &Bytes> {
+        self.messages.iter().map(|(message, _)| message)
+    }
+
     pub(super) fn push(&mut self, message: Bytes, purpose: Purpose) {
         self.bytes += message.len() + MESSAGE_OVERHEAD;
         self.messages.push_back((message, purpose));
@@ -170,21 +187,21 @@ impl Unsent {
 #[derive(Debug)]
 pub(super) struct Uncredited {
     window: Window,
-    /// The messages since nothing was last outstanding. Empty once they exceed a limit.
-    messages: Vec<Bytes>,
-    /// The memory of those messages, including any that were not kept.
-    bytes: usize,
-    /// The credit that those messages have received.
-    credited: usize,
+    /// The latest of the messages since nothing was last outstanding.
+    messages: VecDeque<Bytes>,
+    /// The total length of `messages`.
+    kept_bytes: usize,
+    /// Whether `messages` has every message since nothing was last outstanding.
+    is_complete: bool,
 }
 
 impl Default for Uncredited {
     fn default() -> Self {
         Uncredited {
             window: Window::new(INBOUND_WINDOW),
-            messages: Vec::new(),
-            bytes: 0,
-            credited: 0,
+            messages: VecDeque::new(),
+            kept_bytes: 0,
+            is_complete: true,
         }
     }
 }
@@ -196,12 +213,12 @@ impl Uncredited {
 
     /// The memory that the messages use here or in the worker, in bytes.
     pub(super) fn bytes(&self) -> usize {
-        let kept = if self.messages.is_empty() {
-            0
-        } else {
-            self.bytes
-        };
+        let kept = self.kept_bytes + self.messages.len() * MESSAGE_OVERHEAD;
         self.window.outstanding().max(kept)
+    }
+
+    pub(super) fn messages(&self) -> impl Iterator<Item = &Bytes> {
+        self.messages.iter()
     }
 
     pub(super) fn has_room_for(&self, message: &[u8]) -> bool {
@@ -214,11 +231,10 @@ impl Uncredited {
             return;
         }
         self.window.record_sent(message.len());
-        self.bytes = self.bytes.saturating_add(message.len() + MESSAGE_OVERHEAD);
-        if self.is_complete() {
-            self.messages.push(message.clone());
-        } else {
-            self.messages = Vec::new();
+        self.kept_bytes += message.len();
+        self.messages.push_back(message.clone());
+        if self.messages.len() > MAX_KEPT_MESSAGES {
+            self.drop_oldest();
         }
     }
 
@@ -227,29 +243,38 @@ impl Uncredited {
         if self.is_empty() {
             self.messages.clear();
             self.messages.shrink_to(4);
-            self.bytes = 0;
-            self.credited = 0;
+            self.kept_bytes = 0;
+            self.is_complete = true;
             return;
         }
-        self.credited = self.credited.saturating_add(bytes);
-        if !self.is_complete() {
-            self.messages = Vec::new();
+        while let Some(oldest) = self.messages.front()
+            && let credited = self.kept_bytes.saturating_sub(self.window.outstanding())
+            && credited > MAX_CREDITED_BYTES
+            && credited >= oldest.len()
+        {
+            self.drop_oldest();
         }
     }
 
-    /// Whether `messages` has every message since nothing was last outstanding.
-    fn is_complete(&self) -> bool {
-        self.bytes <= MAX_KEPT_BYTES && self.credited <= MAX_CREDITED_BYTES
+    fn drop_oldest(&mut self) {
+        if let Some(oldest) = self.messages.pop_front() {
+            self.kept_bytes -= oldest.len();
+            self.is_complete = false;
+        }
     }
 
-    /// The messages to send to the next worker. `None` if some were not kept, or if it is unsafe to
-    /// send one twice: a second reply to a request could end the device's session early, and the
-    /// note in a `who` may have expired.
-    pub(super) fn into_repeatable(self) -> Option<Vec<Bytes>> {
+    /// Whether an open socket may send the messages to the next worker. It may not if some were not
+    /// kept, or if it is unsafe to send one twice: a second reply to a request could end the device's
+    /// session early, and the note in a `who` may have expired.
+    pub(super) fn is_repeatable(&self) -> bool {
         let is_repeatable = |message: &Bytes| match Meaning::of(message) {
             Meaning::Hello(_) | Meaning::Write | Meaning::Ignored => true,
-            Meaning::WantFile(_) | Meaning::Other => false,
+            Meaning::PossibleWrite | Meaning::Who | Meaning::WantFile(_) | Meaning::Other => false,
         };
-        (self.is_complete() && self.messages.iter().all(is_repeatable)).then_some(self.messages)
+        self.is_complete && self.messages.iter().all(is_repeatable)
+    }
+
+    pub(super) fn into_messages(self) -> impl Iterator<Item = Bytes> {
+        self.messages.into_iter()
     }
 }

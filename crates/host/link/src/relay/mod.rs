@@ -15,9 +15,13 @@
 //! already arrived, and calls [`Relay::leave`]. It then sends [`Relay::request`] to the shard's
 //! owner, and reports the admission with [`Relay::on_admitted`].
 //!
+//! A relay outlives its socket, because a device counts a sent write as kept (05 §9). After
+//! [`Relay::on_closed`], the driver continues in the same way while there are
+//! [unhandled writes](Relay::unhandled_writes).
+//!
 //! Invariants:
 //!
-//! - A socket leaves its worker only with a valid ticket. The worker withdraws the ticket while
+//! - An open socket leaves its worker only with a valid ticket. The worker withdraws the ticket while
 //!   either side waits for a reply, so no request is lost.
 //! - Every message that a worker would act on reaches one in order, or the socket closes. A later
 //!   reply therefore never confirms a write that was lost.
@@ -55,6 +59,10 @@ const MAX_PARKED_MESSAGES: usize = 10;
 const MAX_PARKED_REPLY_BYTES: usize = 3 * (4 << 10);
 const MINUTE: Duration = Duration::from_secs(60);
 
+/// How long a socket that has closed waits for credit on its last connection. Its writes may be
+/// queued behind a request whose reply nobody reads, so they are then sent over a new connection.
+const CLOSED_SOCKET_WAIT: Duration = Duration::from_secs(5);
+
 /// An event of the socket's current connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Signal {
@@ -70,8 +78,8 @@ pub enum Signal {
     Detach,
     /// The shard map names another owner. The previous owner has until this time to finish.
     Moved(Instant),
-    /// The link session has ended.
-    LinkLost,
+    /// The link session has ended, or the worker has sent [`ToFront::Close`].
+    Lost,
 }
 
 impl Signal {
@@ -91,7 +99,7 @@ impl Signal {
 /// What a socket without a connection asks of its shard's owner.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Request {
-    /// [`ToWorker::Admit`] with this ticket.
+    /// [`ToWorker::Admit`] with this [ticket](crate::Resumption::ticket).
     Attach(Bytes),
     /// [`ToWorker::Watch`].
     Watch {
@@ -115,6 +123,8 @@ pub enum Urgency {
 #[derive(Debug)]
 enum Connection {
     Live,
+    /// The socket has closed, and its worker has until this time to handle its input.
+    Closing(Instant),
     /// The worker has offered to park the socket, and the relay accepts.
     Offered(Box<Parking>),
     /// The socket was parked, and now needs a worker.
@@ -133,7 +143,14 @@ enum Connection {
 pub struct Relay {
     host: Did,
     connection: Connection,
-    ticket: Option<Bytes>,
+    /// The latest ticket. Empty if none was issued.
+    ticket: Bytes,
+    /// Whether that ticket exists and has not been withdrawn.
+    has_valid_ticket: bool,
+    /// The `who` with which the device began, until a ticket records its result.
+    who: Option<Bytes>,
+    has_received_input: bool,
+    is_closed: bool,
     /// The highest ticket number of the current connection.
     ticket_number: u64,
     /// Set while the socket is parked or unwatched.
@@ -159,7 +176,11 @@ impl Relay {
         Relay {
             host,
             connection: Connection::Live,
-            ticket: None,
+            ticket: Bytes::new(),
+            has_valid_ticket: false,
+            who: None,
+            has_received_input: false,
+            is_closed: false,
             ticket_number: 0,
             parking: None,
             parked_messages: None,
@@ -184,7 +205,8 @@ impl Relay {
 
     /// The memory that the device's unhandled messages use, in bytes.
     pub fn buffered_bytes(&self) -> usize {
-        self.unsent.bytes() + self.uncredited.bytes()
+        let who = self.who.as_ref().map_or(0, Bytes::len);
+        self.unsent.bytes() + self.uncredited.bytes() + who
     }
 
     /// Whether the driver may read another message. An attached socket is read one message beyond
@@ -194,14 +216,35 @@ impl Relay {
             Connection::None => self.unsent.bytes() < INBOUND_WINDOW,
             Connection::Live if self.is_parked() => self.unsent.bytes() < INBOUND_WINDOW,
             Connection::Live => self.unsent.is_empty(),
+            // The socket may have to close when it leaves, which would discard unread writes.
+            Connection::Moved(_) => self.buffered_bytes() < INBOUND_WINDOW,
             _ => false,
         }
     }
 
-    /// Whether a write may have arrived while the socket had no worker, and has not been sent. The
-    /// device counts such a write as kept (05 §9), so the driver delivers it even after a close.
+    /// Whether a write may have arrived while the socket had no worker, and has not been sent.
     pub fn has_held_writes(&self) -> bool {
         self.unsent.may_have_writes()
+    }
+
+    /// The number of messages that may contain versions, and that no worker is known to have handled.
+    /// This method parses the messages.
+    pub fn unhandled_writes(&self) -> usize {
+        let messages = self.uncredited.messages().chain(self.unsent.messages());
+        messages.filter(|message| may_write(message)).count()
+    }
+
+    /// Records that the socket has closed. From now on, the relay sends only the device's writes and
+    /// its `who`. No reply can reach the device, so the relay needs no valid ticket.
+    pub fn on_closed(&mut self, now: Instant) {
+        self.is_closed = true;
+        self.wake();
+        if let Connection::Live = self.connection {
+            self.connection = Connection::Closing(now + CLOSED_SOCKET_WAIT);
+        }
+        for message in std::mem::take(&mut self.unsent).into_messages() {
+            self.hold(message, now);
+        }
     }
 
     /// Whether a worker has handled every message from the device.
@@ -211,6 +254,10 @@ impl Relay {
 
     /// Accepts a binary message from the device.
     pub fn on_input(&mut self, message: Bytes, now: Instant) {
+        let is_first = !std::mem::replace(&mut self.has_received_input, true);
+        if is_first && matches!(Meaning::of(&message), Meaning::Who) {
+            self.who = Some(message.clone());
+        }
         if self.is_attached() {
             // Every reader acknowledges every push, and a host has no use for that (05 §4). The
             // worker drops the acknowledgements that this check does not recognise.
@@ -235,14 +282,16 @@ impl Relay {
     /// Queues a message that no worker can take now, and wakes the socket if it needs one.
     fn hold(&mut self, message: Bytes, now: Instant) {
         let purpose = match Meaning::of(&message) {
+            Meaning::Write | Meaning::PossibleWrite | Meaning::Who => Purpose::Worker,
             Meaning::Ignored => return,
+            _ if self.is_closed => return,
             Meaning::Hello(hello) => Purpose::Hello {
                 is_unchanged: (self.parking.as_ref())
                     .is_some_and(|parking| parking.is_unchanged(&hello)),
                 is_reply: hello.reply,
             },
             Meaning::WantFile(_) => Purpose::WantFile(now + WANT_FILE_WAIT),
-            Meaning::Write | Meaning::Other => Purpose::Worker,
+            Meaning::Other => Purpose::Worker,
         };
         self.unsent.push(message, purpose);
         if !is_unchanged_hello(purpose) {
@@ -278,13 +327,18 @@ impl Relay {
             Signal::Ticket(number, _) if number <= self.ticket_number => {}
             Signal::Ticket(number, ticket) => {
                 self.ticket_number = number;
-                self.ticket = ticket;
+                self.has_valid_ticket = ticket.is_some();
+                if let Some(ticket) = ticket {
+                    self.ticket = ticket;
+                    self.who = None;
+                }
                 if let Connection::Offered(_) = self.connection {
                     self.connection = Connection::Live;
                 }
             }
             Signal::Park(parking) => {
-                if self.is_attached() && self.ticket.is_some() && self.is_drained() {
+                let is_quiet = self.has_valid_ticket && self.is_drained();
+                if self.is_attached() && is_quiet && !self.is_closed {
                     self.connection = Connection::Offered(parking);
                 }
             }
@@ -295,7 +349,7 @@ impl Relay {
                 }
             }
             Signal::Detach => self.lose_worker(Connection::Lost(Close::ShuttingDown)),
-            Signal::LinkLost => self.lose_worker(Connection::Lost(Close::InternalError)),
+            Signal::Lost => self.lose_worker(Connection::Lost(Close::InternalError)),
         }
     }
 
@@ -306,7 +360,7 @@ impl Relay {
     }
 
     fn is_attached(&self) -> bool {
-        matches!(self.connection, Connection::Live) && !self.is_parked()
+        matches!(self.connection, Connection::Live | Connection::Closing(_)) && !self.is_parked()
     }
 
     /// Whether [`Relay::next_for_worker`] has a message.
@@ -369,7 +423,7 @@ impl Relay {
     /// When [`Relay::should_leave`] or [`Relay::next_for_device`] changes without another event.
     pub fn next_wake(&self) -> Option<Instant> {
         match self.connection {
-            Connection::Moved(deadline) => Some(deadline),
+            Connection::Closing(deadline) | Connection::Moved(deadline) => Some(deadline),
             Connection::None => self.unsent.next_want_file(),
             _ => None,
         }
@@ -379,8 +433,10 @@ impl Relay {
     pub fn should_leave(&self, now: Instant) -> bool {
         match self.connection {
             Connection::Live | Connection::None => false,
+            Connection::Closing(deadline) => deadline <= now,
             Connection::Moved(deadline) => {
-                deadline <= now || (self.ticket.is_some() && self.uncredited.is_empty())
+                let can_move = self.has_valid_ticket || self.is_closed;
+                deadline <= now || (can_move && self.uncredited.is_empty())
             }
             Connection::Offered(_) | Connection::Woken | Connection::Lost(_) => true,
         }
@@ -390,30 +446,38 @@ impl Relay {
     /// the socket.
     ///
     /// # Errors
-    /// Returns the reason to close the socket if it has no ticket, or if the worker may not have
-    /// handled a message that cannot be sent again. The relay must then be dropped.
+    /// Returns the reason to close an open socket if it has no valid ticket, or if the worker may not
+    /// have handled a message that cannot be sent again. For any socket, fails if a second worker has
+    /// failed with the same write. After an error, the relay is unchanged.
     pub fn leave(&mut self, unwritten: usize, now: Instant) -> Result<(), Close> {
-        let mut close = Close::ShuttingDown;
-        let is_planned = matches!(self.connection, Connection::Lost(Close::ShuttingDown));
-        match std::mem::replace(&mut self.connection, Connection::None) {
-            Connection::Offered(parking) => self.parking = Some(parking),
-            Connection::Lost(reason) => close = reason,
-            _ => {}
-        }
-        if self.ticket.is_none() {
+        let (close, has_failed) = match self.connection {
+            Connection::Lost(close) => (close, close != Close::ShuttingDown),
+            Connection::Moved(_) => (Close::ShuttingDown, true),
+            _ => (Close::ShuttingDown, false),
+        };
+        let can_move = self.is_closed || (self.has_valid_ticket && self.uncredited.is_repeatable());
+        let is_suspect = has_failed && self.uncredited.messages().any(|message| may_write(message));
+        if !can_move || (is_suspect && self.is_resending) {
             return Err(close);
         }
-        let uncredited = std::mem::take(&mut self.uncredited);
-        let repeated = uncredited.into_repeatable().ok_or(close)?;
-        let is_write = |message: &Bytes| matches!(Meaning::of(message), Meaning::Write);
-        if !is_planned
-            && repeated.iter().any(is_write)
-            && std::mem::replace(&mut self.is_resending, true)
+        self.is_resending |= is_suspect;
+        let left = std::mem::replace(&mut self.connection, Connection::None);
+        if let Connection::Offered(parking) = left
+            && !self.is_closed
         {
-            return Err(close);
+            self.parking = Some(parking);
         }
-        let unsent = std::mem::take(&mut self.unsent);
-        for message in repeated.into_iter().chain(unsent.into_messages()) {
+        let uncredited = std::mem::take(&mut self.uncredited).into_messages();
+        let unsent = std::mem::take(&mut self.unsent).into_messages();
+        let mut messages: Vec<Bytes> = uncredited.chain(unsent).collect();
+        // A device that proved an earlier read key may write only after its `who`.
+        if let Some(who) = &self.who
+            && self.is_closed
+            && !messages.contains(who)
+        {
+            messages.insert(0, who.clone());
+        }
+        for message in messages {
             self.hold(message, now);
         }
         self.credit = 0;
@@ -429,7 +493,7 @@ impl Relay {
                 stamp: parking.stamp,
                 payer: parking.payer,
             }),
-            (Connection::None, None) => self.ticket.clone().map(Request::Attach),
+            (Connection::None, None) => Some(Request::Attach(self.ticket.clone())),
             _ => None,
         }
     }
@@ -450,6 +514,10 @@ impl Relay {
         self.ticket_number = 0;
         self.is_woken = false;
     }
+}
+
+fn may_write(message: &[u8]) -> bool {
+    Meaning::of(message).may_write()
 }
 
 fn is_unchanged_hello(purpose: Purpose) -> bool {

@@ -84,7 +84,7 @@ fn send(relay: &mut Relay, message: &Bytes, now: Instant) {
 }
 
 fn crash(relay: &mut Relay, now: Instant) -> Result<(), Close> {
-    relay.on_signal(Signal::LinkLost);
+    relay.on_signal(Signal::Lost);
     assert!(relay.should_leave(now));
     relay.leave(0, now)
 }
@@ -363,4 +363,78 @@ fn a_writer_that_is_never_fully_credited_keeps_little_handled_input() {
         assert!(relay.buffered_bytes() < 100_000);
     }
     assert!(crash(&mut relay, now).is_err());
+}
+
+/// Closes the socket, fails its worker, and returns the next request and what its worker is sent.
+fn close_and_crash(relay: &mut Relay, now: Instant) -> (Request, Vec<Bytes>) {
+    relay.on_closed(now);
+    crash(relay, now).unwrap();
+    let request = relay.request().unwrap();
+    relay.on_admitted();
+    (request, forwarded(relay))
+}
+
+#[test]
+fn a_closed_socket_resends_only_its_writes_and_uses_a_withdrawn_ticket() {
+    let now = Instant::now();
+    let mut relay = attached();
+    let answer = sync(r#""type":"versions","id":1,"versions":[]"#);
+    let writes = [write(1), answer, write(70_000)];
+    for message in [hello('a', ""), want_file()].iter().chain(&writes) {
+        send(&mut relay, message, now);
+    }
+    relay.on_signal(Signal::Ticket(2, None));
+    assert_eq!(relay.unhandled_writes(), 3);
+    let (request, sent) = close_and_crash(&mut relay, now);
+    assert_eq!(request, Request::Attach("ticket".into()));
+    assert_eq!(sent, writes);
+    assert!(crash(&mut relay, now).is_err());
+    assert_eq!(relay.unhandled_writes(), 3);
+}
+
+#[test]
+fn a_socket_that_closed_before_its_first_ticket_repeats_its_who() {
+    let now = Instant::now();
+    let mut relay = Relay::new(Did::parse(HOST).unwrap());
+    let who = Bytes::from(r#"{"type":"who","payload":{}}"#);
+    send(&mut relay, &who, now);
+    relay.on_signal(Signal::Credit(who.len()));
+    send(&mut relay, &write(1), now);
+    let (request, sent) = close_and_crash(&mut relay, now);
+    assert_eq!(request, Request::Attach(Bytes::new()));
+    assert_eq!(sent, [who, write(1)]);
+}
+
+#[test]
+fn a_closed_socket_resends_the_end_of_a_long_burst_and_a_write_larger_than_the_window() {
+    let now = Instant::now();
+    let burst: Vec<Bytes> = (10_000..10_050).map(write).collect();
+    let large = vec![write(2 * INBOUND_WINDOW)];
+    for (writes, credited) in [(burst, 30), (large, 0)] {
+        let mut relay = attached();
+        for message in &writes {
+            send(&mut relay, message, now);
+        }
+        for message in &writes[..credited] {
+            relay.on_signal(Signal::Credit(message.len()));
+        }
+        let (_, sent) = close_and_crash(&mut relay, now);
+        assert!(sent.ends_with(&writes[credited..]));
+    }
+}
+
+#[test]
+fn a_closed_socket_leaves_a_connection_that_returns_no_credit() {
+    let now = Instant::now();
+    let mut relay = attached();
+    relay.on_input(write(1), now);
+    relay.on_closed(now);
+    assert_eq!(forwarded(&mut relay), [write(1)]);
+    let deadline = relay.next_wake().unwrap();
+    assert!(!relay.should_leave(now) && relay.should_leave(deadline));
+    relay.leave(0, deadline).unwrap();
+    relay.on_admitted();
+    assert_eq!(forwarded(&mut relay), [write(1)]);
+    // That was no failure of a worker, so the write survives one.
+    crash(&mut relay, deadline).unwrap();
 }

@@ -90,6 +90,13 @@ pub(crate) struct AuthenticatedPeer {
     pub(crate) resumption: Option<Box<Resumption>>,
 }
 
+impl AuthenticatedPeer {
+    /// Whether a worker has admitted the peer's socket before.
+    pub(crate) fn is_reattaching(&self) -> bool {
+        (self.resumption.as_ref()).is_some_and(|resumption| resumption.ticket.is_some())
+    }
+}
+
 /// A guard that keeps a connection from forwarding more messages, and keeps the connection's memory
 /// reservation, until it is dropped. The space's task drops it after handling all earlier messages of the
 /// connection.

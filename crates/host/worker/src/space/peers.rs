@@ -266,6 +266,7 @@ impl Peers {
         } else {
             let rank = engine.joining_rank(&peer.did, peer.read_key, now)?;
             match self.sockets.evicted_identity(&peer.did, instant) {
+                _ if peer.is_reattaching() => (rank, Origin::Reattachment),
                 // An evicted reader may have become a member since.
                 Some(identity) if rank != PeerRank::Probation => {
                     let rank = engine.member_rank(identity).unwrap_or(rank);

@@ -88,7 +88,7 @@ pub(super) enum Origin {
     Handshake,
     /// It has redialled after this space evicted it, and its rank follows from its identity then.
     Eviction,
-    /// Its socket was already open, and its rank follows from its ticket.
+    /// Its socket was admitted before, and its rank follows from its ticket, if it has one.
     Reattachment,
 }
 

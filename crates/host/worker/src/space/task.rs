@@ -623,8 +623,8 @@ fn read_tickets(peer: &AuthenticatedPeer) -> Option<Tickets> {
         return Some(Tickets::Unsupported);
     };
     Some(match &resumption.ticket {
-        Some(ticket) => Tickets::Presented(Box::new(Ticket::decode(ticket)?)),
-        None => Tickets::New,
+        Some(ticket) if !ticket.is_empty() => Tickets::Presented(Box::new(Ticket::decode(ticket)?)),
+        _ => Tickets::New,
     })
 }
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use engine::Millis;
-use link::{ConnectionId, SocketId};
+use link::SocketId;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use rows::Batch;
@@ -20,8 +20,8 @@ pub enum Violation {
     MemberRefused { device: usize },
     /// A device counted a write as kept, although the store never had it.
     FalseConfirmation { device: usize, version: ContentId },
-    /// A write that the front-end held for a detached or parked socket was never stored.
-    HeldWriteLost { device: usize, version: ContentId },
+    /// A write that reached the front-end was never stored.
+    WriteLost { device: usize, version: ContentId },
     /// A socket stayed open, although one of its requests will never be answered.
     LostReply { device: usize },
     /// A socket stayed open, although its `who` was sent and never checked.
@@ -42,6 +42,8 @@ pub enum Milestone {
     RemovedMemberPresentedTicket,
     WriteResent,
     WriteDeliveredAfterExit,
+    WriteResentAfterExit,
+    DeliveredWithoutTicket,
     WriteDiscarded,
     ClosedInDoubt,
     ClosedWithoutOwner,
@@ -59,12 +61,14 @@ pub enum Milestone {
 }
 
 impl Milestone {
-    pub const ALL: [Milestone; 19] = [
+    pub const ALL: [Milestone; 21] = [
         Milestone::Reattached,
         Milestone::ReattachedAfterKeyChange,
         Milestone::RemovedMemberPresentedTicket,
         Milestone::WriteResent,
         Milestone::WriteDeliveredAfterExit,
+        Milestone::WriteResentAfterExit,
+        Milestone::DeliveredWithoutTicket,
         Milestone::WriteDiscarded,
         Milestone::ClosedInDoubt,
         Milestone::ClosedWithoutOwner,
@@ -85,13 +89,11 @@ impl Milestone {
 /// How often each milestone was reached.
 pub type Coverage = BTreeMap<Milestone, u64>;
 
-/// A write that arrived at the front-end while its socket was detached or parked.
-struct HeldWrite {
+/// A write that arrived at the front-end.
+struct Write {
     device: usize,
     socket: SocketId,
     version: ContentId,
-    /// The connection over which the front-end first sent the write.
-    connection: Option<ConnectionId>,
 }
 
 /// What the checks know about one device.
@@ -119,8 +121,7 @@ pub struct Checks<'a> {
     /// The last time at which an engine may have left a request open because of the ceiling.
     ceiling_until: Option<Millis>,
     identified: Vec<SocketId>,
-    held_writes: Vec<HeldWrite>,
-    disrupted: BTreeSet<ConnectionId>,
+    writes: Vec<Write>,
 }
 
 impl<'a> Checks<'a> {
@@ -134,8 +135,7 @@ impl<'a> Checks<'a> {
             discarded: BTreeSet::new(),
             ceiling_until: None,
             identified: Vec::new(),
-            held_writes: Vec::new(),
-            disrupted: BTreeSet::new(),
+            writes: Vec::new(),
         }
     }
 
@@ -238,44 +238,27 @@ impl<'a> Checks<'a> {
         }
     }
 
-    pub fn on_write_held(&mut self, device: usize, socket: SocketId, version: ContentId) {
-        self.held_writes.push(HeldWrite {
+    pub fn on_write_read(&mut self, device: usize, socket: SocketId, version: ContentId) {
+        self.writes.push(Write {
             device,
             socket,
             version,
-            connection: None,
         });
     }
 
-    pub fn on_write_sent(&mut self, socket: SocketId, version: ContentId, over: ConnectionId) {
-        for write in &mut self.held_writes {
-            if write.socket == socket && write.version == version {
-                write.connection.get_or_insert(over);
-            }
-        }
+    /// The front-end has reached one of its bounds, so the socket's writes may be lost.
+    pub fn on_abandoned(&mut self, socket: SocketId) {
+        self.writes.retain(|write| write.socket != socket);
     }
 
-    /// No owner admitted the socket in time, so its held writes may be lost.
-    pub fn on_not_admitted(&mut self, socket: SocketId) {
-        (self.held_writes).retain(|write| write.socket != socket || write.connection.is_some());
-    }
-
-    /// The connection or its worker has failed. As for any attached socket, a write in transit is
-    /// lost if its device has exited.
-    pub fn on_connection_disrupted(&mut self, connection: ConnectionId) {
-        self.disrupted.insert(connection);
-    }
-
-    pub fn check_held_writes(&self) -> Result<(), Violation> {
-        for write in &self.held_writes {
-            let HeldWrite {
+    pub fn check_writes(&self) -> Result<(), Violation> {
+        for write in &self.writes {
+            let Write {
                 device, version, ..
             } = *write;
-            let may_be_lost = self.devices[device].was_removed
-                || self.was_discarded(&version)
-                || (write.connection).is_some_and(|id| self.disrupted.contains(&id));
+            let may_be_lost = self.devices[device].was_removed || self.was_discarded(&version);
             if !may_be_lost && !self.ever_stored.contains(&version) {
-                return Err(Violation::HeldWriteLost { device, version });
+                return Err(Violation::WriteLost { device, version });
             }
         }
         Ok(())

@@ -84,7 +84,7 @@ impl Front {
             }
             FrontInput::LinkLost(id) => {
                 if let Some(socket) = self.sockets.iter_mut().find(|socket| socket.uses(id)) {
-                    socket.on_worker_lost(Signal::LinkLost, context);
+                    socket.on_worker_lost(Signal::Lost, context);
                     socket.poll(self.owner, context);
                 }
             }
@@ -158,6 +158,7 @@ struct Socket {
     tracked: Vec<Tracked>,
     /// When the socket closes, unless a worker admits it first.
     deadline: Option<Millis>,
+    /// Whether either side has closed the socket. Only its writes remain.
     has_device_left: bool,
     is_closed: bool,
 }
@@ -198,10 +199,14 @@ impl Socket {
             ToFront::Admitted { .. } => self.on_admitted(context),
             ToFront::NotOwner { .. } => self.end_connection(context),
             ToFront::Refused { .. } => {
-                context.checks.on_not_admitted(self.id());
+                context.checks.on_abandoned(self.id());
                 self.close(context);
             }
-            ToFront::Close { .. } => self.close(context),
+            ToFront::Close { .. } if !self.is_admitted() => self.close(context),
+            ToFront::Close { .. } => {
+                self.relay().on_signal(Signal::Lost);
+                self.close_socket(context);
+            }
             ToFront::Send { bytes, .. } | ToFront::SendPriority { bytes, .. } => {
                 self.write(&bytes, context);
             }
@@ -240,6 +245,9 @@ impl Socket {
                 self.relay = Some(Relay::new(context.fixture.host));
                 return self.tell_device(DeviceInput::Welcome(self.id()), context);
             }
+            Some(Request::Attach(ref ticket)) if ticket.is_empty() => {
+                context.checks.reach(Milestone::DeliveredWithoutTicket);
+            }
             Some(Request::Attach(_)) => context.checks.reach(Milestone::Reattached),
             Some(Request::Watch { .. }) if has_moved => {
                 context.checks.reach(Milestone::WatchedByNewOwner);
@@ -265,11 +273,11 @@ impl Socket {
             return;
         }
         let delivers_after_exit = context.fault != Some(Fault::NoDeliveryAfterExit);
-        if self.has_device_left && !(delivers_after_exit && self.relay().has_held_writes()) {
+        if self.has_device_left && !(delivers_after_exit && self.relay().unhandled_writes() > 0) {
             self.close(context);
         } else if self.deadline.is_some_and(|at| at <= context.now()) {
             context.checks.reach(Milestone::ClosedWithoutOwner);
-            context.checks.on_not_admitted(self.id());
+            context.checks.on_abandoned(self.id());
             self.close(context);
         } else if !self.is_admitted() {
             self.request_admission(owner, context);
@@ -291,6 +299,7 @@ impl Socket {
             context.checks.reach(Milestone::HelloAnsweredByFront);
             self.write(&reply, context);
         } else if relay.wants_input()
+            && !self.has_device_left
             && let Some(input) = self.unread.pop_front()
         {
             self.read(input, context);
@@ -302,15 +311,12 @@ impl Socket {
 
     fn read(&mut self, input: SocketInput, context: &mut Context<'_>) {
         let SocketInput::Message(bytes, content) = input else {
-            self.has_device_left = true;
-            return;
+            return self.close_socket(context);
         };
         let was_parked = self.relay().is_parked();
-        if let Content::Writes(versions) = &content
-            && (was_parked || !self.is_admitted())
-        {
+        if let Content::Writes(versions) = &content {
             for version in versions {
-                (context.checks).on_write_held(self.handshake.device, self.id(), *version);
+                (context.checks).on_write_read(self.handshake.device, self.id(), *version);
             }
         }
         let now = context.instant(context.now());
@@ -328,16 +334,15 @@ impl Socket {
     }
 
     fn forward(&mut self, id: ConnectionId, message: ToWorker, context: &mut Context<'_>) {
-        let socket = self.id();
         // The address identifies a message, because two uploads may have equal bytes.
         if let ToWorker::Message { bytes, .. } = &message
             && let Some(tracked) =
                 (self.tracked.iter_mut()).find(|tracked| tracked.bytes.as_ptr() == bytes.as_ptr())
         {
             let is_resent = tracked.sent_at.replace(context.now()).is_some();
-            if let Content::Writes(versions) = &tracked.content {
-                for version in versions {
-                    context.checks.on_write_sent(socket, *version, id);
+            if let Content::Writes(_) = &tracked.content {
+                if is_resent && self.has_device_left {
+                    context.checks.reach(Milestone::WriteResentAfterExit);
                 }
                 if is_resent {
                     context.checks.reach(Milestone::WriteResent);
@@ -368,8 +373,12 @@ impl Socket {
         let now = context.instant(context.now());
         let was_parked = self.relay().is_parked();
         if self.relay().leave(0, now).is_err() {
+            if self.has_device_left {
+                context.checks.on_abandoned(self.id());
+                return self.close(context);
+            }
             context.checks.reach(Milestone::ClosedInDoubt);
-            return self.close(context);
+            return self.close_socket(context);
         }
         if !was_parked && self.relay().is_parked() {
             context.checks.reach(Milestone::Parked);
@@ -383,6 +392,9 @@ impl Socket {
 
     /// Checks that every `who` and request that was sent to a worker has been dealt with.
     fn check_replies(&self, context: &Context<'_>) -> Result<(), Violation> {
+        if self.has_device_left {
+            return Ok(());
+        }
         let device = self.handshake.device;
         for tracked in &self.tracked {
             match (&tracked.content, tracked.sent_at) {
@@ -454,6 +466,24 @@ impl Socket {
         if let Some(Connection { id: connection, .. }) = self.connection.take() {
             context.send_to_worker(connection, ToWorker::Closed { connection });
         }
+    }
+
+    /// Closes the socket, and keeps its writes.
+    fn close_socket(&mut self, context: &mut Context<'_>) {
+        if std::mem::replace(&mut self.has_device_left, true) {
+            return;
+        }
+        let now = context.instant(context.now());
+        self.relay().on_closed(now);
+        if let Some(wake) = self.relay().next_wake() {
+            let delay = wake
+                .saturating_duration_since(now)
+                .as_millis()
+                .try_into()
+                .unwrap();
+            (context.agenda).after(delay, Step::Front(FrontInput::Timer(self.id())));
+        }
+        self.tell_device(DeviceInput::Closed(self.id()), context);
     }
 
     fn close(&mut self, context: &mut Context<'_>) {

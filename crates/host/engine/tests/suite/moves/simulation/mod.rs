@@ -102,8 +102,8 @@ fn without_ticket_numbers_a_reply_is_lost() {
 }
 
 #[test]
-fn without_delivery_after_an_exit_a_held_write_is_lost() {
+fn without_delivery_after_an_exit_a_write_is_lost() {
     assert!(is_detected(Fault::NoDeliveryAfterExit, |violation| {
-        matches!(violation, Violation::HeldWriteLost { .. })
+        matches!(violation, Violation::WriteLost { .. })
     }));
 }

@@ -93,7 +93,6 @@ impl Context<'_> {
             return;
         }
         let worker = link.worker;
-        self.checks.on_connection_disrupted(connection);
         let delay = self.rng.random_range(0..=self.profile.link_delay);
         let input = FrontInput::LinkLost(connection);
         self.agenda.after(delay, Step::Front(input));

@@ -43,7 +43,10 @@ impl Profile {
 #[derive(Clone, Copy, Debug)]
 pub enum Action {
     Write,
+    /// A device writes, and exits at once or within a few round trips.
     WriteAndExit,
+    /// A device exits, whatever it is doing.
+    Exit(usize),
     ChangeAccess,
     HandOver,
     Crash,
@@ -65,7 +68,7 @@ pub enum Action {
 
 const WEIGHTS: [(Action, u32); 12] = [
     (Action::Write, 12),
-    (Action::WriteAndExit, 3),
+    (Action::WriteAndExit, 6),
     (Action::ChangeAccess, 6),
     (Action::HandOver, 4),
     (Action::Crash, 2),
@@ -108,6 +111,9 @@ impl Scenario {
             let choice = WEIGHTS.choose_weighted(&mut context.rng, |(_, weight)| *weight);
             context.agenda.at(time, Step::Scenario(choice.unwrap().0));
         }
+        let device = context.rng.random_range(0..DEVICES);
+        let exit_at = context.rng.random_range(0..time);
+        (context.agenda).at(exit_at, Step::Scenario(Action::Exit(device)));
         let ends_at = time + LEASE_TTL;
         context.agenda.at(ends_at, Step::Scenario(Action::Calm));
         Scenario {
@@ -136,12 +142,18 @@ impl Scenario {
                 }
                 devices[index].write_record(context);
                 if let Action::WriteAndExit = action {
-                    devices[index].exit(context);
-                    // The founder always returns, because only it has every access change.
-                    if index == FOUNDER || context.rng.random_ratio(1, 3) {
-                        let delay = context.rng.random_range(0..2 * LEASE_TTL);
-                        self.follow_up(delay, Step::Device(index, DeviceInput::Start), context);
-                    }
+                    let round_trip = 2 * (context.profile.link_delay + context.profile.io_delay);
+                    let longest = context.choose(&[0, 3 * round_trip]);
+                    let delay = context.rng.random_range(0..=longest);
+                    self.follow_up(delay, Step::Scenario(Action::Exit(index)), context);
+                }
+            }
+            Action::Exit(index) => {
+                devices[index].exit(context);
+                // The founder always returns, because only it has every access change.
+                if index == FOUNDER || context.rng.random_ratio(2, 3) {
+                    let delay = context.rng.random_range(0..2 * LEASE_TTL);
+                    self.follow_up(delay, Step::Device(index, DeviceInput::Start), context);
                 }
             }
             Action::ChangeAccess => {
@@ -230,9 +242,6 @@ impl Scenario {
     /// owner, or `None` if the shard is already moving.
     fn depose_owner(&mut self, gap: Millis, context: &mut Context<'_>) -> Option<usize> {
         let owner = context.store.owner.take()?;
-        for connection in context.active_connections() {
-            context.checks.on_connection_disrupted(connection);
-        }
         self.follow_up(gap, Step::Scenario(Action::Assign), context);
         Some(owner)
     }

@@ -179,6 +179,8 @@ impl Worker {
                 self.watchers.insert(connection, watcher);
                 self.schedule_io(WorkerInput::Compare(connection), context);
             }
+            // A space that is closing takes no more input.
+            ToWorker::Message { .. } if self.is_handing_over => {}
             ToWorker::Message { connection, bytes } if self.peers.contains_key(&connection) => {
                 let peer = PeerId(connection.0);
                 let message = parse_message(&bytes);
@@ -245,6 +247,8 @@ impl Worker {
     ) {
         self.wake_all(context);
         let device = device_at(peer.address);
+        let is_reattaching = ticket.is_some();
+        ticket.take_if(|ticket| ticket.is_empty());
         if let Some(ticket) = &mut ticket {
             if context.checks.is_removed(device, &context.store) {
                 context
@@ -269,16 +273,14 @@ impl Worker {
             let code = Close::NotAReader.code();
             return context.send_to_front(ToFront::Refused { connection, code });
         }
-        let is_replaced = |other: &Peer| match ticket {
-            Some(_) => other.socket == peer.socket,
-            None => other.session == peer.session,
+        let is_replaced = |other: &Peer| {
+            other.socket == peer.socket || (!is_reattaching && other.session == peer.session)
         };
         let older = self.peers.range(..connection);
         let replaced = older.filter(|(_, other)| is_replaced(other));
         for connection in replaced.map(|(id, _)| *id).collect::<Vec<_>>() {
             let code = Close::Replaced.code();
             context.send_to_front(ToFront::Close { connection, code });
-            context.checks.on_connection_disrupted(connection);
             self.remove(connection, context);
         }
         context.send_to_front(ToFront::Admitted { connection });

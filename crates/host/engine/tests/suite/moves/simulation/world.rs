@@ -135,7 +135,7 @@ impl<'a> World<'a> {
 
     fn check_settled(&self) -> Result<(), Violation> {
         self.front.check_replies(&self.context)?;
-        self.context.checks.check_held_writes()?;
+        self.context.checks.check_writes()?;
         (self.devices.iter()).try_for_each(|device| device.check_settled(&self.context))
     }
 

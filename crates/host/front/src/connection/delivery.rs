@@ -1,0 +1,244 @@
+//! Delivers the writes of a socket that has closed. A device counts a write as kept once it is sent,
+//! and may then exit (05 §9).
+
+use crate::connection::attachment::apply_signals;
+use crate::connection::peer::{Disconnect, DropReason, Peer};
+use crate::inbox::{CloseCommand, Inbox};
+use crate::metrics::{Abandonment, Reattachment};
+use crate::routing::{Applicant, Caller, Refusal, Route};
+use crate::shared::Shared;
+use link::{Relay, Urgency};
+use minca_sync::close::Close;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio_util::task::task_tracker::TaskTrackerToken;
+
+/// The first pause before the writes are offered again to a worker that has declined them. Each
+/// further pause is twice as long.
+const FIRST_RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// The close codes with which a worker asks a device to redial.
+const TRANSIENT_CLOSES: [Close; 3] = [
+    Close::ShuttingDown,
+    Close::InternalError,
+    Close::TryAgainLater,
+];
+
+/// The input of a closed socket. Dropping it counts the writes that no worker has handled.
+pub(super) struct Delivery {
+    shared: Arc<Shared>,
+    applicant: Applicant,
+    relay: Relay,
+    route: Option<Route>,
+    /// The cause under which a drop counts the unhandled writes.
+    cause: Abandonment,
+    /// Whether a worker in this process was stopping when the socket lost its connection. There may be
+    /// no next owner, so the delivery must not hold up the process for long.
+    is_hurried: bool,
+    /// A token of [`Shared::held_writes`]. `None` if there is nothing to deliver.
+    pending: Option<TaskTrackerToken>,
+}
+
+impl Delivery {
+    /// Takes over from a socket whose current or previous connection is `route`.
+    pub(super) fn new(
+        applicant: Applicant,
+        mut relay: Relay,
+        route: Option<Route>,
+        shared: &Arc<Shared>,
+    ) -> Self {
+        relay.on_closed(Instant::now().into_std());
+        Self {
+            shared: Arc::clone(shared),
+            applicant,
+            relay,
+            route,
+            cause: Abandonment::Stopped,
+            is_hurried: shared.is_stopping_worker(),
+            pending: None,
+        }
+    }
+
+    /// Decides whether there are writes to deliver, and charges their memory to the socket. `failure` is
+    /// set if the socket closes because it could not get another worker.
+    pub(super) fn start<S>(
+        &mut self,
+        end: Disconnect,
+        failure: Option<Reattachment>,
+        peer: &mut Peer<S>,
+    ) {
+        if let Some(cause) = reason_to_abandon(end, failure) {
+            self.cause = cause;
+        } else if self.relay.unhandled_writes() > 0 {
+            self.pending = Some(self.shared.held_writes.token());
+            peer.held_input = self.relay.buffered_bytes();
+        }
+    }
+
+    /// Sends the writes to the shard's owners until one has handled them. Gives up when an open socket
+    /// would be closed. The socket still counts against the limits, and can be evicted. Cancel-safe.
+    pub(super) async fn run<S>(&mut self, peer: &mut Peer<S>)
+    where
+        S: AsyncRead + AsyncWrite + Unpin,
+    {
+        if self.pending.is_some()
+            && let Err(cause) = self.deliver(peer).await
+        {
+            self.cause = cause;
+        }
+    }
+
+    async fn deliver<S>(&mut self, peer: &mut Peer<S>) -> Result<(), Abandonment>
+    where
+        S: AsyncRead + AsyncWrite + Unpin,
+    {
+        let inbox = Arc::clone(&peer.permit.inbox);
+        loop {
+            timeout(self.shared.timeouts.reattach, self.send_input(peer))
+                .await
+                .map_err(|_| Abandonment::Expired)??;
+            if let Some(route) = &self.route {
+                route.stop_delivery();
+            }
+            apply_signals(&inbox, &mut self.relay);
+            // Otherwise the previous connection keeps the socket's place in a full worker.
+            if self.relay.has_lost_worker() {
+                self.route = None;
+            }
+            inbox.set_throttled(false);
+            if self.relay.unhandled_writes() == 0 {
+                return Ok(());
+            }
+            let now = Instant::now().into_std();
+            self.relay.leave(0, now).map_err(|_| Abandonment::Failed)?;
+            self.is_hurried |= self.shared.is_stopping_worker();
+            self.report_memory(peer);
+            let route = tokio::select! {
+                route = self.attach(&inbox) => route?,
+                () = inbox.dropped() => return Err(Abandonment::Refused),
+            };
+            self.route = Some(route);
+            self.relay.on_admitted();
+        }
+    }
+
+    /// Sends the input until the worker has handled all of it, or the connection ends.
+    async fn send_input<S>(&mut self, peer: &mut Peer<S>) -> Result<(), Abandonment>
+    where
+        S: AsyncRead + AsyncWrite + Unpin,
+    {
+        let inbox = Arc::clone(&peer.permit.inbox);
+        loop {
+            inbox.discard_outgoing();
+            apply_signals(&inbox, &mut self.relay);
+            if inbox.close_command() == Some(CloseCommand::Drop) {
+                return Err(Abandonment::Refused);
+            }
+            self.report_memory(peer);
+            let relay = &mut self.relay;
+            let now = Instant::now();
+            let has_ended = relay.request().is_some() || relay.should_leave(now.into_std());
+            let route = self.route.as_ref();
+            let Some(route) = route.filter(|_| !has_ended && !relay.is_drained()) else {
+                return Ok(());
+            };
+            let until = relay.next_wake().map(Instant::from_std);
+            tokio::select! {
+                () = inbox.changed() => {}
+                () = sleep_until(until.unwrap_or(now)), if until.is_some() => {}
+                Ok(slot) = route.link().reserve(), if relay.has_message_for_worker() => {
+                    if let Some(message) = relay.next_for_worker(route.id()) {
+                        slot.send(message);
+                    }
+                }
+            }
+        }
+    }
+
+    /// Gets a connection to the shard's owner. If the owner declines for now, an open socket's device
+    /// redials. Here the device may have left, so the front-end repeats the request itself.
+    async fn attach(&self, inbox: &Arc<Inbox>) -> Result<Route, Abandonment> {
+        let timeouts = &self.shared.timeouts;
+        let (limit, expired) = if self.is_hurried {
+            (timeouts.grace, Abandonment::Stopped)
+        } else {
+            (timeouts.reattach, Abandonment::Expired)
+        };
+        let caller = Caller::new(self.applicant.address, limit, Urgency::Urgent);
+        let deadline = Instant::now() + limit;
+        let mut delay = FIRST_RETRY_DELAY;
+        loop {
+            let request = self.relay.request();
+            let answer = (self.shared.router).attach(&self.applicant, request, inbox, &caller);
+            let cause = match answer.await {
+                Ok(route) => return Ok(route),
+                Err(Refusal::Expired) => return Err(expired),
+                // The device may leave again before it has synced.
+                Err(Refusal::Code(code)) if code == Close::Replaced.code() => {
+                    Abandonment::Superseded
+                }
+                Err(refusal) if is_transient(refusal.code()) => expired,
+                Err(_) => return Err(Abandonment::Refused),
+            };
+            if Instant::now() + delay >= deadline {
+                return Err(cause);
+            }
+            sleep(delay).await;
+            delay *= 2;
+        }
+    }
+
+    fn report_memory<S>(&self, peer: &mut Peer<S>)
+    where
+        S: AsyncRead + AsyncWrite + Unpin,
+    {
+        peer.held_input = self.relay.buffered_bytes();
+        peer.report_closing_memory();
+    }
+}
+
+impl Drop for Delivery {
+    fn drop(&mut self) {
+        let messages = self.relay.unhandled_writes();
+        if messages == 0 {
+            return;
+        }
+        let cause = self.cause.label();
+        let abandoned = &self.shared.metrics.abandoned_writes;
+        abandoned
+            .with_label_values(&[cause])
+            .inc_by(messages as u64);
+        // A client can bring about the other causes at will.
+        if matches!(self.cause, Abandonment::Expired | Abandonment::Stopped) {
+            tracing::warn!(
+                cause,
+                messages,
+                "gave up a closed socket's writes; the device sends them again at its next sync"
+            );
+        }
+    }
+}
+
+/// Why a socket's writes are not delivered after this end, or `None` if they are.
+fn reason_to_abandon(end: Disconnect, failure: Option<Reattachment>) -> Option<Abandonment> {
+    if failure == Some(Reattachment::Expired) {
+        return Some(Abandonment::Expired);
+    }
+    match end {
+        Disconnect::Dropped(DropReason::Evicted) => Some(Abandonment::Refused),
+        Disconnect::ByPeer(_) | Disconnect::Dropped(_) => None,
+        Disconnect::Close { code, .. } if code == Close::Replaced.code() => {
+            Some(Abandonment::Superseded)
+        }
+        // The front-end's own limits close a socket without waiting for its output.
+        Disconnect::Close { code, after_output } => {
+            (!after_output || !is_transient(code)).then_some(Abandonment::Refused)
+        }
+    }
+}
+
+fn is_transient(code: u16) -> bool {
+    TRANSIENT_CLOSES.iter().any(|close| close.code() == code)
+}
