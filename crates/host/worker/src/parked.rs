@@ -19,7 +19,6 @@ use jobs::{Error, Job, Runner};
 use link::{ConnectionId, LinkSender, Stamp, ToFront, TrySendError};
 use minca_hosting::shared_space_limit::day_of;
 use minca_record::content_id::ContentId;
-use minca_sync::close::Close;
 use parking_lot::Mutex;
 use rows::IngestMode;
 use store::{Bounded, Shard, SpaceSummary, Store, StoreError, StoreResult};
@@ -271,20 +270,12 @@ impl ParkedSockets {
             return;
         };
         let shard = guard.lease().shard;
-        let has_timed_out = guard.has_pause_timed_out();
         let mut state = parked.state.lock();
         state.shards.remove(&shard);
         let spaces = state.spaces.extract_if(|_, space| space.shard == shard);
         for socket in spaces.flat_map(|(_, space)| space.sockets) {
             let connection = socket.connection;
-            parked.send(if has_timed_out {
-                ToFront::Close {
-                    connection,
-                    code: Close::ShuttingDown.code(),
-                }
-            } else {
-                ToFront::Detach { connection }
-            });
+            parked.send(ToFront::Detach { connection });
         }
     }
 

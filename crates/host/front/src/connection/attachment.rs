@@ -162,6 +162,12 @@ impl Attachment {
         let (result, code) = if has_lost_worker && shared.is_stopping_worker() {
             (Reattachment::Abandoned, Close::ShuttingDown.code())
         } else if let Err(close) = self.relay.leave(unwritten, Instant::now().into_std()) {
+            if close == Close::ShuttingDown
+                && let Err(end) = self.wait_for_turn_to_close(peer).await
+            {
+                count(Reattachment::Abandoned);
+                return Err(end);
+            }
             (Reattachment::Busy, close.code())
         } else {
             match self.connect(peer).await {
@@ -189,6 +195,31 @@ impl Attachment {
             code,
             after_output: true,
         })
+    }
+
+    /// Delays the close of a socket that cannot be re-attached by its [`jitter`], unless the host can
+    /// serve a redial sooner. During a database outage, every active socket is in that state when its
+    /// worker gives it up.
+    async fn wait_for_turn_to_close<S>(&mut self, peer: &mut Peer<S>) -> Result<(), Disconnect>
+    where
+        S: AsyncRead + AsyncWrite + Unpin,
+    {
+        let shared = Arc::clone(&peer.shared);
+        let delay = jitter(&self.applicant, &shared);
+        let caller = Caller::new(self.applicant.address, delay, Urgency::Ordinary);
+        let mut lookup = pin!(shared.router.lookup(self.applicant.space, &[], &caller));
+        let relay = &mut self.relay;
+        loop {
+            let reading = may_read(peer, relay);
+            tokio::select! {
+                _ = &mut lookup => return Ok(()),
+                event = peer.next_event(reading, relay.buffered_bytes(), None, None) => {
+                    if let Event::Message(message) = event? {
+                        receive(peer, relay, message);
+                    }
+                }
+            }
+        }
     }
 
     /// Applies the connection's last signals. Nothing that its worker sends later reaches the socket.
@@ -273,13 +304,17 @@ impl Attachment {
     }
 }
 
-/// The caller for a socket that has just lost its connection. Its deadline is up to a quarter later
-/// than the timeout, so that the sockets of a shard without an owner do not all close at once.
+/// The caller for a socket that has just lost its connection.
 fn reattaching(applicant: &Applicant, shared: &Shared, urgency: Urgency) -> Caller {
-    let limit = shared.timeouts.reattach;
+    let limit = shared.timeouts.reattach + jitter(applicant, shared);
+    Caller::new(applicant.address, limit, urgency)
+}
+
+/// The delay that keeps the sockets of a shard without an owner from closing all at once. It is up to a
+/// quarter of the timeout for re-attachment.
+fn jitter(applicant: &Applicant, shared: &Shared) -> Duration {
     // The socket's id is random.
-    let jitter = (limit / 4).mul_f64(applicant.socket.0 as f64 / u64::MAX as f64);
-    Caller::new(applicant.address, limit + jitter, urgency)
+    (shared.timeouts.reattach / 4).mul_f64(applicant.socket.0 as f64 / u64::MAX as f64)
 }
 
 fn classify(refusal: Refusal) -> Reattachment {

@@ -357,6 +357,41 @@ async fn a_socket_closes_if_the_new_owner_refuses_it_or_has_no_tickets_or_never_
 }
 
 #[tokio::test]
+async fn a_busy_socket_waits_for_its_turn_to_close_until_its_shard_has_an_owner() {
+    let year = Duration::from_secs(365 * 86_400);
+    let mut fixture = Fixture::start(|config| config.timeouts.reattach = year).await;
+    let cluster = &fixture.cluster;
+    cluster.assign(public_space(), None);
+    let connection = fixture.connection;
+    let withdrawal = ToFront::Ticket {
+        connection,
+        number: 2,
+        ticket: None,
+    };
+    for message in [withdrawal, ToFront::Detach { connection }] {
+        fixture.a.link.send(message).await.unwrap();
+    }
+    let requests = &cluster.metrics.admission_requests;
+    eventually_eq!(requests.with_label_values(&["deferred"]).get(), 1);
+    fixture.client.send(FIN | BINARY, WRITE.as_bytes()).await;
+    eventually_eq!(
+        cluster
+            .metrics
+            .messages
+            .with_label_values(&["binary"])
+            .get(),
+        1
+    );
+    assert_eq!(results(cluster, "busy"), 0);
+
+    let mut b = cluster.worker("b", Behavior::default());
+    cluster.assign(public_space(), Some("b"));
+    assert_eq!(fixture.client.closed().await, Some(1001));
+    drop(fixture.client);
+    assert_eq!(b.message().await, WRITE);
+}
+
+#[tokio::test]
 async fn a_socket_closes_when_the_worker_of_its_own_process_stops() {
     let mut fixture = Fixture::start(|_| {}).await;
     fixture.cluster.handle.announce_shutdown();

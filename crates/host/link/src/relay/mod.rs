@@ -217,7 +217,7 @@ impl Relay {
             Connection::Live if self.is_parked() => self.unsent.bytes() < INBOUND_WINDOW,
             Connection::Live => self.unsent.is_empty(),
             // The socket may have to close when it leaves, which would discard unread writes.
-            Connection::Moved(_) => self.buffered_bytes() < INBOUND_WINDOW,
+            Connection::Moved(_) | Connection::Lost(_) => self.buffered_bytes() < INBOUND_WINDOW,
             _ => false,
         }
     }

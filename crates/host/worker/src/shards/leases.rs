@@ -217,16 +217,6 @@ impl ShardGuard {
         entry.is_some_and(|entry| entry.lease == self.lease && entry.is_admitting())
     }
 
-    /// Whether the space is closing because its lease has been paused for too long. Its sockets have
-    /// then already waited as long as they should, so they must close instead of waiting for another owner.
-    pub(crate) fn has_pause_timed_out(&self) -> bool {
-        let leases = self.leases.borrow();
-        let entry = leases.entries.get(&self.lease.shard);
-        entry.is_some_and(|entry| {
-            entry.lease == self.lease && !entry.is_valid() && !entry.is_draining()
-        })
-    }
-
     /// Waits until the space must close.
     pub(crate) async fn closing(&mut self) {
         let _ = self.phase.wait_for(|phase| *phase != Phase::Serving).await;

@@ -13,8 +13,8 @@ use tokio::time::{Duration, Instant, timeout};
 use super::leases::{Entry, LeaseWatch, Leases, Phase};
 use crate::metrics::WorkerMetrics;
 
-/// How long peers stay connected to a shard whose lease is paused, as a multiple of the lease duration.
-/// With the default lease duration, peers stay connected through a database outage of one minute.
+/// How long peers stay attached to a shard whose lease is paused, as a multiple of the lease duration.
+/// With the default lease duration, peers stay attached through a database outage of one minute.
 const MAX_PAUSE_LEASES: u32 = 5;
 
 /// The leases that this worker holds.

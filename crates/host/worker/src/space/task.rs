@@ -135,9 +135,6 @@ impl SpaceTask {
                     biased;
                     () = self.guard.closing() => {
                         self.finish_work(|task| task.engine.is_ingesting()).await;
-                        if self.guard.has_pause_timed_out() {
-                            return self.peers.disconnect_all(Close::ShuttingDown).await;
-                        }
                         return self.peers.detach_all().await;
                     }
                     pressure = self.activity.pressure() => match pressure {

@@ -380,7 +380,7 @@ async fn a_new_owner_watches_a_crowd_without_opening_its_spaces() {
 }
 
 #[tokio::test]
-async fn a_parked_socket_closes_when_its_lease_has_been_paused_for_too_long() {
+async fn a_parked_socket_is_detached_when_its_lease_has_been_paused_for_too_long() {
     let config = config();
     let heartbeat_interval = config.lease / 3;
     let mut fixture = Fixture::start(config).await;
@@ -397,11 +397,8 @@ async fn a_parked_socket_closes_when_its_lease_has_been_paused_for_too_long() {
         }
         assert!(started.elapsed() < TIMEOUT, "the socket stayed parked");
     };
-    let close = ToFront::Close {
-        connection: socket.connection(),
-        code: Close::ShuttingDown.code(),
-    };
-    assert_eq!(message, close);
+    let connection = socket.connection();
+    assert_eq!(message, ToFront::Detach { connection });
 }
 
 #[tokio::test]
