@@ -150,6 +150,7 @@ impl Engine {
                 peer.sync
                     .send_hello(false, io, &mut self.sets, &self.ingest);
                 io.wake();
+                self.on_new_reader(now);
                 continue;
             }
             peer.downloads.cancel(&mut self.out);

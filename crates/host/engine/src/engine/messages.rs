@@ -25,7 +25,6 @@ impl Engine {
         tickets: Tickets,
         now: Millis,
     ) {
-        self.quiet.restart(now);
         let presence = self.access.admit(id, did, read_key, &self.config, now);
         let mut connection = Connection::new(id, self.host, address, presence);
         let mut sync = PeerSync::new(Arc::clone(&self.config), &self.sizes, now);
@@ -41,6 +40,7 @@ impl Engine {
             let io = &mut connection.io(&self.judge, &mut self.cpu, &mut self.out, now);
             sync.send_hello(false, io, &mut self.sets, &self.ingest);
             io.wake();
+            self.on_new_reader(now);
         }
         self.peers.insert(id, connection, sync, issuer);
     }
@@ -87,7 +87,7 @@ impl Engine {
         let Some(peer) = self.peers.get_mut(id) else {
             return;
         };
-        if is_activity(&message) {
+        if peer.connection.is_open() && is_activity(&message) {
             self.quiet.restart(now);
         }
         let out = &mut self.out;

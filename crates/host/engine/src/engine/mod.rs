@@ -43,6 +43,8 @@ pub struct Engine {
     reads: StoreReads,
     out: Outbox,
     quiet: QuietTimer,
+    /// See [`Engine::take_has_new_reader`].
+    has_new_reader: bool,
     /// Replaying or judging was interrupted to yield the thread.
     has_yielded: bool,
     /// Caches [`Peers::next_wake`].
@@ -77,6 +79,7 @@ impl Engine {
             reads: StoreReads::new(&config),
             out: Outbox::default(),
             quiet: QuietTimer::default(),
+            has_new_reader: false,
             has_yielded: false,
             peers_wake: None,
             config,

@@ -27,8 +27,21 @@ impl Engine {
         self.quiet = QuietTimer::new(period);
     }
 
-    /// Starts the quiet period again. Call this when a peer asks to join, even if it is then refused.
+    /// Starts the quiet period again.
     pub fn postpone_parking(&mut self, now: Millis) {
+        self.quiet.restart(now);
+    }
+
+    /// Whether a peer has gained read access since the last call. That peer may be about to write, so
+    /// the space's parked sockets should be woken.
+    pub fn take_has_new_reader(&mut self) -> bool {
+        std::mem::take(&mut self.has_new_reader)
+    }
+
+    /// Records that a peer has gained read access. Until then, nothing that it does counts as activity,
+    /// because a removed member's app redials for as long as it runs.
+    pub(super) fn on_new_reader(&mut self, now: Millis) {
+        self.has_new_reader = true;
         self.quiet.restart(now);
     }
 
@@ -75,7 +88,7 @@ impl Engine {
         }
     }
 
-    /// Offers to park all peers, or none. A peer that stayed attached could write without warning,
+    /// Offers to park all peers that may read, or none. A peer that stayed attached could write without warning,
     /// and the parked peers would then receive the write later than a push.
     pub(super) fn offer_parking(&mut self, now: Millis) {
         if !self.quiet.take_due(now) || self.peers.is_empty() {
@@ -108,6 +121,9 @@ impl Engine {
         );
         let mut offers = Vec::new();
         for (id, peer) in self.peers.iter_mut() {
+            if !peer.connection.is_open() {
+                continue;
+            }
             let is_quiet = peer.tickets.is_issued()
                 && peer.inbox.is_empty()
                 && !peer.sync.owes_hello()

@@ -174,8 +174,6 @@ impl Router {
                 address,
                 resumption,
             } => {
-                // The peer may be about to write, and its readers should be attached by then.
-                self.parked.wake(&space);
                 let authenticated = AuthenticatedPeer {
                     connection,
                     did: peer,
@@ -183,6 +181,11 @@ impl Router {
                     address,
                     resumption: resumption.map(Box::new),
                 };
+                // The peer may have a write waiting, so its readers attach while the space opens. After a
+                // handshake, the space wakes them once it knows that the peer may read.
+                if authenticated.is_reattaching() {
+                    self.parked.wake(&space);
+                }
                 let space_task = self.ensure_task(space);
                 let to_front = self.to_front.clone();
                 let handle = Connection::start(

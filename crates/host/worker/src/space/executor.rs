@@ -176,12 +176,17 @@ impl Executor {
         self.passes == PassCommitState::Committing
     }
 
+    /// Wakes the space's parked sockets.
+    pub(super) fn wake_parked(&self) {
+        self.parked.wake(&self.space);
+    }
+
     /// The result of the next effect to finish. Pending while none is in flight. Cancel-safe.
     pub(super) async fn next(&mut self) -> Event {
         let event = self.in_flight.next().await;
         if let Event::Committed { .. } = event {
             // This includes a failed commit, which may have succeeded nevertheless.
-            self.parked.wake(&self.space);
+            self.wake_parked();
             if self.is_committing_passes() {
                 self.passes = PassCommitState::Unchanged;
             }

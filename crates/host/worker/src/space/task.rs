@@ -280,6 +280,9 @@ impl SpaceTask {
             self.engine.set_ceiling(self.executor.account().ceiling());
         }
         self.engine.handle(clock.now(), event, &mut effects);
+        if self.engine.take_has_new_reader() {
+            self.executor.wake_parked();
+        }
         let account = self.executor.account();
         account.set_load(self.engine.peer_count(), self.engine.ingesting_bytes());
         account.set_audience(!self.peers.is_public(), self.engine.is_shared());
@@ -401,8 +404,6 @@ impl SpaceTask {
             return None;
         }
         let now = self.activity.clock().now();
-        // Every request to join wakes the parked sockets, so parking is useless while requests arrive.
-        self.engine.postpone_parking(now);
         let Some(tickets) = read_tickets(&authenticated) else {
             self.peers.refuse(connection, Close::ShuttingDown).await;
             return None;
@@ -418,6 +419,10 @@ impl SpaceTask {
         };
         if let Some(limit) = admission.exceeded_limit() {
             self.metrics.count(Metric::Limited(limit));
+        }
+        // Parking would free the peers' slots, and the refused reader's next dial would take one.
+        if admission == Admission::Full {
+            self.engine.postpone_parking(now);
         }
         let displaced = match admission {
             Admission::Full | Admission::RateLimited => {

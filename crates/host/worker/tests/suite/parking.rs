@@ -21,7 +21,7 @@ use worker::WorkerConfig;
 use crate::hosting::fixture::{Account, Fixture as HostingFixture};
 use crate::support::file_source::{FileSource, file_contents, named_file, version_with_files};
 use crate::support::socket::Socket;
-use crate::support::{TestWorker, decode_sync, files, objects, skip_time};
+use crate::support::{Front, TestWorker, decode_sync, files, objects, skip_time};
 
 const IDLE_TIMEOUT: Duration = Duration::from_millis(50);
 
@@ -437,6 +437,48 @@ async fn a_removed_members_ticket_gets_it_nothing() {
             other => panic!("a removed member was sent {other:?}"),
         }
     }
+}
+
+#[tokio::test]
+async fn a_removed_members_redials_neither_prevent_parking_nor_wake_a_socket() {
+    let account = key(2);
+    let space = private_space(&[&key(1)], &[&account], &key(50).did());
+    let config = WorkerConfig {
+        idle_timeout: NO_OFFER_WAIT,
+        ..config()
+    };
+    let mut fixture = Fixture::start_with(config, space).await;
+    let mut founder = fixture.join(1).await;
+    let removal = fixture.signer.remove(&account.did(), &[]);
+    let new_key = (fixture.signer).change_key(&key(51).did(), &[version_id(&removal)]);
+    let front = &mut fixture.host.front;
+    founder.write(front, &removal).await;
+    founder.write(front, &new_key).await;
+
+    // The first dial of a session is admitted on probation, and its second is refused at once.
+    let redial = async |front: &mut Front, session: u64| {
+        let session = key(session).did();
+        for _ in 0..2 {
+            let mut removed = Socket::new(&fixture.space, session);
+            removed.request_admission(front).await;
+            (removed.send_who(front, Some(&note(&account, &session, "/")))).await;
+            removed.next_code(front).await;
+            removed.leave(front).await;
+        }
+    };
+    let started = Instant::now();
+    for session in 100.. {
+        redial(front, session).await;
+        let message = founder.next_within(front, IDLE_TIMEOUT).await;
+        if let Some(ToFront::Park { .. }) = message {
+            break;
+        }
+        assert!(started.elapsed() < TIMEOUT, "the socket was never parked");
+    }
+    founder.request_watch(front).await;
+    founder.assert_admitted(front).await;
+    redial(front, 99).await;
+    assert_eq!(founder.next_within(front, IDLE_TIMEOUT).await, None);
 }
 
 #[tokio::test]

@@ -245,9 +245,11 @@ impl Worker {
         mut ticket: Option<Bytes>,
         context: &mut Context<'_>,
     ) {
-        self.wake_all(context);
         let device = device_at(peer.address);
         let is_reattaching = ticket.is_some();
+        if is_reattaching {
+            self.wake_all(context);
+        }
         ticket.take_if(|ticket| ticket.is_empty());
         if let Some(ticket) = &mut ticket {
             if context.checks.is_removed(device, &context.store) {
@@ -388,6 +390,9 @@ impl Worker {
         let mut effects = Vec::new();
         if let Some(engine) = &mut self.engine {
             engine.handle(context.now(), event, &mut effects);
+            if engine.take_has_new_reader() {
+                self.wake_all(context);
+            }
         }
         for effect in effects {
             self.apply(effect, context);
