@@ -43,17 +43,15 @@ fn defaults_apply_when_nothing_is_set() {
 }
 
 #[test]
-fn paths_follow_the_data_folder_and_an_explicit_bucket_folder_is_polled() {
+fn paths_follow_the_data_folder_and_a_bucket_folder_is_polled_only_on_request() {
     let flags = ["--data=/srv/h", "--bucket-folder=/mnt/b"];
     let config = load_all(&flags, &[]).unwrap().config;
     assert_eq!(config.host_key_file(), Path::new("/srv/h/host.key"));
     assert_eq!(config.bucket_folder(), Path::new("/mnt/b"));
-    assert_eq!(
-        config.worker().pull_interval,
-        Some(Duration::from_secs(300))
-    );
-    let disabled = load_all(&flags, &[("HOLDFAST_BUCKET_PULL_INTERVAL", "0s")]);
-    assert_eq!(disabled.unwrap().config.worker().pull_interval, None);
+    assert_eq!(config.worker().pull_interval, None);
+    let polling = load_all(&flags, &[("HOLDFAST_BUCKET_PULL_INTERVAL", "5m")]);
+    let interval = polling.unwrap().config.worker().pull_interval;
+    assert_eq!(interval, Some(Duration::from_secs(300)));
 }
 
 #[test]

@@ -116,13 +116,15 @@ table! {
         pub(crate) scrub_rate: u64,
 
         /// How often to poll the bucket for segments and files from other writers, as in a shared
-        /// folder; 0s disables polling [default: 5m if `bucket.folder` is set, else 0s]
-        #[arg(value_name = "DURATION", value_parser = units::seconds(0..=7 * units::DAY))]
-        pub(crate) pull_interval: Option<Duration>,
+        /// folder; 0s disables polling. A host that polls parks no sockets
+        #[arg(
+            value_name = "DURATION",
+            default_value = "0s",
+            value_parser = units::seconds(0..=7 * units::DAY)
+        )]
+        pub(crate) pull_interval: Duration,
     }
 }
-
-const SHARED_FOLDER_PULL_INTERVAL: Duration = Duration::from_secs(300);
 
 /// The position of the bucket's name in S3 requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum, Serialize)]
@@ -170,11 +172,7 @@ pub enum BucketConfigError {
 impl BucketConfig {
     /// How often to poll for other writers' segments; `None` if polling is disabled.
     pub fn pull_interval(&self) -> Option<Duration> {
-        // The default folder has no other writers.
-        let default = self.folder.as_ref().map(|_| SHARED_FOLDER_PULL_INTERVAL);
-        self.pull_interval
-            .or(default)
-            .filter(|interval| !interval.is_zero())
+        Some(self.pull_interval).filter(|interval| !interval.is_zero())
     }
 }
 

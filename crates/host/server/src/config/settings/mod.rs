@@ -262,7 +262,6 @@ impl Config {
         if self.bucket.url.is_none() {
             resolved.bucket.folder = Some(self.bucket_folder());
         }
-        resolved.bucket.pull_interval = Some(self.bucket.pull_interval().unwrap_or_default());
         resolved.verify_threads = Some(self.verify_threads());
         resolved
     }
