@@ -171,6 +171,10 @@ impl Attachment {
             (Reattachment::Busy, close.code())
         } else {
             match self.connect(peer).await {
+                Ok(route) if self.relay.has_declined_file() => {
+                    self.route = Some(route);
+                    (Reattachment::Busy, Close::ShuttingDown.code())
+                }
                 Ok(route) => {
                     self.route = Some(route);
                     count(Reattachment::Attached);

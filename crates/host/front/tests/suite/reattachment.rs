@@ -357,6 +357,30 @@ async fn a_socket_closes_if_the_new_owner_refuses_it_or_has_no_tickets_or_never_
 }
 
 #[tokio::test]
+async fn a_socket_whose_file_request_got_no_data_closes_once_it_has_a_worker() {
+    let fixture = Fixture::start(|_| {}).await;
+    let cluster = &fixture.cluster;
+    fixture.a.kill();
+    eventually_eq!(cluster.metrics.detached_sockets.get(), 1);
+    let hash = "a".repeat(64);
+    let want_file = format!(
+        r#"{{"type":"sync","payload":{{"v":8,"type":"want-file","id":7,"hash":"{hash}","chunks":[0,0]}}}}"#
+    );
+    let mut client = fixture.client;
+    client.send(FIN | BINARY, want_file.as_bytes()).await;
+    client.send(FIN | BINARY, WRITE.as_bytes()).await;
+    let (_, answer) = client.read_frame().await.unwrap();
+    assert!(String::from_utf8(answer).unwrap().contains("file-done"));
+
+    let mut b = cluster.worker("b", Behavior::default());
+    cluster.assign(public_space(), Some("b"));
+    assert_eq!(client.closed().await, Some(1001));
+    drop(client);
+    next_reattachment(&mut b).await;
+    assert_eq!(b.message().await, WRITE);
+}
+
+#[tokio::test]
 async fn a_busy_socket_waits_for_its_turn_to_close_until_its_shard_has_an_owner() {
     let year = Duration::from_secs(365 * 86_400);
     let mut fixture = Fixture::start(|config| config.timeouts.reattach = year).await;

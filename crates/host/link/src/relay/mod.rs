@@ -151,6 +151,7 @@ pub struct Relay {
     who: Option<Bytes>,
     has_received_input: bool,
     is_closed: bool,
+    has_declined_file: bool,
     /// The highest ticket number of the current connection.
     ticket_number: u64,
     /// Set while the socket is parked or unwatched.
@@ -181,6 +182,7 @@ impl Relay {
             who: None,
             has_received_input: false,
             is_closed: false,
+            has_declined_file: false,
             ticket_number: 0,
             parking: None,
             parked_messages: None,
@@ -225,6 +227,13 @@ impl Relay {
     /// Whether a write may have arrived while the socket had no worker, and has not been sent.
     pub fn has_held_writes(&self) -> bool {
         self.unsent.may_have_writes()
+    }
+
+    /// Whether the front-end has answered a `want-file` without data. The reference client then does not
+    /// fetch that file in the background for ten minutes, unless it reconnects. The driver therefore
+    /// closes the socket once it has a worker again.
+    pub fn has_declined_file(&self) -> bool {
+        self.has_declined_file
     }
 
     /// The number of messages that may contain versions, and that no worker is known to have handled.
@@ -407,7 +416,8 @@ impl Relay {
                 let Meaning::WantFile(want) = Meaning::of(&message) else {
                     return None;
                 };
-                // The flag tells Holdfast's client to ask again. Other clients ignore it, and retry.
+                self.has_declined_file = true;
+                // The flag tells Holdfast's client to ask again. Other clients ignore it.
                 let missing: Vec<_> = want.selection.parts().collect();
                 write_sync(&self.host, |buffer| {
                     write_file_slowed(buffer, want.id, &want.file, &missing)

@@ -213,6 +213,7 @@ fn a_file_request_is_answered_only_if_no_worker_takes_it_in_time() {
             assert!(matches!(done, Some(Message::FileDone(done)) if done.is_slowed));
             assert!(relay.is_drained());
         }
+        assert_eq!(relay.has_declined_file(), !is_in_time);
     }
 }
 
