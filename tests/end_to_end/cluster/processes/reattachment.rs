@@ -218,6 +218,7 @@ async fn a_detached_socket_keeps_its_identity_its_writes_and_its_file_requests()
     Box::pin(fixture.remove_a_member_whose_note_has_expired()).await;
     Box::pin(fixture.remove_a_detached_member()).await;
     Box::pin(fixture.write_and_request_a_file_without_a_worker()).await;
+    Box::pin(fixture.write_and_exit_while_the_worker_hangs()).await;
     fixture.cluster.assert_healthy();
 }
 
@@ -351,6 +352,23 @@ impl Fixture {
         self.start_worker().await;
         until_received(&mut self.members, before_close).await;
         until_received(&mut self.members, before_drop).await;
-        assert_never_disconnected(&self.members);
+        // Only a reconnection makes the reference client ask for the file again soon.
+        assert_eq!(self.members[0].disconnects().len(), 1);
+    }
+
+    async fn write_and_exit_while_the_worker_hangs(&mut self) {
+        log("the worker freezes, and a member writes and exits");
+        self.add_members(1).await;
+        self.founder.disconnect();
+        self.cluster.pause(self.worker);
+        let mut closing = self.members.pop().unwrap();
+        let write = push_note(&mut closing).await;
+        closing.close().await;
+
+        log("another worker takes over, and stores the write");
+        let successor = self.cluster.define(Role::Worker);
+        idle_during(&mut self.members, Box::pin(self.cluster.start(successor))).await;
+        until_received(&mut self.members, write).await;
+        self.cluster.kill(self.worker);
     }
 }
