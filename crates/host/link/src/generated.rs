@@ -134,6 +134,8 @@ pub struct Parking {
     pub reply: ::prost::bytes::Bytes,
     #[prost(fixed64, tag = "4")]
     pub payer: u64,
+    #[prost(bool, tag = "5")]
+    pub is_silent: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Fragment {

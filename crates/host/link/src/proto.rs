@@ -157,6 +157,7 @@ impl From<Frame<ToFront>> for pb::ToFront {
                 stamp: Bytes::copy_from_slice(&parking.stamp),
                 interests: Bytes::copy_from_slice(&parking.interests),
                 reply: parking.reply,
+                is_silent: parking.is_silent,
                 payer: parking.payer,
             }),
             ToFront::Wake { .. } => Kind::Wake(pb::Empty {}),
@@ -214,6 +215,7 @@ impl pb::ToFront {
                     stamp: parking.stamp[..].try_into().ok()?,
                     interests: parking.interests[..].try_into().ok()?,
                     reply: Bytes::copy_from_slice(&parking.reply),
+                    is_silent: parking.is_silent,
                     payer: parking.payer,
                 }),
             },
@@ -331,7 +333,7 @@ mod tests {
         check(ToFront::Detach { connection }, 0, &[b"\x52\x05\x08\xe9\x07\x18\x01"], read);
         check(ToFront::Ticket { connection, number: 1, ticket: Some(hi()) }, 0, &[b"\x62\x06\x08\x01\x12\x02hi"], read);
         check(ToFront::Ticket { connection, number: 2, ticket: None }, 0, &[b"\x62\x02\x08\x02"], read);
-        let parking = Box::new(Parking { stamp: [4; 16], interests: [5; 16], reply: hi(), payer: 3 });
+        let parking = Box::new(Parking { stamp: [4; 16], interests: [5; 16], reply: hi(), is_silent: false, payer: 3 });
         check(ToFront::Park { connection, parking }, 0, &[b"\x6a\x31\x0a\x10", &[4; 16], b"\x12\x10", &[5; 16], b"\x1a\x02hi\x21\x03", &[0; 7]], read);
         check(ToFront::Wake { connection }, 0, &[b"\x72\x00"], read);
     }

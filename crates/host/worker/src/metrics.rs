@@ -20,6 +20,7 @@ const LIMITS: &[&str] = &[
     "hello_rate",
     "ignored",
     "invalid_who",
+    "line_gap",
     "live",
     "malformed",
     "not_hosted",

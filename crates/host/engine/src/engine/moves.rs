@@ -142,6 +142,7 @@ impl Engine {
                     stamp,
                     interests,
                     reply,
+                    is_silent: peer.sync.has_gap(),
                 }),
             ));
         }

@@ -314,6 +314,9 @@ pub struct ParkingOffer {
     pub interests: Interests,
     /// The host's reply to a hello, as a complete data message.
     pub reply: Bytes,
+    /// Whether the peer's unchanged hellos get no reply. A reply would make the peer ask again for a
+    /// version that it cannot get.
+    pub is_silent: bool,
 }
 
 /// The priority class of validation work. Each lane has a guaranteed share.

@@ -56,6 +56,11 @@ impl IngestFilter {
         self.expects_discards = true;
     }
 
+    /// Whether a storage limit may discard versions.
+    pub(crate) fn expects_discards(&self) -> bool {
+        self.expects_discards
+    }
+
     /// Whether a storage limit may discard versions of an advertised collection.
     pub(crate) fn may_discard(&self, collection: &str) -> bool {
         self.expects_discards && self.holds.includes(collection)

@@ -3,6 +3,7 @@
 //! A client counts as synced only once it receives matching sums, so every hello is answered and
 //! every commit is announced. During a transfer the sums cannot match, and a hello only makes the
 //! peer reconcile again for versions that are already in flight. Hellos therefore wait for a pause.
+//! `gaps` describes the only hellos that get no answer.
 
 use limits::RateLimiter;
 use minca_sync::message::{Hello, Holds, MAX_HELLO_COLLECTIONS, Message, write_hello};
@@ -78,6 +79,11 @@ impl Hellos {
     /// Whether the peer holds only some of the space's collections.
     pub(super) fn is_partial_peer(&self) -> bool {
         matches!(self.interests.holds, Holds::Only(_))
+    }
+
+    /// Whether the peer asks for the versions that its writers' lines name (05 §9).
+    pub(super) fn follows_lines(&self) -> bool {
+        self.is_partial_peer() && self.depth() == Depth::Full
     }
 
     /// The collection names kept from the peer's hellos.
@@ -183,6 +189,8 @@ impl PeerSync {
         ingest: &Ingest,
     ) -> Comparison {
         let mut comparison = Comparison::NoDifferenceFound;
+        let has_new_interests = !self.has_interests_of(&hello);
+        self.gaps.on_hello(&hello, has_new_interests);
         let hellos = &mut self.hellos;
         hellos.interests = Interests {
             holds: hello.holds.clone(),
@@ -219,11 +227,12 @@ impl PeerSync {
         let mut differing = sets.collections().differing(hello, ingest.filter().holds());
         let comparison = if differing.is_empty() {
             self.first_downloads.on_level();
+            self.deliveries.on_level(now);
             Comparison::NoDifferenceFound
         } else {
             Comparison::Differs
         };
-        if !hello.reply {
+        if !hello.reply && (!differing.is_empty() || self.gaps.answers_level_hello(hello)) {
             // Both sides send their opening hellos at once, and the host's already starts an
             // initiating peer's sessions. An immediate reply would make the peer repeat them and
             // download everything twice.

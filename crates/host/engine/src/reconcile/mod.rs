@@ -21,11 +21,14 @@
 //!   one finds the rest.
 //! - The host never completes a request in a way that confirms a write it discarded
 //!   (`confirmation`).
+//! - A partial copy's own requests cause no loop (`gaps`) and few duplicates (`deliveries`).
 //! - A peer does not time out while the host has unhandled input from it (04 §7.2).
 
 mod collections;
 mod confirmation;
+mod deliveries;
 mod first_downloads;
+mod gaps;
 mod hello;
 mod id_set;
 mod initiator;
@@ -41,9 +44,12 @@ mod wants;
 use std::sync::Arc;
 
 use minca_record::content_id::ContentId;
+use rows::StoredVersion;
 
-use confirmation::Unconfirmed;
+use confirmation::{Request, Unconfirmed};
+use deliveries::Deliveries;
 use first_downloads::FirstDownloads;
+use gaps::Gaps;
 pub(crate) use hello::Comparison;
 use hello::Hellos;
 use initiator::Sessions;
@@ -72,6 +78,8 @@ pub(crate) struct PeerSync {
     slowed_wants: SlowedWants,
     unconfirmed: Unconfirmed,
     first_downloads: FirstDownloads,
+    gaps: Gaps,
+    deliveries: Deliveries,
     /// Memory used by collection names that the peer chose. Cached, because there can be thousands.
     name_bytes: usize,
 }
@@ -87,6 +95,8 @@ impl PeerSync {
             slowed_wants: SlowedWants::default(),
             unconfirmed: Unconfirmed::default(),
             first_downloads: FirstDownloads::default(),
+            gaps: Gaps::default(),
+            deliveries: Deliveries::default(),
             name_bytes: 0,
             config,
         }
@@ -162,6 +172,22 @@ impl PeerSync {
         self.hello_by(now + self.config.hello_after_skip);
     }
 
+    /// Whether the peer has asked for a version that it cannot get.
+    pub(crate) fn has_gap(&self) -> bool {
+        !self.gaps.is_empty()
+    }
+
+    /// Records that the peer was pushed a version. Returns whether that fills a gap, in which case the
+    /// peer must be polled.
+    pub(crate) fn on_pushed(&mut self, id: &ContentId, collection: &str) -> bool {
+        let mut fills_gap = false;
+        while let Some(request) = self.gaps.take_filled(id) {
+            self.unconfirmed.defer(Request::Want(request), collection);
+            fills_gap = true;
+        }
+        fills_gap
+    }
+
     pub(crate) fn on_credit(&mut self, bytes: usize) {
         self.offers.on_credit(bytes);
     }
@@ -192,6 +218,8 @@ impl PeerSync {
             + self.slowed_wants.memory()
             + self.unconfirmed.memory()
             + self.first_downloads.memory()
+            + self.gaps.memory()
+            + self.deliveries.memory()
     }
 
     /// Whether another engine could take the peer over: neither side waits for a reply, and no state
@@ -208,6 +236,20 @@ impl PeerSync {
     /// Whether no session, want or offer is pending (05 §6.5).
     fn is_quiet(&self) -> bool {
         self.sessions.is_empty() && self.wants.ids().is_empty() && self.offers.ids().is_empty()
+    }
+
+    /// Returns the `versions` of a read that the peer is to be sent, in sending order.
+    fn select_versions<'a>(
+        &mut self,
+        versions: &'a [StoredVersion],
+        now: Millis,
+    ) -> Vec<&'a StoredVersion> {
+        let is_system = |version: &StoredVersion| version.collection.starts_with("sys.");
+        if self.hellos.follows_lines() && !versions.iter().all(is_system) {
+            self.deliveries.select(versions, now)
+        } else {
+            versions.iter().collect()
+        }
     }
 
     fn count_names(&mut self) {

@@ -211,8 +211,7 @@ impl PeerSync {
         versions: &[StoredVersion],
         io: &mut PeerIo<'_>,
     ) {
-        let offers = &mut self.offers;
-        let queue = offers.finish_read();
+        let queue = self.offers.finish_read();
         let bytes = versions.iter().map(StoredVersion::stored_bytes).sum();
         io.charge(self.config.costs.serving(versions.len(), bytes));
         io.wake();
@@ -228,11 +227,12 @@ impl PeerSync {
             if sent < ids.len() {
                 queue.put_back(ids.split_off(sent));
             }
-            io.send(|buffer| versions_message::write(buffer, None, versions));
-            offers.backlog = io.backlog();
+            let selected = self.select_versions(versions, io.now());
+            versions_message::send_unsolicited(&selected, io);
+            self.offers.backlog = io.backlog();
         }
         for id in &ids {
-            offers.ids.remove(id);
+            self.offers.ids.remove(id);
         }
     }
 }

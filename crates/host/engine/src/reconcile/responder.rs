@@ -1,7 +1,7 @@
 //! Responding to `reconcile` and `want` (05 §6.4).
 //!
 //! The peer's next message waits for the response, except for the `want`s of a slowed peer.
-//! `confirmation` describes the requests that are left open on purpose.
+//! `confirmation` and `gaps` describe the requests that are left open on purpose.
 
 use std::collections::VecDeque;
 
@@ -139,20 +139,55 @@ impl PeerSync {
         }
         // A client accepts unsolicited versions, but need not accept the answer to an expired request.
         let is_expired = arrived_at.is_some_and(|at| at + REQUEST_LIFETIME <= io.now());
-        let is_open = is_expired || self.defer_want(want.id, versions, io, ingest);
-        let request = (!is_open).then_some(want.id);
-        io.send(|buffer| versions_message::write(buffer, request, versions));
+        let is_open = is_expired
+            || self.leave_gap_open(want, versions.len(), io, ingest)
+            || self.defer_want(want.id, versions, io, ingest);
+        let selected = self.select_versions(versions, io.now());
         if let Some(first) = versions.first() {
             // The peer requests the rest of a partial answer only if the answer names its request.
-            let count = if is_open {
-                want.ids.len()
+            let abandoned = if is_open {
+                want.ids.len().saturating_sub(versions.len())
             } else {
-                versions.len()
+                0
             };
-            self.first_downloads.on_sent(&first.collection, count);
+            self.first_downloads
+                .on_sent(&first.collection, selected.len() + abandoned);
+        }
+        if is_open {
+            versions_message::send_unsolicited(&selected, io);
+        } else {
+            versions_message::send_answer(want, versions, selected, io);
         }
         self.first_downloads.note_activity(io.now());
         io.wake();
+    }
+
+    /// Leaves a `want` open if it is for a gap, and returns whether it did. `found` is the number of its
+    /// versions that are stored.
+    fn leave_gap_open(
+        &mut self,
+        want: &Want,
+        found: usize,
+        io: &mut PeerIo<'_>,
+        ingest: &Ingest,
+    ) -> bool {
+        // Only Holdfast's client sets this flag. That client needs every answer, and never loops.
+        if self.interests().checks_files {
+            return false;
+        }
+        let is_partial_peer = self.hellos.is_partial_peer();
+        // Even the first answer could cross a write that the host then discards.
+        let could_confirm = found == 0 && is_partial_peer && ingest.filter().expects_discards();
+        // A stored version is a gap too if the client refuses it.
+        let may_loop = found == 0 || is_partial_peer;
+        let is_gap = could_confirm || (may_loop && self.gaps.is_looping(want, found));
+        if is_gap {
+            io.out().record_limit("line_gap");
+            if let Some(replaced) = self.gaps.leave_open(want) {
+                io.send(|buffer| write_versions(buffer, Some(replaced), []));
+            }
+        }
+        is_gap
     }
 
     /// Leaves a `want` open if completing it could confirm a discarded write, and returns whether
@@ -168,13 +203,12 @@ impl PeerSync {
         io: &PeerIo<'_>,
         ingest: &Ingest,
     ) -> bool {
-        let is_partial_peer = self.hellos.is_partial_peer();
         let Some(collection) = versions.first().map(|version| version.collection.as_str()) else {
-            return is_partial_peer && self.unconfirmed.has_discarded();
+            return false;
         };
         let has_unstored_writes =
             ingest.is_ingesting_from(io.id()) || self.unconfirmed.affects(collection);
-        let could_confirm = if is_partial_peer {
+        let could_confirm = if self.hellos.is_partial_peer() {
             has_unstored_writes || !self.is_quiet()
         } else {
             has_unstored_writes
@@ -220,7 +254,8 @@ impl PeerSync {
             Round::Repeat => true,
             Round::Other => needs_control,
         };
-        if reverses {
+        // The open `want`s of a peer with gaps may leave it no slot for a download.
+        if reverses || self.has_gap() {
             io.charge(self.config.costs.round(bytes));
             if !self.first_downloads.postpone(id, &collection) {
                 self.reverse_session(id, collection, sets);

@@ -1,8 +1,10 @@
-//! Writes stored versions directly into a `versions` message.
+//! Sends stored versions, which it writes directly into `versions` messages.
 
 use minca_record::version::write_joined;
-use minca_sync::message::{RequestId, write_versions_with};
+use minca_sync::message::{RequestId, Want, write_versions_with};
 use rows::StoredVersion;
+
+use crate::connection::PeerIo;
 
 /// The most bytes that a message adds to the stored pieces of one version.
 const VERSION_OVERHEAD: usize = r#""body":,"proof":,,"#.len();
@@ -10,9 +12,43 @@ const VERSION_OVERHEAD: usize = r#""body":,"proof":,,"#.len();
 /// Room for the message's other members, and for the end of its envelope.
 const MESSAGE_OVERHEAD: usize = 128;
 
+/// Sends `versions` without completing any request.
+pub(super) fn send_unsolicited(versions: &[&StoredVersion], io: &mut PeerIo<'_>) {
+    if !versions.is_empty() {
+        io.send(|buffer| write(buffer, None, versions));
+    }
+}
+
+/// Sends the `selected` ones of the versions that were `found` for `want`, and completes that request.
+///
+/// The peer asks again for the ids after an answer's last version, unless the answer is empty (05 §6.4).
+/// Versions in another order than the request's therefore travel in a message of their own.
+pub(super) fn send_answer(
+    want: &Want,
+    found: &[StoredVersion],
+    mut selected: Vec<&StoredVersion>,
+    io: &mut PeerIo<'_>,
+) {
+    let selected_ids = selected.iter().map(|version| version.id);
+    if selected_ids.eq(found.iter().map(|version| version.id)) {
+        return io.send(|buffer| write(buffer, Some(want.id), &selected));
+    }
+    match found.last() {
+        Some(last) if want.ids.last() != Some(&last.id) => {
+            io.send(|buffer| write(buffer, Some(want.id), &[last]));
+            selected.retain(|version| version.id != last.id);
+            send_unsolicited(&selected, io);
+        }
+        _ => {
+            send_unsolicited(&selected, io);
+            io.send(|buffer| write(buffer, Some(want.id), &[]));
+        }
+    }
+}
+
 /// Writes a `versions` message, leaving out the damaged versions. The buffer grows only once.
-pub(super) fn write(buffer: &mut Vec<u8>, request: Option<RequestId>, versions: &[StoredVersion]) {
-    let bytes: usize = versions.iter().map(StoredVersion::stored_bytes).sum();
+fn write(buffer: &mut Vec<u8>, request: Option<RequestId>, versions: &[&StoredVersion]) {
+    let bytes: usize = versions.iter().map(|version| version.stored_bytes()).sum();
     buffer.reserve(bytes + versions.len() * VERSION_OVERHEAD + MESSAGE_OVERHEAD);
     let intact = versions.iter().filter(|version| !version.is_damaged());
     write_versions_with(buffer, request, intact, |buffer, version| {

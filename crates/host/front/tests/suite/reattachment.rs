@@ -62,6 +62,7 @@ impl Fixture {
             stamp: [1; 16],
             interests: interests_digest(&Holds::All, Depth::Full, false),
             reply: REPLY.into(),
+            is_silent: false,
             payer: 1,
         });
         let connection = self.connection;

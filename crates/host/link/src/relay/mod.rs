@@ -403,6 +403,7 @@ impl Relay {
                 if let Purpose::Hello {
                     is_reply: false, ..
                 } = purpose
+                    && !parking.is_silent
                 {
                     break parking.reply.clone();
                 }

@@ -44,6 +44,7 @@ fn parking() -> Box<Parking> {
         stamp: [1; 16],
         interests: interests_digest(&Holds::All, Depth::Full, false),
         reply: hello('a', r#","reply":true"#),
+        is_silent: false,
         payer: 2,
     })
 }
@@ -305,6 +306,19 @@ fn an_unwatched_socket_holds_its_hello_and_stays_parked() {
     assert_eq!(relay.urgency(), Urgency::Ordinary);
     relay.on_admitted();
     assert_eq!(relay.next_for_device(now), Some(parking().reply));
+}
+
+#[test]
+fn a_silent_parked_socket_answers_no_hello_and_wakes_for_a_changed_one() {
+    let now = Instant::now();
+    let mut silent = parking();
+    silent.is_silent = true;
+    let mut relay = parked_with(silent, now);
+    relay.on_input(hello('a', ""), now);
+    assert_eq!(relay.next_for_device(now), None);
+    assert!(relay.is_parked() && relay.is_drained());
+    relay.on_input(hello('b', ""), now);
+    assert!(!relay.is_parked());
 }
 
 #[test]

@@ -120,6 +120,7 @@ impl Peers {
             stamp,
             interests,
             reply,
+            is_silent,
         } = offer;
         let membership = if engine.is_member(peer) {
             Membership::Member
@@ -130,6 +131,7 @@ impl Peers {
             stamp,
             interests: interests_digest(&interests.holds, interests.depth, interests.checks_files),
             reply,
+            is_silent,
             payer: self.share_of(membership),
         });
         let connection = to_connection_id(peer);

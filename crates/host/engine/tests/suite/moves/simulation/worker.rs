@@ -425,6 +425,7 @@ impl Worker {
                     stamp: offer.stamp,
                     interests: interests_digest(&known.holds, known.depth, known.checks_files),
                     reply: offer.reply,
+                    is_silent: offer.is_silent,
                     payer: 0,
                 };
                 context.send_to_front(ToFront::Park {
