@@ -9,6 +9,7 @@
 //! - Payments: [`stripe_server`].
 //! - Network: [`port`], [`tcp_proxy`], [`tls_proxy`], [`file_client`], and [`raw_client`] for invalid
 //!   traffic.
+//! - Devices: [`sync_client`], the model of upstream's client.
 //! - Assertions: [`poll`].
 //!
 //! Depends only on the protocol crates, so testing one server crate never rebuilds another.
@@ -38,6 +39,7 @@ pub mod small_disk;
 pub mod smtp_server;
 pub mod strace;
 pub mod stripe_server;
+pub mod sync_client;
 pub mod tcp_proxy;
 pub mod tls_proxy;
 

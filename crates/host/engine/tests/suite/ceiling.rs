@@ -40,16 +40,16 @@ fn a_write_at_the_ceiling_stays_pending_until_there_is_room() {
         assert!(client.has(&stored), "reads continue");
         assert_eq!(
             (
-                client.pending.len(),
-                client.is_synced,
+                client.pending().len(),
+                client.is_synced(),
                 host.rows.versions.len()
             ),
             (2, false, 1)
         );
         assert!(
-            client.versions_sent <= 4,
+            client.counters().versions_uploaded <= 4,
             "{} were sent",
-            client.versions_sent
+            client.counters().versions_uploaded
         );
 
         host.room = StorageGrant::All;
@@ -57,8 +57,8 @@ fn a_write_at_the_ceiling_stays_pending_until_there_is_room() {
         client.run(&mut host, 60_000);
         assert_eq!(
             (
-                client.pending.len(),
-                client.is_synced,
+                client.pending().len(),
+                client.is_synced(),
                 host.rows.versions.len()
             ),
             (0, true, 3)

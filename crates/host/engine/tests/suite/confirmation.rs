@@ -2,9 +2,9 @@
 
 use engine::{EngineConfig, StorageGrant};
 use minca_record::json::Object;
-use minca_sync::message::Holds;
 use rows::{IngestMode, IngestPolicy};
 use testkit::signer::{Draft, VersionSigner, to_stub, version_id};
+use testkit::sync_client::CopyKind;
 
 use crate::support::client::Client;
 use crate::support::host::Host;
@@ -49,15 +49,21 @@ fn a_discarded_write_stays_pending_and_is_not_resent() {
         client.write_offline(&record(&mut signer, collection, "offline"));
         client.run(&mut host, 1_000);
         assert!(stored.iter().all(|version| client.has(version)));
-        assert!(!client.is_synced);
+        assert!(!client.is_synced());
         client.write(&record(&mut signer, collection, "live"));
         client.run(&mut host, 120_000);
-        assert_eq!((client.pending.len(), client.is_synced), (2, false));
-        assert_eq!((client.versions_sent, client.versions_received), (1, 2));
+        assert_eq!((client.pending().len(), client.is_synced()), (2, false));
+        assert_eq!(
+            (
+                client.counters().versions_uploaded,
+                client.counters().versions_received
+            ),
+            (1, 2)
+        );
         assert!(
-            client.messages_received < 40,
+            client.counters().messages_received < 40,
             "{}",
-            client.messages_received
+            client.counters().messages_received
         );
     }
 }
@@ -72,8 +78,8 @@ fn a_carry_space_confirms_only_system_collections() {
         client.write_offline(&record(&mut signer, "sys.pass", "pass"));
         client.run(&mut host, 120_000);
         assert_eq!(
-            (client.pending, client.versions_sent),
-            ([version_id(&note)].into(), 1)
+            (client.pending(), client.counters().versions_uploaded),
+            (&[version_id(&note)].into(), 1)
         );
     }
 }
@@ -83,14 +89,14 @@ fn a_reader_of_a_full_carry_space_becomes_synced() {
     for (initiates, known) in [(true, 0), (true, 1), (false, 0), (false, 1)] {
         let (mut host, _, stored) = restricted_host(StorageGrant::CHANGES, "sys.pass");
         let mut client = Client::connect(&mut host, 2, initiates);
-        client.holds = Holds::Only(["sys.pass".into()].into());
+        client.set_copy(CopyKind::Partial, &["sys.pass"]);
         stored[..known]
             .iter()
             .for_each(|version| client.store(version));
         client.run(&mut host, 10);
         client.want("sys.pass", &[version_id(&stored[1])]);
         client.run(&mut host, 1_000);
-        assert!(client.is_synced && stored.iter().all(|version| client.has(version)));
+        assert!(client.is_synced() && stored.iter().all(|version| client.has(version)));
     }
 }
 
@@ -99,12 +105,15 @@ fn serving_a_want_does_not_confirm_the_discarded_write_of_a_cache() {
     for initiates in [true, false] {
         let (mut host, mut signer, stored) = restricted_host(StorageGrant::CHANGES, "sys.pass");
         let mut client = Client::connect(&mut host, 2, initiates);
-        client.holds = Holds::Only(["sys.pass".into()].into());
+        client.set_copy(CopyKind::Partial, &["sys.pass"]);
         client.run(&mut host, 1_000);
         client.write(&record(&mut signer, "sys.pass", "live"));
         client.want("sys.pass", &[version_id(&stored[0])]);
         client.run(&mut host, 1_000);
-        assert_eq!((client.pending.len(), client.versions_received), (1, 3));
+        assert_eq!(
+            (client.pending().len(), client.counters().versions_received),
+            (1, 3)
+        );
     }
 }
 
@@ -131,6 +140,6 @@ fn a_record_can_be_deleted_after_its_edit_was_discarded() {
         client.write_offline(&signer.write(&Draft::after(&edit, None)));
         client.run(&mut host, 60_000);
         assert_eq!(host.rows.versions.len(), 4);
-        assert!(client.pending.is_empty() && client.is_synced);
+        assert!(client.pending().is_empty() && client.is_synced());
     }
 }

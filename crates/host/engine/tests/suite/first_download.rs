@@ -2,12 +2,13 @@
 
 use engine::{EngineConfig, Event, Millis, PeerId, PeerMessage, StorageGrant};
 use minca_record::json::Object;
-use minca_sync::message::{Holds, Message, Reconcile, ReconcileReply, Want};
+use minca_sync::message::{Message, Reconcile, ReconcileReply, Want};
 use minca_sync::negentropy::{SortedItems, initiate};
 use minca_sync::shallow::Depth;
 use testkit::signer::{Draft, VersionSigner, version_id};
+use testkit::sync_client::{CopyKind, HEARTBEAT};
 
-use crate::support::client::{Client, HEARTBEAT};
+use crate::support::client::Client;
 use crate::support::host::Host;
 use crate::support::host_and_signer;
 use crate::support::responder::did_after;
@@ -83,8 +84,8 @@ impl Fixture {
         let missing = total - client.version_count();
         client.run(&mut self.host, HEARTBEAT - 1_000);
         assert_eq!(client.version_count(), total, "{case}");
-        assert_eq!(client.versions_received, missing, "{case}");
-        assert!(client.is_synced, "{case}");
+        assert_eq!(client.counters().versions_received, missing, "{case}");
+        assert!(client.is_synced(), "{case}");
     }
 }
 
@@ -96,7 +97,7 @@ fn an_empty_device_requests_each_version_of_a_large_collection_once() {
         let case = format!("{step_millis} ms per message");
         let mut client = fixture.connect(true, step_millis);
         fixture.assert_downloads_once(&mut client, FRAME + 106, &case);
-        assert_eq!(client.versions_unrequested, 0, "{case}");
+        assert_eq!(client.counters().versions_unrequested, 0, "{case}");
     }
 }
 
@@ -116,30 +117,28 @@ fn every_kind_of_copy_receives_each_version_once() {
     }
     let all = fixture.host.rows.versions.len();
     assert_eq!(all, 5 * FRAME + 79);
-    let part = Holds::Only(["app.two-frames".into(), "app.edited".into()].into());
     let copies = [
-        (Holds::All, Depth::Full, all),
-        (Holds::All, Depth::Shallow, all - 20),
-        (part, Depth::Full, FRAME + 61),
+        (CopyKind::Full, all),
+        (CopyKind::Shallow, all - 20),
+        (CopyKind::Partial, FRAME + 61),
     ];
     for has_subscriptions in [false, true] {
         if has_subscriptions {
             fixture.host.engine.expect_discards();
         }
-        for (holds, depth, total) in &copies {
+        for (kind, total) in copies {
             for (initiates, step_millis) in
                 [(true, FAST), (true, SLOW), (false, FAST), (false, SLOW)]
             {
                 let case = format!(
-                    "subscriptions: {has_subscriptions}, {holds:?}, {depth:?}, \
+                    "subscriptions: {has_subscriptions}, {kind:?}, \
                      device initiates: {initiates}, {step_millis} ms per message"
                 );
                 let mut client = fixture.connect(initiates, step_millis);
-                client.holds = holds.clone();
-                client.set_depth(*depth);
-                fixture.assert_downloads_once(&mut client, *total, &case);
+                client.set_copy(kind, &["app.two-frames", "app.edited"]);
+                fixture.assert_downloads_once(&mut client, total, &case);
                 if initiates {
-                    assert_eq!(client.versions_unrequested, 0, "{case}");
+                    assert_eq!(client.counters().versions_unrequested, 0, "{case}");
                 }
             }
         }
@@ -174,7 +173,7 @@ fn versions_that_need_several_answers_per_want_are_sent_once() {
     fixture.add_records("app.note", 250);
     let mut client = fixture.connect(true, SLOW);
     fixture.assert_downloads_once(&mut client, 250, "partial answers");
-    assert_eq!(client.versions_unrequested, 0);
+    assert_eq!(client.counters().versions_unrequested, 0);
 }
 
 #[test]
@@ -183,19 +182,19 @@ fn a_write_during_a_first_download_is_confirmed_only_if_it_was_stored() {
     let notes = fixture.add_records("app.note", FRAME + 106);
     // The write follows the first round, the last round, or the first `want`s.
     for steps in [2, 3, 5] {
-        for holds in [Holds::All, Holds::Only(["app.note".into()].into())] {
+        for kind in [CopyKind::Full, CopyKind::Partial] {
             for room in [StorageGrant::CHANGES, StorageGrant::All] {
-                let case = format!("after {steps} steps, {holds:?}, {room:?}");
+                let case = format!("after {steps} steps, {kind:?}, {room:?}");
                 fixture.host.room = room.clone();
                 let write = fixture.sign("app.note", &format!("w{}", fixture.host.now));
                 let mut client = fixture.connect(true, FAST);
-                client.holds = holds.clone();
+                client.set_copy(kind, &["app.note"]);
                 client.run(&mut fixture.host, steps * FAST);
                 client.write(&write);
                 client.run(&mut fixture.host, 2 * HEARTBEAT);
                 let is_stored = fixture.host.rows.versions.contains_key(&version_id(&write));
                 assert_eq!(is_stored, room == StorageGrant::All, "{case}");
-                assert_eq!(client.pending.is_empty(), is_stored, "{case}");
+                assert_eq!(client.pending().is_empty(), is_stored, "{case}");
                 assert!(notes.iter().all(|note| client.has(note)), "{case}");
             }
         }

@@ -2,9 +2,9 @@
 
 use engine::{EngineConfig, Event, Millis, PeerMessage};
 use minca_record::json::Object;
-use minca_sync::message::{Holds, Message, RequestId, Want};
-use minca_sync::shallow::Depth;
+use minca_sync::message::{Message, RequestId, Want};
 use testkit::signer::{Draft, version_id};
+use testkit::sync_client::CopyKind;
 
 use crate::support::client::Client;
 use crate::support::host::{Host, parse_message};
@@ -59,7 +59,7 @@ fn a_writer_counts_as_synced_soon_after_a_live_write() {
         client.run(&mut host, 1_000);
         client.write(&signer.write(&Draft::first("a", "one")));
         client.run(&mut host, 150);
-        assert!(client.is_synced);
+        assert!(client.is_synced());
     }
 }
 
@@ -162,27 +162,23 @@ fn the_reply_to_an_opening_hello_leaves_time_for_the_first_sessions() {
 #[test]
 #[ignore = "slow"]
 fn idle_peers_of_every_kind_cause_no_store_operation_for_a_day() {
-    for (initiates, depth, holds) in [true, false].into_iter().flat_map(|initiates| {
-        [
-            (initiates, Depth::Full, Holds::All),
-            (initiates, Depth::Shallow, Holds::All),
-            (initiates, Depth::Full, Holds::Only(Default::default())),
-        ]
-    }) {
+    for (initiates, kind) in [true, false]
+        .into_iter()
+        .flat_map(|initiates| CopyKind::ALL.map(|kind| (initiates, kind)))
+    {
         let (mut host, mut signer) = host_and_signer(EngineConfig::default());
         host.push(1, &signer.write(&Draft::first("a", "one")));
         host.settle();
         let mut client = Client::connect(&mut host, 2, initiates);
-        client.holds = holds;
-        client.set_depth(depth);
+        client.set_copy(kind, &[]);
         client.run(&mut host, 2_000);
-        assert!(client.is_synced);
+        assert!(client.is_synced());
         for _ in 0..2 * 60 * 24 {
             host.now += 30_000;
             host.event(Event::ReleaseMemory);
             (0..3).for_each(|_| client.step(&mut host));
             assert!(!host.has_pending(|_| true));
         }
-        assert!(client.messages_received > 2 * 60 * 24);
+        assert!(client.counters().messages_received > 2 * 60 * 24);
     }
 }

@@ -27,6 +27,7 @@ mod judged;
 mod limits;
 mod memory;
 mod moves;
+mod partial_copies;
 mod presence;
 mod reconciling;
 mod rejected;

@@ -2,9 +2,8 @@
 
 use engine::EngineConfig;
 use minca_record::json::Object;
-use minca_sync::message::Holds;
-use minca_sync::shallow::Depth;
 use testkit::signer::{Draft, VersionSigner, to_stub, version_id};
+use testkit::sync_client::CopyKind;
 
 use crate::support::client::Client;
 use crate::support::host::Host;
@@ -33,10 +32,9 @@ fn edit(host: &mut Host, signer: &mut VersionSigner, records: &mut [Object]) {
 /// Like an agent, the client first syncs `sys.*` only, then asks for shallow sets.
 fn agent(host: &mut Host, peer: u64, initiates: bool) -> Client {
     let mut client = Client::connect(host, peer, initiates);
-    client.holds = Holds::Only([].into());
+    client.set_copy(CopyKind::Partial, &[]);
     client.run(host, 100);
-    client.holds = Holds::All;
-    client.set_depth(Depth::Shallow);
+    client.set_copy(CopyKind::Shallow, &[]);
     client
 }
 
@@ -46,14 +44,20 @@ fn a_shallow_client_gets_first_and_current_versions_until_it_asks_for_all() {
         let (mut host, _, current) = edited_records(30);
         let mut client = agent(&mut host, 2, initiates);
         client.run(&mut host, 2_000);
-        assert!(client.is_synced && current.iter().all(|version| client.has(version)));
+        assert!(client.is_synced() && current.iter().all(|version| client.has(version)));
         let reads = host.reads;
         client.run(&mut host, 100_000);
-        assert_eq!((client.versions_received, host.reads), (60, reads));
+        assert_eq!(
+            (client.counters().versions_received, host.reads),
+            (60, reads)
+        );
 
-        client.set_depth(Depth::Full);
+        client.set_copy(CopyKind::Full, &[]);
         client.run(&mut host, 2_000);
-        assert_eq!((client.versions_received, client.is_synced), (120, true));
+        assert_eq!(
+            (client.counters().versions_received, client.is_synced()),
+            (120, true)
+        );
     }
 }
 
@@ -66,7 +70,7 @@ fn offline_edits_of_a_shallow_client_are_stored_with_their_stubs() {
         client.write_offline(&to_stub(&edit));
         client.write_offline(&signer.write(&Draft::after(&edit, None)));
         client.run(&mut host, 2_000);
-        assert_eq!((host.rows.versions.len(), client.is_synced), (14, true));
+        assert_eq!((host.rows.versions.len(), client.is_synced()), (14, true));
     }
 }
 
@@ -78,13 +82,16 @@ fn a_stub_enters_the_set_with_its_body_even_if_the_commit_seemed_to_fail() {
         host.receive_versions(1, &[to_stub(&edit)]);
         let mut client = agent(&mut host, 2, initiates);
         client.run(&mut host, 2_000);
-        assert_eq!(client.versions_received, 5);
+        assert_eq!(client.counters().versions_received, 5);
 
         (host.failing_commits, host.persist_on_failure) = (failing_commits, true);
         client.write_offline(&edit);
         client.run(&mut host, 120_000);
         assert!(host.rows.versions[&version_id(&edit)].is_whole());
-        assert_eq!((client.versions_sent, client.is_synced), (1, true));
+        assert_eq!(
+            (client.counters().versions_uploaded, client.is_synced()),
+            (1, true)
+        );
     }
 }
 
@@ -119,11 +126,15 @@ fn shallow_clients_converge_while_bodies_are_dropped() {
                 "seed {seed}"
             );
             // The sums match: one hello confirms it, without a session.
-            let received = client.messages_received;
-            client.set_depth(Depth::Shallow);
+            let received = client.counters().messages_received;
+            client.set_copy(CopyKind::Shallow, &[]);
             client.run(&mut host, 100);
-            assert!(client.is_synced, "seed {seed}");
-            assert_eq!(client.messages_received, received + 1, "seed {seed}");
+            assert!(client.is_synced(), "seed {seed}");
+            assert_eq!(
+                client.counters().messages_received,
+                received + 1,
+                "seed {seed}"
+            );
         }
     }
 }

@@ -14,9 +14,9 @@ use tokio::task::JoinSet;
 use tokio::time::{Duration, Instant, sleep};
 
 use crate::client::TIMEOUT;
-use crate::replica::Replica;
 use crate::sockets::redial_delay;
 use crate::tenant::{CONCURRENCY, Tenant};
+use crate::timed_client::TimedClient;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -61,7 +61,7 @@ impl Fleet {
     /// Starts a tenant's device, which has no versions yet.
     pub(crate) fn add(&mut self, tenant: Tenant, front: SocketAddr) -> Arc<Device> {
         let device = Arc::new(Device {
-            replica: Mutex::new(Replica::new(tenant.device.did())),
+            client: Mutex::new(TimedClient::new(tenant.device.did())),
             has_written: Notify::new(),
         });
         let shared = Arc::clone(&self.shared);
@@ -107,7 +107,7 @@ impl Fleet {
 
     fn level_times(&self) -> impl Iterator<Item = Instant> {
         let devices = self.devices.iter();
-        devices.filter_map(|device| device.replica.lock().level_at())
+        devices.filter_map(|device| device.client.lock().level_at())
     }
 
     /// Waits until all devices are connected, and returns whether that happened within `timeout`.
@@ -125,20 +125,20 @@ impl Fleet {
 
 /// One device of a [`Fleet`].
 pub(crate) struct Device {
-    replica: Mutex<Replica>,
+    client: Mutex<TimedClient>,
     has_written: Notify,
 }
 
 impl Device {
     /// Stores a version. The device pushes it if it has a socket, and reconciles later otherwise.
     pub(crate) fn write(&self, version: &Version) {
-        self.replica.lock().write(version);
+        self.client.lock().write(version);
         self.has_written.notify_one();
     }
 
     /// When the device received a version.
     pub(crate) fn received_at(&self, id: ContentId) -> Option<Instant> {
-        self.replica.lock().added_at(id)
+        self.client.lock().received_at(id)
     }
 
     async fn stay_connected(
@@ -156,9 +156,9 @@ impl Device {
             drop(turn.take());
             if let Ok(socket) = dialled {
                 failures = 0;
-                self.replica.lock().on_connected();
+                self.client.lock().on_connected();
                 self.sync(socket).await;
-                self.replica.lock().on_disconnected();
+                self.client.lock().on_disconnected();
                 fleet.disconnects.fetch_add(1, Ordering::Relaxed);
             }
             sleep(redial_delay(failures)).await;
@@ -169,8 +169,8 @@ impl Device {
     /// Returns when the socket has ended.
     async fn sync(&self, mut socket: RawSocket) {
         loop {
-            let next_tick = self.replica.lock().tick();
-            let output = self.replica.lock().take_output();
+            let next_tick = self.client.lock().tick();
+            let output = self.client.lock().take_output();
             for message in output {
                 if socket.send_binary(&message).await.is_err() {
                     return;
@@ -182,7 +182,7 @@ impl Device {
                 () = self.has_written.notified() => None,
             };
             match received.map(|received| received.event) {
-                Some(SocketEvent::Binary(message)) => self.replica.lock().on_message(&message),
+                Some(SocketEvent::Binary(message)) => self.client.lock().on_message(&message),
                 Some(SocketEvent::Close(..) | SocketEvent::Eof | SocketEvent::Reset) => return,
                 Some(SocketEvent::InvalidFrame(frame)) => panic!("invalid frame: {frame:?}"),
                 Some(SocketEvent::Text(_) | SocketEvent::Ping(_) | SocketEvent::Pong(_)) | None => {
@@ -225,7 +225,7 @@ pub(crate) struct Delivery {
 impl Delivery {
     /// The time until the writer received `stored`, if it has.
     pub(crate) fn time_to_acknowledge(&self) -> Option<Duration> {
-        let acknowledged_at = self.writer.replica.lock().acknowledged_at(self.id)?;
+        let acknowledged_at = self.writer.client.lock().acknowledged_at(self.id)?;
         Some(acknowledged_at - self.written_at)
     }
 

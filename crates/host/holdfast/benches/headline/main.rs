@@ -24,13 +24,13 @@ mod large;
 mod nostr;
 mod quiet;
 mod reads;
-mod replica;
 mod report;
 mod restore;
 mod scaling;
 mod soak;
 mod sockets;
 mod tenant;
+mod timed_client;
 mod usage;
 mod writes;
 

@@ -1,27 +1,24 @@
-//! A device with the reference client's sockets and timers. [`Client`] models its sync.
+//! A device with the reference client's sockets and timers. [`SyncClient`] models its sync.
 //!
 //! The device sends one `who` per socket, redials with backoff, and never leaves a silent socket.
 
-use bytes::Bytes;
 use engine::Millis;
 use link::SocketId;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
-use minca_record::json::{Object, Value};
-use minca_sync::envelope::write_sync;
-use minca_sync::message::{
-    Holds, Message, ReconcileReply, RequestId, write_hello, write_push_update, write_reconcile,
-    write_reconciled, write_stored, write_versions, write_want,
-};
+use minca_record::json::Object;
+use minca_sync::message::{Holds, Message, RequestId};
 use rand::RngExt;
 use testkit::signer::{text, version_id};
+use testkit::sync_client::{
+    ClientConfig, CopyKind, HEARTBEAT, HelloPolicy, SyncClient, carried_versions, encode,
+};
 
 use super::agenda::Step;
 use super::checks::{Milestone, Violation};
-use super::fixture::{FOUNDER, Initiator, SHARED_COLLECTION};
+use super::fixture::{FOUNDER, Initiator, OTHER_COLLECTION, SHARED_COLLECTION};
 use super::front::{Content, FrontInput, Handshake, SocketInput};
 use super::world::Context;
-use crate::support::client::{Client, HEARTBEAT};
 
 const FIRST_BACKOFF: Millis = 1_000;
 const MAX_BACKOFF: Millis = 30_000;
@@ -40,7 +37,6 @@ pub enum DeviceInput {
 /// A request that the device has sent.
 struct SentRequest {
     id: RequestId,
-    sent_at: Millis,
     /// The number of writes that preceded the request on its socket.
     earlier_writes: usize,
 }
@@ -56,7 +52,8 @@ struct Socket {
 pub struct Device {
     index: usize,
     session: Did,
-    client: Client,
+    kind: CopyKind,
+    client: SyncClient,
     /// The one-way delay to the front-end.
     latency: Millis,
     is_running: bool,
@@ -69,13 +66,23 @@ pub struct Device {
 impl Device {
     pub fn new(index: usize, context: &mut Context<'_>) -> Device {
         let initiator = context.choose(&[Initiator::Device, Initiator::Host]);
-        let mut client = Client::new(initiator == Initiator::Device);
-        if index != FOUNDER && context.rng.random_ratio(1, 3) {
-            client.holds = Holds::Only([SHARED_COLLECTION.into()].into());
-        }
+        let session = context.fixture.accounts[index].session(initiator);
+        let phase = context.rng.random_range(0..HEARTBEAT);
+        let config = ClientConfig {
+            hellos: HelloPolicy::Upstream { phase },
+            ..ClientConfig::default()
+        };
+        let mut client = SyncClient::new(session, context.fixture.host, config);
+        let collections: &[&str] = match index {
+            FOUNDER => &[SHARED_COLLECTION, OTHER_COLLECTION],
+            _ => &[SHARED_COLLECTION],
+        };
+        let kind = context.choose(&CopyKind::ALL);
+        client.set_copy(kind, collections);
         Device {
             index,
-            session: context.fixture.accounts[index].session(initiator),
+            session,
+            kind,
             client,
             latency: context.choose(&[1, 20, 150]),
             is_running: false,
@@ -111,6 +118,7 @@ impl Device {
             DeviceInput::Message(_, message) => self.receive(message, context),
             DeviceInput::Closed(_) => {
                 self.socket = None;
+                self.client.disconnect();
                 let delay = self.backoff * context.rng.random_range(75..=125) / 100;
                 self.backoff = (2 * self.backoff).min(MAX_BACKOFF);
                 let redial = Step::Device(self.index, DeviceInput::Redial);
@@ -133,18 +141,15 @@ impl Device {
     }
 
     pub fn write(&mut self, version: &Object, context: &mut Context<'_>) {
-        if self.is_connected() {
-            self.client.write(version);
-            self.poll(context);
-        } else {
-            self.client.write_offline(version);
-        }
+        self.client.write(version);
+        self.poll(context);
     }
 
     pub fn exit(&mut self, context: &mut Context<'_>) {
         self.is_running = false;
         self.transmit(SocketInput::End, context);
         self.socket = None;
+        self.client.disconnect();
     }
 
     fn dial(&mut self, context: &mut Context<'_>) {
@@ -175,17 +180,15 @@ impl Device {
     fn on_welcome(&mut self, context: &mut Context<'_>) {
         self.socket.as_mut().unwrap().is_welcomed = true;
         self.backoff = FIRST_BACKOFF;
-        self.client.reset_socket();
+        self.client.connect(context.now());
         let who = context.fixture.who(self.index, self.session, context.now());
         self.transmit(SocketInput::Message(who, Content::Who), context);
     }
 
     fn receive(&mut self, message: Message, context: &mut Context<'_>) {
-        let mut received = carried_versions(&message);
-        for version in &received {
-            context.checks.on_received(self.index, *version);
+        for version in carried_versions(&message) {
+            context.checks.on_received(self.index, version);
         }
-        received.retain(|id| !self.client.pending.contains(id));
         let socket = self.socket.as_mut().unwrap();
         let answered = answered_request(&message);
         let position = (socket.requests.iter()).position(|request| Some(request.id) == answered);
@@ -198,11 +201,11 @@ impl Device {
         };
         // The host may answer the `want` of a device that keeps all its writes (05 §4).
         let may_confirm_discarded = matches!(message, Message::Versions(_))
-            && (self.client.holds == Holds::All || !context.store.is_full);
+            && (*self.client.holds() == Holds::All || !context.store.is_full);
 
-        let pending = self.client.pending.clone();
+        let pending = self.client.pending().clone();
         self.client.receive(message, context.now());
-        for version in pending.difference(&self.client.pending) {
+        for version in pending.difference(self.client.pending()) {
             context.checks.reach(milestone);
             // A finished request also confirms the writes that follow it, which the host cannot
             // prevent (05 §9). The final comparison with the store covers those.
@@ -213,31 +216,20 @@ impl Device {
                 context.checks.on_confirmed(self.index, *version);
             }
         }
-        if !received.is_empty() {
-            let stored = write_sync(&self.session, |out| write_stored(out, &received));
-            self.transmit(SocketInput::Message(stored.into(), Content::Other), context);
-        }
     }
 
     /// Runs the client's timers, and sends its messages.
     fn poll(&mut self, context: &mut Context<'_>) {
-        let Some(socket) = self.socket.as_mut().filter(|socket| socket.is_welcomed) else {
-            return;
-        };
-        let now = context.now();
-        if (socket.requests.first()).is_some_and(|oldest| oldest.sent_at + HEARTBEAT <= now) {
-            socket.requests.clear();
-            self.client.abandon_requests();
-        }
-        self.client.send_due_hello(now);
+        self.client.tick(context.now());
         while let Some(message) = self.client.next_message() {
             self.send(&message, context);
         }
-        let next_hello = self.client.next_hello();
-        if self.timer_at.is_none_or(|at| next_hello < at) {
-            self.timer_at = Some(next_hello);
+        if let Some(next_tick) = self.client.next_tick()
+            && self.timer_at.is_none_or(|at| next_tick < at)
+        {
+            self.timer_at = Some(next_tick);
             let timer = Step::Device(self.index, DeviceInput::Timer);
-            context.agenda.at(next_hello, timer);
+            context.agenda.at(next_tick, timer);
         }
     }
 
@@ -255,14 +247,13 @@ impl Device {
         match &content {
             Content::Request(id) => socket.requests.push(SentRequest {
                 id: *id,
-                sent_at: context.now(),
                 earlier_writes: socket.writes.len(),
             }),
             Content::Writes(versions) => socket.writes.extend(versions),
             Content::Who | Content::Other => {}
         }
         let bytes = encode(&self.session, message);
-        self.transmit(SocketInput::Message(bytes, content), context);
+        self.transmit(SocketInput::Message(bytes.into(), content), context);
     }
 
     fn transmit(&self, input: SocketInput, context: &mut Context<'_>) {
@@ -282,8 +273,16 @@ impl Device {
             return Ok(());
         }
         let differs = |version: &Object| {
-            self.client.holds.includes(text(version, "collection"))
-                && self.client.has(version) != context.store.contains(&version_id(version))
+            let is_stored = context.store.contains(&version_id(version));
+            let may_be_skipped =
+                self.kind == CopyKind::Shallow && is_superseded_edit(version, context);
+            if self.client.has(version) {
+                !is_stored
+            } else {
+                is_stored
+                    && !may_be_skipped
+                    && self.client.holds().includes(text(version, "collection"))
+            }
         };
         if self.is_running && (!self.is_connected() || context.fixture.versions().any(differs)) {
             return Err(Violation::NotLevel { device });
@@ -301,41 +300,10 @@ pub fn answered_request(message: &Message) -> Option<RequestId> {
     }
 }
 
-fn carried_versions(message: &Message) -> Vec<ContentId> {
-    match message {
-        Message::PushUpdate(push) => vec![version_id(&push.version)],
-        Message::Versions(message) => {
-            let versions = message.versions.iter().filter_map(Value::as_object);
-            versions.map(version_id).collect()
-        }
-        _ => Vec::new(),
-    }
-}
-
-fn encode(session: &Did, message: &Message) -> Bytes {
-    let write = |out: &mut Vec<u8>| match message {
-        Message::Hello(hello) => {
-            let sums = (hello.sums.iter()).map(|(name, sum)| (&**name, sum.unwrap()));
-            write_hello(out, &hello.holds, sums, hello.reply);
-        }
-        Message::Reconcile(round) => {
-            let collection = round.collection.as_deref().unwrap();
-            let message = round.message.as_deref().unwrap();
-            write_reconcile(out, round.id, collection, round.depth, message);
-        }
-        Message::Reconciled(answer) => {
-            let ReconcileReply::Message(message) = &answer.reply else {
-                panic!("the client answers every round");
-            };
-            write_reconciled(out, answer.id, message);
-        }
-        Message::Want(want) => write_want(out, want.id, &want.ids),
-        Message::Versions(message) => {
-            let versions: Vec<_> = message.versions.iter().map(Value::canonical).collect();
-            write_versions(out, message.id, versions.iter().map(Vec::as_slice));
-        }
-        Message::PushUpdate(push) => write_push_update(out, &push.version.canonical()),
-        other => panic!("the client never sends {other:?}"),
+/// Whether a version is an edit whose successor is stored. The shallow set omits such a version.
+fn is_superseded_edit(version: &Object, context: &Context<'_>) -> bool {
+    let is_stored_successor = |other: &Object| {
+        other.get("prev") == version.get("id") && context.store.contains(&version_id(other))
     };
-    write_sync(session, write).into()
+    version.contains("prev") && context.fixture.versions().any(is_stored_successor)
 }

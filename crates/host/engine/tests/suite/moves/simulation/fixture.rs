@@ -21,7 +21,10 @@ pub const DEVICES: usize = 4;
 pub const FOUNDER: usize = 0;
 /// The collection that every device holds.
 pub const SHARED_COLLECTION: &str = "app.note";
-const OTHER_COLLECTION: &str = "app.task";
+/// The collection that only the founder writes to, because a public space's guests may not.
+pub const OTHER_COLLECTION: &str = "app.task";
+/// The device that keeps editing one record, so that the shallow set differs from the full set.
+const EDITOR: usize = 1;
 const RECORDS_PER_DEVICE: usize = 8;
 
 /// A device renews its note this often, and each note is valid for two periods. A note therefore
@@ -191,18 +194,20 @@ impl Fixture {
     }
 }
 
-/// Only the founder writes to the second collection, because a public space's guests may not.
 fn sign_records(device: usize, mut signer: VersionSigner) -> Vec<Object> {
-    let sign = |number: usize| {
+    let mut versions = Vec::new();
+    for number in 0..RECORDS_PER_DEVICE {
         let collection = if device == FOUNDER && number % 2 == 1 {
             OTHER_COLLECTION
         } else {
             SHARED_COLLECTION
         };
-        signer.write(&Draft {
+        let version = signer.write(&Draft {
             collection,
+            prev: versions.last().filter(|_| device == EDITOR),
             ..Draft::first(&format!("r{number}"), "x")
-        })
-    };
-    (0..RECORDS_PER_DEVICE).map(sign).collect()
+        });
+        versions.push(version);
+    }
+    versions
 }

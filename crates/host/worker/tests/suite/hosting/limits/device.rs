@@ -1,26 +1,20 @@
-//! A device that holds one collection, and counts a write as kept when the reference client does (05 §9).
+//! Connects the model of upstream's client to a worker, and transfers the files of its writes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use link::{ConnectionId, ToFront};
+use link::{ConnectionId, ToFront, ToWorker};
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
-use minca_record::did::Did;
 use minca_record::files::{CHUNK_SIZE, FileRef};
 use minca_record::json::Object;
 use minca_record::signing::SigningKey;
-use minca_record::version::Version;
-use minca_sync::item::Item;
-use minca_sync::message::{
-    Holds, Message, Part, PartSelection, ReconcileReply, RequestId, write_hello, write_reconcile,
-    write_reconciled, write_versions, write_want, write_want_file,
+use minca_sync::message::{Message, Part, PartSelection, RequestId, write_want, write_want_file};
+use testkit::signer::{self, Draft, VersionSigner, version_id};
+use testkit::sync_client::{
+    ClientConfig, CopyKind, Counters, Millis, SyncClient, carried_versions, encode,
 };
-use minca_sync::negentropy::{
-    FrameLimit, Initiator, InitiatorStep, Responder, ResponderStep, SortedItems, initiate,
-};
-use minca_sync::shallow::Depth;
-use testkit::signer::{Draft, VersionSigner, version_id};
+use tokio::time::Instant;
 
 use crate::hosting::fixture::{Fixture, TIMEOUT};
 use crate::support::file_source::{FileSource, file_contents, named_file, version_with_files};
@@ -28,50 +22,70 @@ use crate::support::{Front, decode_sync};
 
 const COLLECTION: &str = "app.note";
 
+/// The request id of an empty `want`. The model never uses this id.
+const BARRIER: u32 = 0;
+
 pub(super) struct Device {
     space: Constitution,
-    did: Did,
+    client: SyncClient,
+    started_at: Instant,
     signer: VersionSigner,
-    pub(super) connection: u64,
-    versions: BTreeMap<ContentId, Object>,
+    connection: u64,
+    writes: Vec<ContentId>,
     files: BTreeMap<ContentId, Vec<u8>>,
-    /// The writes that the device has not counted as kept.
-    pub(super) pending: BTreeSet<ContentId>,
     /// The versions that it has sent on this connection.
     sent: BTreeSet<ContentId>,
     /// Whether the host has yet to answer the last empty `want`.
     is_barrier_open: bool,
-    /// The number of versions that the host has pushed.
-    pub(super) pushes: usize,
 }
 
 impl Device {
+    /// A partial copy, as upstream's apps are by default.
     pub(super) fn new(key: &SigningKey, space: &Constitution) -> Device {
+        Device::with_copy(CopyKind::Partial, key, space)
+    }
+
+    pub(super) fn with_copy(kind: CopyKind, key: &SigningKey, space: &Constitution) -> Device {
+        let host = signer::key(900).did();
+        let mut client = SyncClient::new(key.did(), host, ClientConfig::default());
+        client.set_copy(kind, &[COLLECTION]);
         Device {
             space: space.clone(),
-            did: key.did(),
+            client,
+            started_at: Instant::now(),
             signer: VersionSigner::new(key.clone(), space),
             connection: 0,
-            versions: BTreeMap::new(),
+            writes: Vec::new(),
             files: BTreeMap::new(),
-            pending: BTreeSet::new(),
             sent: BTreeSet::new(),
             is_barrier_open: false,
-            pushes: 0,
         }
     }
 
-    /// Connects, and starts a reconciliation if it has any versions.
+    /// The writes that the device has not counted as kept.
+    pub(super) fn pending(&self) -> &BTreeSet<ContentId> {
+        self.client.pending()
+    }
+
+    pub(super) fn counters(&self) -> Counters {
+        self.client.counters()
+    }
+
+    pub(super) fn has(&self, id: &ContentId) -> bool {
+        self.client.has_id(id)
+    }
+
+    /// Connects, and sends the first hello.
     pub(super) async fn connect(&mut self, fixture: &mut Fixture, connection: u64) {
         let front = &mut fixture.host.front;
         let space = self.space.id();
         match self.space.read_key() {
             Some(key) => {
                 front
-                    .admit_with_key(connection, space, self.did, *key)
+                    .admit_with_key(connection, space, self.client.did(), *key)
                     .await
             }
-            None => front.admit(connection, space, self.did).await,
+            None => front.admit(connection, space, self.client.did()).await,
         }
         self.connection = connection;
         self.sent.clear();
@@ -80,33 +94,33 @@ impl Device {
             front.next(connection.0).await,
             ToFront::Admitted { connection }
         );
-        if !self.versions.is_empty() {
-            let items = self.items();
-            let holds = Holds::Only([COLLECTION.into()].into());
-            let sums = [(COLLECTION, items.total().fingerprint())];
-            front
-                .send_sync(connection.0, |out| write_hello(out, &holds, sums, false))
-                .await;
-            let message = initiate(&items).unwrap();
-            let reconcile = |out: &mut Vec<u8>| {
-                write_reconcile(out, RequestId::from(1), COLLECTION, Depth::Full, &message)
-            };
-            front.send_sync(connection.0, reconcile).await;
-        }
+        self.client.connect(self.now());
+        self.flush(front).await;
     }
 
-    /// Writes a record of about `bytes` bytes, with a file if `file_bytes` is not 0.
-    pub(super) fn write_offline(&mut self, bytes: usize, file_bytes: usize) -> ContentId {
-        let name = format!("r{}", self.versions.len());
+    /// Closes the socket without reading what the host has sent.
+    pub(super) async fn leave(&mut self, fixture: &mut Fixture) {
+        self.client.disconnect();
+        fixture.host.front.disconnect(self.connection).await;
+    }
+
+    /// Signs a record of about `bytes` bytes, with a file if `file_bytes` is not 0.
+    fn sign(&mut self, bytes: usize, file_bytes: usize) -> Object {
+        let name = format!("r{}", self.writes.len());
         let text = "x".repeat(bytes);
-        let file = (file_bytes > 0).then(|| file_contents(file_bytes, self.versions.len() as u8));
+        let file = (file_bytes > 0).then(|| file_contents(file_bytes, self.writes.len() as u8));
         let files: Vec<_> = file.iter().map(|file| named_file(file)).collect();
         let version = version_with_files(&mut self.signer, &Draft::first(&name, &text), &files);
         let id = version_id(&version);
         self.files.extend(file.map(|file| (id, file)));
-        self.versions.insert(id, version);
-        self.pending.insert(id);
-        id
+        self.writes.push(id);
+        version
+    }
+
+    pub(super) fn write_offline(&mut self, bytes: usize, file_bytes: usize) -> ContentId {
+        let version = self.sign(bytes, file_bytes);
+        self.client.write_offline(&version);
+        version_id(&version)
     }
 
     pub(super) async fn push(
@@ -115,14 +129,10 @@ impl Device {
         bytes: usize,
         file_bytes: usize,
     ) -> ContentId {
-        let id = self.write_offline(bytes, file_bytes);
-        self.sent.insert(id);
-        fixture
-            .host
-            .front
-            .push(self.connection, &self.versions[&id])
-            .await;
-        id
+        let version = self.sign(bytes, file_bytes);
+        self.client.write(&version);
+        self.flush(&mut fixture.host.front).await;
+        version_id(&version)
     }
 
     /// Pushes a write, and returns whether the host keeps it with its file or discards it.
@@ -135,11 +145,11 @@ impl Device {
         let discarded = fixture.host.limit_hits("ceiling");
         let id = self.push(fixture, bytes, file_bytes).await;
         let is_decided = async |device: &Device, fixture: &Fixture| {
-            !device.pending.contains(&id) || fixture.host.limit_hits("ceiling") > discarded
+            !device.pending().contains(&id) || fixture.host.limit_hits("ceiling") > discarded
         };
         self.run_until(fixture, is_decided).await;
         self.run_until(fixture, Device::has_uploaded).await;
-        !self.pending.contains(&id)
+        !self.pending().contains(&id)
     }
 
     /// The file of a write.
@@ -149,7 +159,7 @@ impl Device {
 
     /// The writes that the device has counted as kept, and their files.
     pub(super) fn kept(&self) -> Vec<(ContentId, Option<FileRef>)> {
-        let kept = self.versions.keys().filter(|id| !self.pending.contains(id));
+        let kept = self.writes.iter().filter(|id| !self.pending().contains(id));
         kept.map(|id| (*id, self.files.get(id).map(|file| named_file(file))))
             .collect()
     }
@@ -186,12 +196,13 @@ impl Device {
     /// Answers the host until it has stored or discarded every write, and has fetched the files.
     pub(super) async fn finish_upload(&mut self, fixture: &mut Fixture) {
         self.run_until(fixture, async |device, _| {
-            device.pending.is_subset(&device.sent)
+            device.pending().is_subset(&device.sent)
         })
         .await;
         // The host answers a `want` only after it has handled the versions before it.
         self.is_barrier_open = true;
-        self.want(fixture, &[]).await;
+        let barrier = |out: &mut Vec<u8>| write_want(out, BARRIER.into(), []);
+        fixture.host.front.send_sync(self.connection, barrier).await;
         self.run_until(fixture, async |device, _| !device.is_barrier_open)
             .await;
         self.run_until(fixture, Device::has_uploaded).await;
@@ -206,24 +217,10 @@ impl Device {
         {}
     }
 
-    /// Requests versions, without waiting for them.
-    pub(super) async fn want(&self, fixture: &mut Fixture, ids: &[ContentId]) {
-        let want = |out: &mut Vec<u8>| write_want(out, RequestId::from(2), ids);
-        fixture.host.front.send_sync(self.connection, want).await;
-    }
-
-    /// Waits for a message of versions, and returns their ids.
-    pub(super) async fn next_versions(&mut self, fixture: &mut Fixture) -> Vec<ContentId> {
-        loop {
-            if let Message::Versions(message) = fixture.host.front.next_sync(self.connection).await
-            {
-                return message
-                    .versions
-                    .iter()
-                    .map(|version| version_id(version.as_object().unwrap()))
-                    .collect();
-            }
-        }
+    /// Answers the host until the device has a version.
+    pub(super) async fn wait_for(&mut self, fixture: &mut Fixture, id: ContentId) {
+        self.run_until(fixture, async |device, _| device.has(&id))
+            .await;
     }
 
     /// Requests a file's chunks from `first` on. Returns how many arrive, and whether the host says
@@ -252,7 +249,7 @@ impl Device {
                     assert_eq!(bytes, position(end) - position(first));
                     return (end - first, done.is_slowed);
                 }
-                _ => {}
+                other => self.receive(front, other).await,
             }
         }
     }
@@ -272,82 +269,48 @@ impl Device {
 
     /// Handles one message. `None` if there is none within `wait`.
     async fn step(&mut self, front: &mut Front, wait: Duration) -> Option<()> {
-        let connection = self.connection;
-        let received = front.next_within(connection, wait).await?;
+        self.flush(front).await;
+        let received = front.next_within(self.connection, wait).await?;
         assert!(
             !matches!(received, ToFront::Close { .. }),
             "the socket stays open"
         );
-        match decode_sync(received) {
-            Some(Message::Stored(stored)) => self.pending.retain(|id| !stored.ids.contains(id)),
-            Some(Message::Versions(_)) => self.is_barrier_open = false,
-            Some(Message::PushUpdate(_)) => self.pushes += 1,
-            Some(Message::Hello(hello)) => {
-                let ours = Some(self.items().total().fingerprint());
-                if hello.sums.get(COLLECTION) == Some(&ours) {
-                    self.pending.clear();
-                }
+        if let Some(message) = decode_sync(received) {
+            self.receive(front, message).await;
+        }
+        Some(())
+    }
+
+    async fn receive(&mut self, front: &mut Front, message: Message) {
+        match message {
+            Message::Versions(answer) if answer.id == Some(BARRIER.into()) => {
+                self.is_barrier_open = false;
             }
-            Some(Message::Reconciled(reply)) => {
-                if let ReconcileReply::Message(message) = reply.reply {
-                    let mut round = Initiator::new(message, FrameLimit::SYNC).unwrap();
-                    let InitiatorStep::Done { diff, .. } = round.step(&self.items()) else {
-                        panic!("all items are loaded");
-                    };
-                    let ids: Vec<_> = diff.have.into_iter().map(ContentId::from_digest).collect();
-                    self.send_versions(front, None, &ids).await;
-                    // The reference client does not wait for `stored`.
-                    self.pending.clear();
-                }
-            }
-            Some(Message::Reconcile(round)) => {
-                let is_held = round.collection.as_deref() == Some(COLLECTION);
-                let items = if is_held {
-                    self.items()
-                } else {
-                    SortedItems::new()
-                };
-                let mut responder =
-                    Responder::new(round.message.unwrap(), FrameLimit::SYNC).unwrap();
-                let ResponderStep::Done(message) = responder.step(&items) else {
-                    panic!("all items are loaded");
-                };
-                front
-                    .send_sync(connection, |out| write_reconciled(out, round.id, &message))
-                    .await;
-            }
-            Some(Message::Want(want)) => self.send_versions(front, Some(want.id), &want.ids).await,
-            Some(Message::WantFile(want)) => {
+            Message::WantFile(want) => {
                 let files = self
                     .files
                     .values()
                     .filter(|file| named_file(file).id == want.file);
                 let mut source = FileSource::new(&files.cloned().collect::<Vec<_>>());
-                source.respond(front, connection, &want).await;
+                source.respond(front, self.connection, &want).await;
             }
-            _ => {}
+            other => self.client.receive(other, self.now()),
         }
-        Some(())
+        self.flush(front).await;
     }
 
-    async fn send_versions(
-        &mut self,
-        front: &mut Front,
-        request: Option<RequestId>,
-        ids: &[ContentId],
-    ) {
-        self.sent.extend(ids);
-        let versions: Vec<_> = ids.iter().map(|id| self.versions[id].canonical()).collect();
-        let write =
-            |out: &mut Vec<u8>| write_versions(out, request, versions.iter().map(Vec::as_slice));
-        front.send_sync(self.connection, write).await;
+    /// Runs the model's timers, and sends its messages.
+    async fn flush(&mut self, front: &mut Front) {
+        self.client.tick(self.now());
+        while let Some(message) = self.client.next_message() {
+            self.sent.extend(carried_versions(&message));
+            let connection = ConnectionId(self.connection);
+            let bytes = encode(&self.client.did(), &message).into();
+            front.send(ToWorker::Message { connection, bytes }).await;
+        }
     }
 
-    fn items(&self) -> SortedItems {
-        let item = |version: &Object| {
-            let (timestamp, id) = Version::from_json(version.clone().into()).unwrap().item();
-            Item { timestamp, id }
-        };
-        self.versions.values().map(item).collect()
+    fn now(&self) -> Millis {
+        self.started_at.elapsed().as_millis() as Millis
     }
 }

@@ -1,15 +1,17 @@
 //! Whatever happens to plans, quotas and payers, a new device can read everything that a device has
-//! counted as kept.
+//! counted as kept. A full, a shallow and a partial copy take turns, and may leave right after a write.
 
 use std::ops::Range;
 
 use rand::rngs::StdRng;
+use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
 use testkit::signer::{Draft, key, space};
+use testkit::sync_client::CopyKind;
 
 use super::device::Device;
 use super::{QUOTA, skip, start, start_in};
-use crate::hosting::fixture::{Account, Fixture};
+use crate::hosting::fixture::Account;
 
 const STEPS: usize = 24;
 
@@ -19,14 +21,22 @@ async fn run(seed: u64) -> (usize, usize) {
     let mut fixture = start().await;
     let mut founder = Account::new(1);
     let mut guest = Account::new(2);
-    let shared = space(&[&founder.key], &[&guest.key]);
+    let keys = [
+        founder.key.clone(),
+        key(100 + 2 * seed),
+        key(101 + 2 * seed),
+    ];
+    let shared = space(&keys.each_ref(), &[&guest.key]);
     fixture.attach(&founder).await;
     fixture
         .pay_for(&founder, if rng.random() { 10 } else { -100 })
         .await;
     fixture.host_space(&mut founder, &shared).await;
     fixture.attach(&guest).await;
-    let mut device = Device::new(&founder.key, &shared);
+    let mut kinds = CopyKind::ALL;
+    kinds.shuffle(&mut rng);
+    let mut devices = [0, 1, 2].map(|index| Device::with_copy(kinds[index], &keys[index], &shared));
+    let mut device = &mut devices[0];
     let mut guest_pass = None;
     let mut most_pending = 0;
     device.connect(&mut fixture, 10).await;
@@ -61,6 +71,12 @@ async fn run(seed: u64) -> (usize, usize) {
                 fixture = start_in(fixture.stop().await).await;
                 device.connect(&mut fixture, connection).await;
             }
+            4 | 5 => {
+                device.leave(&mut fixture).await;
+                device = &mut devices[rng.random_range(0..kinds.len())];
+                device.connect(&mut fixture, connection).await;
+                device.finish_upload(&mut fixture).await;
+            }
             _ => {}
         }
         // A space notices a change only after a minute, or when it is asked for room.
@@ -75,41 +91,32 @@ async fn run(seed: u64) -> (usize, usize) {
                 device.write_offline(bytes, file_bytes);
             }
         }
-        if !is_online {
-            fixture.host.front.disconnect(device.connection).await;
+        if !is_online || rng.random_ratio(1, 3) {
+            device.leave(&mut fixture).await;
             skip(7).await;
             device.connect(&mut fixture, connection + 1_000).await;
         }
         device.finish_upload(&mut fixture).await;
-        most_pending = most_pending.max(device.pending.len());
+        most_pending = most_pending.max(device.pending().len());
     }
-    assert_readable(&mut fixture, &mut device, &shared, seed).await;
-    (device.kept().len(), most_pending)
-}
-
-async fn assert_readable(
-    fixture: &mut Fixture,
-    device: &mut Device,
-    space: &minca_record::constitution::Constitution,
-    seed: u64,
-) {
-    let kept = device.kept();
-    device.run_until(fixture, Device::has_uploaded).await;
-    let mut reader = Device::new(&key(50), space);
-    reader.connect(fixture, 9).await;
-    for (id, file) in kept {
-        reader.want(fixture, &[id]).await;
-        assert_eq!(reader.next_versions(fixture).await, [id], "seed {seed}");
+    let kept: Vec<_> = devices.iter().flat_map(Device::kept).collect();
+    let mut reader = Device::with_copy(kinds[0], &key(50), &shared);
+    reader.connect(&mut fixture, 9).await;
+    for (id, file) in &kept {
+        reader.wait_for(&mut fixture, *id).await;
         if let Some(file) = file {
-            reader.download(fixture, file).await;
+            reader.download(&mut fixture, *file).await;
         }
     }
+    (kept.len(), most_pending)
 }
 
+#[allow(clippy::print_stdout, reason = "a failure shows its seed")]
 async fn run_all(seeds: Range<u64>) {
     let mut kept = 0;
     let mut pending = 0;
     for seed in seeds {
+        println!("seed {seed}");
         let counts = Box::pin(run(seed)).await;
         kept += counts.0;
         pending += counts.1;

@@ -4,6 +4,7 @@ use minca_hosting::allowances::{Scope, Traffic};
 use minca_hosting::limits_report::LimitWarning;
 use testkit::eventually;
 use testkit::signer::{Draft, key, space};
+use testkit::sync_client::CopyKind;
 
 use super::device::Device;
 use super::{id, skip, start};
@@ -34,7 +35,7 @@ async fn offline_writes_are_not_confirmed_when_a_ceiling_appears_in_an_idle_spac
         })
         .await;
     device.settle(&mut fixture).await;
-    assert_eq!(device.pending.len(), 5);
+    assert_eq!(device.pending().len(), 5);
 
     skip(6).await;
     eventually!(
@@ -47,27 +48,33 @@ async fn offline_writes_are_not_confirmed_when_a_ceiling_appears_in_an_idle_spac
 
 #[tokio::test]
 async fn a_version_whose_file_does_not_fit_stays_pending_and_holds_back_no_other() {
+    for kind in CopyKind::ALL {
+        Box::pin(check_file_that_does_not_fit(kind)).await;
+    }
+}
+
+async fn check_file_that_does_not_fit(kind: CopyKind) {
     let mut fixture = start().await;
     let mut account = Account::new(1);
     let (space, _) = fixture.personal_space(&mut account, 2).await;
-    let mut device = Device::new(&account.key, &space);
+    let mut device = Device::with_copy(kind, &account.key, &space);
     // Each of the files fits, but not both. The host gets all three versions in one message.
     device.write_offline(100, 2_000_000);
     let larger = device.write_offline(100, 2_100_000);
     device.write_offline(100, 0);
     device.connect(&mut fixture, 2).await;
     device
-        .run_until(&mut fixture, async |device, _| device.pending.len() == 1)
+        .run_until(&mut fixture, async |device, _| device.pending().len() == 1)
         .await;
     device.run_until(&mut fixture, Device::has_uploaded).await;
     device.settle(&mut fixture).await;
-    assert_eq!(device.pending, [larger].into());
+    assert_eq!(*device.pending(), [larger].into());
 
     fixture.pay_for(&account, 10).await;
     skip(4).await;
     device.connect(&mut fixture, 3).await;
     device
-        .run_until(&mut fixture, async |device, _| device.pending.is_empty())
+        .run_until(&mut fixture, async |device, _| device.pending().is_empty())
         .await;
     device.run_until(&mut fixture, Device::has_uploaded).await;
 }
@@ -95,7 +102,7 @@ async fn a_file_that_lost_its_room_is_reported_and_fetched_once_there_is_room() 
     fixture.attach(&account).await;
     fixture.pay_for(&account, 10).await;
     let (space, _) = fixture.personal_space(&mut account, 2).await;
-    let mut device = Device::new(&account.key, &space);
+    let mut device = Device::with_copy(CopyKind::Shallow, &account.key, &space);
     device.connect(&mut fixture, 2).await;
     device.push(&mut fixture, 100, 5_000_000).await;
     fixture.host.front.next_stored(2).await;
@@ -147,10 +154,10 @@ async fn retained_data_slows_uploads_but_does_not_stop_them() {
     assert!(device.write(&mut fixture, 100, 0).await);
     device.push(&mut fixture, 100_000, 0).await;
     device.settle(&mut fixture).await;
-    assert_eq!(device.pending.len(), 1);
+    assert_eq!(device.pending().len(), 1);
     fixture.pay_for(&account, 10).await;
     device
-        .run_until(&mut fixture, async |device, _| device.pending.is_empty())
+        .run_until(&mut fixture, async |device, _| device.pending().is_empty())
         .await;
 }
 
@@ -161,7 +168,7 @@ async fn after_a_paid_plan_the_ceiling_starts_from_what_was_paid_for() {
     fixture.attach(&account).await;
     fixture.pay_for(&account, 10).await;
     let (space, _) = fixture.personal_space(&mut account, 2).await;
-    let mut device = Device::new(&account.key, &space);
+    let mut device = Device::with_copy(CopyKind::Full, &account.key, &space);
     device.connect(&mut fixture, 2).await;
     assert!(device.write(&mut fixture, 100, 6_000_000).await);
     fixture.pay_for(&account, -1).await;

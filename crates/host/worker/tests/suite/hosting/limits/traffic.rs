@@ -5,6 +5,7 @@ use minca_hosting::limits_report::LimitWarning;
 use minca_record::files::{FileId, FileRef};
 use minca_sync::message::{Message, PartSelection, write_want_file};
 use testkit::signer::{key, space, version_id};
+use testkit::sync_client::CopyKind;
 
 use super::device::Device;
 use super::{USED_UP, id, skip, start, start_in};
@@ -24,7 +25,7 @@ async fn upload(
     device.connect(fixture, connection).await;
     let id = device.push(fixture, 100, bytes).await;
     device
-        .run_until(fixture, async |device, _| device.pending.is_empty())
+        .run_until(fixture, async |device, _| device.pending().is_empty())
         .await;
     device.run_until(fixture, Device::has_uploaded).await;
     device.file(&id)
@@ -35,7 +36,7 @@ async fn a_slowed_download_is_answered_in_whole_chunks_and_finishes() {
     let mut fixture = start().await;
     let mut account = Account::new(1);
     let (space, _) = fixture.personal_space(&mut account, 2).await;
-    let mut device = Device::new(&account.key, &space);
+    let mut device = Device::with_copy(CopyKind::Full, &account.key, &space);
     let file = upload(&mut fixture, &mut device, 2, 1_000_000).await;
     // One chunk takes a minute at the minimum rate, so the burst has room for two.
     fixture = fixture
@@ -81,15 +82,12 @@ async fn a_waiting_download_holds_back_neither_writes_nor_joining() {
     let record = device.kept()[0].0;
     let mut writer = Device::new(&account.key, &space);
     writer.connect(&mut fixture, 2).await;
-    writer.want(&mut fixture, &[record]).await;
+    writer.settle(&mut fixture).await;
     assert!(writer.write(&mut fixture, 100, 0).await);
     let mut invited = Device::new(&key(9), &space);
     invited.connect(&mut fixture, 3).await;
-    invited.want(&mut fixture, &[version_id(&change)]).await;
-    assert_eq!(
-        invited.next_versions(&mut fixture).await,
-        [version_id(&change)]
-    );
+    invited.wait_for(&mut fixture, version_id(&change)).await;
+    assert!(!writer.has(&record));
 
     // The operator raises the allowances, and the download resumes on the same socket.
     fixture
@@ -97,7 +95,7 @@ async fn a_waiting_download_holds_back_neither_writes_nor_joining() {
             subscription.lifecycle.allowance_size = Some(USED_UP)
         })
         .await;
-    assert_eq!(writer.next_versions(&mut fixture).await, [record]);
+    writer.wait_for(&mut fixture, record).await;
 }
 
 #[tokio::test]
@@ -112,10 +110,10 @@ async fn small_messages_are_bounded_too_and_arrive_in_the_end() {
     device.connect(&mut fixture, 2).await;
     device.push(&mut fixture, 100, 0).await;
     device.settle(&mut fixture).await;
-    assert_eq!(device.pending.len(), 1);
+    assert_eq!(device.pending().len(), 1);
     fixture.pay_for(&account, 10).await;
     device
-        .run_until(&mut fixture, async |device, _| device.pending.is_empty())
+        .run_until(&mut fixture, async |device, _| device.pending().is_empty())
         .await;
 }
 
@@ -137,7 +135,7 @@ async fn live_editing_beyond_the_allowance_is_confirmed_and_announced_instead_of
         assert!(writer.write(&mut fixture, 50_000, 0).await);
     }
     watcher.settle(&mut fixture).await;
-    assert_eq!(watcher.pushes, 0);
+    assert_eq!(watcher.counters().pushes_received, 0);
     skip(16).await;
     assert!(
         fixture
@@ -243,7 +241,7 @@ async fn files_beyond_the_allowance_for_bucket_writes_share_the_minimum_rate() {
     fixture = fixture
         .use_up(&account, Traffic::BucketWrites, &Scope::ALL, 117)
         .await;
-    let mut device = Device::new(&account.key, &space);
+    let mut device = Device::with_copy(CopyKind::Shallow, &account.key, &space);
     for size in 1..=20 {
         device.write_offline(10, size);
     }
@@ -259,13 +257,13 @@ async fn files_beyond_the_allowance_for_bucket_writes_share_the_minimum_rate() {
     };
     device
         .run_until(&mut fixture, async |device, fixture| {
-            device.pending.is_empty() && waiting(fixture).await <= 16
+            device.pending().is_empty() && waiting(fixture).await <= 16
         })
         .await;
     let note = device.push(&mut fixture, 10, 0).await;
     device
         .run_until(&mut fixture, async |device, _| {
-            !device.pending.contains(&note)
+            !device.pending().contains(&note)
         })
         .await;
     device.settle(&mut fixture).await;

@@ -1,18 +1,22 @@
-//! Sync with an honest client converges, without periodic hellos, and moves at most three times
-//! the data. Time is simulated.
+//! Sync with every kind of honest client converges without periodic hellos, even if the client
+//! leaves midway. It moves at most three times the data. Time is simulated.
 
-mod client;
+use std::collections::{BTreeSet, VecDeque};
 
 use engine::{EngineConfig, Event, PeerId, PeerMessage};
 use minca_record::constitution::Constitution;
-use minca_record::version::Version;
+use minca_record::json::Object;
+use minca_sync::message::MAX_HELLO_COLLECTIONS;
+use minca_sync::shallow::Depth;
 use proptest::prelude::*;
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
 use testkit::shapes::{Clock, Shape};
-use testkit::signer::key;
+use testkit::signer::{key, text};
+use testkit::sync_client::{ClientConfig, CopyKind, HelloPolicy, SyncClient};
 
 use crate::support::host::{Host, parse_message};
 use crate::support::responder::did_after;
-use client::Client;
 
 /// A 40 Mbit/s link with a round trip of 20 ms.
 const TICK: u64 = 20;
@@ -22,33 +26,33 @@ const MAX_MESSAGE: usize = 16 << 20;
 /// Shorter than every timeout and periodic hello, so that a stall is never waited out.
 const QUIET: u64 = 20_000;
 
-/// Connects a client until the link is quiet. Returns the bytes moved, stopping above `budget`.
-fn sync(host: &mut Host, client: &mut Client, budget: usize) -> usize {
+/// Connects a client until the link is quiet, and returns the bytes moved. Above `budget`, the client
+/// leaves at once, and the messages in transit are lost.
+fn sync(host: &mut Host, client: &mut SyncClient, budget: usize) -> usize {
+    let mut uplink: VecDeque<Vec<u8>> = VecDeque::new();
     let mut traffic = 0;
     let mut last_traffic = host.now;
     let mut up_credit = 0;
     let mut down_credit = 0;
-    let peer = PeerId(1);
-    host.join(1, client.did);
-    client.connect();
+    // Each connection has its own id, because the host may still be working for the previous one.
+    let peer = PeerId(host.now);
+    host.join(peer.0, client.did());
+    client.connect(host.now);
     while host.now < last_traffic + QUIET && traffic <= budget {
         let before = traffic;
         host.now += TICK;
-        client.poll(host.now);
-        up_credit = if client.connection.outbox.is_empty() {
+        client.tick(host.now);
+        uplink.extend(client.take_encoded());
+        up_credit = if uplink.is_empty() {
             0
         } else {
             up_credit + BYTES_PER_TICK
         };
-        while let Some(message) = client
-            .connection
-            .outbox
-            .pop_front_if(|bytes| bytes.len() <= up_credit)
-        {
+        while let Some(message) = uplink.pop_front_if(|bytes| bytes.len() <= up_credit) {
             up_credit -= message.len();
             traffic += message.len();
             if message.len() <= MAX_MESSAGE {
-                host.receive(1, &message);
+                host.receive(peer.0, &message);
                 continue;
             }
             host.event(Event::Message {
@@ -56,10 +60,8 @@ fn sync(host: &mut Host, client: &mut Client, budget: usize) -> usize {
                 message: PeerMessage::Oversized,
                 bytes: 0,
             });
-            host.event(Event::PeerLeft { peer });
-            host.sent.clear();
-            host.join(1, client.did);
-            client.connect();
+            leave(host, client, peer);
+            return traffic + sync(host, client, budget.saturating_sub(traffic));
         }
         loop {
             while host.step() {}
@@ -91,24 +93,63 @@ fn sync(host: &mut Host, client: &mut Client, budget: usize) -> usize {
             last_traffic = host.now;
         }
     }
-    host.event(Event::PeerLeft { peer });
+    leave(host, client, peer);
     traffic
 }
 
-fn generate(shape: Shape) -> (Constitution, Vec<Version>, usize) {
-    let (space, objects) = shape.generate();
-    let bytes = objects.iter().map(|object| object.canonical().len()).sum();
-    let versions = objects
-        .into_iter()
-        .map(|version| Version::from_json(version.into()).unwrap());
-    (space, versions.collect(), bytes)
+fn leave(host: &mut Host, client: &mut SyncClient, peer: PeerId) {
+    client.disconnect();
+    host.event(Event::PeerLeft { peer });
+    host.sent.clear();
 }
 
-/// Uploads a history and downloads it to a second client, in both initiator roles. With a seed,
-/// the host's jobs complete in random order and some store calls fail.
+fn generate(shape: Shape) -> (Constitution, Vec<Object>, usize) {
+    let (space, versions) = shape.generate();
+    let bytes = versions
+        .iter()
+        .map(|version| version.canonical().len())
+        .sum();
+    (space, versions, bytes)
+}
+
+fn client_config() -> ClientConfig {
+    ClientConfig {
+        hellos: HelloPolicy::Minimal,
+        ..ClientConfig::default()
+    }
+}
+
+/// Every second collection of a history, as far as a hello can list them.
+fn some_collections(versions: &[Object]) -> Vec<&str> {
+    let names: BTreeSet<_> = versions
+        .iter()
+        .map(|version| text(version, "collection"))
+        .collect();
+    names
+        .into_iter()
+        .step_by(2)
+        .take(MAX_HELLO_COLLECTIONS)
+        .collect()
+}
+
+/// The number of the host's versions that belong in a client's copy.
+fn expected_count(host: &Host, client: &SyncClient, kind: CopyKind) -> u64 {
+    let depth = match kind {
+        CopyKind::Shallow => Depth::Shallow,
+        CopyKind::Full | CopyKind::Partial => Depth::Full,
+    };
+    let mut sums = host.rows.sums();
+    sums.retain(|name, _| client.holds().includes(name));
+    sums.values().map(|sums| sums.at(depth).count()).sum()
+}
+
+/// Uploads a history and downloads it to each kind of copy, in both initiator roles. With a seed,
+/// the host's jobs complete in random order, some store calls fail, and each client leaves once.
 #[allow(clippy::print_stdout, reason = "the ratios show with --no-capture")]
 fn check_with(shape: Shape, config: &EngineConfig, seed: Option<u64>) {
     let (space, versions, bytes) = generate(shape);
+    let collections = some_collections(&versions);
+    let mut departures = seed.map(StdRng::seed_from_u64);
     for host_initiates in [true, false] {
         let mut host = Host::with_config(key(900).did(), &space, config.clone());
         if let Some(seed) = seed {
@@ -116,19 +157,33 @@ fn check_with(shape: Shape, config: &EngineConfig, seed: Option<u64>) {
             host.fail_one_in = Some(20);
             host.persist_on_failure = seed % 2 == 0;
         }
-        for (direction, initial) in [("upload", &versions[..]), ("download", &[])] {
-            let mut client = Client::new(did_after(host.node, host_initiates), host.node, initial);
+        let did = did_after(host.node, host_initiates);
+        for (direction, kind, initial) in [
+            ("upload", CopyKind::Full, &versions[..]),
+            ("download", CopyKind::Full, &[]),
+            ("download", CopyKind::Shallow, &[]),
+            ("download", CopyKind::Partial, &[]),
+        ] {
+            let mut client = SyncClient::new(did, host.node, client_config());
+            client.set_copy(kind, &collections);
+            for version in initial {
+                client.store(version);
+            }
+            if let Some(rng) = &mut departures {
+                sync(&mut host, &mut client, rng.random_range(0..bytes));
+            }
             let start = host.now;
             let traffic = sync(&mut host, &mut client, 3 * bytes);
             let ratio = traffic as f64 / bytes as f64;
             let millis = (host.now - start).saturating_sub(QUIET);
             let case = format!(
-                "{direction}, host initiates: {host_initiates}, {ratio:.2}x, {millis} ms, {shape:?}"
+                "{kind:?} {direction}, host initiates: {host_initiates}, {ratio:.2}x, {millis} ms, {shape:?}"
             );
             println!("{case}");
             assert!(traffic <= 3 * bytes, "{case}");
             assert_eq!(host.rows.versions.len(), versions.len(), "{case}");
-            assert_eq!(client.versions.len(), versions.len(), "{case}");
+            let expected = expected_count(&host, &client, kind);
+            assert_eq!(client.version_count() as u64, expected, "{case}");
             assert!(host.rows.waiting.is_empty(), "{case}");
             assert_eq!(host.limit_hits("request_rate"), 0, "{case}");
         }
@@ -238,6 +293,22 @@ fn more_versions_than_a_session_or_the_waiting_set_holds() {
 }
 
 #[test]
+fn clients_that_leave_midway_converge_when_they_return() {
+    let shape = Shape {
+        chain: 20,
+        records: 20,
+        edits: 3,
+        collections: 3,
+        writers: 3,
+        body_bytes: 4_000,
+        ..Shape::default()
+    };
+    for seed in 0..2 {
+        check_with(shape, &EngineConfig::default(), Some(seed));
+    }
+}
+
+#[test]
 fn large_versions_need_several_answers_per_want() {
     check(Shape {
         chain: 30,
@@ -256,8 +327,14 @@ fn a_client_that_ignores_the_message_limit_is_asked_for_less() {
     });
     for host_initiates in [true, false] {
         let mut host = Host::new(key(900).did(), &space);
-        let mut client = Client::new(did_after(host.node, host_initiates), host.node, &versions);
-        client.message_bytes = usize::MAX;
+        let config = ClientConfig {
+            message_bytes: usize::MAX,
+            ..client_config()
+        };
+        let mut client = SyncClient::new(did_after(host.node, host_initiates), host.node, config);
+        for version in &versions {
+            client.store(version);
+        }
         assert!(sync(&mut host, &mut client, 3 * bytes) <= 3 * bytes);
         assert_eq!(host.rows.versions.len(), versions.len());
     }

@@ -1,0 +1,128 @@
+//! How a device stores the versions that it receives, and requests those that they refer to
+//! (05 §8, §9).
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use minca_record::content_id::ContentId;
+use minca_record::json::Value;
+use minca_record::version::Version;
+use minca_sync::message::{Holds, MAX_STORED_IDS, Message, RequestId, Stored, is_system};
+use minca_sync::shallow::Depth;
+
+use super::SyncClient;
+
+impl SyncClient {
+    /// Handles a `versions` message or a push. `request` is the `want` that the message answers.
+    pub(super) fn on_versions(&mut self, request: Option<RequestId>, versions: Vec<Value>) {
+        let mut versions: Vec<_> = versions
+            .into_iter()
+            .map(|version| Version::from_json(version).unwrap())
+            .collect();
+        for version in &versions {
+            let id = version.id();
+            self.counters.versions_received += 1;
+            self.counters.duplicates += usize::from(self.has_received(&id));
+            self.counters.versions_unrequested += usize::from(!self.requested.contains(&id));
+        }
+        let Some(request) = request else {
+            return self.ingest(versions);
+        };
+        self.counters.answers_received += 1;
+        // The device ignores the answer to a request that it has given up on.
+        let Some(requested) = self.socket().wants.requested_by(request) else {
+            return;
+        };
+        versions.retain(|version| requested.contains(&version.id()));
+        let last = versions.last().map(Version::id);
+        self.ingest(versions);
+        let wants = &mut self.socket().wants;
+        let want = wants.close(request);
+        // An answer may stop at 1 MiB, so the device asks again for the ids after its last version.
+        if let Some(position) = want.ids.iter().position(|id| Some(*id) == last) {
+            wants.push_front(&want.collection, &want.ids[position + 1..]);
+        }
+        self.send_wants();
+        self.on_request_completed(&want.collection);
+    }
+
+    fn has_received(&self, id: &ContentId) -> bool {
+        self.store.contains(id) || self.waiting.contains(id)
+    }
+
+    fn ingest(&mut self, mut versions: Vec<Version>) {
+        versions.retain(|version| self.holds.includes(version.collection()));
+        // The sort is stable, so versions with equal `seq` stay in the host's order.
+        versions.sort_by_key(|version| {
+            (version.collection() != "sys.collection").then(|| version.seq())
+        });
+        let mut queue = VecDeque::from(versions);
+        let mut stored = Vec::new();
+        let mut ancestors: BTreeMap<Box<str>, BTreeSet<ContentId>> = BTreeMap::new();
+        while let Some(version) = queue.pop_front() {
+            // A shallow copy trusts the host for the versions between the first and the current.
+            let prev = version.prev().filter(|_| self.depth == Depth::Full);
+            let chain = prev.into_iter().chain(version.genesis());
+            let mut dependencies = chain.clone().chain(version.seen().iter().copied());
+            if let Some(missing) = dependencies.find(|id| !self.store.contains(id)) {
+                ancestors
+                    .entry(version.collection().into())
+                    .or_default()
+                    .extend(chain);
+                self.waiting.insert(version, missing);
+                continue;
+            }
+            self.check_line(&version);
+            if !(version.is_stub() && self.store.contains(&version.id())) {
+                self.store.insert(&version);
+            }
+            stored.push(version.id());
+            queue.extend(self.waiting.release(&version.id()));
+        }
+        self.acknowledge(&stored);
+        for (collection, ids) in ancestors {
+            self.want_ancestors(&collection, ids);
+        }
+    }
+
+    /// A partial copy requests a missing `log.prev` at once, even if the same message contains it.
+    fn check_line(&mut self, version: &Version) {
+        let collection = version.collection();
+        if let Some(gaps) = self.gaps.get_mut(collection) {
+            gaps.remove(&version.id());
+        }
+        if self.holds == Holds::All || self.depth == Depth::Shallow || is_system(collection) {
+            return;
+        }
+        if let Some(prev) = version.log().prev
+            && !self.store.contains(&prev)
+            && self.gaps.entry(collection.into()).or_default().insert(prev)
+        {
+            self.want(collection, &[prev]);
+        }
+    }
+
+    fn acknowledge(&mut self, stored: &[ContentId]) {
+        if stored.is_empty() {
+            return;
+        }
+        for ids in stored.chunks(MAX_STORED_IDS) {
+            self.send(Message::Stored(Stored { ids: ids.to_vec() }));
+        }
+        self.is_synced = false;
+        let collections = self.store.collection_count();
+        let now = self.now;
+        self.socket().hellos.on_versions_stored(collections, now);
+    }
+
+    /// Requests the ancestors of waiting versions, unless a running request will bring them.
+    fn want_ancestors(&mut self, collection: &str, ids: BTreeSet<ContentId>) {
+        if self.socket().sessions.contains_key(collection) {
+            return;
+        }
+        let missing: Vec<_> = ids
+            .into_iter()
+            .filter(|id| !self.has_received(id) && !self.socket().wants.contains(id))
+            .collect();
+        self.want(collection, &missing);
+    }
+}
