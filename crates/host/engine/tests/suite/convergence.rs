@@ -170,7 +170,8 @@ fn check_with(shape: Shape, config: &EngineConfig, seed: Option<u64>) {
                 client.store(version);
             }
             if let Some(rng) = &mut departures {
-                sync(&mut host, &mut client, rng.random_range(0..bytes));
+                // A logarithmic scale also interrupts the small messages of a reconciliation.
+                sync(&mut host, &mut client, bytes >> rng.random_range(1..10));
             }
             let start = host.now;
             let traffic = sync(&mut host, &mut client, 3 * bytes);

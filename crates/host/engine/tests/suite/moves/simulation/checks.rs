@@ -45,6 +45,7 @@ pub enum Milestone {
     WriteResentAfterExit,
     DeliveredWithoutTicket,
     WriteDiscarded,
+    GapRequested,
     ClosedInDoubt,
     ClosedWithoutOwner,
     TicketOvertaken,
@@ -61,7 +62,7 @@ pub enum Milestone {
 }
 
 impl Milestone {
-    pub const ALL: [Milestone; 21] = [
+    pub const ALL: [Milestone; 22] = [
         Milestone::Reattached,
         Milestone::ReattachedAfterKeyChange,
         Milestone::RemovedMemberPresentedTicket,
@@ -70,6 +71,7 @@ impl Milestone {
         Milestone::WriteResentAfterExit,
         Milestone::DeliveredWithoutTicket,
         Milestone::WriteDiscarded,
+        Milestone::GapRequested,
         Milestone::ClosedInDoubt,
         Milestone::ClosedWithoutOwner,
         Milestone::TicketOvertaken,

@@ -234,7 +234,7 @@ impl Device {
     }
 
     fn send(&mut self, message: &Message, context: &mut Context<'_>) {
-        let content = match message {
+        let mut content = match message {
             Message::Reconcile(round) => Content::Request(round.id),
             Message::Want(want) => Content::Request(want.id),
             Message::Versions(answer) if answer.id.is_some() => Content::Other,
@@ -251,6 +251,13 @@ impl Device {
             }),
             Content::Writes(versions) => socket.writes.extend(versions),
             Content::Who | Content::Other => {}
+        }
+        // The host leaves a `want` for a gap open on purpose, so the front-end expects no reply.
+        if let Message::Want(want) = message
+            && !want.ids.iter().any(|id| context.store.contains(id))
+        {
+            context.checks.reach(Milestone::GapRequested);
+            content = Content::Other;
         }
         let bytes = encode(&self.session, message);
         self.transmit(SocketInput::Message(bytes.into(), content), context);
