@@ -176,6 +176,15 @@ impl Device {
             .is_empty()
     }
 
+    /// Whether each pending write has reached the host. A write that the host stored after the
+    /// device left stays pending for as long as the sums differ, and is not sent again.
+    async fn has_delivered(&self, fixture: &Fixture) -> bool {
+        let space = self.space.id();
+        let unsent: Vec<_> = self.pending().difference(&self.sent).copied().collect();
+        let stored = fixture.store.versions(&space, &unsent, usize::MAX).await;
+        stored.unwrap().len() == unsent.len()
+    }
+
     /// Answers the host until `is_done`.
     pub(super) async fn run_until(
         &mut self,
@@ -195,10 +204,7 @@ impl Device {
 
     /// Answers the host until it has stored or discarded every write, and has fetched the files.
     pub(super) async fn finish_upload(&mut self, fixture: &mut Fixture) {
-        self.run_until(fixture, async |device, _| {
-            device.pending().is_subset(&device.sent)
-        })
-        .await;
+        self.run_until(fixture, Device::has_delivered).await;
         // The host answers a `want` only after it has handled the versions before it.
         self.is_barrier_open = true;
         let barrier = |out: &mut Vec<u8>| write_want(out, BARRIER.into(), []);
