@@ -202,7 +202,9 @@ impl Ingest {
         missing.extend(judge.unknown_changes(version.seen()));
         missing.dedup();
         let absent = missing.iter().filter(|id| !self.waiting.contains(id));
-        if on_deferred(sender.peer, absent.copied().collect()) {
+        // A resend suggests that an earlier attempt to fetch the chain was interrupted.
+        let resent = Some(candidate.id()).filter(|id| self.waiting.is_end_of_chain(id));
+        if on_deferred(sender.peer, absent.copied().chain(resent).collect()) {
             self.waiting_senders.insert(sender.peer);
         }
         let root = candidate.validated.checked.root;

@@ -21,6 +21,9 @@ use rows::{WaitingRow, WaitingWrites};
 const ENTRY_MEMORY: usize = 640;
 const DEPENDENCY_MEMORY: usize = 144;
 
+/// The most edges that one search for absent dependencies follows.
+const MAX_SEARCHED_EDGES: usize = 20_000;
+
 /// The share that an entry is charged to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Owner {
@@ -177,6 +180,31 @@ impl WaitingSet {
     /// Whether an entry waits for `id` and `id` is not itself waiting.
     pub(crate) fn needs(&self, id: &ContentId) -> bool {
         !self.contains(id) && self.dependents(*id).next().is_some()
+    }
+
+    /// The versions that the entries `ids` wait for, directly or through other entries, and that
+    /// have not arrived. Also returns the number of edges followed, as a measure of the work.
+    pub(crate) fn absent_dependencies(&self, ids: Vec<ContentId>) -> (Vec<ContentId>, usize) {
+        let mut stack = ids;
+        let mut edges = 0;
+        let mut visited = HashSet::new();
+        let mut absent = Vec::new();
+        while let Some(id) = stack.pop() {
+            if let Some(entry) = self.entries.get(&id) {
+                if edges < MAX_SEARCHED_EDGES {
+                    edges += entry.row.missing.len();
+                    stack.extend(entry.row.missing.iter().filter(|id| visited.insert(**id)));
+                }
+            } else if self.needs(&id) {
+                absent.push(id);
+            }
+        }
+        (absent, edges)
+    }
+
+    /// Whether `id` is waiting and no other entry waits for it.
+    pub(super) fn is_end_of_chain(&self, id: &ContentId) -> bool {
+        self.contains(id) && self.dependents(*id).next().is_none()
     }
 
     /// Whether entries are due for a retry or being retried.

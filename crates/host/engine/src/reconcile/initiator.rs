@@ -193,6 +193,7 @@ impl PeerSync {
     /// Ends a session. Offers go out newest first. Requests go out oldest first, which usually is
     /// dependency order.
     fn end_session(&mut self, session: Session, io: &PeerIo<'_>, ingest: &Ingest) {
+        self.wants.note_dependencies(session.stalled_versions());
         let ((collection, depth), have, mut need) = session.into_differences();
         // A reversed session replaces one that the peer initiated (see `confirmation`). It must
         // fetch even during a restore, because the peer treats its completion as confirmation.

@@ -118,6 +118,7 @@ impl PeerSync {
         // Otherwise the missing dependencies may still arrive without a request.
         if !is_ingesting && !self.sessions.has_active() {
             let did = io.did();
+            self.trace_dependencies(io, ingest);
             let is_needed = |id| ingest.waiting().needs(&id) && !ingest.was_refused(did, id);
             self.wants.queue_dependencies(is_needed);
         }
@@ -151,6 +152,19 @@ impl PeerSync {
         let timers = timers.chain(self.hellos.level_at());
         let timers = timers.chain(self.first_downloads.idle_at());
         timers.fold(self.next_hello_wake(has_input), Millis::min)
+    }
+
+    /// Replaces the noted ids that are waiting versions with the absent versions that they need.
+    fn trace_dependencies(&mut self, io: &mut PeerIo<'_>, ingest: &Ingest) {
+        let waiting = ingest.waiting();
+        let stalled = self.wants.take_dependencies(|id| waiting.contains(id));
+        if stalled.is_empty() {
+            return;
+        }
+        let (mut absent, edges) = waiting.absent_dependencies(stalled);
+        io.charge(self.config.costs.round(edges * size_of::<ContentId>()));
+        absent.retain(|id| !self.unconfirmed.includes(id));
+        self.wants.note_dependencies(absent);
     }
 
     /// Remembers missing dependencies, to be requested once the peer is quiet (05 §8).

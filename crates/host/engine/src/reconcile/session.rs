@@ -6,10 +6,14 @@ use std::ops::Range;
 use minca_record::content_id::ContentId;
 use minca_sync::message::RequestId;
 use minca_sync::negentropy::{IdDiff, Initiator, InitiatorStep, ItemRuns, initiate};
+use minca_sync::shallow::Depth;
 
 use super::item_cache::SetKey;
 use crate::event::Millis;
 use crate::ingest::WaitingSet;
+
+/// The waiting versions that a session remembers. Later sessions find any others.
+const MAX_WAITING: usize = 256;
 use crate::memory;
 
 /// A round lists about 1,000 ids at most, so a large difference needs more rounds than the limit.
@@ -26,6 +30,8 @@ pub(super) struct Session {
     need: Vec<ContentId>,
     seen: HashSet<[u8; 32]>,
     rounds: usize,
+    /// Some of the peer's versions that wait in the host for a dependency.
+    waiting: Vec<ContentId>,
     /// Ids found so far, including repeats and waiting versions.
     differences: usize,
 }
@@ -60,6 +66,7 @@ impl Session {
             need: Vec::new(),
             seen: HashSet::new(),
             rounds: 0,
+            waiting: Vec::new(),
             differences: 0,
         }
     }
@@ -86,7 +93,7 @@ impl Session {
             State::Processing(reply) => reply.memory_usage(),
             State::Starting | State::AwaitingReply(_) => 0,
         };
-        memory::SESSION + self.collection().len() + reply
+        memory::SESSION + self.collection().len() + size_of_val(&*self.waiting) + reply
     }
 
     /// The start of the reply timeout; `None` while the session is blocked on items.
@@ -133,6 +140,15 @@ impl Session {
         step
     }
 
+    /// The peer's waiting versions whose dependencies reconciliation cannot find, because a shallow
+    /// set omits intermediate versions.
+    pub(super) fn stalled_versions(&self) -> Vec<ContentId> {
+        match self.key.1 {
+            Depth::Full => Vec::new(),
+            Depth::Shallow => self.waiting.clone(),
+        }
+    }
+
     fn process(&mut self, items: &ItemRuns, max_ids: usize, waiting: &WaitingSet) -> Step {
         loop {
             let step = match &mut self.state {
@@ -150,6 +166,10 @@ impl Session {
                     (diff, Some(next.map_or(Step::Done, Step::Send)))
                 }
             };
+            let needed = diff.need.iter().copied().map(ContentId::from_digest);
+            let room = MAX_WAITING - self.waiting.len();
+            self.waiting
+                .extend(needed.filter(|id| waiting.contains(id)).take(room));
             // Waiting versions are in no sum. If they counted against the limit, every session
             // would stop at the same ids.
             self.differences += diff.have.len() + diff.need.len();

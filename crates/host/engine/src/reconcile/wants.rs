@@ -144,6 +144,16 @@ impl WantQueue {
         self.dependencies.drain(..excess);
     }
 
+    /// Removes and returns the noted dependencies that satisfy `matches`.
+    pub(super) fn take_dependencies(
+        &mut self,
+        matches: impl Fn(&ContentId) -> bool,
+    ) -> Vec<ContentId> {
+        let (taken, kept): (Vec<_>, Vec<_>) = self.dependencies.drain(..).partition(matches);
+        self.dependencies = kept.into();
+        taken
+    }
+
     /// Queues a few of the noted dependencies for which `is_needed` still holds.
     pub(super) fn queue_dependencies(&mut self, is_needed: impl Fn(ContentId) -> bool) {
         while self.ids.len() < DEPENDENCIES_IN_FLIGHT

@@ -75,6 +75,31 @@ fn offline_edits_of_a_shallow_client_are_stored_with_their_stubs() {
 }
 
 #[test]
+fn an_interrupted_upload_of_a_shallow_clients_edits_resumes() {
+    for (initiates, may_discard) in [(false, false), (true, true), (true, false)] {
+        let (mut host, mut signer, mut edits) = edited_records(1);
+        for index in 0..3 {
+            edits.push(signer.write(&Draft::after(&edits[index], Some("offline"))));
+        }
+        // The host restarts before it has fetched the first of the three edits.
+        host.receive_versions(1, &edits[2..]);
+        host.settle();
+        host.restart(host.node, EngineConfig::default());
+        assert_eq!(host.rows.waiting.len(), 2);
+        if may_discard {
+            host.engine.expect_discards();
+        }
+        let mut client = agent(&mut host, 2, initiates);
+        for edit in &edits[1..] {
+            client.write_offline(edit);
+        }
+        client.run(&mut host, 2_000);
+        let case = format!("device initiates: {initiates}, may discard: {may_discard}");
+        assert_eq!(host.rows.versions.len(), 7, "{case}");
+    }
+}
+
+#[test]
 fn a_stub_enters_the_set_with_its_body_even_if_the_commit_seemed_to_fail() {
     for (initiates, failing_commits) in [(true, 0), (true, 1), (false, 0), (false, 1)] {
         let (mut host, mut signer, current) = edited_records(3);
