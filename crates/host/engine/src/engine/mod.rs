@@ -129,14 +129,6 @@ impl Engine {
         self.ingest.rescan_withheld();
     }
 
-    /// Enters restore mode, until [`Event::RestoreComplete`].
-    ///
-    /// Peers are still served and their writes are ingested. The host does not request versions or
-    /// files that the bucket is about to supply, except access changes and missing dependencies.
-    pub fn begin_restore(&mut self) {
-        self.ingest.set_restoring(true);
-    }
-
     /// Handles one event and appends the resulting effects to `effects`, in order.
     pub fn handle(&mut self, now: Millis, event: Event, effects: &mut Vec<Effect>) {
         let is_credit = matches!(event, Event::Credit { .. });
@@ -189,13 +181,14 @@ impl Engine {
             Event::VersionsRead { job, versions } => self.on_versions_read(job, versions, now),
             Event::Committed { job, outcome } => self.on_committed(job, outcome, now),
             Event::File(event) => self.on_file_event(event, now),
+            Event::RestoreStarted => self.ingest.restore_wait_mut().start(),
             Event::Restore { versions, bytes } => {
                 self.ingest.restore(versions, bytes, now, &mut self.out)
             }
             Event::RestoreComplete => {
-                self.ingest.set_restoring(false);
+                self.ingest.restore_wait_mut().finish();
                 self.fetcher.rescan();
-                self.peers.hello_by(now);
+                self.stop_waiting_for_bucket(now);
             }
             Event::ReleaseMemory => {
                 self.sets.release_memory(now);
@@ -232,7 +225,7 @@ impl Engine {
         self.ingest.report_restored(out);
         self.sets.poll(self.ingest.pipeline(), reads, out);
         // A restore finds most files in the bucket.
-        if !self.ingest.is_restoring() {
+        if !self.ingest.restore_wait().is_running() {
             self.fetcher
                 .poll(self.ingest.filter(), reads, &mut self.peers, now, out);
         }
@@ -262,7 +255,18 @@ impl Engine {
         self.slots.has_queued() && self.ingest.capacity() == Capacity::Free
     }
 
+    /// Starts the sessions that a restore has postponed, and announces the restored versions.
+    fn stop_waiting_for_bucket(&mut self, now: Millis) {
+        self.peers.hello_by(now);
+        for id in self.peers.ids() {
+            self.out.wake(id);
+        }
+    }
+
     fn tick(&mut self, now: Millis) {
+        if self.ingest.restore_wait_mut().expire(now) {
+            self.stop_waiting_for_bucket(now);
+        }
         self.ingest.tick(now);
         if let Some(postponed) = self.reads.tick(now) {
             for lookup in postponed {
@@ -294,6 +298,7 @@ impl Engine {
             self.cpu.next_wake(),
             self.reads.next_wake(),
             self.ingest.next_wake(&self.reads),
+            self.ingest.restore_wait().next_wake(),
             self.sets.next_wake(),
             self.fetcher.next_wake(),
             self.quiet.next_wake(),

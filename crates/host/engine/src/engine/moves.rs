@@ -42,6 +42,7 @@ impl Engine {
     /// because a removed member's app redials for as long as it runs.
     pub(super) fn on_new_reader(&mut self, now: Millis) {
         self.has_new_reader = true;
+        self.ingest.restore_wait_mut().on_new_reader(now);
         self.quiet.restart(now);
     }
 

@@ -125,10 +125,15 @@ pub enum Event {
         message: PeerMessage,
         bytes: usize,
     },
+    /// The driver has started to restore the space from the bucket. This event precedes the first peer.
+    ///
+    /// Pushed writes are still stored. For up to a minute, peers are asked only for access changes and
+    /// missing dependencies. Peers are asked for files after [`Event::RestoreComplete`].
+    RestoreStarted,
     /// Versions restored from the bucket, to be ingested like a peer's. [`Effect::Handled`] for
     /// [`PeerId::BUCKET`] follows once each is stored, waiting or refused.
     Restore { versions: Vec<Value>, bytes: usize },
-    /// Ends the restore that [`Engine::begin_restore`](crate::Engine::begin_restore) started.
+    /// Ends the restore that [`Event::RestoreStarted`] announced.
     RestoreComplete,
     /// The result of [`Effect::CheckWho`]: the note, if it is valid.
     WhoChecked {

@@ -148,7 +148,8 @@ impl Ingest {
         on_deferred: &mut OnDeferred<'_>,
     ) {
         self.pipeline.settle_doubt(candidate.id(), rows);
-        let is_in_bucket = self.is_restoring && candidate.sender.peer == PeerId::BUCKET;
+        let is_in_bucket =
+            self.restore_wait.is_running() && candidate.sender.peer == PeerId::BUCKET;
         match decision {
             Decision::Duplicate => {
                 out.record(Metric::Judged(Verdict::Duplicate));

@@ -35,6 +35,7 @@ mod limits;
 mod outsiders;
 mod overlay;
 mod pipeline;
+mod restore;
 mod round;
 mod waiting;
 mod withheld;
@@ -56,6 +57,7 @@ use inbound::InboundBatches;
 pub(crate) use judging::Progress;
 use outsiders::{OVER_ALLOWANCE, Outsiders};
 pub(crate) use pipeline::{Commit, Pipeline};
+use restore::RestoreWait;
 pub(crate) use waiting::WaitingSet;
 use withheld::WithheldScan;
 
@@ -103,7 +105,7 @@ pub(crate) struct Ingest {
     unreplayed: BTreeMap<Principal, u64>,
     /// Sizes of finished batches from the bucket that the driver has not been told about.
     restored_batches: Vec<usize>,
-    is_restoring: bool,
+    restore_wait: RestoreWait,
     /// No further message is started while more bytes than this are being ingested.
     max_bytes: usize,
 }
@@ -129,7 +131,7 @@ impl Ingest {
             waiting_senders: BTreeSet::new(),
             unreplayed: BTreeMap::new(),
             restored_batches: Vec::new(),
-            is_restoring: false,
+            restore_wait: RestoreWait::default(),
             max_bytes: config.ingest_bytes,
             config,
         }
@@ -212,15 +214,18 @@ impl Ingest {
 
     /// Whether nothing will be stored until a peer sends more versions.
     pub(crate) fn is_settled(&self) -> bool {
-        !self.is_busy() && !self.is_restoring && self.waiting.is_idle() && self.withheld.is_idle()
+        !self.is_busy()
+            && !self.restore_wait.is_running()
+            && self.waiting.is_idle()
+            && self.withheld.is_idle()
     }
 
-    pub(crate) fn is_restoring(&self) -> bool {
-        self.is_restoring
+    pub(crate) fn restore_wait(&self) -> &RestoreWait {
+        &self.restore_wait
     }
 
-    pub(crate) fn set_restoring(&mut self, is_restoring: bool) {
-        self.is_restoring = is_restoring;
+    pub(crate) fn restore_wait_mut(&mut self) -> &mut RestoreWait {
+        &mut self.restore_wait
     }
 
     /// Under memory pressure, only one message is ingested at a time.

@@ -260,6 +260,9 @@ impl PeerSync {
                 self.hellos.next_full_comparison = now + self.config.hello_interval;
             }
             self.sessions.replace_queue(differing, sets);
+            if ingest.restore_wait().is_running() {
+                self.sessions.allow_downloads(hello);
+            }
         }
         if replies_now {
             self.send_hello(true, io, sets, ingest);

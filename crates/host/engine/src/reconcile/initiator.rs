@@ -3,9 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use minca_record::json::Text;
-use minca_record::requirement::is_access_collection;
-use minca_sync::message::{ReconcileReply, Reconciled, is_system, write_reconcile};
+use minca_sync::message::{Hello, ReconcileReply, Reconciled, is_system, write_reconcile};
 use minca_sync::negentropy::{FrameLimit, Initiator};
 use minca_sync::shallow::Depth;
 
@@ -22,6 +20,8 @@ pub(super) struct Sessions {
     active: Vec<Session>,
     /// In starting order.
     queued: BTreeSet<(Priority, String)>,
+    /// During a restore, the queued collections of which the peer has nothing to upload.
+    download_only: BTreeSet<String>,
 }
 
 impl Sessions {
@@ -56,6 +56,12 @@ impl Sessions {
         self.queued = queued.collect();
     }
 
+    /// Lets the queued collections that the peer's `hello` omits start during a restore.
+    pub(super) fn allow_downloads(&mut self, hello: &Hello) {
+        let omitted = self.queued().filter(|name| !hello.sums.contains_key(*name));
+        self.download_only = omitted.map(str::to_owned).collect();
+    }
+
     /// The start of each running reply timeout.
     pub(super) fn awaited_since(&self) -> impl Iterator<Item = Millis> {
         self.active.iter().filter_map(Session::awaited_since)
@@ -78,14 +84,18 @@ impl Sessions {
 impl PeerSync {
     /// Starts queued sessions, smallest collection first. A collection waits while its previous
     /// differences are in transit, because a new session would find them again. It also waits for
-    /// the `sys.*` collections that it depends on.
+    /// the `sys.*` collections that it depends on, and for a restore.
     pub(super) fn start_sessions(
         &mut self,
         io: &mut PeerIo<'_>,
         sets: &mut ItemSets,
         ingest: &Ingest,
     ) {
-        let Sessions { active, queued } = &self.sessions;
+        let Sessions {
+            active,
+            queued,
+            download_only,
+        } = &self.sessions;
         let slots = self.config.sessions_per_peer.saturating_sub(active.len());
         if queued.is_empty() || slots == 0 || self.tracked_ids() >= self.config.ids_per_peer {
             return;
@@ -102,10 +112,12 @@ impl PeerSync {
             (!is_system_pending || is_system(name))
                 && !wanted.includes(name)
                 && !offered.includes(name)
+                && (!ingest.restore_wait().postpones(name) || download_only.contains(name))
         });
         for entry in startable.take(slots).cloned().collect::<Vec<_>>() {
             self.sessions.queued.remove(&entry);
             let (_, name) = entry;
+            self.sessions.download_only.remove(&name);
             let session = Session::new(io.out().next_request(), (name, self.hellos.depth()));
             self.step_session(session, io, sets, ingest);
         }
@@ -195,12 +207,7 @@ impl PeerSync {
     fn end_session(&mut self, session: Session, io: &PeerIo<'_>, ingest: &Ingest) {
         self.wants.note_dependencies(session.stalled_versions());
         let ((collection, depth), have, mut need) = session.into_differences();
-        // A reversed session replaces one that the peer initiated (see `confirmation`). It must
-        // fetch even during a restore, because the peer treats its completion as confirmation.
-        let is_being_restored = ingest.is_restoring()
-            && io.host_initiates()
-            && !is_access_collection(&Text::from(collection.as_str()));
-        if is_being_restored || !ingest.filter().holds().includes(&collection) {
+        if !ingest.filter().holds().includes(&collection) {
             need.clear();
         }
         if ingest.filter().may_discard(&collection) {

@@ -22,6 +22,8 @@
 //! - The host never completes a request in a way that confirms a write it discarded
 //!   (`confirmation`).
 //! - A partial copy's own requests cause no loop (`gaps`) and few duplicates (`deliveries`).
+//! - During a restore, sessions that could cause an upload stay queued for up to a minute. The peer's
+//!   own requests for those collections stay open, so they confirm nothing.
 //! - A peer does not time out while the host has unhandled input from it (04 §7.2).
 
 mod collections;

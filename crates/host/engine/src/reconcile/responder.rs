@@ -140,6 +140,7 @@ impl PeerSync {
         // A client accepts unsolicited versions, but need not accept the answer to an expired request.
         let is_expired = arrived_at.is_some_and(|at| at + REQUEST_LIFETIME <= io.now());
         let is_open = is_expired
+            || self.defer_want_for_restore(want.id, versions, ingest)
             || self.leave_gap_open(want, versions.len(), io, ingest)
             || self.defer_want(want.id, versions, io, ingest);
         let selected = self.select_versions(versions, io.now());
@@ -223,6 +224,31 @@ impl PeerSync {
         defers
     }
 
+    /// Leaves a `want` open if completing it could confirm a write whose upload a restore has
+    /// postponed, and returns whether it did. `versions` are those found for it.
+    fn defer_want_for_restore(
+        &mut self,
+        request: RequestId,
+        versions: &[StoredVersion],
+        ingest: &Ingest,
+    ) -> bool {
+        // Only Holdfast's client sets this flag, and its `want`s confirm nothing.
+        if !ingest.restore_wait().is_running() || self.interests().checks_files {
+            return false;
+        }
+        let mut queued = self.sessions.queued();
+        let Some(first) = versions.first() else {
+            // The request's collection is unknown, so the request is left to time out.
+            return queued.next().is_some();
+        };
+        let defers = queued.any(|name| name == first.collection);
+        if defers {
+            self.unconfirmed
+                .defer(Request::Want(request), &first.collection);
+        }
+        defers
+    }
+
     /// Responds to a `reconcile` as soon as the items it needs are loaded. If the host must control
     /// the transfer, it leaves the request open and reconciles in the other direction instead.
     pub(crate) fn on_reconcile(
@@ -252,7 +278,8 @@ impl PeerSync {
             // The peer had no writes when it began, but may have pushed one since.
             Round::FirstDownload => needs_control && self.unconfirmed.affects(&collection),
             Round::Repeat => true,
-            Round::Other => needs_control,
+            // An answer would make the peer upload everything that is not restored yet.
+            Round::Other => needs_control || ingest.restore_wait().may_supply(&collection),
         };
         // The open `want`s of a peer with gaps may leave it no slot for a download.
         if reverses || self.has_gap() {

@@ -32,6 +32,7 @@ mod presence;
 mod reconciling;
 mod rejected;
 mod replication;
+mod restoring;
 mod shallow;
 mod support;
 mod upstream_wire;

@@ -201,9 +201,6 @@ impl SpaceOpener {
         if stored.has_pending_files {
             engine.fetch_pending_files();
         }
-        if needs_restore {
-            engine.begin_restore();
-        }
         let recorder = self.services.users.clone();
         let users = recorder.map(|recorder| UserTracker::new(recorder, space, lease, &mut engine));
         let is_idle = !needs_restore;

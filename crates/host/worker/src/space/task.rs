@@ -497,6 +497,7 @@ impl SpaceTask {
         inputs: &mut Receiver<Input>,
         joining: &mut VecDeque<Input>,
     ) -> bool {
+        self.handle(Event::RestoreStarted).await;
         let started_at = Instant::now();
         let mut can_admit = false;
         while self.bucket_reader.needs_restore()
