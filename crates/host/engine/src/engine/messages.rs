@@ -11,7 +11,7 @@ use super::Engine;
 use crate::connection::Connection;
 use crate::event::{Effect, Lane, Millis, PeerId, PeerMessage, Principal};
 use crate::ingest::Sender;
-use crate::peers::{TicketIssuer, has_versions};
+use crate::peers::{InboxEntry, TicketIssuer, has_versions};
 use crate::reconcile::{Comparison, PeerSync};
 use crate::ticket::Tickets;
 
@@ -68,10 +68,10 @@ impl Engine {
             && let principal = peer.connection.principal(&self.judge)
             && (matches!(principal, Principal::Account(_)) || self.cpu.free_at(&principal) <= now)
             && self.ingest.has_overflow_capacity()
-            && let Some((message, bytes)) = peer.inbox.pop()
+            && let Some(entry) = peer.inbox.pop()
         {
-            if has_versions(&message) {
-                self.handle_message(id, message, bytes, now);
+            if has_versions(&entry.message) {
+                self.handle_message(id, entry.message, entry.bytes, now);
             }
         }
     }
@@ -92,12 +92,9 @@ impl Engine {
         }
         let out = &mut self.out;
         match message {
-            PeerMessage::Malformed => {
-                out.push(Effect::Handled { peer: id, bytes });
-                return peer
-                    .connection
-                    .on_malformed(self.config.max_malformed_messages, out);
-            }
+            PeerMessage::Malformed => peer
+                .connection
+                .on_malformed(self.config.max_malformed_messages, out),
             // The size limits are shared by all peers, so only a reader may lower them.
             PeerMessage::Oversized if peer.connection.presence().is_on_probation() => return,
             PeerMessage::Oversized => {
@@ -105,6 +102,8 @@ impl Engine {
                     .sizes
                     .on_oversized(peer.connection.presence().session());
             }
+            // A host writes nothing itself, so it needs no acknowledgements (05 §4).
+            PeerMessage::Sync(Message::Stored(_)) => {}
             PeerMessage::Live => out.record_limit("live"),
             PeerMessage::Ignored => out.record_limit("ignored"),
             PeerMessage::UnknownVersion(_) => out.record_limit("unknown_version"),
@@ -127,7 +126,9 @@ impl Engine {
                 return out.wake(id);
             }
         }
-        out.push(Effect::Handled { peer: id, bytes });
+        if !peer.inbox.defer_credit(bytes) {
+            self.ingest.return_credit(id, None, bytes, out);
+        }
     }
 
     pub(super) fn on_credit(&mut self, id: PeerId, bytes: usize) {
@@ -150,8 +151,12 @@ impl Engine {
 
     /// Handles a peer's queued messages, then sends it any due requests and data.
     pub(super) fn poll_peer(&mut self, id: PeerId, now: Millis) {
-        while let Some((message, bytes)) = self.next_message(id, now) {
-            self.handle_message(id, message, bytes, now);
+        while let Some(entry) = self.next_message(id, now) {
+            self.handle_message(id, entry.message, entry.bytes, now);
+            if entry.later_credit > 0 {
+                self.ingest
+                    .return_credit(id, None, entry.later_credit, &mut self.out);
+            }
         }
         let Some(peer) = self
             .peers
@@ -173,14 +178,14 @@ impl Engine {
             .poll(io, &mut self.sets, &self.ingest, &mut self.reads);
     }
 
-    fn next_message(&mut self, id: PeerId, now: Millis) -> Option<(PeerMessage, usize)> {
+    fn next_message(&mut self, id: PeerId, now: Millis) -> Option<InboxEntry> {
         let peer = self.peers.get_mut(id);
         let peer = peer.filter(|peer| !peer.inbox.is_empty() && !peer.is_blocked())?;
         let io = &mut peer
             .connection
             .io(&self.judge, &mut self.cpu, &mut self.out, now);
         let entry = peer.inbox.admit(io, &mut self.slots, &self.ingest)?;
-        if let PeerMessage::Sync(message) = &entry.0 {
+        if let PeerMessage::Sync(message) = &entry.message {
             peer.sync.note_transfer(message, &self.sets, now);
         }
         Some(entry)
@@ -233,11 +238,10 @@ impl Engine {
                         peer.tickets.invalidate();
                         sync.on_want(want, io, &mut self.reads)
                     }
-                    // A host writes nothing itself, so it needs no acknowledgements.
-                    Message::Stored(_) => {}
                     // Handled above or on arrival.
                     Message::Versions(_)
                     | Message::PushUpdate(_)
+                    | Message::Stored(_)
                     | Message::WantFile(_)
                     | Message::File(_)
                     | Message::FileDone(_) => {}

@@ -20,6 +20,8 @@ struct InboundBatch {
     sender: Sender,
     /// Length of the message, returned as credit when the batch is finished.
     bytes: usize,
+    /// The credit for later messages that were finished first, in bytes.
+    later_credit: usize,
     received_at: Millis,
     stage: Stage,
 }
@@ -83,6 +85,7 @@ impl InboundBatches {
         let batch = InboundBatch {
             sender,
             bytes,
+            later_credit: 0,
             received_at,
             stage: Stage::Validating(claimed.collect()),
         };
@@ -169,9 +172,31 @@ impl InboundBatches {
         *remaining == 0
     }
 
-    /// Removes a batch, and returns its peer and the length of its message.
+    /// Adds `bytes` to the credit of the peer's last batch, or of its last batch before `before`.
+    /// Returns false if there is no such batch.
+    pub(super) fn defer_credit(
+        &mut self,
+        peer: PeerId,
+        before: Option<BatchId>,
+        bytes: usize,
+    ) -> bool {
+        let mut ids = self.by_peer.get(&peer).into_iter().flatten();
+        let earlier = ids.rfind(|id| before.is_none_or(|before| **id < before));
+        let Some(batch) = earlier.and_then(|id| self.batches.get_mut(id)) else {
+            return false;
+        };
+        batch.later_credit += bytes;
+        true
+    }
+
+    /// Removes a batch, and returns its peer and its credit in bytes.
     pub(super) fn remove(&mut self, id: BatchId) -> Option<(PeerId, usize)> {
-        let InboundBatch { sender, bytes, .. } = self.batches.remove(&id)?;
+        let InboundBatch {
+            sender,
+            bytes,
+            later_credit,
+            ..
+        } = self.batches.remove(&id)?;
         self.bytes -= bytes;
         if let Some(ids) = self.by_peer.get_mut(&sender.peer) {
             ids.retain(|other| *other != id);
@@ -179,6 +204,6 @@ impl InboundBatches {
                 self.by_peer.remove(&sender.peer);
             }
         }
-        Some((sender.peer, bytes))
+        Some((sender.peer, bytes + later_credit))
     }
 }

@@ -23,6 +23,8 @@
 //!   in the store, so that each row is summed exactly once.
 //! - A message's bytes are returned as credit only when each of its versions is committed, durably
 //!   waiting or refused. This is the backpressure on writers.
+//! - Credit never overtakes an earlier message of versions from the same peer. A front-end relies on
+//!   this order when it drops its oldest messages.
 
 mod batch;
 mod candidates;
@@ -299,7 +301,7 @@ impl Ingest {
         out: &mut Outbox,
     ) -> u64 {
         if versions.is_empty() {
-            self.return_credit(sender.peer, bytes, out);
+            self.return_credit(sender.peer, None, bytes, out);
             return 0;
         }
         if lane == Lane::Live {
@@ -477,19 +479,31 @@ impl Ingest {
 
     fn finish_batch(&mut self, batch: BatchId, out: &mut Outbox) {
         if let Some((peer, bytes)) = self.inbound.remove(batch) {
-            self.return_credit(peer, bytes, out);
+            self.return_credit(peer, Some(batch), bytes, out);
             out.wake(peer);
         }
     }
 
-    fn return_credit(&mut self, peer: PeerId, bytes: usize, out: &mut Outbox) {
+    /// Returns the credit for a finished message once the peer's earlier batches are finished. `batch` is
+    /// the message's own batch. A message without a batch follows all of them.
+    pub(crate) fn return_credit(
+        &mut self,
+        peer: PeerId,
+        batch: Option<BatchId>,
+        bytes: usize,
+        out: &mut Outbox,
+    ) {
         match peer {
             PeerId::WAITING => {
                 self.waiting.finish_retry();
                 self.waiting_senders.iter().for_each(|peer| out.wake(*peer));
             }
             PeerId::BUCKET => self.restored_batches.push(bytes),
-            _ => out.push(Effect::Handled { peer, bytes }),
+            _ => {
+                if !self.inbound.defer_credit(peer, batch, bytes) {
+                    out.push(Effect::Handled { peer, bytes });
+                }
+            }
         }
     }
 }

@@ -15,8 +15,15 @@ use crate::limits::{RequestLimiter, Throttled};
 use crate::memory;
 use crate::outbox::Outbox;
 
-/// A message and its length in bytes.
-type Entry = (PeerMessage, usize);
+/// A queued message.
+#[derive(Debug)]
+pub(crate) struct InboxEntry {
+    pub(crate) message: PeerMessage,
+    /// The message's length.
+    pub(crate) bytes: usize,
+    /// The credit for later messages that bypassed the inbox, in bytes.
+    pub(crate) later_credit: usize,
+}
 
 /// The rate limit that the next message is waiting for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,7 +39,7 @@ enum Throttle {
 #[derive(Debug)]
 pub(crate) struct Inbox {
     config: Arc<EngineConfig>,
-    queue: VecDeque<Entry>,
+    queue: VecDeque<InboxEntry>,
     requests: RequestLimiter,
     throttle: Throttle,
 }
@@ -53,19 +60,33 @@ impl Inbox {
 
     /// The length of the next message, or 0.
     pub(crate) fn next_bytes(&self) -> usize {
-        self.queue.front().map_or(0, |(_, bytes)| *bytes)
+        self.queue.front().map_or(0, |entry| entry.bytes)
     }
 
     pub(super) fn memory(&self) -> usize {
-        self.queue.iter().map(|(_, bytes)| bytes).sum::<usize>() * memory::PARSED_BYTE
+        self.queue.iter().map(|entry| entry.bytes).sum::<usize>() * memory::PARSED_BYTE
     }
 
     pub(crate) fn push(&mut self, message: PeerMessage, bytes: usize) {
-        self.queue.push_back((message, bytes));
+        self.queue.push_back(InboxEntry {
+            message,
+            bytes,
+            later_credit: 0,
+        });
+    }
+
+    /// Adds `bytes` to the credit of the last queued message of versions. Returns false if there is none.
+    pub(crate) fn defer_credit(&mut self, bytes: usize) -> bool {
+        let mut entries = self.queue.iter_mut();
+        let Some(write) = entries.rfind(|entry| has_versions(&entry.message)) else {
+            return false;
+        };
+        write.later_credit += bytes;
+        true
     }
 
     /// Takes the next message regardless of limits.
-    pub(crate) fn pop(&mut self) -> Option<Entry> {
+    pub(crate) fn pop(&mut self) -> Option<InboxEntry> {
         self.queue.pop_front()
     }
 
@@ -76,8 +97,8 @@ impl Inbox {
         io: &mut PeerIo<'_>,
         slots: &mut IngestSlots,
         ingest: &Ingest,
-    ) -> Option<Entry> {
-        let (message, _) = self.queue.front()?;
+    ) -> Option<InboxEntry> {
+        let message = &self.queue.front()?.message;
         if io.is_backlogged(&self.config) {
             return None;
         }
@@ -128,12 +149,12 @@ impl Inbox {
 
     /// Lets access changes and deletes overtake throttled requests, on which they do not depend.
     /// They never overtake other versions. Returns an error if they are throttled too.
-    fn take_change(&mut self, io: &mut PeerIo<'_>) -> Option<Result<Entry, Throttled>> {
+    fn take_change(&mut self, io: &mut PeerIo<'_>) -> Option<Result<InboxEntry, Throttled>> {
         let index = self
             .queue
             .iter()
-            .position(|(message, ..)| has_versions(message))?;
-        if !has_only_changes(&self.queue[index].0) {
+            .position(|entry| has_versions(&entry.message))?;
+        if !has_only_changes(&self.queue[index].message) {
             return None;
         }
         match io.admit(true, self.awaits_budget()) {
@@ -256,7 +277,7 @@ mod tests {
         let mut next = |inbox: &mut Inbox, now| {
             inbox.tick(&mut bench.io(now));
             let entry = inbox.admit(&mut bench.io(now), &mut slots, &ingest);
-            entry.map(|(_, bytes)| bytes)
+            entry.map(|entry| entry.bytes)
         };
         assert_eq!(
             [0; 3].map(|now| next(&mut inbox, now)),

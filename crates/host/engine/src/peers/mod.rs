@@ -23,7 +23,7 @@ use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_sync::message::{write_push_update, write_stored};
 
-pub(crate) use inbox::{Inbox, has_versions};
+pub(crate) use inbox::{Inbox, InboxEntry, has_versions};
 pub(crate) use slots::IngestSlots;
 pub(crate) use tickets::TicketIssuer;
 

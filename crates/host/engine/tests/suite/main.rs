@@ -13,6 +13,7 @@ mod changing_access;
 mod confirmation;
 mod convergence;
 mod cpu_limits;
+mod credit;
 mod downloads;
 mod fairness;
 mod files;

@@ -183,7 +183,8 @@ impl Unsent {
 /// The messages that the worker may not have handled.
 ///
 /// Credit is a byte count that returns out of order, so it does not identify a message. Every
-/// message is therefore in doubt until nothing is outstanding.
+/// message is therefore in doubt until nothing is outstanding. But credit never overtakes a write, so
+/// the oldest message is not an unhandled write once the kept messages have credit for its length.
 #[derive(Debug)]
 pub(super) struct Uncredited {
     window: Window,
@@ -222,7 +223,7 @@ impl Uncredited {
     }
 
     pub(super) fn has_room_for(&self, message: &[u8]) -> bool {
-        self.window.may_send(message.len())
+        self.messages.len() < MAX_KEPT_MESSAGES && self.window.may_send(message.len())
     }
 
     pub(super) fn push(&mut self, message: &Bytes) {
@@ -233,9 +234,6 @@ impl Uncredited {
         self.window.record_sent(message.len());
         self.kept_bytes += message.len();
         self.messages.push_back(message.clone());
-        if self.messages.len() > MAX_KEPT_MESSAGES {
-            self.drop_oldest();
-        }
     }
 
     pub(super) fn add_credit(&mut self, bytes: usize) {

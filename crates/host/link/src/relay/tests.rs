@@ -453,3 +453,15 @@ fn a_closed_socket_leaves_a_connection_that_returns_no_credit() {
     // That was no failure of a worker, so the write survives one.
     crash(&mut relay, deadline).unwrap();
 }
+
+#[test]
+fn many_small_messages_do_not_displace_an_uncredited_write() {
+    let now = Instant::now();
+    let mut relay = attached();
+    send(&mut relay, &write(1), now);
+    while relay.wants_input() {
+        relay.on_input(Bytes::from(r#"{"type":"live","payload":{}}"#), now);
+        forwarded(&mut relay);
+    }
+    assert_eq!(relay.unhandled_writes(), 1);
+}

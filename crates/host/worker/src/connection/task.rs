@@ -17,7 +17,6 @@ use instrumentation::span;
 use link::{ConnectionId, LinkSender, ToFront};
 use minca_record::content_id::ContentId;
 use minca_sync::close::Close;
-use minca_sync::message::Message;
 use tokio::sync::{Notify, mpsc};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tracing::{Instrument, Span};
@@ -190,14 +189,6 @@ impl Task {
                     return Err(Close::TooBig);
                 }
             };
-            if let PeerMessage::Sync(Message::Stored(_)) = parsed.message {
-                // Drop acknowledgements here: every peer sends one for each delivery, and the host
-                // has no use for them (05 §4).
-                let bytes = u32::try_from(length).unwrap_or(u32::MAX);
-                let credit = ToFront::Credit { connection, bytes };
-                let _ = self.to_front.send(credit).await;
-                continue;
-            }
             forward(parsed.message, length, span).await?;
             excess += parsed.excess;
             if excess > UNRESERVED_BYTES {

@@ -4,15 +4,14 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use engine::{
-    Effect, Engine, EngineConfig, Event, FileEffect, FileEvent, Millis, PeerId, PeerMessage,
-    StorageGrant, Ticket, Tickets,
+    Effect, Engine, EngineConfig, Event, FileEffect, FileEvent, Millis, PeerId, StorageGrant,
+    Ticket, Tickets,
 };
 use link::{
     ConnectionId, Parking, Resumption, SocketId, Stamp, ToFront, ToWorker, interests_digest,
 };
 use minca_record::did::Did;
 use minca_sync::close::Close;
-use minca_sync::message::Message;
 use minca_sync::peer_state::WHO_TIMEOUT_MS;
 use rand::RngExt;
 
@@ -185,16 +184,12 @@ impl Worker {
                 let peer = PeerId(connection.0);
                 let message = parse_message(&bytes);
                 let bytes = bytes.len();
-                if let PeerMessage::Sync(Message::Stored(_)) = message {
-                    self.apply(Effect::Handled { peer, bytes }, context);
-                } else {
-                    let event = Event::Message {
-                        peer,
-                        message,
-                        bytes,
-                    };
-                    self.feed(event, context);
-                }
+                let event = Event::Message {
+                    peer,
+                    message,
+                    bytes,
+                };
+                self.feed(event, context);
             }
             ToWorker::Credit { connection, bytes } if self.peers.contains_key(&connection) => {
                 let peer = PeerId(connection.0);
