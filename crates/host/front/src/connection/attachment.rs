@@ -162,9 +162,7 @@ impl Attachment {
         let (result, code) = if has_lost_worker && shared.is_stopping_worker() {
             (Reattachment::Abandoned, Close::ShuttingDown.code())
         } else if let Err(close) = self.relay.leave(unwritten, Instant::now().into_std()) {
-            if close == Close::ShuttingDown
-                && let Err(end) = self.wait_for_turn_to_close(peer).await
-            {
+            if let Err(end) = self.wait_for_turn_to_close(peer).await {
                 count(Reattachment::Abandoned);
                 return Err(end);
             }
@@ -203,7 +201,7 @@ impl Attachment {
 
     /// Delays the close of a socket that cannot be re-attached by its [`jitter`], unless the host can
     /// serve a redial sooner. During a database outage, every active socket is in that state when its
-    /// worker gives it up.
+    /// worker gives it up. After a crash, every socket that was in mid-exchange is.
     async fn wait_for_turn_to_close<S>(&mut self, peer: &mut Peer<S>) -> Result<(), Disconnect>
     where
         S: AsyncRead + AsyncWrite + Unpin,
@@ -340,7 +338,7 @@ fn may_read<S>(peer: &Peer<S>, relay: &Relay) -> bool {
 }
 
 /// Passes a binary message to the relay. Text messages are ignored (04 §9).
-fn receive<S>(peer: &Peer<S>, relay: &mut Relay, message: Incoming) {
+pub(super) fn receive<S>(peer: &Peer<S>, relay: &mut Relay, message: Incoming) {
     let metrics = &peer.shared.metrics;
     if let Incoming::Binary(message) = message {
         metrics.messages.with_label_values(&["binary"]).inc();

@@ -1,5 +1,6 @@
 //! The WebSocket closing handshake.
 
+use crate::connection::delivery::Delivery;
 use crate::connection::peer::{Disconnect, Peer};
 use crate::websocket::close_codes::close_for_code;
 use crate::websocket::socket::MAX_READ;
@@ -10,23 +11,38 @@ use std::io;
 use std::sync::Arc;
 use std::task::{Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout_at};
 
 /// Closes the socket. It can still be evicted before its output is written.
 pub(crate) async fn close<S>(peer: &mut Peer<S>, disconnect: Disconnect)
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
+    close_with_delivery(peer, disconnect, None).await;
+}
+
+/// Like [`close`]. If the host closes in good order, `delivery` gets the writes that the peer sent before
+/// it saw the close frame.
+pub(super) async fn close_with_delivery<S>(
+    peer: &mut Peer<S>,
+    disconnect: Disconnect,
+    delivery: Option<&mut Delivery>,
+) where
+    S: AsyncRead + AsyncWrite + Unpin,
+{
     let inbox = Arc::clone(&peer.permit.inbox);
     tokio::select! {
-        () = Box::pin(exchange_close_frames(peer, disconnect)) => {}
+        () = Box::pin(exchange_close_frames(peer, disconnect, delivery)) => {}
         () = inbox.dropped() => {}
     }
 }
 
 /// Sends a close frame and awaits the peer's, or replies to the peer's. Each step has a timeout.
-async fn exchange_close_frames<S>(peer: &mut Peer<S>, disconnect: Disconnect)
-where
+async fn exchange_close_frames<S>(
+    peer: &mut Peer<S>,
+    disconnect: Disconnect,
+    delivery: Option<&mut Delivery>,
+) where
     S: AsyncRead + AsyncWrite + Unpin,
 {
     let closes = peer.permit.metrics().closes.clone();
@@ -55,22 +71,33 @@ where
             true
         }
     };
+    let mut peer_has_closed = !awaits_reply;
+    let close_timeout = peer.shared.timeouts.close;
+    let (send_timeout, delivery) = match disconnect {
+        Disconnect::Close {
+            after_output: true, ..
+        } => (peer.shared.timeouts.send, delivery),
+        _ => (close_timeout, None),
+    };
+    let send_by = Instant::now() + send_timeout;
+    let mut reply_by = None;
+    if let Some(delivery) = delivery {
+        match read_last_writes(peer, delivery, send_by, &mut reply_by).await {
+            Err(Disconnect::Dropped(_)) => return,
+            Err(Disconnect::ByPeer(_)) => peer_has_closed = true,
+            Ok(()) | Err(Disconnect::Close { .. }) => {}
+        }
+    }
     // Discard further input. Closing with unread data sends a reset, which can overtake the close
     // frame.
     peer.socket.decoder.discard();
     peer.report_closing_memory();
-    let mut peer_has_closed = !awaits_reply;
-    let send_timeout = match disconnect {
-        Disconnect::Close {
-            after_output: true, ..
-        } => peer.shared.timeouts.send,
-        _ => peer.shared.timeouts.close,
-    };
-    let sent = timeout(send_timeout, flush(peer, &mut peer_has_closed)).await;
+    let sent = timeout_at(send_by, flush(peer, &mut peer_has_closed)).await;
     if !matches!(sent, Ok(Ok(()))) {
         return;
     }
-    let _ = timeout(peer.shared.timeouts.close, async {
+    let reply_by = reply_by.unwrap_or_else(|| Instant::now() + close_timeout);
+    let _ = timeout_at(reply_by, async {
         if peer.socket.has_decode_error() {
             // The peer's close frame cannot be parsed after a framing error, so half-close and wait
             // for EOF.
@@ -83,6 +110,30 @@ where
         poll_fn(|cx| peer.socket.poll_shutdown(cx)).await
     })
     .await;
+}
+
+/// Writes queued output and passes input to `delivery`, until the delivery is full or a deadline passes.
+/// Sets `reply_by`, the deadline for the peer's close frame, once the host has sent its own.
+async fn read_last_writes<S>(
+    peer: &mut Peer<S>,
+    delivery: &mut Delivery,
+    send_by: Instant,
+    reply_by: &mut Option<Instant>,
+) -> Result<(), Disconnect>
+where
+    S: AsyncRead + AsyncWrite + Unpin,
+{
+    loop {
+        let now = Instant::now();
+        if peer.socket.has_sent_close() {
+            reply_by.get_or_insert(now + peer.shared.timeouts.close);
+        }
+        let deadline = reply_by.unwrap_or(send_by);
+        if deadline <= now || !delivery.wants_input() {
+            return Ok(());
+        }
+        delivery.read(peer, deadline).await?;
+    }
 }
 
 /// Writes all queued output while discarding input.

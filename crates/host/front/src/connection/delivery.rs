@@ -1,8 +1,8 @@
 //! Delivers the writes of a socket that has closed. A device counts a write as kept once it is sent,
 //! and may then exit (05 §9).
 
-use crate::connection::attachment::apply_signals;
-use crate::connection::peer::{Disconnect, DropReason, Peer};
+use crate::connection::attachment::{apply_signals, receive};
+use crate::connection::peer::{Disconnect, DropReason, Event, Peer};
 use crate::inbox::{CloseCommand, Inbox};
 use crate::metrics::{Abandonment, Reattachment};
 use crate::routing::{Applicant, Caller, Refusal, Route};
@@ -37,6 +37,8 @@ pub(super) struct Delivery {
     /// Whether a worker in this process was stopping when the socket lost its connection. There may be
     /// no next owner, so the delivery must not hold up the process for long.
     is_hurried: bool,
+    /// Whether the socket's end allows its writes to be delivered. Otherwise they are only counted.
+    may_deliver: bool,
     /// A token of [`Shared::held_writes`]. `None` if there is nothing to deliver.
     pending: Option<TaskTrackerToken>,
 }
@@ -57,6 +59,7 @@ impl Delivery {
             route,
             cause: Abandonment::Stopped,
             is_hurried: shared.is_stopping_worker(),
+            may_deliver: true,
             pending: None,
         }
     }
@@ -71,10 +74,38 @@ impl Delivery {
     ) {
         if let Some(cause) = reason_to_abandon(end, failure) {
             self.cause = cause;
+            self.may_deliver = false;
         } else if self.relay.unhandled_writes() > 0 {
             self.pending = Some(self.shared.held_writes.token());
             peer.held_input = self.relay.buffered_bytes();
         }
+    }
+
+    /// Whether there is room for more input of the closing socket.
+    pub(super) fn wants_input(&self) -> bool {
+        self.relay.wants_input()
+    }
+
+    /// Serves one event of the closing socket within its usual limits, and keeps a write that arrives.
+    /// Returns by `until`.
+    pub(super) async fn read<S>(
+        &mut self,
+        peer: &mut Peer<S>,
+        until: Instant,
+    ) -> Result<(), Disconnect>
+    where
+        S: AsyncRead + AsyncWrite + Unpin,
+    {
+        let event = peer.next_event(true, self.relay.buffered_bytes(), None, Some(until));
+        if let Event::Message(message) = event.await? {
+            receive(peer, &mut self.relay, message);
+            peer.held_input = self.relay.buffered_bytes();
+            if self.may_deliver && self.relay.has_held_writes() {
+                self.pending
+                    .get_or_insert_with(|| self.shared.held_writes.token());
+            }
+        }
+        Ok(())
     }
 
     /// Sends the writes to the shard's owners until one has handled them. Gives up when an open socket
@@ -83,6 +114,8 @@ impl Delivery {
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
+        // The closing handshake had no room for these messages, and any of them may be a write.
+        self.count(Abandonment::Refused, peer.socket.discarded_messages());
         if self.pending.is_some()
             && let Err(cause) = self.deliver(peer).await
         {
@@ -190,6 +223,13 @@ impl Delivery {
         }
     }
 
+    fn count(&self, cause: Abandonment, messages: usize) {
+        let abandoned = &self.shared.metrics.abandoned_writes;
+        abandoned
+            .with_label_values(&[cause.label()])
+            .inc_by(messages as u64);
+    }
+
     fn report_memory<S>(&self, peer: &mut Peer<S>)
     where
         S: AsyncRead + AsyncWrite + Unpin,
@@ -205,15 +245,11 @@ impl Drop for Delivery {
         if messages == 0 {
             return;
         }
-        let cause = self.cause.label();
-        let abandoned = &self.shared.metrics.abandoned_writes;
-        abandoned
-            .with_label_values(&[cause])
-            .inc_by(messages as u64);
+        self.count(self.cause, messages);
         // A client can bring about the other causes at will.
         if matches!(self.cause, Abandonment::Expired | Abandonment::Stopped) {
             tracing::warn!(
-                cause,
+                cause = self.cause.label(),
                 messages,
                 "gave up a closed socket's writes; the device sends them again at its next sync"
             );

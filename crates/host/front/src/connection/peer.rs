@@ -172,7 +172,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
         link: Option<&'link LinkSender<ToWorker>>,
         until: Option<Instant>,
     ) -> Result<Event<'link>, Disconnect> {
-        if let Some(command) = self.permit.inbox.close_command() {
+        if let Some(command) = self.permit.inbox.close_command()
+            && (command == CloseCommand::Drop || !self.socket.is_closing())
+        {
             return Err(command.into());
         }
         let now = Instant::now();

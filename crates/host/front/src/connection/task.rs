@@ -1,6 +1,7 @@
 //! A socket's lifecycle: handshake, forwarding and close.
 
 use super::attachment::Attachment;
+use super::delivery::Delivery;
 use super::{closing, handshake};
 use crate::connection::peer::{Disconnect, Peer};
 use crate::http::server::{PeerRequest, Upgrade};
@@ -39,24 +40,24 @@ where
 {
     let (applicant, route) = match Box::pin(handshake::run(peer, target)).await {
         Ok(admitted) => admitted,
-        Err(end) => return close(peer, end).await,
+        Err(end) => return close(peer, end, None).await,
     };
     let mut attachment = Attachment::new(applicant, route, &peer.shared);
     let end = serve_admitted(peer, &mut attachment).await;
     // The worker is notified when the delivery is dropped, so keep it until the socket has closed.
     let mut delivery = Box::new(attachment.into_delivery(end, peer));
-    close(peer, end).await;
+    close(peer, end, Some(&mut delivery)).await;
     let _gauge = peer.shared.metrics.socket_in("closing");
     Box::pin(delivery.run(peer)).await;
 }
 
-async fn close<S>(peer: &mut Peer<S>, end: Disconnect)
+async fn close<S>(peer: &mut Peer<S>, end: Disconnect, delivery: Option<&mut Delivery>)
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
     tracing::debug!(reason = ?end, "closing a socket");
     let _gauge = peer.shared.metrics.socket_in("closing");
-    Box::pin(closing::close(peer, end)).await;
+    Box::pin(closing::close_with_delivery(peer, end, delivery)).await;
 }
 
 async fn serve_admitted<S>(peer: &mut Peer<S>, attachment: &mut Attachment) -> Disconnect

@@ -39,6 +39,8 @@ pub(crate) struct Socket<S> {
     is_ping_queued: bool,
     texts: VecDeque<Bytes>,
     close: Option<Bytes>,
+    is_closing: bool,
+    discarded_messages: usize,
     is_flushed: bool,
     has_lost_framing: bool,
     has_decode_error: bool,
@@ -98,6 +100,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
             is_ping_queued: false,
             texts: VecDeque::new(),
             close: None,
+            is_closing: false,
+            discarded_messages: 0,
             is_flushed: true,
             has_lost_framing: false,
             has_decode_error: false,
@@ -151,6 +155,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
         while !self.has_lost_framing {
             match self.next_incoming() {
                 Ok(Some(Incoming::Close(_))) => return Poll::Ready(Ok(true)),
+                Ok(Some(Incoming::Binary(_))) => self.discarded_messages += 1,
                 Ok(Some(_)) | Err(_) => {}
                 Ok(None) => break,
             }
@@ -160,6 +165,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
             0 => Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into())),
             _ => Poll::Ready(Ok(false)),
         }
+    }
+
+    /// The number of messages that [`Socket::poll_discard`] has skipped.
+    pub(crate) fn discarded_messages(&self) -> usize {
+        self.discarded_messages
     }
 
     /// Whether the decoder has rejected any input.
@@ -233,6 +243,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
 
     /// Pongs and pings precede queued messages, and a close frame follows them.
     fn next_frame(&mut self, inbox: &Inbox) -> Option<OutgoingFrame> {
+        if self.has_sent_close() {
+            self.discard_output();
+            inbox.discard_outgoing();
+            return None;
+        }
         let control_frame = |header| OutgoingFrame::new(header, Bytes::new(), None);
         if let Some(payload) = self.pong.take() {
             return Some(control_frame(pong_frame(&payload)));
@@ -279,6 +294,17 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
     /// Queues the close frame.
     pub(crate) fn queue_close(&mut self, code: Option<(u16, &str)>) {
         self.close = Some(close_frame(code));
+        self.is_closing = true;
+    }
+
+    /// Whether the close frame is queued or sent.
+    pub(crate) fn is_closing(&self) -> bool {
+        self.is_closing
+    }
+
+    /// Whether the close frame has left the queue. No frame follows it.
+    pub(crate) fn has_sent_close(&self) -> bool {
+        self.is_closing && self.close.is_none()
     }
 
     /// Discards queued output, except a frame that is being compressed or written.

@@ -16,6 +16,7 @@ const WRITE: &str =
     r#"{"type":"sync","payload":{"v":8,"type":"push-update","version":{"collection":"notes"}}}"#;
 const HELLO: &str = r#"{"type":"sync","payload":{"v":8,"type":"hello","sums":{}}}"#;
 const REPLY: &str = r#"{"type":"sync","payload":{"v":8,"type":"hello","sums":{},"reply":true}}"#;
+const YEAR: Duration = Duration::from_secs(365 * 86_400);
 
 /// A socket with a ticket from worker `a`, which returns no credit.
 struct Fixture {
@@ -234,20 +235,63 @@ async fn a_closed_socket_ends_its_connection_once_its_write_is_credited() {
 #[tokio::test]
 async fn the_write_of_a_socket_that_closes_in_mid_exchange_is_delivered_without_its_request() {
     const WANT: &str = r#"{"type":"sync","payload":{"v":8,"type":"want","id":1,"ids":[]}}"#;
-    let mut fixture = Fixture::start(|_| {}).await;
+    let mut fixture = Fixture::start(|config| config.timeouts.reattach = YEAR).await;
     for message in [WANT, WRITE] {
         fixture.client.send(FIN | BINARY, message.as_bytes()).await;
         assert_eq!(fixture.a.message().await, message);
     }
     fixture.a.kill();
-    assert_eq!(fixture.client.closed().await, Some(1011));
-    drop(fixture.client);
+    let requests = &fixture.cluster.metrics.admission_requests;
+    eventually_eq!(requests.with_label_values(&["deferred"]).get(), 1);
 
     let mut b = fixture.cluster.worker("b", Behavior::default());
     fixture.cluster.assign(public_space(), Some("b"));
-    let connection = next_reattachment(&mut b).await;
+    assert_eq!(fixture.client.closed().await, Some(1011));
+    drop(fixture.client);
+    let connection = b.next_admit().await;
     assert_eq!(b.message().await, WRITE);
     assert_eq!(b.recv().await, ToWorker::Closed { connection });
+}
+
+impl Fixture {
+    /// Lets the worker close the socket, and sends `messages` between the two close frames.
+    async fn send_across_close(&mut self, code: u16, messages: &[&str]) {
+        let connection = self.connection;
+        let close = ToFront::Close { connection, code };
+        self.a.link.send(close).await.unwrap();
+        let (first_byte, payload) = self.client.read_frame().await.unwrap();
+        assert_eq!(first_byte, FIN | CLOSE);
+        for message in messages {
+            self.client.send(FIN | BINARY, message.as_bytes()).await;
+        }
+        self.client.send(FIN | CLOSE, &payload).await;
+    }
+}
+
+#[tokio::test]
+async fn a_write_that_crosses_the_hosts_close_frame_is_delivered() {
+    let mut fixture = Fixture::start(|_| {}).await;
+    fixture.send_across_close(1001, &[HELLO, WRITE]).await;
+    let connection = fixture.connection;
+    assert_eq!(fixture.a.recv().await, ToWorker::Closed { connection });
+    assert_eq!(fixture.a.message().await, WRITE);
+}
+
+#[tokio::test]
+async fn a_write_that_crosses_a_refusal_is_counted() {
+    let mut fixture = Fixture::start(|_| {}).await;
+    fixture.send_across_close(4003, &[HELLO, WRITE]).await;
+    eventually_eq!(abandoned(&fixture.cluster, "refused"), 1);
+}
+
+#[tokio::test]
+async fn input_beyond_the_window_of_a_closing_socket_is_counted() {
+    let mut fixture = Fixture::start(|_| {}).await;
+    let large = format!("{WRITE}{}", " ".repeat(link::INBOUND_WINDOW));
+    fixture
+        .send_across_close(1001, &[&large, WRITE, WRITE])
+        .await;
+    eventually_eq!(abandoned(&fixture.cluster, "refused"), 2);
 }
 
 #[tokio::test]
@@ -382,9 +426,17 @@ async fn a_socket_whose_file_request_got_no_data_closes_once_it_has_a_worker() {
 }
 
 #[tokio::test]
-async fn a_busy_socket_waits_for_its_turn_to_close_until_its_shard_has_an_owner() {
-    let year = Duration::from_secs(365 * 86_400);
-    let mut fixture = Fixture::start(|config| config.timeouts.reattach = year).await;
+async fn a_busy_socket_waits_for_its_turn_to_close_after_a_handover() {
+    check_busy_socket_waits_for_an_owner(false).await;
+}
+
+#[tokio::test]
+async fn a_busy_socket_waits_for_its_turn_to_close_after_a_crash() {
+    check_busy_socket_waits_for_an_owner(true).await;
+}
+
+async fn check_busy_socket_waits_for_an_owner(is_crash: bool) {
+    let mut fixture = Fixture::start(|config| config.timeouts.reattach = YEAR).await;
     let cluster = &fixture.cluster;
     cluster.assign(public_space(), None);
     let connection = fixture.connection;
@@ -393,9 +445,17 @@ async fn a_busy_socket_waits_for_its_turn_to_close_until_its_shard_has_an_owner(
         number: 2,
         ticket: None,
     };
-    for message in [withdrawal, ToFront::Detach { connection }] {
-        fixture.a.link.send(message).await.unwrap();
-    }
+    fixture.a.link.send(withdrawal).await.unwrap();
+    fixture.a.send(connection, "withdrawn").await;
+    expect(&mut fixture.client, "withdrawn").await;
+    let code = if is_crash {
+        fixture.a.kill();
+        1011
+    } else {
+        let detach = ToFront::Detach { connection };
+        fixture.a.link.send(detach).await.unwrap();
+        1001
+    };
     let requests = &cluster.metrics.admission_requests;
     eventually_eq!(requests.with_label_values(&["deferred"]).get(), 1);
     fixture.client.send(FIN | BINARY, WRITE.as_bytes()).await;
@@ -411,7 +471,7 @@ async fn a_busy_socket_waits_for_its_turn_to_close_until_its_shard_has_an_owner(
 
     let mut b = cluster.worker("b", Behavior::default());
     cluster.assign(public_space(), Some("b"));
-    assert_eq!(fixture.client.closed().await, Some(1001));
+    assert_eq!(fixture.client.closed().await, Some(code));
     drop(fixture.client);
     assert_eq!(b.message().await, WRITE);
 }

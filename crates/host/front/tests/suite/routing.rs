@@ -20,7 +20,8 @@ async fn two_workers(change: impl FnOnce(&mut FrontConfig)) -> (Cluster, Worker,
 
 #[tokio::test]
 async fn a_lost_session_closes_only_its_own_sockets_and_reconnects() {
-    let (cluster, mut a, mut b) = two_workers(|_| {}).await;
+    let (cluster, mut a, mut b) =
+        two_workers(|config| config.timeouts.reattach = Duration::from_millis(50)).await;
     let mut on_a = cluster.join(public_space()).await;
     // Also to the worker that no socket has needed yet.
     eventually!(cluster.directory.connects.load(Relaxed) == 2);

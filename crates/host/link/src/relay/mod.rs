@@ -212,9 +212,11 @@ impl Relay {
     }
 
     /// Whether the driver may read another message. An attached socket is read one message beyond
-    /// the worker's credit (04 §7.2), and one without a worker until a window is full.
+    /// the worker's credit (04 §7.2), and one without a worker until a window is full. So is a
+    /// socket that awaits the device's close frame.
     pub fn wants_input(&self) -> bool {
         match self.connection {
+            _ if self.is_closed => self.buffered_bytes() < INBOUND_WINDOW,
             Connection::None => self.unsent.bytes() < INBOUND_WINDOW,
             Connection::Live if self.is_parked() => self.unsent.bytes() < INBOUND_WINDOW,
             Connection::Live => self.unsent.is_empty(),
@@ -267,7 +269,7 @@ impl Relay {
         if is_first && matches!(Meaning::of(&message), Meaning::Who) {
             self.who = Some(message.clone());
         }
-        if self.is_attached() {
+        if self.is_attached() && !self.is_closed {
             // Every reader acknowledges every push, and a host has no use for that (05 §4). The
             // worker drops the acknowledgements that this check does not recognise.
             if !is_plain_stored(&message) {
