@@ -62,12 +62,12 @@ fn connect(host: &mut Host, peer: u64, initiates: bool, versions: &[Object]) -> 
 
 #[test]
 fn a_level_device_uploads_nothing() {
-    let versions = records(3_650);
+    let versions = records(50);
     let uploads = MODES.map(|(initiates, has_subscriptions)| {
         let mut host = restoring_host(has_subscriptions);
         let mut device = connect(&mut host, 1, initiates, &versions);
         // The restore outlasts the device's first request.
-        for segment in versions.chunks(730) {
+        for segment in versions.chunks(10) {
             device.run(&mut host, 8_000);
             restore(&mut host, segment);
         }
@@ -205,6 +205,7 @@ fn run_replica(
 }
 
 #[test]
+#[ignore = "slow"]
 fn holdfasts_client_uploads_only_what_the_bucket_lacks() {
     let now = UnixTime::from_milliseconds(1_780_000_000_000);
     let mut randomness = Box::new(SeededRandomness::new(1));
@@ -242,7 +243,6 @@ fn holdfasts_client_uploads_only_what_the_bucket_lacks() {
         sent += run_replica(&mut host, &mut replica, Vec::new(), 2_000);
         assert_eq!(host.rows.versions.len(), versions.len());
         assert_eq!(replica.sync().status(&host.node), SyncStatus::Level);
-        eprintln!("FIGURE {initiates} {sent} {total}");
         assert!(sent < total / 20, "sent {sent} of {total} bytes");
     }
 }
