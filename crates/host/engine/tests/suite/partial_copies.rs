@@ -135,6 +135,38 @@ fn a_gap_closes_when_the_host_has_room_again() {
     }
 }
 
+#[test]
+fn gaps_in_many_collections_do_not_block_the_download_of_another() {
+    let collections = ["app.a", "app.b", "app.c", "app.d", "app.e", "app.f"];
+    for initiates in [true, false] {
+        let Gap {
+            mut host,
+            mut client,
+            ..
+        } = Gap::new(initiates);
+        let mut writer = VersionSigner::new(key(WRITER), &host.space);
+        for (index, collection) in collections.into_iter().enumerate() {
+            let [_, successor] = [format!("lost{index}"), format!("kept{index}")].map(|name| {
+                writer.write(&Draft {
+                    collection,
+                    ..Draft::first(&name, "one")
+                })
+            });
+            host.push(WRITER, &successor);
+            while host.step() {}
+        }
+        for count in [5, 6] {
+            client.set_copy(CopyKind::Partial, &collections[..count]);
+            client.run(&mut host, 20_000);
+            assert_eq!(
+                client.version_count(),
+                count,
+                "device initiates: {initiates}"
+            );
+        }
+    }
+}
+
 /// Downloads a collection of 600 versions, with and without a possible ceiling.
 fn check_download(shape: Shape) {
     let (space, versions) = shape.generate();

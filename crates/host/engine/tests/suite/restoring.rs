@@ -12,8 +12,8 @@ use minca_record::constitution::Visibility;
 use minca_record::json::{self, Object, Value};
 use minca_sync::envelope::{Envelope, Kind, write_sync};
 use minca_sync::frame::Frame;
-use minca_sync::message::Holds;
 use testkit::signer::{Draft, VersionSigner, key, space, version_id};
+use testkit::sync_client::CopyKind;
 
 use crate::support::client::Client;
 use crate::support::host::Host;
@@ -73,8 +73,8 @@ fn a_level_device_uploads_nothing() {
         }
         host.event(Event::RestoreComplete);
         device.run(&mut host, 2_000);
-        assert!(device.is_synced);
-        device.versions_sent
+        assert!(device.is_synced());
+        device.counters().versions_uploaded
     });
     assert_eq!(uploads, [0; 4]);
 }
@@ -91,8 +91,8 @@ fn a_device_supplies_a_lost_segment_when_the_restore_ends() {
         host.event(Event::RestoreComplete);
         device.run(&mut host, 2_000);
         assert_eq!(host.rows.versions.len(), 30);
-        assert_eq!(device.versions_sent, 10);
-        assert!(device.is_synced);
+        assert_eq!(device.counters().versions_uploaded, 10);
+        assert!(device.is_synced());
     }
 }
 
@@ -106,15 +106,15 @@ fn a_stalled_restore_delays_uploads_by_less_than_a_minute_even_across_a_redial()
         host.event(Event::Tick);
         let mut device = connect(&mut host, 1, initiates, &versions);
         device.run(&mut host, 45_000);
-        assert_eq!(device.versions_sent, 0);
+        assert_eq!(device.counters().versions_uploaded, 0);
         let peer = engine::PeerId(1);
         host.event(Event::PeerLeft { peer });
 
         let mut device = connect(&mut host, 2, initiates, &versions);
         device.run(&mut host, 10_000);
         assert_eq!(host.rows.versions.len(), 30);
-        assert_eq!(device.versions_sent, 30);
-        assert!(device.is_synced);
+        assert_eq!(device.counters().versions_uploaded, 30);
+        assert!(device.is_synced());
     }
 }
 
@@ -126,7 +126,7 @@ fn a_push_is_stored_at_once_and_an_offline_write_stays_pending_until_it_is_store
             let mut host = restoring_host(has_subscriptions);
             restore(&mut host, std::slice::from_ref(&restored));
             let mut device = connect(&mut host, 1, initiates, &[]);
-            device.holds = Holds::Only([COLLECTION.into()].into_iter().collect());
+            device.set_copy(CopyKind::Partial, &[COLLECTION]);
             device.write_offline(&offline);
             device.run(&mut host, 1_000);
             device.write(&pushed);
@@ -134,13 +134,13 @@ fn a_push_is_stored_at_once_and_an_offline_write_stays_pending_until_it_is_store
             device.run(&mut host, 1_000);
             assert!(host.rows.versions.contains_key(&version_id(&pushed)));
             device.run(&mut host, 40_000);
-            assert_eq!(device.pending, [version_id(&offline)].into());
-            assert!(!device.is_synced);
+            assert_eq!(*device.pending(), [version_id(&offline)].into());
+            assert!(!device.is_synced());
 
             host.event(Event::RestoreComplete);
             device.run(&mut host, 2_000);
             assert!(host.rows.versions.contains_key(&version_id(&offline)));
-            assert!(device.pending.is_empty());
+            assert!(device.pending().is_empty());
         }
     }
 }
@@ -153,7 +153,7 @@ fn an_empty_device_downloads_what_is_restored_so_far() {
         restore(&mut host, &versions);
         let mut device = connect(&mut host, 1, initiates, &[]);
         device.run(&mut host, 2_000);
-        assert_eq!(device.versions_received, 10);
+        assert_eq!(device.counters().versions_received, 10);
     }
 }
 

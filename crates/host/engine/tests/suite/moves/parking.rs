@@ -4,7 +4,9 @@ use engine::{EngineConfig, Event, Millis, PeerMessage, Tickets};
 use minca_record::json::Object;
 use minca_sync::message::{FileDone, Message};
 use testkit::signer::{Draft, VersionSigner, key, space};
+use testkit::sync_client::CopyKind;
 
+use crate::support::client::Client;
 use crate::support::files::{named_file, run_ready, write_with_files};
 use crate::support::host::{Host, Output};
 use crate::support::responder::{did_after, hello};
@@ -119,4 +121,18 @@ fn there_is_no_offer_if_the_history_is_large() {
         }
         assert_eq!(fixture.is_offered_within(5 * QUIET_PERIOD), is_expected);
     }
+}
+
+#[test]
+fn a_partial_copy_with_a_gap_is_offered_parking() {
+    let mut fixture = Fixture::new();
+    let [_, successor] =
+        ["lost", "kept"].map(|name| fixture.founder.write(&Draft::first(name, "one")));
+    fixture.push(&successor);
+    let host = &mut fixture.host;
+    let mut client = Client::of_peer(host, PEER, did_after(host.node, false));
+    client.set_copy(CopyKind::Partial, &["app.note"]);
+    client.run(host, 2 * QUIET_PERIOD);
+    assert!(client.has(&successor) && host.limit_hits("line_gap") > 0);
+    assert!(fixture.is_offered_within(0));
 }

@@ -3,6 +3,7 @@
 use std::ops::{Deref, DerefMut};
 
 use engine::{Event, Millis, PeerId, PeerMessage};
+use minca_record::did::Did;
 use minca_sync::message::Message;
 use testkit::sync_client::{ClientConfig, SyncClient};
 
@@ -19,8 +20,13 @@ pub struct Client {
 impl Client {
     pub fn connect(host: &mut Host, peer: u64, initiates: bool) -> Client {
         let did = did_after(host.node, !initiates);
-        let mut model = SyncClient::new(did, host.node, ClientConfig::default());
         host.join(peer, did);
+        Client::of_peer(host, peer, did)
+    }
+
+    /// The client of a peer that has just joined.
+    pub fn of_peer(host: &Host, peer: u64, did: Did) -> Client {
+        let mut model = SyncClient::new(did, host.node, ClientConfig::default());
         model.connect(host.now);
         Client {
             step_millis: 10,
