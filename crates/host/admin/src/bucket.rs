@@ -36,7 +36,7 @@ async fn flush_everything(
     service: &SubscriptionService,
 ) -> Result<(), AdminError> {
     control.flush().await?;
-    if !service.flush().await {
+    if !service.backups().flush().await {
         return Err(AdminError::unavailable(
             "not all host records could be backed up; this process's log gives the cause",
         ));

@@ -199,13 +199,14 @@ impl Admin {
         let admin = Arc::clone(self);
         let credited = self.audited(event, async move {
             let added = service
+                .ledgers()
                 .post(&id, std::slice::from_ref(&posting), Some(purpose))
                 .await?;
             if added.iter().all(|entry| entry.key != posting.key) {
                 admin.check_repetition(&id, &posting).await?;
             }
-            service.review_now(&id).await?;
-            service.back_up(&id).await.map_err(|error| {
+            service.reviewer().review_now(&id).await?;
+            service.backups().back_up(&id).await.map_err(|error| {
                 AdminError::unavailable(format!(
                     "the credit is applied but not backed up yet ({error}): check the bucket, and \
                      repeat the request with the same key"

@@ -140,7 +140,8 @@ impl Admin {
         let by = &self.operator.name;
         let at = (self.clock)();
         self.store.decide_with_note(content, note, by, at).await?;
-        self.records.back_up_decision(&content.key()).await;
+        let key = content.key();
+        self.records.backups().back_up_decision(&key).await;
         Ok(())
     }
 
@@ -148,7 +149,8 @@ impl Admin {
     /// in force.
     async fn withdraw(&self, content: &DecisionContent) -> Result<bool, AdminError> {
         let was_in_force = self.store.withdraw(content).await?;
-        self.records.back_up_decision(&content.key()).await;
+        let key = content.key();
+        self.records.backups().back_up_decision(&key).await;
         Ok(was_in_force)
     }
 

@@ -109,7 +109,7 @@ impl Admin {
     ) -> Result<Vec<SubscriptionView>, AdminError> {
         let service = self.service()?;
         let policy = &service.policy();
-        let now = service.subscription_time().await?;
+        let now = service.time().subscription_time().await?;
         let found = self.store.search_subscriptions(search, policy, now, limit);
         let view = |found: &SubscriptionMatch| SubscriptionView {
             bytes: Some(found.bytes),

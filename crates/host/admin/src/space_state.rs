@@ -196,7 +196,7 @@ impl Admin {
         let mut references = Vec::new();
         if let Some(service) = &self.service {
             limit = service.shared_space_status(id).await?;
-            let notice = service.offline_notice(&id).await?;
+            let notice = service.notices().offline_notice(&id).await?;
             found.delete_at = found
                 .delete_at
                 .max(notice.map(|(_, notice)| notice.delete_at));

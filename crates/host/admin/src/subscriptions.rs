@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use axum::extract::{Path, Query};
 use axum::{Extension, Json};
-use control_plane::hosting::{Period, ReconcileReport, SweepReport};
+use control_plane::hosting::{Period, ReconcileReport, Sweep, SweepReport};
 use minca_hosting::policy::Policy;
 use minca_hosting::subscription::{Subscription, SubscriptionId};
 use minca_record::json::MAX_SAFE_INTEGER;
@@ -205,7 +205,8 @@ pub(super) async fn sweep(
 ) -> Result<Json<SweepReport>, AdminError> {
     let service = Arc::clone(admin.service()?);
     let swept = admin.audited(AuditEvent::new("sweep"), async move {
-        service.sweep().await.map_err(AdminError::unavailable)
+        let result = Sweep::new(&service).run().await;
+        result.map_err(AdminError::unavailable)
     });
     Ok(Json(swept.await?))
 }
@@ -225,7 +226,7 @@ pub(super) async fn reconcile(
         return Err(AdminError::not_found(message));
     }
     let reconciled = admin.audited(AuditEvent::new("reconcile"), async move {
-        let result = service.reconcile(Period::All).await;
+        let result = service.payments().reconcile(Period::All).await;
         result.map_err(AdminError::unavailable)
     });
     Ok(Json(reconciled.await?.0))
@@ -245,7 +246,7 @@ impl Admin {
     ) -> Result<SubscriptionDetails, AdminError> {
         let service = self.service()?;
         let policy = &service.policy();
-        let now = service.subscription_time().await?;
+        let now = service.time().subscription_time().await?;
         let found = self.require_subscription(id).await?;
         let usage = self.usage(&found, policy).await?;
         let bytes = usage.as_ref().map_or(0, |usage| usage.bytes);
@@ -357,15 +358,15 @@ impl Admin {
                     // the bucket has a backup that the database has not recorded yet, the host concludes
                     // that the database was rolled back. The host then merges that backup into the
                     // subscription, which would restore the longer period.
-                    let _ = service.back_up(&id).await;
+                    let _ = service.backups().back_up(&id).await;
                 }
                 subscription.revision += 1;
                 let next = SubscriptionChange::new(&subscription, expected_revision);
                 if admin.store.write_subscription(&next).await? != WriteOutcome::Conflict {
-                    service.review_now(&id).await?;
+                    service.reviewer().review_now(&id).await?;
                     // Ignore a failed backup: the change is committed, and the leader retries the
                     // backup.
-                    let _ = service.back_up(&id).await;
+                    let _ = service.backups().back_up(&id).await;
                     service.wait_applied(&id).await?;
                     let subscription = admin.require_subscription(&id).await?;
                     return Ok(SubscriptionView::new(&subscription, &service.policy(), now));

@@ -191,7 +191,7 @@ pub(super) async fn take_down(
         if request.erase
             && let Some(key) = caller.store.erase_space(&space, by, at).await?
         {
-            caller.records.back_up_decision(&key).await;
+            caller.records.backups().back_up_decision(&key).await;
         }
         caller.propagate(target).await
     });
@@ -259,7 +259,7 @@ impl Admin {
                 // retention period.
                 admin
                     .store
-                    .retain_space(space, service.delete_at().await?)
+                    .retain_space(space, service.time().delete_at().await?)
                     .await?;
             }
             admin
@@ -308,9 +308,9 @@ impl Admin {
     ) -> Result<(), AdminError> {
         if let Some(service) = &self.service {
             for subscription in subscriptions {
-                service.review_now(&subscription.id).await?;
+                service.reviewer().review_now(&subscription.id).await?;
                 // Ignore a failed backup, because the leader retries it.
-                let _ = service.back_up(&subscription.id).await;
+                let _ = service.backups().back_up(&subscription.id).await;
             }
         }
         Ok(())

@@ -4,7 +4,7 @@
 
 use std::time::{Duration, Instant};
 
-use control_plane::hosting::SubscriptionService;
+use control_plane::hosting::{SubscriptionService, Sweep};
 use sqlx::PgConnection;
 use store::{Milestone, Store};
 
@@ -46,7 +46,7 @@ pub(crate) async fn time_jobs(
     extrapolate("totals", count, HOUR, totals).await;
     let shared = async { service.review_shared_spaces().await.unwrap() };
     extrapolate("shared-space limit", count, 5 * MINUTE, shared).await;
-    let sweep = async { assert!(service.sweep().await.unwrap().ran) };
+    let sweep = async { assert!(Sweep::new(service).run().await.unwrap().ran) };
     extrapolate("sweep with nothing due", count, HOUR, sweep).await;
 
     let resizes = (count as f64 * RESIZES_PER_MINUTE).ceil() as i64;

@@ -5,8 +5,10 @@ use minca_hosting::billing::Entry;
 use prometheus::IntCounterVec;
 
 use super::ReconcileReport;
-use super::reminders::{MAIL_KINDS, MAIL_OUTCOMES};
+use crate::smtp::SmtpError;
 
+const MAIL_KINDS: &[&str] = &["confirmation", "balance", "notice", "limit"];
+const MAIL_OUTCOMES: &[&str] = &["sent", "rejected", "failed"];
 const MONETARY_KINDS: &[&str] = &["payment", "credit", "debit", "reversal", "reinstatement"];
 const CHECKOUT_OUTCOMES: &[&str] = &["created", "rejected", "unavailable"];
 const WEBHOOK_OUTCOMES: &[&str] = &[
@@ -92,7 +94,12 @@ impl BillingMetrics {
         }
     }
 
-    pub(super) fn record_mail(&self, kind: &str, outcome: &str) {
+    pub(super) fn record_mail(&self, kind: &str, result: &Result<(), SmtpError>) {
+        let outcome = match result {
+            Ok(()) => "sent",
+            Err(SmtpError::RecipientRejected) => "rejected",
+            Err(_) => "failed",
+        };
         self.mails.with_label_values(&[kind, outcome]).inc();
     }
 

@@ -25,12 +25,15 @@ use minca_record::signing::SigningKey;
 use handler::{Handler, PAY_PATH};
 use response::{ApiError, json, with_route};
 
-pub use self::jobs::{LeaderJobs, Period, ReconcileReport, SweepReport};
+pub use self::jobs::{LeaderJobs, Sweep, SweepReport};
 pub(crate) use local_only::detect_remote_request;
 pub use local_only::local_only;
 pub use metrics::BillingMetrics;
-pub use reminders::Mailer;
-pub use service::SubscriptionService;
+pub use reminders::{Mailer, Reminders};
+pub use service::{
+    BillingClock, Ledgers, Notices, Payments, Period, ReconcileReport, RecordBackups, Reviewer,
+    SubscriptionService,
+};
 
 /// The host's public description and rate limits.
 #[derive(Clone, Debug)]

@@ -2,6 +2,7 @@
 
 use backup::HostBucket;
 use backup::restore_records;
+use control_plane::hosting::Sweep;
 use minca_access::{InvitationDraft, encode_invite};
 use minca_hosting::document::{BucketSecret, decode, document_name};
 use minca_hosting::policy::Policy;
@@ -452,7 +453,7 @@ async fn the_sweep_keeps_a_subscription_whose_backup_is_paid_or_unreadable() {
             .write_subscription(&SubscriptionChange::new(&lapsed, None))
             .await
             .unwrap();
-        assert!(host.service.sweep().await.unwrap().ran);
+        assert!(Sweep::new(&host.service).run().await.unwrap().ran);
         assert!(host.subscription_row().await.is_some());
     }
 }

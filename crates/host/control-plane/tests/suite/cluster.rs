@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use admin::AdminToken;
-use control_plane::hosting::Settings;
+use control_plane::hosting::{Settings, Sweep};
 use futures::StreamExt;
 use futures::future::join_all;
 use minca_hosting::policy::Policy;
@@ -160,7 +160,7 @@ async fn only_the_current_leader_runs_jobs_and_any_instance_sweeps_on_request() 
     let lapsed = Subscription::new(SubscriptionId::Account(key("subscription").did()), 1);
     let insert = SubscriptionChange::new(&lapsed, None);
     // Starts the retention clock before there is a subscription from 1970.
-    assert!(old.service.sweep().await.unwrap().ran);
+    assert!(Sweep::new(&old.service).run().await.unwrap().ran);
     old.store.write_subscription(&insert).await.unwrap();
 
     let stale = super::acquire_leadership(&old.store).await;
@@ -177,7 +177,14 @@ async fn only_the_current_leader_runs_jobs_and_any_instance_sweeps_on_request() 
     old.leadership.send_replace(None);
     eventually!(failing() == [0; 3]);
 
-    assert_eq!(old.service.sweep().await.unwrap().deleted_subscriptions, 1);
+    assert_eq!(
+        Sweep::new(&old.service)
+            .run()
+            .await
+            .unwrap()
+            .deleted_subscriptions,
+        1
+    );
 
     // The hourly sweep runs at the start of a term, in a former leader too.
     new.store.write_subscription(&insert).await.unwrap();
@@ -212,7 +219,7 @@ async fn an_operators_flush_and_the_last_workers_stop_include_subscriptions() {
         cluster.admin_request(&host, "POST /admin/flush", "").await,
         503
     );
-    assert!(!host.service.flush_if_last().await);
+    assert!(!host.service.backups().flush_if_last().await);
     std::fs::remove_file(&obstacle).unwrap();
     assert_eq!(
         cluster.admin_request(&host, "POST /admin/flush", "").await,
@@ -235,7 +242,7 @@ async fn an_operators_flush_and_the_last_workers_stop_include_subscriptions() {
             .set_draining(other.id, is_draining)
             .await
             .unwrap();
-        assert!(host.service.flush_if_last().await);
+        assert!(host.service.backups().flush_if_last().await);
         assert_eq!(backups().await, expected);
     }
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, UNIX_EPOCH};
 
+use control_plane::hosting::Sweep;
 use minca_hosting::billing::{Event, Money, Posting};
 use minca_hosting::policy::{FreeTier, Policy, Pricing};
 use minca_hosting::subscription::SubscriptionId;
@@ -126,7 +127,7 @@ impl Fixture {
     /// Moves to the database's time, and returns the number of subscriptions that a sweep ends.
     async fn sweep(&mut self) -> u64 {
         self.run_until(real_time()).await;
-        let report = self.host.service.sweep().await.unwrap();
+        let report = Sweep::new(&self.host.service).run().await.unwrap();
         assert!(report.ran);
         report.deleted_subscriptions + report.detached_subscriptions
     }
@@ -345,7 +346,7 @@ async fn neither_a_clock_jump_nor_a_restore_ends_a_notice_or_an_idle_period_earl
     backup::restore_records(&store, &bucket, &secret(), &policy, now)
         .await
         .unwrap();
-    let before_any_round = fixture.host.service.sweep().await.unwrap();
+    let before_any_round = Sweep::new(&fixture.host.service).run().await.unwrap();
     assert_eq!(before_any_round.deleted_subscriptions, 0);
     assert_eq!(fixture.sweep().await, 0);
     assert_eq!(fixture.hosted().await, [0]);

@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, UNIX_EPOCH};
 
 use backup::restore_records;
+use control_plane::hosting::Sweep;
 use minca_hosting::document::{BucketSecret, decode, document_name};
 use minca_hosting::pass::pass_body;
 use minca_hosting::policy::Policy;
@@ -176,7 +177,14 @@ async fn a_lapsed_space_is_retained_but_not_hosted() {
         (&payload["state"], &payload["carrying"]),
         (&json!("grace"), &json!(true))
     );
-    assert_eq!(host.service.sweep().await.unwrap().deleted_subscriptions, 0);
+    assert_eq!(
+        Sweep::new(&host.service)
+            .run()
+            .await
+            .unwrap()
+            .deleted_subscriptions,
+        0
+    );
     assert!(host.is_hosted(&club).await);
     host.pay(&club, now - 30 * DAY - 1).await;
     let lapsed = host.space_status(&club).await;
@@ -184,7 +192,14 @@ async fn a_lapsed_space_is_retained_but_not_hosted() {
         (&lapsed["state"], &lapsed["carrying"]),
         (&json!("lapsed"), &json!(false))
     );
-    assert_eq!(host.service.sweep().await.unwrap().deleted_subscriptions, 0);
+    assert_eq!(
+        Sweep::new(&host.service)
+            .run()
+            .await
+            .unwrap()
+            .deleted_subscriptions,
+        0
+    );
     host.jobs.stop().await;
     host.service.billing_round().await.unwrap();
     assert!(!host.is_hosted(&club).await);
@@ -269,7 +284,7 @@ async fn a_restored_space_survives_an_unreadable_document_or_pass() {
         )
         .await;
         assert_eq!(restored.unwrap().unreadable, unreadable);
-        assert!(host.service.sweep().await.unwrap().ran);
+        assert!(Sweep::new(&host.service).run().await.unwrap().ran);
         assert!(host.is_hosted(&club).await);
     }
     assert_eq!(

@@ -181,7 +181,7 @@ impl RepairWorker {
     /// The bucket lacks something that the database has committed.
     pub async fn stop(self) -> Result<()> {
         self.leader_jobs.stop().await;
-        let is_complete = self.worker.stop().await && self.records.flush_if_last().await;
+        let is_complete = self.worker.stop().await && self.records.backups().flush_if_last().await;
         ensure!(
             is_complete,
             "the last flush to the bucket is incomplete; run the command again"

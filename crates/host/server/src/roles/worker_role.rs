@@ -138,7 +138,7 @@ impl WorkerRole {
         if let Some(jobs) = &self.leader_jobs {
             jobs.stop().await;
         }
-        self.worker.stop().await && self.subscriptions.flush_if_last().await
+        self.worker.stop().await && self.subscriptions.backups().flush_if_last().await
     }
 
     /// Delivers the final acknowledgements to the front-ends, then closes the port.

@@ -40,7 +40,7 @@ impl Handler {
         let id = SubscriptionId::Account(signed.subscription);
         let subscriber = signed.subscription;
         let admitted = self.check_admission(body, client).await?;
-        let now = self.service.subscription_time().await?;
+        let now = self.service.time().subscription_time().await?;
         for attempt in 0..MAX_ATTEMPTS {
             let current = self.service.store.subscription(&id).await?;
             if attempt == 0 && current.is_some() {
@@ -119,7 +119,7 @@ impl Handler {
                 let notice = |ending| before.lifecycle.retention.notice_for(ending);
                 before.lifecycle.ending().and_then(notice).is_some()
             });
-            let mut delete_at = self.service.delete_at().await?;
+            let mut delete_at = self.service.time().delete_at().await?;
             if replaces.is_some() && is_dated {
                 subscription.lifecycle.retention.carry_over(now);
                 // Keep the old carry space's spaces for a while, so that the new carry space's passes for
@@ -158,7 +158,8 @@ impl Handler {
         space: &ContentId,
         now: u64,
     ) -> Result<bool, ApiError> {
-        match Box::pin(self.service.settle_service(subscription, Some(space), now)).await? {
+        let offline = self.service.offline();
+        match Box::pin(offline.settle_service(subscription, Some(space), now)).await? {
             Settlement::InsufficientBalance => {
                 Err(self.payment_required(subscription, Some(space), now).await)
             }
@@ -174,7 +175,7 @@ impl Handler {
         attaching: Option<&ContentId>,
         now: u64,
     ) -> ApiError {
-        let quote = Box::pin(self.service.quote(subscription, attaching, now)).await;
+        let quote = Box::pin(self.service.offline().quote(subscription, attaching, now)).await;
         let Some(amount) = quote.ok().and_then(|quote| quote.amount_due) else {
             return AttachError::NotPaid.into();
         };
@@ -263,7 +264,7 @@ impl Handler {
         let id = SubscriptionId::Account(signed.subscription);
         let store = &self.service.store;
         let policy = &self.service.policy();
-        let now = self.service.subscription_time().await?;
+        let now = self.service.time().subscription_time().await?;
         for attempt in 0..MAX_ATTEMPTS {
             let current = store.subscription(&id).await?;
             if current.is_none() {

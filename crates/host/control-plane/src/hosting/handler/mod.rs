@@ -190,7 +190,7 @@ impl Handler {
         });
         let signed = verified.await??;
         let id = SubscriptionId::Account(subscription);
-        self.service.record_activity(&id).await?;
+        self.service.reviewer().record_activity(&id).await?;
         match call {
             Call::Attach => self.attach(&signed, &body, client).await?,
             Call::Detach => self.detach(&signed).await?,
@@ -200,7 +200,7 @@ impl Handler {
         }
         // Review the subscription before building its status. The review sets the deletion dates that
         // result from this request, so the response states the same dates as later statuses.
-        self.service.review_now(&id).await?;
+        self.service.reviewer().review_now(&id).await?;
         self.propagate(&id).await?;
         self.status(id).await
     }
@@ -216,7 +216,7 @@ impl Handler {
     }
 
     async fn back_up(&self, id: &SubscriptionId) -> Result<(), ApiError> {
-        self.service.back_up(id).await.map_err(|error| {
+        self.service.backups().back_up(id).await.map_err(|error| {
             // Log the failure here. The leader retries the backup and logs its own failures, but its retry
             // succeeds silently if this process is the only one that cannot reach the bucket.
             tracing::warn!(%error, "could not back up a subscription; check the bucket");

@@ -114,13 +114,14 @@ impl Handler {
         let policy = service.policy();
         let pricing = policy.pricing.filter(|_| service.takes_payments());
         let pricing = pricing.ok_or(PayError::NotOffered)?;
-        let now = service.subscription_time().await?;
+        let now = service.time().subscription_time().await?;
         let Query(payee) = Query::<Payee>::try_from_uri(request.uri()).unwrap_or_default();
         let is_for_space = payee.space.is_some();
         let subscription = self.find_payee(&payee, now).await?;
         let prices =
             PriceList::for_subscription(&policy, &subscription.id).ok_or(PayError::NotOffered)?;
-        let is_stated = service.commit_to_dates(&subscription).await.is_ok();
+        let backups = service.backups();
+        let is_stated = backups.commit_to_dates(&subscription).await.is_ok();
         let delete_at = subscription.lifecycle.retention.delete_at();
         let is_unaffected = |notice: retention::Notice| {
             !notice.cause.affects_all_spaces() && !notice.cause.is_undone_by_payment()
@@ -134,7 +135,7 @@ impl Handler {
             details: None,
             kept_until: delete_at.filter(|_| is_stated).map(u64::long_date),
             minimum: pricing.min_payment,
-            quote: Box::pin(service.quote(&subscription, None, now)).await?,
+            quote: Box::pin(service.offline().quote(&subscription, None, now)).await?,
             is_for_space,
             has_other_notices: subscription
                 .lifecycle
@@ -207,7 +208,8 @@ impl Handler {
         now: u64,
     ) -> Result<Details, ApiError> {
         let service = &*self.service;
-        let forecasts = Box::pin(service.forecast(subscription, quote, amounts, now)).await?;
+        let offline = service.offline();
+        let forecasts = Box::pin(offline.forecast(subscription, quote, amounts, now)).await?;
         let terms = forecasts.iter().find_map(|forecast| *forecast);
         let terms = terms.map(|forecast| forecast.terms);
         let mut estimates = Vec::new();
@@ -272,7 +274,7 @@ impl Handler {
         let from_token = (payee.t.as_deref()).and_then(|token| open_payee(token, &service.secret));
         let named = from_token.or(space.map(SubscriptionId::Space));
         let found = match (named, space) {
-            (_, Some(space)) => service.payee_for(&space).await?.filter(is_lapsed),
+            (_, Some(space)) => service.notices().payee_for(&space).await?.filter(is_lapsed),
             (Some(id), None) => service.store.subscription(&id).await?,
             (None, None) => None,
         };

@@ -61,7 +61,9 @@ impl Handler {
         client: AddressKey,
     ) -> Result<String, ApiError> {
         // A host that has lost its provider goes on, so that it records the failed checkout.
-        if !self.service.takes_payments() && self.service.payments_ended_at().await?.is_none() {
+        if !self.service.takes_payments()
+            && self.service.payments().payments_ended_at().await?.is_none()
+        {
             return Err(PayError::NotOffered.into());
         }
         let request = PayRequest::parse(body, &id, &self.service.policy())?;
@@ -80,10 +82,13 @@ impl Handler {
     ) -> Result<String, ApiError> {
         let service = &self.service;
         let (result, recorded) = match Box::pin(self.try_checkout(id, request, client)).await {
-            Ok(url) => (Ok(url), service.clear_failed_checkouts(&id).await),
+            Ok(url) => (
+                Ok(url),
+                service.payments().clear_failed_checkouts(&id).await,
+            ),
             Err(CheckoutError::Request(error)) => return Err(error),
             Err(CheckoutError::Host(error)) => {
-                let recorded = Box::pin(service.record_failed_checkout(&id)).await;
+                let recorded = Box::pin(service.payments().record_failed_checkout(&id)).await;
                 (Err(error), recorded)
             }
         };
@@ -131,21 +136,22 @@ impl Handler {
             let message = "this host no longer admits the account, and a payment would not change that: contact its operator";
             return Err(ApiError::new(StatusCode::FORBIDDEN, message).into());
         }
-        let now = self.service.subscription_time().await?;
+        let now = self.service.time().subscription_time().await?;
         let payer = Subscription {
             ledger: store.ledger_state(&id).await?,
             ..current
                 .clone()
                 .unwrap_or_else(|| Subscription::new(id, now))
         };
-        let quote = Box::pin(self.service.quote(&payer, None, now)).await?;
+        let offline = self.service.offline();
+        let quote = Box::pin(offline.quote(&payer, None, now)).await?;
         // A payment for an account must be large enough to settle the account's debt. A payment for a
         // self-funded space need not be, because several members may each pay part of the space's debt.
         if let SubscriptionId::Account(_) = id {
             let balance = payer.ledger.balance();
             let debt = Money::ZERO - balance.amount(now);
             if (balance.state(now) == State::Lapsed && request.amount <= debt)
-                || !Box::pin(self.service.would_resume(&payer, request.amount, now)).await?
+                || !Box::pin(offline.would_resume(&payer, request.amount, now)).await?
             {
                 let needed = quote.amount_due.unwrap_or(debt.next_dollar());
                 return Err(PayError::BelowDebt(needed).into());
@@ -279,6 +285,7 @@ impl Handler {
             let mut is_new = transfer.postings.is_empty();
             if !is_new {
                 let entries = service
+                    .ledgers()
                     .post(id, &transfer.postings, transfer.purpose)
                     .await?;
                 is_new = entries
@@ -288,12 +295,13 @@ impl Handler {
             if is_new {
                 if let Some(change) = &transfer.renewal {
                     service
+                        .ledgers()
                         .update_lifecycle(id, |lifecycle| change.apply(&mut lifecycle.renewals))
                         .await?;
                 }
                 // Review the subscription now, so that a payment immediately resumes both the service and
                 // the charging for that service.
-                service.review_now(id).await?;
+                service.reviewer().review_now(id).await?;
             }
             // Wait for durability even if the transfer is a duplicate. Another process may have just
             // committed the transfer, and the database's standby may not have it yet.

@@ -63,7 +63,7 @@ impl Handler {
     ) -> Result<(), ApiError> {
         let store = &self.service.store;
         let id = SubscriptionId::Space(space);
-        let now = self.service.subscription_time().await?;
+        let now = self.service.time().subscription_time().await?;
         for _ in 0..MAX_ATTEMPTS {
             let current = store.subscription(&id).await?;
             let expected_revision = current.as_ref().map(|current| current.revision);
@@ -100,13 +100,13 @@ impl Handler {
             }
             let change = SubscriptionChange {
                 space: Some(&NewSpace::from(pass.space())),
-                delete_at: self.service.delete_at().await?,
+                delete_at: self.service.time().delete_at().await?,
                 ..SubscriptionChange::new(&subscription, expected_revision)
             };
             if store.write_subscription(&change).await? != WriteOutcome::Conflict {
                 // Review the subscription now to compute its daily charge. Otherwise the response would
                 // say that the space costs nothing.
-                self.service.review_now(&id).await?;
+                self.service.reviewer().review_now(&id).await?;
                 return self.propagate(&id).await;
             }
         }

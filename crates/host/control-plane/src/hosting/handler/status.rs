@@ -17,7 +17,7 @@ impl Handler {
         let service = &*self.service;
         let store = &service.store;
         let policy = &service.policy();
-        let now = service.subscription_time().await?;
+        let now = service.time().subscription_time().await?;
         let found = store.subscription(&id).await?;
         let (usage, report) = match found.as_ref().and_then(|found| found.referrer_id()) {
             Some(referrer) => Some(quota_usage(store, policy, &referrer, now).await?),
@@ -135,12 +135,12 @@ impl Handler {
         let id = status.subscription;
         let is_account = matches!(id, SubscriptionId::Account(_));
         if let Some(subscription) = subscription {
-            status.quote = service.quote(subscription, None, now).await?;
+            status.quote = service.offline().quote(subscription, None, now).await?;
             if let Some((_, spaces)) = &mut status.quote.offer {
                 spaces.truncate(MAX_SPACES_PER_NOTICE);
             }
             if is_account && service.sends_reminders() {
-                let addresses = service.progress_of_addresses(&id).await?;
+                let addresses = service.notices().progress_of_addresses(&id).await?;
                 status.has_reminders =
                     Some(addresses.iter().any(|address| !address.is_unreachable()));
             }
@@ -159,14 +159,15 @@ impl Handler {
         subscription: Option<&Subscription>,
     ) -> Result<(), StoreError> {
         let service = &*self.service;
+        let backups = service.backups();
         if let Some(subscription) = subscription
-            && service.commit_to_dates(subscription).await.is_ok()
+            && backups.commit_to_dates(subscription).await.is_ok()
         {
-            status.notices = service.notices(subscription).await?;
+            status.notices = service.notices().of(subscription).await?;
         }
         if let SubscriptionId::Space(space) = status.subscription
-            && let Some((holder, notice)) = service.offline_notice(&space).await?
-            && service.commit_to_dates(&holder).await.is_ok()
+            && let Some((holder, notice)) = service.notices().offline_notice(&space).await?
+            && backups.commit_to_dates(&holder).await.is_ok()
         {
             status.offline = Some(notice);
         }

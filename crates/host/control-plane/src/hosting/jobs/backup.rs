@@ -69,9 +69,9 @@ async fn back_up(context: Context, key: RecordKey) -> Result<Next, Error> {
     service.store.check_leader(&context.lease).await?;
     let pending = service.store.pending_backup(&key).await?;
     if pending.is_some_and(|pending| !pending.is_deletion) {
-        service.back_up_record(&key).await?;
+        service.backups().back_up_record(&key).await?;
     } else if let Some(_permit) = service.control.maintenance_permit().await? {
-        service.back_up_record(&key).await?;
+        service.backups().back_up_record(&key).await?;
     }
     Ok(Next::Done)
 }

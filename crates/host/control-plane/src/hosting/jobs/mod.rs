@@ -7,7 +7,6 @@
 
 mod backup;
 mod outage;
-mod reconcile;
 mod review;
 mod scrub;
 mod shared_space_limit;
@@ -22,12 +21,12 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::service::{POLL_INTERVAL, SubscriptionService};
+use super::service::{POLL_INTERVAL, Period, SubscriptionService};
 
-pub use reconcile::{Period, ReconcileReport};
-pub use sweep::SweepReport;
+pub use sweep::{Sweep, SweepReport};
 
 const SWEEP_INTERVAL: Duration = Duration::from_secs(60 * 60);
+const RECONCILE_INTERVAL: Duration = Duration::from_secs(60 * 60);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(5 * 60);
 
 /// The number of billing rounds between two reviews of the shared-space limit. The limit is not reviewed in
@@ -191,9 +190,9 @@ fn spawn_hosting_jobs(runner: &Runner, service: &Arc<SubscriptionService>) -> Qu
     if service.takes_payments() {
         runner.spawn_periodic(
             job("reconcile_payments"),
-            reconcile::RECONCILE_INTERVAL,
+            RECONCILE_INTERVAL,
             Arc::clone(service),
-            |service| async move { service.reconcile(Period::Recent).await.map(drop) },
+            |service| async move { service.payments().reconcile(Period::Recent).await.map(drop) },
         );
     }
     super::reminders::spawn_delivery(runner, service);
@@ -201,7 +200,7 @@ fn spawn_hosting_jobs(runner: &Runner, service: &Arc<SubscriptionService>) -> Qu
 }
 
 async fn run_sweep(service: Arc<SubscriptionService>, (): ()) -> Result<Next, Error> {
-    let report = service.sweep().await?;
+    let report = Sweep::new(&service).run().await?;
     if report.held_back {
         // Fail the job to raise an alert, because the data that is due for deletion stays until an
         // operator fixes the bucket.

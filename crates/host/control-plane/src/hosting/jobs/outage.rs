@@ -30,7 +30,7 @@ impl SubscriptionService {
     /// # Errors
     /// If the bucket or the database fails.
     pub async fn heartbeat(&self) -> Result<(), Error> {
-        let now = self.system_time().await?;
+        let now = self.time().system_time().await?;
         let in_database = self.store.milestone(Milestone::Heartbeat).await?;
         if in_database.is_some_and(|at| at / BUCKET_PERIOD_SECONDS == now / BUCKET_PERIOD_SECONDS) {
             return Ok(self.store.set_milestone(Milestone::Heartbeat, now).await?);
@@ -47,7 +47,7 @@ impl SubscriptionService {
             self.record_outage(previous.min(now), now).await?;
             self.store.record_outage(previous.min(now), now).await?;
         }
-        let now = self.system_time().await?;
+        let now = self.time().system_time().await?;
         let mut nonce = [0; 12];
         getrandom::fill(&mut nonce)?;
         self.bucket.put_heartbeat(now, &self.secret, nonce).await?;

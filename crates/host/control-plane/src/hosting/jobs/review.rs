@@ -11,15 +11,14 @@ use std::time::Duration;
 use futures::{StreamExt, stream};
 use jobs::{Job, Next, Queue, Runner};
 use minca_hosting::retention::Clocks;
-use minca_record::content_id::ContentId;
-use store::{DueReview, StoreError, are_references_known};
+use store::{DueReview, StoreError};
 
 use super::DeferredError;
-use crate::hosting::service::{PAGE_SIZE, SubscriptionService};
+use crate::hosting::service::SubscriptionService;
 
 /// `BATCH_SIZE` is the most due reviews that one query returns. One run of the review job makes at most
 /// `BATCHES_PER_RUN` such queries, so that a backlog cannot delay the next billing round.
-const BATCH_SIZE: usize = 100;
+pub(super) const BATCH_SIZE: usize = 100;
 const BATCHES_PER_RUN: usize = 50;
 
 const CONCURRENT_REVIEWS: usize = 4;
@@ -63,12 +62,12 @@ impl SubscriptionService {
     /// If a database operation fails. Unfinished reviews stay queued.
     pub async fn billing_round(&self) -> Result<bool, StoreError> {
         let store = &self.store;
-        self.apply_settings().await?;
+        self.reviewer().apply_settings().await?;
         let mut cursor = Some(0);
         while let Some(page) = cursor {
             cursor = store.request_reviews_for_resized(page).await?;
         }
-        let now = self.billing_time().await?;
+        let now = self.time().billing_time().await?;
         let is_drained = self.review_queued().await;
         // Delete old review history and cleared quota notices even if the reviews failed or did not
         // finish. Otherwise a backlog or one failing review would keep those notices in force.
@@ -76,63 +75,11 @@ impl SubscriptionService {
         is_drained.and_then(|is_drained| pruned.map(|()| is_drained))
     }
 
-    /// Marks a restore of the database as finished if it is complete. Also queues a review of every
-    /// subscription if the billing settings have changed since the last such review.
-    async fn apply_settings(&self) -> Result<(), StoreError> {
-        let store = &self.store;
-        if store.is_restoring().await?
-            && are_references_known(store, self.retention.read().await?.trusted()).await?
-        {
-            store.finish_restoring().await?;
-        }
-        let policy = self.policy_fingerprint();
-        if store.reviewed_policy().await?.as_ref() != Some(&policy) {
-            let idle_at = self.idle_deadline_from(self.latest_time().await?);
-            let mut last = None;
-            while let Some(id) = store
-                .request_all_reviews(&policy, idle_at, last.as_ref(), PAGE_SIZE)
-                .await?
-            {
-                last = Some(id);
-            }
-        }
-        Ok(())
-    }
-
-    /// Applies any changed billing settings and runs one batch of due reviews, so that a sweep need not
-    /// wait for a billing round. This call removes no review from the queue, so it may safely run
-    /// concurrently with a billing round.
-    pub(super) async fn prepare_sweep(&self) -> Result<(), StoreError> {
-        self.apply_settings().await?;
-        let now = self.billing_time().await?;
-        let mut deferred = DeferredError::default();
-        for due in self.store.due_reviews(now, BATCH_SIZE).await? {
-            // Ignore an error that concerns only this subscription. The billing round repeats the review
-            // and reports the error.
-            deferred.defer(self.review_now(&due.id).await)?;
-        }
-        Ok(())
-    }
-
-    /// Returns a hash of the settings that a review depends on.
-    fn policy_fingerprint(&self) -> String {
-        let policy = &self.policy();
-        let settings = (
-            policy.pricing,
-            policy.free_tier,
-            policy.quota,
-            policy.grace_seconds,
-            policy.is_free,
-            &policy.allowlist,
-        );
-        ContentId::of(format!("{settings:?}").as_bytes()).to_string()
-    }
-
     /// Runs a bounded number of due reviews. Returns whether none are left that this worker can run now.
     async fn review_queued(&self) -> Result<bool, StoreError> {
         let mut deferred = DeferredError::default();
         for _ in 0..BATCHES_PER_RUN {
-            let now = self.billing_time().await?;
+            let now = self.time().billing_time().await?;
             let leases = self.shard_leases.as_ref().map(|leases| leases());
             let due = match &leases {
                 Some(leases) => {
@@ -144,7 +91,7 @@ impl SubscriptionService {
             if due.is_empty() {
                 return deferred.into_result().map(|()| true);
             }
-            let clocks = self.read_clocks().await?;
+            let clocks = self.time().read_clocks().await?;
             let reviews = stream::iter(due).map(|due| {
                 let lease = leases
                     .iter()
@@ -172,12 +119,16 @@ impl SubscriptionService {
     }
 
     async fn run_review(&self, due: DueReview, clocks: Clocks) -> Result<(), StoreError> {
-        let result = self.review(&due.id, clocks).await;
+        let result = self.reviewer().review(&due.id, clocks).await;
         // Reschedule a failed review, so that it does not block the rest of the queue.
         let retry_at = clocks.now + RETRY_SECONDS;
         let next_at = match &result {
             Ok(None) => None,
-            Ok(Some(reviewed)) => match self.adjust_renewals(&reviewed.subscription).await {
+            Ok(Some(reviewed)) => match self
+                .payments()
+                .adjust_renewals(&reviewed.subscription)
+                .await
+            {
                 Ok(()) => reviewed.next_at,
                 Err(error) => {
                     tracing::warn!(%error, "could not change a monthly payment; trying again later");

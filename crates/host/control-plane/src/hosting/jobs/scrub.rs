@@ -73,10 +73,11 @@ impl SubscriptionService {
         };
         let policy = self.policy();
         let before = results(&state.pass);
-        let records = self.records(&policy).await?;
+        let backups = self.backups();
+        let records = backups.records(&policy).await?;
         let has_more = Box::pin(state.pass.next_page(&records, RecordMode::Repair)).await?;
         if let Some(error) = state.pass.take_failure()
-            && !self.is_bucket_working().await
+            && !backups.is_bucket_working().await
         {
             return Err(error.into());
         }

@@ -7,20 +7,28 @@
 
 use std::collections::BTreeMap;
 
-use backup::{DeletionKind, StrayScope};
+use backup::{DeletionKind, HostBucket, StrayScope};
 use futures::StreamExt;
 use jobs::Error;
+use minca_hosting::document::BucketSecret;
 use minca_hosting::lifecycle::MAX_CLOCK_SKEW_SECONDS;
+use minca_hosting::policy::SharedPolicy;
 use minca_hosting::retention::{Cause, Clocks, Notice, PaymentAttempt};
 use minca_hosting::review::PassChange;
 use minca_hosting::subscription::{State, Subscription, SubscriptionId};
 use minca_record::content_id::ContentId;
 use serde::{Deserialize, Serialize};
-use store::{StoreError, SubscriptionChange, Topic, WriteOutcome, are_references_known};
+use store::{
+    Control, Store, StoreError, SubscriptionChange, Topic, WriteOutcome, are_references_known,
+};
 use utoipa::ToSchema;
 
-use super::reconcile::Period;
-use crate::hosting::service::{PAGE_SIZE, ReviewOutcome, SubscriptionService};
+use super::DeferredError;
+use super::review::BATCH_SIZE;
+use crate::hosting::service::{
+    BillingClock, Ledgers, OfflineCharges, PAGE_SIZE, Payments, Period, RecordBackups,
+    ReviewOutcome, Reviewer, SubscriptionService,
+};
 use crate::payments::PaymentAttempts;
 
 /// The outcome of a sweep.
@@ -49,22 +57,58 @@ struct Attempts {
     /// the greatest `PaymentAttempt`. The payment may be for a different subscription than the one that
     /// retains the space.
     by_space: BTreeMap<ContentId, PaymentAttempt>,
-    /// See [`SubscriptionService::payments_ended_at`]. Apps offer no way to pay a host that has lost its
+    /// See [`Payments::payments_ended_at`]. Apps offer no way to pay a host that has lost its
     /// provider, so such a host cannot know who would have paid.
     payments_ended_at: Option<u64>,
 }
 
-impl SubscriptionService {
+/// Deletes, detaches or releases the data whose notices are due.
+pub struct Sweep<'a> {
+    store: &'a Store,
+    control: &'a Control,
+    bucket: &'a HostBucket,
+    secret: &'a BucketSecret,
+    policy: &'a SharedPolicy,
+    clock: fn() -> u64,
+    takes_payments: bool,
+    time: BillingClock<'a>,
+    backups: RecordBackups<'a>,
+    ledgers: Ledgers<'a>,
+    offline: OfflineCharges<'a>,
+    reviewer: Reviewer<'a>,
+    payments: Payments<'a>,
+}
+
+impl Sweep<'_> {
+    /// Prepares a sweep of the subscriptions of `service`.
+    pub fn new(service: &SubscriptionService) -> Sweep<'_> {
+        Sweep {
+            store: &service.store,
+            control: &service.control,
+            bucket: &service.bucket,
+            secret: &service.secret,
+            policy: &service.policy,
+            clock: service.clock,
+            takes_payments: service.takes_payments(),
+            time: service.time(),
+            backups: service.backups(),
+            ledgers: service.ledgers(),
+            offline: service.offline(),
+            reviewer: service.reviewer(),
+            payments: service.payments(),
+        }
+    }
+
     /// Runs one sweep. An operator's sweep may safely overlap with the leader's. A sweep changes a
     /// subscription only if its revision is still the one that the sweep read, so the two cannot overwrite
     /// each other's changes.
     ///
     /// # Errors
     /// If the database or the payment provider fails. Completed deletions are not rolled back.
-    pub async fn sweep(&self) -> Result<SweepReport, Error> {
+    pub async fn run(&self) -> Result<SweepReport, Error> {
         Box::pin(self.prepare_sweep()).await?;
-        let store = &self.store;
-        let clocks = self.read_clocks().await?;
+        let store = self.store;
+        let clocks = self.time.read_clocks().await?;
         let skew = (self.clock)().abs_diff(store.database_clock().await?);
         let mut report = SweepReport {
             ran: are_references_known(store, clocks.trusted).await?
@@ -104,7 +148,7 @@ impl SubscriptionService {
             report.held_back = true;
         }
         while has_unclaimed {
-            let delete_at = self.delete_at().await?;
+            let delete_at = self.time.delete_at().await?;
             let released = store.orphan_unclaimed_spaces(delete_at, PAGE_SIZE).await?;
             report.released_spaces += released;
             has_unclaimed = released == PAGE_SIZE as u64;
@@ -152,7 +196,7 @@ impl SubscriptionService {
     /// database. If the result is `false`, the sweep must keep the restored spaces that have no reference
     /// in the database, because the missing subscription might reference them.
     async fn has_all_subscriptions(&self) -> Result<bool, StoreError> {
-        let mut documents = self.bucket.list_subscriptions(&self.secret);
+        let mut documents = self.bucket.list_subscriptions(self.secret);
         while let Some(document) = documents.next().await {
             let is_known = match document {
                 Ok(document) if self.store.subscription(&document.id).await?.is_none() => false,
@@ -181,10 +225,10 @@ impl SubscriptionService {
             .subscriptions_to_sweep(now, None, PAGE_SIZE)
             .await?;
         let mut attempts = Attempts {
-            payments_ended_at: self.payments_ended_at().await?,
+            payments_ended_at: self.payments.payments_ended_at().await?,
             ..Attempts::default()
         };
-        if !page.is_empty() && self.takes_payments() {
+        if !page.is_empty() && self.takes_payments {
             attempts = self.find_attempts(now).await?;
         }
         // One subscription's failure must not keep the others from being swept.
@@ -206,7 +250,7 @@ impl SubscriptionService {
 
     /// Reconciles the ledgers, and returns the payments that are still under way.
     async fn find_attempts(&self, now: u64) -> Result<Attempts, Error> {
-        let by_subscription = self.reconcile(Period::Recent).await?.1;
+        let by_subscription = self.payments.reconcile(Period::Recent).await?.1;
         let mut by_space = BTreeMap::new();
         // Record each payment under way for the offline spaces that it would bring online. This delays
         // their deletion even if another subscription retains them. Skip disputes: the wait for a dispute
@@ -216,7 +260,7 @@ impl SubscriptionService {
             .filter(|(_, attempt)| **attempt != PaymentAttempt::Dispute)
         {
             let payer = self.store.subscription(id).await?;
-            for offline in self.offline_spaces_of(payer.as_ref(), now).await? {
+            for offline in self.offline.offline_spaces_of(payer.as_ref(), now).await? {
                 let strongest = by_space.entry(offline.space).or_insert(*attempt);
                 *strongest = (*attempt).max(*strongest);
             }
@@ -236,13 +280,13 @@ impl SubscriptionService {
         attempts: &Attempts,
         report: &mut SweepReport,
     ) -> Result<(), Error> {
-        if let Err(error) = self.merge_backup(id).await {
+        if let Err(error) = self.backups.merge_backup(id).await {
             tracing::warn!(%error, "keeping a subscription's data until its backup can be read");
             report.held_back = true;
             return Ok(());
         }
-        let clocks = self.read_clocks().await?;
-        let Some(mut reviewed) = self.review(id, clocks).await? else {
+        let clocks = self.time.read_clocks().await?;
+        let Some(mut reviewed) = self.reviewer.review(id, clocks).await? else {
             return Ok(());
         };
         let before = reviewed.subscription.clone();
@@ -273,7 +317,7 @@ impl SubscriptionService {
         };
         let subscription = &mut reviewed.subscription;
         if (subscription.lifecycle.retention).wait_for_payment(attempt, clocks) {
-            self.save(subscription).await?;
+            self.ledgers.save_subscription(subscription).await?;
             return Ok(());
         }
         let notices = subscription.lifecycle.retention.notices();
@@ -291,12 +335,12 @@ impl SubscriptionService {
             .iter()
             .any(|notice| ending.is_some_and(|at| notice.covers(at)));
         let is_idle = due.iter().any(|notice| notice.cause == Cause::Idle);
-        let is_lapsed = subscription.state(&self.policy(), clocks.passed()) == State::Lapsed;
+        let is_lapsed = subscription.state(&self.policy.get(), clocks.passed()) == State::Lapsed;
         let is_expired = reviewed.expires_at.is_some_and(|at| at <= clocks.passed());
         if is_expired || is_idle || (has_ended && is_lapsed) {
             report.deleted_subscriptions += u64::from(self.delete(subscription, clocks).await?);
         } else if has_ended {
-            self.cancel_all_renewals(subscription).await?;
+            self.payments.cancel_all_renewals(subscription).await?;
             let replaces = Some(subscription.revision);
             if let Some(carry) = &subscription.carry {
                 // Remember which spaces the account hosted. Other members may keep some of these spaces on
@@ -318,7 +362,7 @@ impl SubscriptionService {
             // Save the subscription before releasing its spaces. The save fails if the subscription has
             // changed since the review, for example because a payment has arrived.
             subscription.lifecycle.deleted_at = clocks.passed();
-            if !self.save(subscription).await? {
+            if !self.ledgers.save_subscription(subscription).await? {
                 return Ok(());
             }
             report.released_spaces += self.release_passes(&reviewed, &due, clocks).await?;
@@ -330,7 +374,7 @@ impl SubscriptionService {
     /// deleting it, if the subscription has changed since it was read.
     async fn delete(&self, subscription: &Subscription, clocks: Clocks) -> Result<bool, Error> {
         let Subscription { id, revision, .. } = subscription;
-        self.cancel_all_renewals(subscription).await?;
+        self.payments.cancel_all_renewals(subscription).await?;
         let deleted = self
             .store
             .delete_subscription(id, *revision, clocks.passed());
@@ -339,17 +383,6 @@ impl SubscriptionService {
             .deletions()
             .record(DeletionKind::Subscription, is_deleted.into());
         Ok(is_deleted)
-    }
-
-    /// Cancels a subscription's monthly payments at the provider. Does not write the subscription, so
-    /// that the caller can still detect a concurrent change by its revision.
-    async fn cancel_all_renewals(&self, subscription: &Subscription) -> Result<(), Error> {
-        if let Some(provider) = self.provider() {
-            for renewal in &subscription.lifecycle.renewals {
-                provider.cancel_renewal(&renewal.id).await?;
-            }
-        }
-        Ok(())
     }
 
     /// Ends the retention of the spaces that the `due` notices cover, and returns their number.
@@ -381,6 +414,21 @@ impl SubscriptionService {
             .change_passes(&referrer, &changes, delete_at)
             .await?;
         Ok(changes.len() as u64)
+    }
+
+    /// Applies any changed billing settings and runs one batch of due reviews, so that a sweep need not
+    /// wait for a billing round. This call removes no review from the queue, so it may safely run
+    /// concurrently with a billing round.
+    async fn prepare_sweep(&self) -> Result<(), StoreError> {
+        self.reviewer.apply_settings().await?;
+        let now = self.time.billing_time().await?;
+        let mut deferred = DeferredError::default();
+        for due in self.store.due_reviews(now, BATCH_SIZE).await? {
+            // Ignore an error that concerns only this subscription. The billing round repeats the review
+            // and reports the error.
+            deferred.defer(self.reviewer.review_now(&due.id).await)?;
+        }
+        Ok(())
     }
 }
 

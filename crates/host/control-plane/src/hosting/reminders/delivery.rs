@@ -11,17 +11,23 @@ use std::time::Duration;
 
 use jobs::{Error, Job, Next, Queue, Runner};
 use minca_hosting::allowances::LimitHits;
+use minca_hosting::document::BucketSecret;
 use minca_hosting::limits_report::LimitWarning;
+use minca_hosting::policy::SharedPolicy;
 use minca_hosting::reminder::{LIMIT_HIT_SECONDS, Reminder, Step};
 use minca_hosting::retention::Cause;
 use minca_hosting::subscription::{Subscription, SubscriptionId};
 use minca_record::content_id::ContentId;
-use store::{ListedRecipient, StoreError, Topic, limits_report, quota_usage};
+use store::{ListedRecipient, Store, StoreError, Topic, limits_report, quota_usage};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::mailer::{Mailer, ReminderContent, kind};
+use crate::hosting::BillingMetrics;
 use crate::hosting::handler::mail_query;
-use crate::hosting::service::{PAGE_SIZE, SubscriptionService};
+use crate::hosting::service::{
+    BillingClock, Notices, OfflineCharges, PAGE_SIZE, RecordBackups, Reviewer, SubscriptionService,
+};
+use crate::payments::PaymentProvider;
 use crate::smtp::{Email, SmtpError};
 use crate::web::PriceList;
 use backup::Recipient;
@@ -72,14 +78,15 @@ pub(in crate::hosting) fn spawn_delivery(runner: &Runner, service: &Arc<Subscrip
 }
 
 async fn scan(context: Context) -> Result<(), Error> {
-    for id in context.service.recipients_to_remind().await? {
+    let reminders = Reminders::new(&context.service);
+    for id in reminders.recipients_to_remind().await? {
         context.deliveries.trigger(id);
     }
     Ok(())
 }
 
 async fn step(context: Context, id: ContentId) -> Result<Next, Error> {
-    if !Box::pin(context.service.remind(id)).await? {
+    if !Box::pin(Reminders::new(&context.service).remind(id)).await? {
         return Ok(Next::Done);
     }
     // The recipient has changed, so wake the job that backs up host records.
@@ -87,14 +94,46 @@ async fn step(context: Context, id: ContentId) -> Result<Next, Error> {
     Ok(Next::Continue)
 }
 
-impl SubscriptionService {
+/// Finds and sends the reminders that are due.
+pub struct Reminders<'a> {
+    store: &'a Arc<Store>,
+    secret: &'a BucketSecret,
+    policy: &'a SharedPolicy,
+    metrics: Option<&'a BillingMetrics>,
+    mailer: Option<&'a Arc<Mailer>>,
+    provider: Option<&'a dyn PaymentProvider>,
+    time: BillingClock<'a>,
+    backups: RecordBackups<'a>,
+    offline: OfflineCharges<'a>,
+    notices: Notices<'a>,
+    reviewer: Reviewer<'a>,
+}
+
+impl Reminders<'_> {
+    /// Prepares the reminders for the subscriptions of `service`.
+    pub fn new(service: &SubscriptionService) -> Reminders<'_> {
+        Reminders {
+            store: &service.store,
+            secret: &service.secret,
+            policy: &service.policy,
+            metrics: service.metrics.as_ref(),
+            mailer: service.mailer.as_ref(),
+            provider: service.provider(),
+            time: service.time(),
+            backups: service.backups(),
+            offline: service.offline(),
+            notices: service.notices(),
+            reviewer: service.reviewer(),
+        }
+    }
+
     /// Returns the ids of the recipients for which [`Self::remind`] has something to do. Makes two
     /// database queries for each page of recipients.
     ///
     /// # Errors
     /// If the database fails.
     pub async fn recipients_to_remind(&self) -> Result<Vec<ContentId>, StoreError> {
-        let now = self.billing_time().await?;
+        let now = self.time.billing_time().await?;
         let mut last = None;
         let mut pending = Vec::new();
         let limited = self
@@ -107,10 +146,9 @@ impl SubscriptionService {
                 // Also list a recipient whose row cannot be decrypted. `remind` then fails for that
                 // recipient, which reports the damage to the operator.
                 let is_due =
-                    Recipient::open(&row.id, &row.sealed, &self.secret).is_none_or(|opened| {
-                        opened
-                            .progress
-                            .next_step(subscription.as_ref(), hits, &self.policy(), now)
+                    Recipient::open(&row.id, &row.sealed, self.secret).is_none_or(|opened| {
+                        let progress = &opened.progress;
+                        progress.next_step(subscription.as_ref(), hits, &self.policy.get(), now)
                             != Step::Wait
                     });
                 pending.extend(is_due.then_some(row.id));
@@ -150,8 +188,8 @@ impl SubscriptionService {
         let Some(referrer) = subscription.referrer_id().filter(|_| is_limited) else {
             return Ok(Vec::new());
         };
-        let store = &self.store;
-        let policy = &self.policy();
+        let store = self.store;
+        let policy = &self.policy.get();
         let bytes = quota_usage(store, policy, &referrer, now).await?.1.bytes;
         let report = limits_report(store, policy, subscription, bytes, now).await?;
         let mut limits = report.map(|report| report.warnings()).unwrap_or_default();
@@ -167,17 +205,20 @@ impl SubscriptionService {
     ///
     /// # Errors
     /// If the database, the bucket or the SMTP server fails. The action stays due.
-    pub async fn remind(self: &Arc<Self>, id: ContentId) -> Result<bool, Error> {
+    pub async fn remind(&self, id: ContentId) -> Result<bool, Error> {
         let row = self.store.recipient(&id).await?;
-        let (Some(mailer), Some(sealed)) = (&self.mailer, row.map(|row| row.sealed)) else {
+        let (Some(mailer), Some(sealed)) = (self.mailer, row.map(|row| row.sealed)) else {
             return Ok(false);
         };
-        let recipient = Recipient::open(&id, &sealed, &self.secret)
+        let recipient = Recipient::open(&id, &sealed, self.secret)
             .ok_or("a reminder address in the database is damaged or has a newer format")?;
         // Review the subscription first, so that the mail states current deletion dates. The review also
         // postpones a deletion if this mail would otherwise warn of it too late.
-        let clocks = self.read_clocks().await?;
-        let reviewed = self.review(&recipient.subscription, clocks).await?;
+        let clocks = self.time.read_clocks().await?;
+        let reviewed = self
+            .reviewer
+            .review(&recipient.subscription, clocks)
+            .await?;
         let subscription = reviewed.map(|reviewed| reviewed.subscription);
         let seal = |progress| {
             let next = Recipient {
@@ -185,15 +226,14 @@ impl SubscriptionService {
                 progress,
                 ..recipient.clone()
             };
-            next.seal(&id, &self.secret)
+            next.seal(&id, self.secret)
         };
         let hits = self.store.recent_usage(&recipient.subscription).await?.hits;
         // Read the time again. The review may have recorded that the service ended slightly after
         // `clocks.now`, and that end must not appear to be in the future.
-        let now = self.billing_time().await?;
-        let step = recipient
-            .progress
-            .next_step(subscription.as_ref(), hits, &self.policy(), now);
+        let now = self.time.billing_time().await?;
+        let progress = &recipient.progress;
+        let step = progress.next_step(subscription.as_ref(), hits, &self.policy.get(), now);
         match (step, subscription) {
             (Step::Wait, _) => return Ok(false),
             (Step::Remove, _) => drop(self.store.remove_recipients(&id).await?),
@@ -208,12 +248,12 @@ impl SubscriptionService {
                 // has no subscription, so compose the mail from an empty placeholder.
                 let subscription =
                     subscription.unwrap_or_else(|| Subscription::new(recipient.subscription, now));
-                self.commit_to_dates(&subscription).await?;
+                self.backups.commit_to_dates(&subscription).await?;
                 let content = Box::pin(self.content(&id, reminder, &subscription, now)).await?;
                 let delivery = Delivery {
                     id,
                     revision: recipient.revision,
-                    email: mailer.reminder(&id, &recipient, &content, &self.secret)?,
+                    email: mailer.reminder(&id, &recipient, &content, self.secret)?,
                     kind: kind(&reminder),
                     sealed: seal(progress)?,
                     bounced: seal(recipient.progress.after_bounce(now))?,
@@ -221,8 +261,9 @@ impl SubscriptionService {
                 // Deliver in a separate task, so that the end of the leader's term cannot cancel the
                 // delivery between sending and recording. The task stops retrying when its claim on the
                 // recipient expires.
-                return tokio::spawn(deliver(Arc::clone(self), Arc::clone(mailer), delivery))
-                    .await?;
+                let store = Arc::clone(self.store);
+                let task = deliver(store, Arc::clone(mailer), self.metrics.cloned(), delivery);
+                return tokio::spawn(task).await?;
             }
         }
         Ok(true)
@@ -236,19 +277,22 @@ impl SubscriptionService {
         now: u64,
     ) -> Result<ReminderContent<'_>, Error> {
         let lifecycle = &subscription.lifecycle;
-        let notices = self.notices(subscription).await?;
-        let policy = self.policy();
+        let notices = self.notices.of(subscription).await?;
+        let policy = self.policy.get();
         let with_cause = |cause| {
             notices
                 .iter()
                 .filter(move |stated| stated.notice.cause == cause)
         };
-        let quote = self.quote(subscription, None, now).await?;
+        let quote = self.offline.quote(subscription, None, now).await?;
         let amount_due = quote.amount_due.filter(|_| !notices.is_empty());
         let mut space_amounts = HashMap::new();
         for stated in with_cause(Cause::SharedSpaceLimit) {
             for space in &stated.spaces {
-                let amount = self.quote_own_payment(space, stated.notice, now).await?;
+                let amount = self
+                    .offline
+                    .quote_own_payment(space, stated.notice, now)
+                    .await?;
                 space_amounts.extend(amount.map(|amount| (*space, amount)));
             }
         }
@@ -278,9 +322,9 @@ impl SubscriptionService {
         if let Some(pricing) = policy.pricing {
             prices.extend((price_lists.iter()).map(|list| list.paragraph(pricing.min_payment)));
         }
-        let query = || mail_query(&subscription.id, recipient, now, &self.secret);
+        let query = || mail_query(&subscription.id, recipient, now, self.secret);
         let has_renewal = !lifecycle.renewals.is_empty();
-        let provider = self.provider();
+        let provider = self.provider;
         Ok(ReminderContent {
             reminder,
             limits,
@@ -320,8 +364,9 @@ struct Delivery {
 /// Claims the recipient, sends the mail and records the outcome. Returns `false` if the recipient could
 /// not be claimed.
 async fn deliver(
-    service: Arc<SubscriptionService>,
+    store: Arc<Store>,
     mailer: Arc<Mailer>,
+    metrics: Option<BillingMetrics>,
     delivery: Delivery,
 ) -> Result<bool, Error> {
     let Delivery {
@@ -332,7 +377,6 @@ async fn deliver(
         sealed,
         bounced,
     } = delivery;
-    let store = &service.store;
     let start = Instant::now();
     if !store
         .claim_recipient(&id, revision, CLAIM_DURATION.as_secs())
@@ -349,7 +393,9 @@ async fn deliver(
     };
     let result = timeout_at(start + SEND_TIMEOUT, Box::pin(send)).await;
     let result = result.unwrap_or(Err(SmtpError::Timeout));
-    service.count_mail(kind, &result);
+    if let Some(metrics) = metrics {
+        metrics.record_mail(kind, &result);
+    }
     let record = || async {
         match &result {
             Ok(()) => store.update_recipient(&id, revision, &sealed).await,

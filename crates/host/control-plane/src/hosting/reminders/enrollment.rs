@@ -145,7 +145,9 @@ pub(in crate::hosting) async fn request(
             sent.unwrap_or(Err(SmtpError::Timeout))
         }
     };
-    service.count_mail("confirmation", &result);
+    if let Some(metrics) = &service.metrics {
+        metrics.record_mail("confirmation", &result);
+    }
     match result {
         // Report success for a rejected recipient too, because an error would reveal which email addresses
         // exist.
@@ -278,7 +280,8 @@ async fn confirm(
     Ok(
         match service.store.add_recipient(&row, RECIPIENT_LIMITS).await? {
             Enrollment::Listed(id) => {
-                service.back_up_record(&RecordKey::recipient(&id)).await?;
+                let record = RecordKey::recipient(&id);
+                service.backups().back_up_record(&record).await?;
                 Page::Confirmed
             }
             Enrollment::Full => Page::Full,
@@ -290,9 +293,10 @@ async fn confirm(
 async fn unsubscribe(service: &SubscriptionService, token: &str) -> Result<Page, Error> {
     let key = ContentId::of(token.as_bytes());
     for id in service.store.remove_recipients(&key).await? {
+        let record = RecordKey::recipient(&id);
         // Ignore a failed backup of the removal. The address already gets no more mail, and the leader
         // retries the backup and reports any failure.
-        let _ = timeout(TIMEOUT, service.back_up_record(&RecordKey::recipient(&id))).await;
+        let _ = timeout(TIMEOUT, service.backups().back_up_record(&record)).await;
     }
     Ok(Page::Stopped)
 }

@@ -16,17 +16,11 @@ use store::Usage;
 use tokio::sync::Semaphore;
 
 use super::enrollment::{CONFIRM_PATH, STOP_PATH};
+use crate::hosting::Settings;
 use crate::hosting::handler::{PAY_PATH, VIEWER_TOKEN_DAYS};
-use crate::hosting::{Settings, SubscriptionService};
-use crate::smtp::{Email, SmtpClient, SmtpError};
+use crate::smtp::{Email, SmtpClient};
 use crate::web::FormatNumber;
 use backup::Recipient;
-
-/// The values of the `kind` label of the mail counter.
-pub(in crate::hosting) const MAIL_KINDS: &[&str] = &["confirmation", "balance", "notice", "limit"];
-
-/// The values of the `outcome` label of the mail counter.
-pub(in crate::hosting) const MAIL_OUTCOMES: &[&str] = &["sent", "rejected", "failed"];
 
 /// How many characters of a space's id a mail shows. This is enough to tell one person's spaces apart.
 const SPACE_PREFIX_CHARACTERS: usize = 8;
@@ -356,21 +350,7 @@ impl CommonFields<'_> {
     }
 }
 
-impl SubscriptionService {
-    /// Counts one attempt to send a mail.
-    pub(super) fn count_mail(&self, kind: &str, result: &Result<(), SmtpError>) {
-        let outcome = match result {
-            Ok(()) => "sent",
-            Err(SmtpError::RecipientRejected) => "rejected",
-            Err(_) => "failed",
-        };
-        if let Some(metrics) = &self.metrics {
-            metrics.record_mail(kind, outcome);
-        }
-    }
-}
-
-/// Returns the metric label for a reminder, which is one of [`MAIL_KINDS`].
+/// Returns the `kind` label of the mail counter for a reminder.
 pub(super) fn kind(reminder: &Reminder) -> &'static str {
     match reminder.notice {
         Some(_) => "notice",

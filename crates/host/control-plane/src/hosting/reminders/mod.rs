@@ -8,7 +8,7 @@ mod delivery;
 mod enrollment;
 mod mailer;
 
+pub use delivery::Reminders;
 pub(super) use delivery::spawn_delivery;
 pub(super) use enrollment::{CONFIRM_PATH, STOP_PATH, request, serve_page};
 pub use mailer::Mailer;
-pub(super) use mailer::{MAIL_KINDS, MAIL_OUTCOMES};

@@ -1,20 +1,31 @@
 //! Writes pending backups of host records to the bucket immediately, for callers that cannot wait for the
 //! leader's backup job (08 §14.2).
 
-use backup::Records;
+use backup::{HostBucket, Records};
 use futures::future::join_all;
 use jobs::Error;
-use minca_hosting::policy::Policy;
-use minca_hosting::subscription::SubscriptionId;
-use store::{RecordKey, RecordKind, StoreError, Topic};
+use minca_hosting::document::BucketSecret;
+use minca_hosting::policy::{Policy, SharedPolicy};
+use minca_hosting::subscription::{Subscription, SubscriptionId};
+use store::{Control, DecisionKey, RecordKey, RecordKind, Store, StoreError, Topic};
 use tokio::time::timeout;
 
-use super::{SubscriptionService, WAIT_TIMEOUT};
+use super::{BillingClock, WAIT_TIMEOUT};
 
-/// How many host records `SubscriptionService::flush` backs up concurrently.
+/// How many host records `RecordBackups::flush` backs up concurrently.
 const FLUSH_BATCH_SIZE: usize = 8;
 
-impl SubscriptionService {
+/// Backs up host records, and merges their backups into the database.
+pub struct RecordBackups<'a> {
+    pub(super) store: &'a Store,
+    pub(super) control: &'a Control,
+    pub(super) bucket: &'a HostBucket,
+    pub(super) secret: &'a BucketSecret,
+    pub(super) policy: &'a SharedPolicy,
+    pub(super) time: BillingClock<'a>,
+}
+
+impl RecordBackups<'_> {
     /// Completes all pending backups of host records. Returns whether all succeeded, and logs the cause
     /// of a failure.
     pub async fn flush(&self) -> bool {
@@ -65,7 +76,7 @@ impl SubscriptionService {
         }
     }
 
-    pub(in crate::hosting) async fn is_bucket_working(&self) -> bool {
+    pub(crate) async fn is_bucket_working(&self) -> bool {
         matches!(
             timeout(WAIT_TIMEOUT, self.bucket.objects().probe()).await,
             Ok(Ok(()))
@@ -104,7 +115,7 @@ impl SubscriptionService {
     /// # Errors
     /// See [`Records::back_up`].
     pub async fn back_up_record(&self, key: &RecordKey) -> Result<(), Error> {
-        let policy = self.policy();
+        let policy = self.policy.get();
         if self.records(&policy).await?.back_up(key).await? {
             self.announce_merge().await;
         }
@@ -114,7 +125,7 @@ impl SubscriptionService {
     /// Merges a subscription's backup and ledger into the database.
     pub(crate) async fn merge_backup(&self, id: &SubscriptionId) -> Result<(), Error> {
         if self
-            .records(&self.policy())
+            .records(&self.policy.get())
             .await?
             .merge_subscription(id)
             .await?
@@ -125,16 +136,16 @@ impl SubscriptionService {
     }
 
     /// Returns a handle that backs up and merges host records under `policy`, at the current time.
-    pub(in crate::hosting) async fn records<'a>(
+    pub(crate) async fn records<'a>(
         &'a self,
         policy: &'a Policy,
     ) -> Result<Records<'a>, StoreError> {
         Ok(Records {
-            store: &self.store,
-            bucket: &self.bucket,
-            secret: &self.secret,
+            store: self.store,
+            bucket: self.bucket,
+            secret: self.secret,
             policy,
-            now: self.latest_time().await?,
+            now: self.time.latest_time().await?,
         })
     }
 
@@ -142,6 +153,27 @@ impl SubscriptionService {
         tracing::info!("merged a record's backup into the database");
         self.control.notify().await;
         // The merged host record may differ from its backup, so wake the leader's backup job.
+        self.control.publish(Topic::Subscriptions).await;
+    }
+
+    /// Ensures that `subscription` is backed up, if it has a deletion date. Call this before telling
+    /// anyone that date. Otherwise a restore from an older backup could delete the data earlier than the
+    /// host has promised.
+    pub(crate) async fn commit_to_dates(&self, subscription: &Subscription) -> Result<(), Error> {
+        let id = &subscription.id;
+        let revision = subscription.revision;
+        if subscription.lifecycle.retention.delete_at().is_none()
+            || self.store.is_subscription_backed_up(id, revision).await?
+        {
+            return Ok(());
+        }
+        self.back_up(id).await
+    }
+
+    /// Backs up an operator's decision or its withdrawal, and wakes the leader to back up the records
+    /// that the decision changed. If the backup fails, the leader keeps trying and reports the cause.
+    pub async fn back_up_decision(&self, key: &DecisionKey) {
+        let _ = timeout(WAIT_TIMEOUT, self.back_up_record(&RecordKey::decision(key))).await;
         self.control.publish(Topic::Subscriptions).await;
     }
 }

@@ -3,16 +3,16 @@
 use std::collections::BTreeSet;
 
 use minca_hosting::billing::{Entry, Money, Posting, State, Terms};
+use minca_hosting::lifecycle::Lifecycle;
+use minca_hosting::policy::SharedPolicy;
 use minca_hosting::quota::Limits;
 use minca_hosting::subscription::{Subscription, SubscriptionId};
-use store::{Milestone, StoreError, Topic, Usage, quota_usage};
+use store::{
+    Control, Store, StoreError, SubscriptionChange, Topic, Usage, WriteOutcome, quota_usage,
+};
 
-use super::SubscriptionService;
+use super::{BillingClock, BillingMetrics, MAX_ATTEMPTS};
 use crate::payments::PaymentPurpose;
-
-/// The longest gap between two billing heartbeats, in seconds, that is still normal. A longer gap counts
-/// as an outage of the host, for which subscribers are not charged.
-pub(in crate::hosting) const MAX_HEARTBEAT_GAP_SECONDS: u64 = 60 * 60;
 
 /// How many seconds to wait before recomputing a subscription's monthly rate, if a decrease of that rate
 /// was postponed because a restore is in progress.
@@ -29,19 +29,29 @@ pub(super) struct Measurement {
     pub(super) limits: Limits,
 }
 
-impl SubscriptionService {
+/// Measures subscriptions, and writes their ledgers and lifecycles.
+pub struct Ledgers<'a> {
+    pub(super) store: &'a Store,
+    pub(super) control: &'a Control,
+    pub(super) policy: &'a SharedPolicy,
+    pub(super) metrics: Option<&'a BillingMetrics>,
+    pub(super) time: BillingClock<'a>,
+}
+
+impl Ledgers<'_> {
     /// Appends `postings` to the ledger of the subscription `id`, skipping those that the ledger already
     /// has. Also updates the size and rate that the ledger charges for, and creates the subscription if it
     /// does not exist. Returns the new ledger entries.
     ///
-    /// The entries are committed but not backed up: call [`Self::back_up`] before acknowledging them.
+    /// The entries are committed but not backed up: call [`super::RecordBackups::back_up`] before
+    /// acknowledging them.
     pub async fn post(
         &self,
         id: &SubscriptionId,
         postings: &[Posting],
         purpose: Option<PaymentPurpose>,
     ) -> Result<Vec<Entry>, StoreError> {
-        let now = self.billing_time().await?;
+        let now = self.time.billing_time().await?;
         // Record the deposit in the subscription's `lifecycle` before appending it to the ledger. If the
         // ledger came first and the process crashed in between, the retry would find a duplicate posting
         // and would never update `lifecycle`.
@@ -63,7 +73,7 @@ impl SubscriptionService {
             .store
             .append_to_ledger(id, terms, postings, now)
             .await?;
-        if let Some(metrics) = &self.metrics {
+        if let Some(metrics) = self.metrics {
             entries.iter().for_each(|entry| metrics.record_entry(entry));
         }
         self.control.publish(Topic::Subscriptions).await;
@@ -85,7 +95,7 @@ impl SubscriptionService {
         Ok(terms)
     }
 
-    /// Measures a subscription's spaces at `now`, the [`billing_time`](Self::billing_time).
+    /// Measures a subscription's spaces at `now`, the [`billing_time`](BillingClock::billing_time).
     pub(super) async fn measure(
         &self,
         subscription: &Subscription,
@@ -97,7 +107,7 @@ impl SubscriptionService {
             attached = self.store.subscriptions_for(&referrer).await?;
             usage = self.store.usage(&referrer).await?;
         }
-        let limits = Limits::new(&attached, &self.policy(), now);
+        let limits = Limits::new(&attached, &self.policy.get(), now);
         Ok(Measurement { usage, limits })
     }
 
@@ -186,7 +196,7 @@ impl SubscriptionService {
                 && rank(sibling) < rank(subscription)
             {
                 let (_, report) =
-                    quota_usage(&self.store, &self.policy(), &carry.space, now).await?;
+                    quota_usage(self.store, &self.policy.get(), &carry.space, now).await?;
                 paid_elsewhere.extend(report.hosted.into_iter().chain([carry.space]));
             }
         }
@@ -198,7 +208,8 @@ impl SubscriptionService {
             usage.carry_space_bytes = 0;
         }
         let mut terms = self
-            .policy()
+            .policy
+            .get()
             .terms(&subscription.id, usage.evaluate(limits, now).bytes);
         terms.is_paused = subscription.lifecycle.is_on_hold();
         if !subscription.is_served() {
@@ -220,35 +231,38 @@ impl SubscriptionService {
             && !self.store.is_restore_complete().await?)
     }
 
-    /// Returns the current time for reading and changing balances, in seconds since 1970. Call this before
-    /// reading the balance to which the time will be applied.
-    ///
-    /// The result is the earlier of this process's clock and the database's, so that one fast clock cannot
-    /// charge for the future. After an outage of the host, the result stays at the time of the last
-    /// billing heartbeat. It advances again once the leader has recorded the outage in the ledgers.
-    pub(crate) async fn billing_time(&self) -> Result<u64, StoreError> {
-        self.before_outage(self.system_time().await?).await
+    /// Writes `subscription` as its next revision. Returns `false` if the stored subscription has
+    /// changed since it was read.
+    pub(crate) async fn save_subscription(
+        &self,
+        subscription: &mut Subscription,
+    ) -> Result<bool, StoreError> {
+        let replaces = Some(subscription.revision);
+        subscription.revision += 1;
+        let change = SubscriptionChange::new(subscription, replaces);
+        let outcome = self.store.write_subscription(&change).await?;
+        self.control.publish(Topic::Subscriptions).await;
+        Ok(outcome == WriteOutcome::Written)
     }
 
-    /// Returns the current time for deciding a subscription's state in a request, in seconds since 1970.
-    /// This is normally the process's own clock, against which the request's signature was checked. After
-    /// an outage of the host, the result stays at the time of the last billing heartbeat until the leader
-    /// has recorded the outage in the ledgers.
-    pub async fn subscription_time(&self) -> Result<u64, StoreError> {
-        self.before_outage((self.clock)()).await
-    }
-
-    async fn before_outage(&self, now: u64) -> Result<u64, StoreError> {
-        if self.policy().pricing.is_none() {
-            return Ok(now);
+    /// Applies `change` to a subscription's lifecycle, if the subscription exists.
+    pub(crate) async fn update_lifecycle(
+        &self,
+        id: &SubscriptionId,
+        change: impl Fn(&mut Lifecycle),
+    ) -> Result<(), StoreError> {
+        for _ in 0..MAX_ATTEMPTS {
+            let Some(mut subscription) = self.store.subscription(id).await? else {
+                return Ok(());
+            };
+            let before = subscription.lifecycle.clone();
+            change(&mut subscription.lifecycle);
+            if subscription.lifecycle == before || self.save_subscription(&mut subscription).await?
+            {
+                return Ok(());
+            }
         }
-        let heartbeat = self.store.milestone(Milestone::Heartbeat).await?;
-        let is_outage = |at: &u64| now.saturating_sub(*at) > MAX_HEARTBEAT_GAP_SECONDS;
-        Ok(heartbeat.filter(is_outage).unwrap_or(now))
-    }
-
-    /// The earlier of this process's clock and the database's, in seconds since 1970.
-    pub(in crate::hosting) async fn system_time(&self) -> Result<u64, StoreError> {
-        Ok((self.clock)().min(self.store.database_clock().await?))
+        let message = "a subscription kept changing while its payments were recorded";
+        Err(StoreError::Unavailable(message.to_owned()))
     }
 }

@@ -3,12 +3,11 @@
 //! All state is in the database and the bucket, so every process gives the same answers.
 
 mod backup;
-mod failed_checkouts;
-mod forecast;
+mod clock;
 mod ledger;
 mod notices;
 mod offline;
-mod renewals;
+mod payments;
 mod review;
 mod shared_space_limit;
 mod support;
@@ -26,7 +25,6 @@ use prometheus::IntCounterVec;
 use serde::{Deserialize, Serialize};
 use store::{
     Control, ControlError, Lease, RecordKey, RetentionClock, Scope, Store, StoreError, Topic,
-    check_clock,
 };
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
@@ -34,11 +32,16 @@ use tokio::time::{Instant, timeout};
 use super::{BillingMetrics, Mailer};
 use crate::payments::PaymentProvider;
 
-pub(super) use forecast::Forecast;
-pub(super) use ledger::MAX_HEARTBEAT_GAP_SECONDS;
+pub use self::backup::RecordBackups;
+pub use self::clock::BillingClock;
+pub(super) use self::clock::MAX_HEARTBEAT_GAP_SECONDS;
+pub use ledger::Ledgers;
 pub(super) use notices::MAX_SPACES_PER_NOTICE;
-pub(super) use offline::Settlement;
+pub use notices::Notices;
+pub(super) use offline::{Forecast, OfflineCharges, Settlement};
+pub use payments::{Payments, Period, ReconcileReport};
 pub(super) use review::ReviewOutcome;
+pub use review::Reviewer;
 
 /// Bounds the retries of a write that conflicts with concurrent changes.
 pub(super) const MAX_ATTEMPTS: u32 = 8;
@@ -63,8 +66,8 @@ pub(super) struct ScrubState {
     pub(super) pass: RecordPass,
 }
 
-/// The operations on the host's subscriptions, which request handlers and jobs share. The service needs
-/// no local worker and runs no tasks.
+/// Owns the handles that request handlers and jobs share, and lends them to one type per subject, such as
+/// [`Ledgers`] or [`Reviewer`]. The service needs no local worker and runs no tasks.
 #[derive(Clone)]
 pub struct SubscriptionService {
     pub(super) store: Arc<Store>,
@@ -74,7 +77,7 @@ pub struct SubscriptionService {
     /// The payment provider, and the host's DID, which marks this host's payments at the provider.
     pub(super) payments: Option<(Arc<dyn PaymentProvider>, Did)>,
     pub(super) secret: Arc<BucketSecret>,
-    policy: SharedPolicy,
+    pub(super) policy: SharedPolicy,
     /// The hosting policy from this process's own settings. It is used for the host's public description
     /// and to admit new subscribers. Existing subscriptions instead follow the `policy` field, on which
     /// all processes of the cluster agree.
@@ -127,27 +130,24 @@ impl SubscriptionService {
 
     /// Records payments and mail in `metrics`.
     #[must_use]
-    pub fn with_metrics(self, metrics: BillingMetrics) -> SubscriptionService {
-        SubscriptionService {
-            metrics: Some(metrics),
-            ..self
-        }
+    pub fn with_metrics(mut self, metrics: BillingMetrics) -> Self {
+        self.metrics = Some(metrics);
+        self
     }
 
     /// Makes existing subscriptions follow `policy`, on which the processes of a cluster agree, instead of
     /// the policy given to [`SubscriptionService::new`].
     #[must_use]
-    pub fn with_shared_policy(self, policy: SharedPolicy) -> SubscriptionService {
-        SubscriptionService { policy, ..self }
+    pub fn with_shared_policy(mut self, policy: SharedPolicy) -> Self {
+        self.policy = policy;
+        self
     }
 
     /// Sets the pause between billing rounds, which is a minute by default.
     #[must_use]
-    pub fn with_review_interval(self, review_interval: Duration) -> SubscriptionService {
-        SubscriptionService {
-            review_interval,
-            ..self
-        }
+    pub fn with_review_interval(mut self, review_interval: Duration) -> Self {
+        self.review_interval = review_interval;
+        self
     }
 
     /// Makes this process run the subscription reviews of its own shards, whether or not it is the leader.
@@ -155,33 +155,27 @@ impl SubscriptionService {
     /// the lease of its shard. Without this call, the leader runs all reviews.
     #[must_use]
     pub fn with_shard_leases(
-        self,
+        mut self,
         leases: impl Fn() -> Vec<Lease> + Send + Sync + 'static,
-    ) -> SubscriptionService {
-        SubscriptionService {
-            shard_leases: Some(Arc::new(leases)),
-            ..self
-        }
+    ) -> Self {
+        self.shard_leases = Some(Arc::new(leases));
+        self
     }
 
     /// Sets the interval between scrubs of the host records. By default a scrub runs only when an operator
     /// requests one.
     #[must_use]
-    pub fn with_scrub_interval(self, scrub_interval: Duration) -> SubscriptionService {
-        SubscriptionService {
-            scrub_interval,
-            ..self
-        }
+    pub fn with_scrub_interval(mut self, scrub_interval: Duration) -> Self {
+        self.scrub_interval = scrub_interval;
+        self
     }
 
     /// Sets the counter for the records that a scrub finds. The counter must have one label, which
     /// takes the values `repaired` and `damaged`.
     #[must_use]
-    pub fn with_scrub_counter(self, counter: IntCounterVec) -> SubscriptionService {
-        SubscriptionService {
-            scrub_counter: Some(counter),
-            ..self
-        }
+    pub fn with_scrub_counter(mut self, counter: IntCounterVec) -> Self {
+        self.scrub_counter = Some(counter);
+        self
     }
 
     /// Returns a copy of the service whose database writes fail once the term of `lease` is over.
@@ -194,23 +188,93 @@ impl SubscriptionService {
 
     /// Offers email reminders, unless `mailer` is `None`.
     #[must_use]
-    pub fn with_mailer(self, mailer: Option<Mailer>) -> SubscriptionService {
-        SubscriptionService {
-            mailer: mailer.map(Arc::new),
-            ..self
-        }
+    pub fn with_mailer(mut self, mailer: Option<Mailer>) -> Self {
+        self.mailer = mailer.map(Arc::new);
+        self
     }
 
     /// Takes payments through `provider`, unless it is `None`. `host` is the host's key.
     #[must_use]
-    pub fn with_payments(
-        self,
-        provider: Option<Arc<dyn PaymentProvider>>,
-        host: Did,
-    ) -> SubscriptionService {
-        SubscriptionService {
-            payments: provider.map(|provider| (provider, host)),
-            ..self
+    pub fn with_payments(mut self, provider: Option<Arc<dyn PaymentProvider>>, host: Did) -> Self {
+        self.payments = provider.map(|provider| (provider, host));
+        self
+    }
+
+    /// The times that apply to balances and deletion dates.
+    pub fn time(&self) -> BillingClock<'_> {
+        BillingClock {
+            store: &self.store,
+            policy: &self.policy,
+            clock: self.clock,
+            retention: &self.retention,
+        }
+    }
+
+    /// The backups of the host records.
+    pub fn backups(&self) -> RecordBackups<'_> {
+        RecordBackups {
+            store: &self.store,
+            control: &self.control,
+            bucket: &self.bucket,
+            secret: &self.secret,
+            policy: &self.policy,
+            time: self.time(),
+        }
+    }
+
+    /// The subscriptions' ledgers.
+    pub fn ledgers(&self) -> Ledgers<'_> {
+        Ledgers {
+            store: &self.store,
+            control: &self.control,
+            policy: &self.policy,
+            metrics: self.metrics.as_ref(),
+            time: self.time(),
+        }
+    }
+
+    pub(crate) fn offline(&self) -> OfflineCharges<'_> {
+        OfflineCharges {
+            store: &self.store,
+            policy: &self.policy,
+            ledgers: self.ledgers(),
+        }
+    }
+
+    /// The subscriptions' notices.
+    pub fn notices(&self) -> Notices<'_> {
+        Notices {
+            store: &self.store,
+            secret: &self.secret,
+            policy: &self.policy,
+        }
+    }
+
+    /// The reviewer of single subscriptions.
+    pub fn reviewer(&self) -> Reviewer<'_> {
+        Reviewer {
+            store: &self.store,
+            control: &self.control,
+            policy: &self.policy,
+            clock: self.clock,
+            retention: &self.retention,
+            time: self.time(),
+            ledgers: self.ledgers(),
+            offline: self.offline(),
+            notices: self.notices(),
+        }
+    }
+
+    /// The operations that involve the payment provider.
+    pub fn payments(&self) -> Payments<'_> {
+        Payments {
+            store: &self.store,
+            metrics: self.metrics.as_ref(),
+            provider: self.payments.as_ref(),
+            time: self.time(),
+            ledgers: self.ledgers(),
+            offline: self.offline(),
+            notices: self.notices(),
         }
     }
 
@@ -310,17 +374,5 @@ impl SubscriptionService {
             && !self.store.detector().has_tripped()
             && !self.store.is_restoring().await?
             && !self.store.has_unclaimed_spaces().await?)
-    }
-
-    /// The deletion time of a space whose last reference ends now, in seconds since 1970.
-    pub async fn delete_at(&self) -> Result<u64, StoreError> {
-        Ok(self.policy().deletion_date(self.latest_time().await?))
-    }
-
-    /// The current time, in seconds since 1970. The database's clock is a lower bound, so that a
-    /// slow clock in this process cannot shorten a retention period.
-    pub(super) async fn latest_time(&self) -> Result<u64, StoreError> {
-        let now = (self.clock)();
-        Ok(now.max(check_clock(&self.store, now).await?.latest()))
     }
 }

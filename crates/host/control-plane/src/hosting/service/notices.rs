@@ -3,7 +3,8 @@
 use std::collections::HashSet;
 
 use backup::Recipient;
-use jobs::Error;
+use minca_hosting::document::BucketSecret;
+use minca_hosting::policy::SharedPolicy;
 use minca_hosting::reminder::Progress;
 use minca_hosting::retention::{Cause, Ending, Notice};
 use minca_hosting::shared_space_limit::SharedSpaceLimit;
@@ -11,21 +12,26 @@ use minca_hosting::status::StatedNotice;
 use minca_hosting::subscription::{Subscription, SubscriptionId};
 use minca_record::content_id::ContentId;
 use rows::IngestMode;
-use store::{RetainingSubscription, StoreError, Usage};
-
-use super::SubscriptionService;
+use store::{RetainingSubscription, Store, StoreError, Usage};
 
 /// The maximum number of spaces that a notice lists. The limit keeps a subscription's status small,
 /// because apps store the status.
-pub(in crate::hosting) const MAX_SPACES_PER_NOTICE: usize = 10;
+pub(crate) const MAX_SPACES_PER_NOTICE: usize = 10;
 
 /// How many passes are examined to explain why a space is offline. Anyone may ask for that
 /// explanation, so its cost must be bounded.
 pub(super) const MAX_RETAINING_PASSES: usize = 8;
 
-impl SubscriptionService {
+/// Finds the notices of a subscription or a space. It writes nothing.
+pub struct Notices<'a> {
+    pub(super) store: &'a Store,
+    pub(super) secret: &'a BucketSecret,
+    pub(super) policy: &'a SharedPolicy,
+}
+
+impl Notices<'_> {
     /// The subscription's open notices, with the spaces that they affect.
-    pub(crate) async fn notices(
+    pub(crate) async fn of(
         &self,
         subscription: &Subscription,
     ) -> Result<Vec<StatedNotice>, StoreError> {
@@ -51,23 +57,6 @@ impl SubscriptionService {
         Ok(notices.into_iter().map(with_spaces).collect())
     }
 
-    /// Ensures that `subscription` is backed up, if it has a deletion date. Call this before telling
-    /// anyone that date. Otherwise a restore from an older backup could delete the data earlier than the
-    /// host has promised.
-    pub(in crate::hosting) async fn commit_to_dates(
-        &self,
-        subscription: &Subscription,
-    ) -> Result<(), Error> {
-        let id = &subscription.id;
-        let revision = subscription.revision;
-        if subscription.lifecycle.retention.delete_at().is_none()
-            || self.store.is_subscription_backed_up(id, revision).await?
-        {
-            return Ok(());
-        }
-        self.back_up(id).await
-    }
-
     /// Returns the notice with the latest deletion date for the offline `space`, and its subscription. A
     /// stranger's notice counts only if no member has one. Returns `None` if the space is hosted, or if no
     /// notice covers it.
@@ -83,7 +72,7 @@ impl SubscriptionService {
     /// Returns the subscription that receives a payment for the offline `space`. It has lapsed, and belongs
     /// to a current member or to the space itself. Among several, the one with the latest deletion date is
     /// chosen.
-    pub(in crate::hosting) async fn payee_for(
+    pub(crate) async fn payee_for(
         &self,
         space: &ContentId,
     ) -> Result<Option<Subscription>, StoreError> {
@@ -101,12 +90,12 @@ impl SubscriptionService {
     }
 
     /// Returns the notices that cover `space` if it is offline, in the order of
-    /// [`Store::subscriptions_retaining`](store::Store::subscriptions_retaining).
+    /// [`Store::subscriptions_retaining`].
     async fn offline_notices(
         &self,
         space: &ContentId,
     ) -> Result<Vec<(RetainingSubscription, Notice)>, StoreError> {
-        let store = &self.store;
+        let store = self.store;
         let state = store.hosting_states(&[*space]).await?.pop().flatten();
         // An attachment alone keeps none of the space's records online.
         if state.is_some_and(|state| state.policy.mode == IngestMode::All) {
@@ -129,13 +118,13 @@ impl SubscriptionService {
 
     /// Returns which reminders each confirmed address of a subscription has received. An address whose
     /// row is unreadable counts as having received none.
-    pub(in crate::hosting) async fn progress_of_addresses(
+    pub(crate) async fn progress_of_addresses(
         &self,
         id: &SubscriptionId,
     ) -> Result<Vec<Progress>, StoreError> {
         let rows = self.store.recipients_of(id).await?;
         let opened = rows.iter().map(|row| {
-            let recipient = Recipient::open(&row.id, &row.sealed, &self.secret);
+            let recipient = Recipient::open(&row.id, &row.sealed, self.secret);
             recipient.map(|opened| opened.progress).unwrap_or_default()
         });
         Ok(opened.collect())
@@ -145,7 +134,7 @@ impl SubscriptionService {
         &self,
         subscription: &Subscription,
     ) -> Result<Vec<(ContentId, SharedSpaceLimit)>, StoreError> {
-        match (&subscription.carry, self.policy().free_tier) {
+        match (&subscription.carry, self.policy.get().free_tier) {
             (Some(carry), Some(_)) => self.store.shared_space_limits_for(&carry.space).await,
             _ => Ok(Vec::new()),
         }

@@ -2,21 +2,22 @@
 
 use std::collections::BTreeSet;
 
-use minca_hosting::billing::Money;
+use minca_hosting::billing::{Event, Money, Posting, State, Terms};
 use minca_hosting::lifecycle::former_space_key;
 use minca_hosting::offline::{OfflineSpace, OfflineTariff, Quote};
+use minca_hosting::policy::SharedPolicy;
+use minca_hosting::quota::Limits;
 use minca_hosting::retention::Notice;
 use minca_hosting::review::PassChange;
 use minca_hosting::subscription::{Subscription, SubscriptionId};
 use minca_record::content_id::ContentId;
-use store::StoreError;
+use store::{Store, StoreError};
 
-use super::SubscriptionService;
-use super::ledger::Measurement;
+use super::ledger::{Ledgers, Measurement};
 
 /// The result of charging for the time offline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::hosting) enum Settlement {
+pub(crate) enum Settlement {
     /// Nothing is owed.
     Settled,
     /// The subscription or its spaces have changed, for example by this charge. Read them again.
@@ -25,11 +26,27 @@ pub(in crate::hosting) enum Settlement {
     InsufficientBalance,
 }
 
-impl SubscriptionService {
+/// A subscription's state after a payment.
+#[derive(Clone, Copy)]
+pub(crate) struct Forecast {
+    /// The size and the rate that are charged once the offline spaces are online again.
+    pub(crate) terms: Terms,
+    /// The status's `paidUntil`, in seconds since 1970.
+    pub(crate) paid_until: u64,
+}
+
+/// Quotes and posts the charges for time offline, and predicts how long a payment would last.
+pub(crate) struct OfflineCharges<'a> {
+    pub(super) store: &'a Store,
+    pub(super) policy: &'a SharedPolicy,
+    pub(super) ledgers: Ledgers<'a>,
+}
+
+impl OfflineCharges<'_> {
     /// Returns the offline spaces that `subscription` wants hosted. For a self-funded space's
     /// subscription, that includes the space itself even before a pass has been submitted. `now` is in
     /// seconds since 1970.
-    pub(in crate::hosting) async fn offline_spaces_of(
+    pub(crate) async fn offline_spaces_of(
         &self,
         subscription: Option<&Subscription>,
         now: u64,
@@ -38,7 +55,7 @@ impl SubscriptionService {
             SubscriptionId::Space(space) => Some(space),
             SubscriptionId::Account(_) => subscription.referrer_id(),
         });
-        let Some(root) = root.filter(|_| self.policy().pricing.is_some()) else {
+        let Some(root) = root.filter(|_| self.policy.get().pricing.is_some()) else {
             return Ok(Vec::new());
         };
         let mut spaces = self.store.offline_spaces(&root, now).await?;
@@ -71,7 +88,7 @@ impl SubscriptionService {
         now: u64,
     ) -> Result<Vec<OfflineSpace>, StoreError> {
         let mut spaces = self.offline_spaces_of(Some(subscription), now).await?;
-        if let Some(space) = attaching.filter(|_| self.policy().pricing.is_some()) {
+        if let Some(space) = attaching.filter(|_| self.policy.get().pricing.is_some()) {
             spaces.extend(self.store.offline_spaces(space, now).await?);
         }
         spaces.retain(|offline| offline.is_paused);
@@ -82,7 +99,7 @@ impl SubscriptionService {
 
     /// Charges for the time offline of the spaces that go online when the service resumes, or when the
     /// space `attaching` is attached.
-    pub(in crate::hosting) async fn settle_service(
+    pub(crate) async fn settle_service(
         &self,
         subscription: &Subscription,
         attaching: Option<&ContentId>,
@@ -92,8 +109,8 @@ impl SubscriptionService {
         if spaces.is_empty() {
             return Ok(Settlement::Settled);
         }
-        let measured = self.measure(subscription, now).await?;
-        let policy = self.policy();
+        let measured = self.ledgers.measure(subscription, now).await?;
+        let policy = self.policy.get();
         let tariff = OfflineTariff::new(subscription, &policy, &measured.usage, &measured.limits);
         let (optional, required): (Vec<_>, Vec<_>) = spaces
             .iter()
@@ -158,17 +175,18 @@ impl SubscriptionService {
         if spaces.iter().any(|offline| offline.is_new) {
             ledger = self.store.ledger_entries(&subscription.id).await?;
         }
-        let spaces =
-            OfflineTariff::new(subscription, &self.policy(), usage, limits).select(spaces, &ledger);
+        let spaces = OfflineTariff::new(subscription, &self.policy.get(), usage, limits)
+            .select(spaces, &ledger);
         if spaces.is_empty() {
             return Ok(Settlement::InsufficientBalance);
         }
         let settlement = self.settle(subscription, measured, &spaces).await?;
         if spaces.iter().any(|offline| offline.is_new) {
-            self.update_lifecycle(&subscription.id, |lifecycle| {
-                lifecycle.accepted_charge = Money::ZERO
-            })
-            .await?;
+            self.ledgers
+                .update_lifecycle(&subscription.id, |lifecycle| {
+                    lifecycle.accepted_charge = Money::ZERO
+                })
+                .await?;
         }
         Ok(settlement)
     }
@@ -180,7 +198,7 @@ impl SubscriptionService {
         spaces: &[OfflineSpace],
     ) -> Result<Settlement, StoreError> {
         let id = &subscription.id;
-        let policy = self.policy();
+        let policy = self.policy.get();
         let tariff = OfflineTariff::new(subscription, &policy, usage, limits);
         let postings = tariff.postings(spaces);
         // After a rollback, the ledger that was restored from the bucket may already contain this charge.
@@ -197,15 +215,15 @@ impl SubscriptionService {
 
     /// Whether adding `payment` to the balance would cover the time offline that `subscription` must pay
     /// for before its ended service can resume.
-    pub(in crate::hosting) async fn would_resume(
+    pub(crate) async fn would_resume(
         &self,
         subscription: &Subscription,
         payment: Money,
         now: u64,
     ) -> Result<bool, StoreError> {
         let mut spaces = self.paused_spaces(subscription, None, now).await?;
-        let Measurement { usage, limits } = self.measure(subscription, now).await?;
-        let policy = self.policy();
+        let Measurement { usage, limits } = self.ledgers.measure(subscription, now).await?;
+        let policy = self.policy.get();
         let tariff = OfflineTariff::new(subscription, &policy, &usage, &limits);
         spaces.retain(|offline| !tariff.is_optional(offline));
         Ok(tariff.is_covered(&spaces, payment))
@@ -214,7 +232,7 @@ impl SubscriptionService {
     /// Returns the amount that someone must pay into the self-funded subscription of `space` to bring the
     /// space back online. The amount is enough on any day until `notice` comes due. The space need not be
     /// offline yet. Returns `None` if no payment is needed.
-    pub(in crate::hosting) async fn quote_own_payment(
+    pub(crate) async fn quote_own_payment(
         &self,
         space: &ContentId,
         notice: Notice,
@@ -232,20 +250,20 @@ impl SubscriptionService {
             is_paused: true,
             is_new: false,
         };
-        let Measurement { usage, limits } = self.measure(&own, now).await?;
-        let quote = OfflineTariff::new(&own, &self.policy(), &usage, &limits).quote(&[offline]);
+        let Measurement { usage, limits } = self.ledgers.measure(&own, now).await?;
+        let quote = OfflineTariff::new(&own, &self.policy.get(), &usage, &limits).quote(&[offline]);
         Ok(quote.amount_due)
     }
 
     /// Quotes the payments that bring the offline spaces of `subscription` back online, including the
     /// spaces that attaching the space `attaching` would add.
-    pub(in crate::hosting) async fn quote(
+    pub(crate) async fn quote(
         &self,
         subscription: &Subscription,
         attaching: Option<&ContentId>,
         now: u64,
     ) -> Result<Quote, StoreError> {
-        let policy = self.policy();
+        let policy = self.policy.get();
         let (spaces, measured) = self.quoted_spaces(subscription, attaching, now).await?;
         let tariff = OfflineTariff::new(subscription, &policy, &measured.usage, &measured.limits);
         Ok(tariff.quote(&spaces))
@@ -253,7 +271,7 @@ impl SubscriptionService {
 
     /// Returns the offline spaces that a payment can bring back, and the measurement that prices them.
     /// The measurement is empty if there are no offline spaces.
-    pub(super) async fn quoted_spaces(
+    async fn quoted_spaces(
         &self,
         subscription: &Subscription,
         attaching: Option<&ContentId>,
@@ -262,7 +280,7 @@ impl SubscriptionService {
         let mut measured = Measurement::default();
         let mut spaces = self.offline_spaces_of(Some(subscription), now).await?;
         if !spaces.is_empty() || attaching.is_some() {
-            measured = self.measure(subscription, now).await?;
+            measured = self.ledgers.measure(subscription, now).await?;
             let usage = &measured.usage;
             let limits = &measured.limits;
             let excluded = usage
@@ -276,4 +294,88 @@ impl SubscriptionService {
         measured.limits.now = now;
         Ok((spaces, measured))
     }
+
+    /// Returns one forecast for each of the alternative `payments`, as if that payment settled at `now`,
+    /// in seconds since 1970. A forecast is `None` if the payment does not cover the debt and the time
+    /// offline. `quote` is the subscription's current quote. Nothing is written.
+    ///
+    /// A forecast reveals the subscription's balance and size.
+    pub(crate) async fn forecast(
+        &self,
+        subscription: &Subscription,
+        quote: &Quote,
+        payments: &[Money],
+        now: u64,
+    ) -> Result<Vec<Option<Forecast>>, StoreError> {
+        let policy = self.policy.get();
+        let (mut offline, _) = self.quoted_spaces(subscription, None, now).await?;
+        for space in &mut offline {
+            // A paused space returns with the service, and needs no consent.
+            space.is_new &= !space.is_paused;
+        }
+        let mut entries = Vec::new();
+        if offline.iter().any(|space| space.is_new) {
+            entries = self.store.ledger_entries(&subscription.id).await?;
+        }
+        let usage = self.ledgers.measure(subscription, now).await?.usage;
+        let mut others = Vec::new();
+        if let Some(referrer) = subscription.referrer_id() {
+            others = self.store.subscriptions_for(&referrer).await?;
+            others.retain(|other| other.id != subscription.id);
+        }
+        let mut forecasts = Vec::new();
+        for &payment in payments {
+            let mut paid = after_payment(subscription, quote, payment, now);
+            let mut attached = others.clone();
+            attached.push(paid.clone());
+            let limits = Limits::new(&attached, &policy, now);
+            let tariff = OfflineTariff::new(&paid, &policy, &usage, &limits);
+            let returning = tariff.select(offline.clone(), &entries);
+            let charges = tariff.postings(&returning);
+            let is_covered = offline
+                .iter()
+                .all(|space| space.is_new || returning.contains(space));
+
+            let mut measured = Measurement {
+                usage: usage.clone(),
+                limits,
+            };
+            for passed in &mut measured.usage.passed {
+                if returning.iter().any(|space| space.space == passed.space) {
+                    passed.offline_since = None;
+                }
+            }
+            let terms = self.ledgers.terms_to_record(&paid, &measured).await?;
+            paid.ledger.append(terms, charges, now);
+            let is_active = paid.ledger.balance().state(now) == State::Active;
+            forecasts.push((is_covered && is_active).then(|| Forecast {
+                terms,
+                paid_until: paid.effective_paid_until(now),
+            }));
+        }
+        Ok(forecasts)
+    }
+}
+
+/// Returns a copy of `subscription` that has received `payment` and is in service.
+fn after_payment(
+    subscription: &Subscription,
+    quote: &Quote,
+    payment: Money,
+    now: u64,
+) -> Subscription {
+    let mut paid = subscription.clone();
+    let posting = Posting {
+        key: "forecast".to_owned(),
+        event: Event::Payment(payment),
+    };
+    paid.ledger
+        .append(subscription.ledger.terms(), vec![posting], now);
+    paid.lifecycle.resume(now);
+    if let Some((offer, _)) = &quote.offer
+        && payment >= *offer
+    {
+        paid.lifecycle.accepted_charge = *offer;
+    }
+    paid
 }

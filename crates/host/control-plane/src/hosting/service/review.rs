@@ -3,33 +3,48 @@
 
 use minca_hosting::billing::Money;
 use minca_hosting::lifecycle::idle_deadline;
+use minca_hosting::policy::SharedPolicy;
 use minca_hosting::retention::Clocks;
 use minca_hosting::review::{Outlook, QuotaReview};
 use minca_hosting::subscription::{Subscription, SubscriptionId};
-use store::{StoreError, SubscriptionChange, Topic, Usage, WriteOutcome};
+use minca_record::content_id::ContentId;
+use store::{Control, RetentionClock, Store, StoreError, Usage, are_references_known};
 
 use super::ledger::Measurement;
-use super::{MAX_ATTEMPTS, Settlement, SubscriptionService};
+use super::{BillingClock, Ledgers, MAX_ATTEMPTS, Notices, OfflineCharges, PAGE_SIZE, Settlement};
 
 /// How often a subscription is reviewed while one of its spaces waits for a payment.
 const UNPAID_POLL_SECONDS: u64 = 60 * 60;
 
 /// A subscription after its review.
-pub(in crate::hosting) struct ReviewOutcome {
-    pub(in crate::hosting) subscription: Subscription,
-    pub(in crate::hosting) usage: Usage,
+pub(crate) struct ReviewOutcome {
+    pub(crate) subscription: Subscription,
+    pub(crate) usage: Usage,
     /// The time at which the sweep may delete the subscription, in seconds since 1970. It is set only for
     /// a subscription that references no data.
-    pub(in crate::hosting) expires_at: Option<u64>,
+    pub(crate) expires_at: Option<u64>,
     /// When the subscription must be reviewed again even if nothing changes. In seconds since 1970.
-    pub(in crate::hosting) next_at: Option<u64>,
+    pub(crate) next_at: Option<u64>,
 }
 
-impl SubscriptionService {
+/// Brings a subscription up to date with its balance, its usage and the policy.
+pub struct Reviewer<'a> {
+    pub(super) store: &'a Store,
+    pub(super) control: &'a Control,
+    pub(super) policy: &'a SharedPolicy,
+    pub(super) clock: fn() -> u64,
+    pub(super) retention: &'a RetentionClock,
+    pub(super) time: BillingClock<'a>,
+    pub(super) ledgers: Ledgers<'a>,
+    pub(super) offline: OfflineCharges<'a>,
+    pub(super) notices: Notices<'a>,
+}
+
+impl Reviewer<'_> {
     /// Reviews a subscription immediately in this process, without waiting for a billing round. Call this
     /// after changing the subscription, so that the change takes effect before a response reports it.
     pub async fn review_now(&self, id: &SubscriptionId) -> Result<(), StoreError> {
-        self.review(id, self.read_clocks().await?).await?;
+        self.review(id, self.time.read_clocks().await?).await?;
         self.control.notify().await;
         // Queue another review. The review above may have run concurrently with a queued review that saw
         // newer data, and may have overwritten that review's result.
@@ -52,23 +67,13 @@ impl SubscriptionService {
         Ok(())
     }
 
-    pub(in crate::hosting) fn idle_deadline_from(&self, now: u64) -> Option<u64> {
-        Some(idle_deadline(self.policy().idle_seconds()?, now))
-    }
-
-    pub(in crate::hosting) async fn read_clocks(&self) -> Result<Clocks, StoreError> {
-        let now = self.billing_time().await?;
-        let clock = self.retention.read().await?;
-        Ok(Clocks {
-            now,
-            trusted: clock.trusted(),
-            latest: clock.latest().max((self.clock)()),
-        })
+    fn idle_deadline_from(&self, now: u64) -> Option<u64> {
+        Some(idle_deadline(self.policy.get().idle_seconds()?, now))
     }
 
     /// Reviews a subscription, retrying if it changes concurrently. Returns `None` if the subscription
     /// does not exist.
-    pub(in crate::hosting) async fn review(
+    pub(crate) async fn review(
         &self,
         id: &SubscriptionId,
         clocks: Clocks,
@@ -78,7 +83,7 @@ impl SubscriptionService {
                 self.store
                     .record_usage(id, 0, None, None, clocks.now)
                     .await?;
-                self.stop_charges(id, clocks.now).await?;
+                self.ledgers.stop_charges(id, clocks.now).await?;
                 return Ok(None);
             };
             if let Some(reviewed) = Box::pin(self.try_review(subscription, clocks)).await? {
@@ -96,34 +101,45 @@ impl SubscriptionService {
         mut subscription: Subscription,
         clocks: Clocks,
     ) -> Result<Option<ReviewOutcome>, StoreError> {
-        let store = &self.store;
-        let policy = &self.policy();
+        let store = self.store;
+        let policy = &self.policy.get();
         let id = subscription.id;
         // During a restore, this review neither withholds or resumes passes nor updates notices. The end
         // of the restore requests another review, which does both.
         let is_restoring = store.is_restoring().await?;
         let before = subscription.lifecycle.clone();
         if subscription.can_resume(policy, clocks.now) {
-            match Box::pin(self.settle_service(&subscription, None, clocks.now)).await? {
+            match Box::pin(self.offline.settle_service(&subscription, None, clocks.now)).await? {
                 Settlement::Settled => subscription.lifecycle.resume(clocks.latest),
                 Settlement::Changed => return Ok(None),
                 Settlement::InsufficientBalance => {}
             }
         }
         subscription.update_service(policy, clocks);
-        if subscription.lifecycle != before && !self.save(&mut subscription).await? {
+        if subscription.lifecycle != before
+            && !self.ledgers.save_subscription(&mut subscription).await?
+        {
             return Ok(None);
         }
-        let mut measured = self.measure(&subscription, clocks.now).await?;
+        let mut measured = self.ledgers.measure(&subscription, clocks.now).await?;
         let mut deadlines = Vec::new();
         if subscription.is_served() {
-            match Box::pin(self.settle_passes(&subscription, &measured, clocks.trusted)).await? {
+            match Box::pin(
+                self.offline
+                    .settle_passes(&subscription, &measured, clocks.trusted),
+            )
+            .await?
+            {
                 Settlement::Settled if subscription.lifecycle.accepted_charge > Money::ZERO => {
                     // No space is waiting for a payment any more. Clear the amount that the subscriber
                     // agreed to pay for the time offline of new spaces, so that this consent does not
                     // extend to spaces that need a payment later.
                     subscription.lifecycle.accepted_charge = Money::ZERO;
-                    return self.save(&mut subscription).await.map(|_| None);
+                    return self
+                        .ledgers
+                        .save_subscription(&mut subscription)
+                        .await
+                        .map(|_| None);
                 }
                 Settlement::Settled => {}
                 Settlement::Changed => return Ok(None),
@@ -137,7 +153,7 @@ impl SubscriptionService {
         } else if let Some(referrer) = subscription.referrer_id() {
             store.apply_pause(&referrer).await?;
         }
-        deadlines.extend(self.meter(&mut subscription, &measured).await?);
+        deadlines.extend(self.ledgers.meter(&mut subscription, &measured).await?);
         let unpaid_from = Some(subscription.unpaid_from());
         deadlines.extend(unpaid_from.filter(|at| (clocks.now + 1..u64::MAX).contains(at)));
 
@@ -154,7 +170,9 @@ impl SubscriptionService {
             }
             let updated = self.update_notices(&mut subscription, &measured, idle_at, clocks);
             deadlines.extend(updated.await?);
-            if subscription.lifecycle != before && !self.save(&mut subscription).await? {
+            if subscription.lifecycle != before
+                && !self.ledgers.save_subscription(&mut subscription).await?
+            {
                 return Ok(None);
             }
         }
@@ -190,8 +208,8 @@ impl SubscriptionService {
         clocks: Clocks,
         is_restoring: bool,
     ) -> Result<Option<u64>, StoreError> {
-        let store = &self.store;
-        let tier = self.policy().free_tier;
+        let store = self.store;
+        let tier = self.policy.get().free_tier;
         let Some(referrer) = subscription.referrer_id() else {
             return Ok(None);
         };
@@ -226,21 +244,21 @@ impl SubscriptionService {
         idle_at: Option<u64>,
         clocks: Clocks,
     ) -> Result<Option<u64>, StoreError> {
-        let shared_limits = self.shared_limits_of(subscription).await?;
+        let shared_limits = self.notices.shared_limits_of(subscription).await?;
         let outlook = Outlook {
             subscription,
             usage: &measured.usage,
             limits: &measured.limits,
             shared_limits: &shared_limits,
             idle_at,
-            policy: &self.policy(),
+            policy: &self.policy.get(),
             clocks,
         };
         let (endings, next_at) = outlook.endings();
         let retention = &mut subscription.lifecycle.retention;
-        retention.update(endings, self.policy().retention_days, clocks.latest);
+        retention.update(endings, self.policy.get().retention_days, clocks.latest);
         if retention.needs_final_warning(clocks.now) {
-            let addresses = self.progress_of_addresses(&subscription.id).await?;
+            let addresses = self.notices.progress_of_addresses(&subscription.id).await?;
             retention.wait_for_warnings(
                 |notice| addresses.iter().all(|address| address.is_warned_of(notice)),
                 clocks,
@@ -249,17 +267,40 @@ impl SubscriptionService {
         Ok(next_at)
     }
 
-    /// Writes `subscription` as its next revision. Returns `false` if the stored subscription has
-    /// changed since it was read.
-    pub(in crate::hosting) async fn save(
-        &self,
-        subscription: &mut Subscription,
-    ) -> Result<bool, StoreError> {
-        let replaces = Some(subscription.revision);
-        subscription.revision += 1;
-        let change = SubscriptionChange::new(subscription, replaces);
-        let outcome = self.store.write_subscription(&change).await?;
-        self.control.publish(Topic::Subscriptions).await;
-        Ok(outcome == WriteOutcome::Written)
+    /// Marks a restore of the database as finished if it is complete. Also queues a review of every
+    /// subscription if the billing settings have changed since the last such review.
+    pub(crate) async fn apply_settings(&self) -> Result<(), StoreError> {
+        let store = self.store;
+        if store.is_restoring().await?
+            && are_references_known(store, self.retention.read().await?.trusted()).await?
+        {
+            store.finish_restoring().await?;
+        }
+        let policy = self.policy_fingerprint();
+        if store.reviewed_policy().await?.as_ref() != Some(&policy) {
+            let idle_at = self.idle_deadline_from(self.time.latest_time().await?);
+            let mut last = None;
+            while let Some(id) = store
+                .request_all_reviews(&policy, idle_at, last.as_ref(), PAGE_SIZE)
+                .await?
+            {
+                last = Some(id);
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns a hash of the settings that a review depends on.
+    fn policy_fingerprint(&self) -> String {
+        let policy = &self.policy.get();
+        let settings = (
+            policy.pricing,
+            policy.free_tier,
+            policy.quota,
+            policy.grace_seconds,
+            policy.is_free,
+            &policy.allowlist,
+        );
+        ContentId::of(format!("{settings:?}").as_bytes()).to_string()
     }
 }

@@ -4,10 +4,9 @@ use backup::{HostBucket, Recipient};
 use jobs::Error;
 use minca_hosting::reminder::EmailAddress;
 use minca_hosting::subscription::SubscriptionId;
-use store::{DecisionKey, ErasurePlan, RecordKey, StoreError, Topic};
-use tokio::time::timeout;
+use store::{ErasurePlan, StoreError};
 
-use super::{PAGE_SIZE, SubscriptionService, WAIT_TIMEOUT};
+use super::{PAGE_SIZE, SubscriptionService};
 
 /// The prefixes of the ledger keys by which an operator can search. After the prefix comes an id at the
 /// payment provider or, for `credit:`, the key of an operator's credit.
@@ -65,7 +64,9 @@ impl SubscriptionService {
                 );
             }
             for renewal in &subscription.lifecycle.renewals {
-                self.cancel_renewal(&subscription.id, &renewal.id).await?;
+                self.payments()
+                    .cancel_renewal(&subscription.id, &renewal.id)
+                    .await?;
             }
         }
         if !plan.recipients.is_empty() {
@@ -80,21 +81,14 @@ impl SubscriptionService {
         else {
             return Ok(false);
         };
-        self.back_up_decision(&key).await;
+        self.backups().back_up_decision(&key).await;
         for id in &plan.ids {
             // Review the erased subscription now, which stops charging its balance. Ignore a failure,
             // because the erasure has also queued a review.
-            let _ = self.review_now(id).await;
-            let _ = self.back_up(id).await;
+            let _ = self.reviewer().review_now(id).await;
+            let _ = self.backups().back_up(id).await;
         }
         Ok(true)
-    }
-
-    /// Backs up an operator's decision or its withdrawal, and wakes the leader to back up the records
-    /// that the decision changed. If the backup fails, the leader keeps trying and reports the cause.
-    pub async fn back_up_decision(&self, key: &DecisionKey) {
-        let _ = timeout(WAIT_TIMEOUT, self.back_up_record(&RecordKey::decision(key))).await;
-        self.control.publish(Topic::Subscriptions).await;
     }
 
     /// The host's bucket.

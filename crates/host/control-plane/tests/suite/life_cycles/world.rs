@@ -10,7 +10,9 @@ use axum::Router;
 use axum::body::{Body, to_bytes};
 use axum::http::Request;
 use backup::{HostBucket, restore_records};
-use control_plane::hosting::{Mailer, Period, Settings, SubscriptionService, routes};
+use control_plane::hosting::{
+    Mailer, Period, Reminders, Settings, SubscriptionService, Sweep, routes,
+};
 use control_plane::payments::{Stripe, StripeSettings};
 use control_plane::smtp::SmtpClient;
 use limits::AddressKey;
@@ -374,12 +376,12 @@ impl World {
         self.review().await;
         self.send_mail().await;
         // An outage of Stripe fails the sweep.
-        let report = self.service.sweep().await.unwrap_or_default();
+        let report = Sweep::new(&self.service).run().await.unwrap_or_default();
         if report.deleted_subscriptions + report.detached_subscriptions + report.released_spaces > 0
         {
             self.review().await;
         }
-        assert!(self.service.flush_if_last().await);
+        assert!(self.service.backups().flush_if_last().await);
         self.finish_restores().await;
         self.delete_orphans().await;
     }
@@ -398,10 +400,15 @@ impl World {
 
     pub(super) async fn send_mail(&self) {
         let service = &self.service;
-        for id in service.recipients_to_remind().await.unwrap() {
+        for id in Reminders::new(service)
+            .recipients_to_remind()
+            .await
+            .unwrap()
+        {
             // An outage of the mail server fails the step.
-            if service.remind(id).await.unwrap_or(false) {
+            if Reminders::new(service).remind(id).await.unwrap_or(false) {
                 service
+                    .backups()
                     .back_up_record(&store::RecordKey::recipient(&id))
                     .await
                     .unwrap();
@@ -410,7 +417,11 @@ impl World {
     }
 
     pub(super) async fn reconcile(&self) {
-        self.service.reconcile(Period::Recent).await.unwrap();
+        self.service
+            .payments()
+            .reconcile(Period::Recent)
+            .await
+            .unwrap();
     }
 
     async fn delete_orphans(&mut self) {

@@ -130,7 +130,7 @@ async fn ledgers_that_cannot_be_backed_up_do_not_stop_the_flush_of_the_others() 
         let space = id.replace("space:", "");
         host.objects.break_puts(&space, PutFault::Error);
     }
-    assert!(!host.service().flush_if_last().await);
+    assert!(!host.service().backups().flush_if_last().await);
     assert_eq!(pending().await, damaged);
 }
 

@@ -1,0 +1,283 @@
+//! Adds the payments that webhooks failed to deliver, pauses or cancels the monthly payments that pay for
+//! nothing, and records the payments that the host could not take (08 §18).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use jobs::Error;
+use minca_hosting::billing::Event;
+use minca_hosting::lifecycle::{Lifecycle, Renewal};
+use minca_hosting::retention::Notice;
+use minca_hosting::subscription::{Subscription, SubscriptionId};
+use minca_record::did::Did;
+use serde::{Deserialize, Serialize};
+use store::{Milestone, Store, StoreError};
+use utoipa::ToSchema;
+
+use super::notices::MAX_RETAINING_PASSES;
+use super::{BillingClock, BillingMetrics, Ledgers, Notices, OfflineCharges, PAGE_SIZE};
+use crate::payments::{PaymentAttempts, PaymentProvider};
+
+/// How many seconds before the previous reconciliation the listing of the payment provider's records
+/// starts. The provider lists objects by their creation time, and an invoice may be paid two months after
+/// its creation. A newly paid invoice may therefore be much older than the previous reconciliation.
+const LOOK_BACK_SECONDS: u64 = 90 * 24 * 60 * 60;
+
+/// Which of the provider's records are compared.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Period {
+    /// The records that may have changed since the last reconciliation.
+    Recent,
+    /// All records.
+    All,
+}
+
+/// The outcome of a reconciliation with the payment provider.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ReconcileReport {
+    /// The payments, refunds and disputes that were compared.
+    pub compared: u64,
+    /// Ledger entries that were missing and have been added.
+    pub added_entries: u64,
+    /// Records of this host that cannot be applied, for example because of their currency.
+    pub invalid: u64,
+    /// The subscriptions that have a monthly payment but host nothing.
+    pub charged_without_hosting: Vec<String>,
+}
+
+/// Keeps the subscriptions consistent with the payment provider's records.
+pub struct Payments<'a> {
+    pub(super) store: &'a Store,
+    pub(super) metrics: Option<&'a BillingMetrics>,
+    pub(super) provider: Option<&'a (Arc<dyn PaymentProvider>, Did)>,
+    pub(super) time: BillingClock<'a>,
+    pub(super) ledgers: Ledgers<'a>,
+    pub(super) offline: OfflineCharges<'a>,
+    pub(super) notices: Notices<'a>,
+}
+
+impl Payments<'_> {
+    /// Adds the missing payments, refunds and disputes to the ledgers, and updates all monthly
+    /// payments. Also returns the attempts to pay that are under way. Safe to run concurrently.
+    /// Webhooks use the same ledger keys, so a payment counts once.
+    ///
+    /// # Errors
+    /// If the host takes no payments, or the provider or the database fails.
+    pub async fn reconcile(
+        &self,
+        period: Period,
+    ) -> Result<(ReconcileReport, PaymentAttempts), Error> {
+        let result = Box::pin(self.compare_with_provider(period)).await;
+        if let Some(metrics) = self.metrics {
+            metrics.record_reconciliation(result.as_ref().ok().map(|(report, _)| report));
+        }
+        result
+    }
+
+    async fn compare_with_provider(
+        &self,
+        period: Period,
+    ) -> Result<(ReconcileReport, PaymentAttempts), Error> {
+        let (provider, host) = self.provider.ok_or("this host takes no payments")?;
+        let store = self.store;
+        let now = self.time.system_time().await?;
+        let previous = store.milestone(Milestone::Reconciliation).await?;
+        let previous = previous.filter(|_| period == Period::Recent).unwrap_or(0);
+        // Find the subscriptions that have a monthly payment in the database before listing the provider's
+        // records. A monthly payment that the provider's list lacks is removed, so the other order would
+        // wrongly remove one that started during the listing.
+        let mut renewals = BTreeMap::new();
+        let mut page = store.subscriptions_with_renewal(None, PAGE_SIZE).await?;
+        while let Some(last) = page.last().map(|subscription| subscription.id) {
+            renewals.extend(
+                page.iter()
+                    .map(|subscription| (subscription.id, Vec::new())),
+            );
+            page = store
+                .subscriptions_with_renewal(Some(&last), PAGE_SIZE)
+                .await?;
+        }
+        let since = previous.min(now).saturating_sub(LOOK_BACK_SECONDS);
+        let records = provider.records(*host, since, now).await?;
+        let mut report = ReconcileReport {
+            compared: records.transfers.len() as u64,
+            invalid: records.invalid,
+            ..ReconcileReport::default()
+        };
+        for transfer in &records.transfers {
+            let id = &transfer.subscription;
+            let postings = &transfer.postings;
+            if !store.has_postings(id, postings).await? {
+                let entries = self.ledgers.post(id, postings, transfer.purpose).await?;
+                let added = entries
+                    .iter()
+                    .filter(|entry| !matches!(entry.event, Event::Usage(_)));
+                report.added_entries += added.count() as u64;
+            }
+        }
+        renewals.extend(records.renewals);
+        for (id, current) in &renewals {
+            self.ledgers
+                .update_lifecycle(id, |lifecycle| lifecycle.renewals.clone_from(current))
+                .await?;
+            let subscription = store.subscription(id).await?;
+            if !current.is_empty() && !subscription.is_some_and(|found| found.is_served()) {
+                report.charged_without_hosting.push(id.to_string());
+            }
+        }
+        if report.added_entries + report.invalid > 0 {
+            tracing::warn!(
+                added_entries = report.added_entries,
+                invalid = report.invalid,
+                "the ledgers differed from the payment provider's records; check its webhook deliveries"
+            );
+        }
+        store.set_milestone(Milestone::Reconciliation, now).await?;
+        Ok((report, records.attempts))
+    }
+
+    /// Cancels, pauses or resumes the subscription's monthly payments at the payment provider. A monthly
+    /// payment is cancelled if the subscriber has left the host or has replaced the payment with a newer
+    /// one. A monthly payment that buys no service for any other reason is only paused, because that
+    /// reason may be a mistake. The host resumes a payment that it has paused once the reason is gone.
+    pub(crate) async fn adjust_renewals(&self, subscription: &Subscription) -> Result<(), Error> {
+        let id = &subscription.id;
+        let lifecycle = &subscription.lifecycle;
+        let Some((provider, _)) = self.provider else {
+            return Ok(());
+        };
+        let newest = lifecycle.renewals.iter().rposition(Renewal::is_working);
+        for (position, renewal) in lifecycle.renewals.iter().enumerate() {
+            // For an account, a newer monthly payment replaces an older one. For a self-funded space it
+            // does not, because several people may pay for one space.
+            let is_replaced = matches!(id, SubscriptionId::Account(_)) && Some(position) < newest;
+            let is_paused = subscription.must_pause(renewal);
+            let is_own_pause = lifecycle.paused_renewals.contains(&renewal.id);
+            if is_replaced || lifecycle.left_at.is_some_and(|at| renewal.started_at <= at) {
+                self.cancel_renewal(id, &renewal.id).await?;
+            } else if (is_paused && !renewal.is_paused) || (!is_paused && is_own_pause) {
+                // Record that the host is pausing this monthly payment before asking the provider to do
+                // so. The host resumes only the payments that it has paused itself, so with the other
+                // order a crash in between would leave the payment paused forever.
+                if !is_own_pause {
+                    let add = |lifecycle: &mut Lifecycle| {
+                        lifecycle.paused_renewals.push(renewal.id.clone())
+                    };
+                    self.ledgers.update_lifecycle(id, add).await?;
+                }
+                provider.pause_renewal(&renewal.id, is_paused).await?;
+                self.ledgers
+                    .update_lifecycle(id, |lifecycle| {
+                        let renewals = lifecycle.renewals.iter_mut();
+                        (renewals.filter(|stored| stored.id == renewal.id))
+                            .for_each(|stored| stored.is_paused = is_paused);
+                        lifecycle
+                            .paused_renewals
+                            .retain(|paused_id| is_paused || *paused_id != renewal.id);
+                    })
+                    .await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Cancels a monthly payment, if this process takes payments.
+    pub(super) async fn cancel_renewal(
+        &self,
+        id: &SubscriptionId,
+        renewal: &str,
+    ) -> Result<(), Error> {
+        if let Some((provider, _)) = self.provider {
+            provider.cancel_renewal(renewal).await?;
+            let remove =
+                |lifecycle: &mut Lifecycle| lifecycle.renewals.retain(|other| other.id != renewal);
+            self.ledgers.update_lifecycle(id, remove).await?;
+        }
+        Ok(())
+    }
+
+    /// Cancels a subscription's monthly payments at the provider. Does not write the subscription, so
+    /// that the caller can still detect a concurrent change by its revision.
+    pub(crate) async fn cancel_all_renewals(
+        &self,
+        subscription: &Subscription,
+    ) -> Result<(), Error> {
+        if let Some((provider, _)) = self.provider {
+            for renewal in &subscription.lifecycle.renewals {
+                provider.cancel_renewal(&renewal.id).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Records that the host could not take a valid payment for the subscription `id`, which need not
+    /// exist. Marks that subscription's notices, and other subscriptions' notices about the offline spaces
+    /// that the payment would have brought back. The sweep waits for a marked notice, because the provider
+    /// has no record of a checkout page that was never opened. A mark ends with its notice.
+    pub(crate) async fn record_failed_checkout(
+        &self,
+        id: &SubscriptionId,
+    ) -> Result<(), StoreError> {
+        self.mark_notices(id, |notice| notice.cause.is_undone_by_payment())
+            .await?;
+        let now = self.time.subscription_time().await?;
+        let stored = self.store.subscription(id).await?;
+        let payer = stored.unwrap_or_else(|| Subscription::new(*id, now));
+        let mut spaces = BTreeSet::new();
+        let mut holders = BTreeMap::new();
+        for offline in self.offline.offline_spaces_of(Some(&payer), now).await? {
+            spaces.insert(offline.space);
+            let retaining = self
+                .store
+                .subscriptions_retaining(&offline.space, MAX_RETAINING_PASSES);
+            for holder in retaining.await? {
+                holders.insert(holder.subscription.id, holder.subscription);
+            }
+            let own_id = SubscriptionId::Space(offline.space);
+            if let Some(self_funded) = self.store.subscription(&own_id).await? {
+                holders.insert(own_id, self_funded);
+            }
+        }
+        for (holder_id, holder) in &holders {
+            let usage = self.notices.usage_of(holder).await?;
+            let is_affected = |notice: &Notice| {
+                notice.cause.affects_all_spaces()
+                    || usage
+                        .retained()
+                        .any(|(space, ending)| spaces.contains(&space) && notice.covers(ending))
+            };
+            self.mark_notices(holder_id, is_affected).await?;
+        }
+        Ok(())
+    }
+
+    /// Records that the host has opened a checkout page for the subscription `id`.
+    pub(crate) async fn clear_failed_checkouts(
+        &self,
+        id: &SubscriptionId,
+    ) -> Result<(), StoreError> {
+        self.ledgers
+            .update_lifecycle(id, |lifecycle| lifecycle.retention.clear_failed_checkouts())
+            .await
+    }
+
+    /// When the host last used a payment provider that its settings now lack, in seconds since 1970.
+    /// `None` if the host has a provider, or never had one.
+    pub(crate) async fn payments_ended_at(&self) -> Result<Option<u64>, StoreError> {
+        if self.provider.is_some() {
+            return Ok(None);
+        }
+        self.store.milestone(Milestone::Reconciliation).await
+    }
+
+    async fn mark_notices(
+        &self,
+        id: &SubscriptionId,
+        is_affected: impl Fn(&Notice) -> bool,
+    ) -> Result<(), StoreError> {
+        let mark = |lifecycle: &mut Lifecycle| {
+            lifecycle.retention.record_failed_checkout(&is_affected);
+        };
+        self.ledgers.update_lifecycle(id, mark).await
+    }
+}
