@@ -21,9 +21,9 @@ use store::Store;
 use tokio::time::{sleep, timeout};
 
 use crate::config::Config;
-use crate::roles::host_name;
 use crate::shared_check::SharedCheck;
 use crate::storage::host_key;
+use crate::telemetry::host_name;
 use crate::telemetry::metrics_server::{NotReady, ReadyCheck};
 
 /// The path of the status on the metrics port.

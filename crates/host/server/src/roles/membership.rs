@@ -17,14 +17,10 @@ use super::health::Health;
 use super::metrics::Metrics;
 use crate::config::Config;
 use crate::shared_settings::SharedSettings;
+use crate::telemetry::host_name;
 
 /// Bounds the requests of a stopping process, whose report would otherwise expire.
 pub(super) const LEAVE_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// The machine's host name, which in Kubernetes is the pod's name.
-pub(crate) fn host_name() -> String {
-    sysinfo::System::host_name().unwrap_or_default()
-}
 
 pub(super) struct Membership {
     store: Arc<Store>,

@@ -47,7 +47,6 @@ use transport::{Connector, LinkPort};
 use worker_role::WorkerRole;
 
 pub use error::HostError;
-pub(crate) use membership::host_name;
 pub use repair_worker::RepairWorker;
 pub use rollback::Failure;
 pub use transport::LinkKind;

@@ -19,12 +19,12 @@ use parking_lot::Mutex;
 use store::{Holder, Middleware, Next, Operation, ScrubStatus, StoreError, StoreResult};
 use worker::{Worker, WorkerConfig, WorkerMetrics};
 
-use super::membership::host_name;
 use crate::config::Config;
 use crate::random::random;
 use crate::storage::database::Database;
 use crate::storage::ownership::{self, OpenMode};
 use crate::storage::{host_key, recovery};
+use crate::telemetry::host_name;
 
 /// The interval of the jobs that must not become due.
 const NEVER: Duration = Duration::from_secs(100 * 365 * 86_400);

@@ -11,12 +11,12 @@ use tokio_util::task::AbortOnDropHandle;
 use worker::{Stores, Worker, WorkerConfig, WorkerMetrics};
 
 use super::HostError;
-use super::membership::host_name;
 use super::services::Services;
 use super::totals::{TotalsJob, TotalsMetrics};
 use super::transport::{LinkKind, LinkPort, LinkServer, LocalLink};
 use crate::admin_access::local_address;
 use crate::config::Config;
+use crate::telemetry::host_name;
 use crate::telemetry::metrics_server::{NotReady, ReadyCheck};
 
 pub(super) struct WorkerRole {

@@ -169,3 +169,8 @@ impl SpanExporter for LoggingExporter {
         self.inner.set_resource(resource);
     }
 }
+
+/// The machine's host name, which in Kubernetes is the pod's name.
+pub(crate) fn host_name() -> String {
+    sysinfo::System::host_name().unwrap_or_default()
+}

@@ -12,7 +12,7 @@ use crate::sql::operations::backup::{
 };
 use crate::sql::operations::hosting::{
     attachments, hosting_state, ledger, mailbox, offline, passes, payers, quota, recipients,
-    references, reviews, shared_space_limit, subscriptions,
+    references, reviews, shared_space_limit, subscription_row, subscriptions,
 };
 use crate::sql::operations::operators::{audit, decisions, erasure, search};
 use crate::sql::operations::spaces::{files, lifecycle, prune, summaries, tombstones, versions};
@@ -168,7 +168,7 @@ async fn statements_read_only_the_requested_rows() {
         search::RELATED,
         lifecycle::PAGE,
         lifecycle::TO_DELETE,
-        subscriptions::BY_CARRY_SPACE,
+        subscription_row::BY_CARRY_SPACE,
         subscriptions::BY_ID,
         subscriptions::BY_ACCOUNT,
         subscriptions::TO_SWEEP,
@@ -177,7 +177,7 @@ async fn statements_read_only_the_requested_rows() {
         subscriptions::UPDATE,
         decisions::PAGE,
         decisions::FLAGS,
-        erasure::HELD_SPACES,
+        subscriptions::HELD_SPACES,
         erasure::PLANNED_SPACES,
         attachments::PAUSE_INPUTS,
         passes::UNCLAIMED_BY_KEY,

@@ -4,8 +4,8 @@ use minca_hosting::billing::{Entry, LedgerState, Posting, Terms};
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 use serde::Serialize;
-use serde::de::DeserializeOwned;
 
+use super::subscription_row::decode_ledger;
 use super::{reviews, subscriptions};
 use crate::error::{StoreError, StoreFuture, StoreResult, corrupt};
 use crate::middleware::Operation;
@@ -253,18 +253,14 @@ fn encode(value: &impl Serialize) -> StoreResult<Vec<u8>> {
     serde_json::to_vec(value).map_err(|_| corrupt("a ledger cannot be serialized as JSON"))
 }
 
-pub(super) fn decode<T: DeserializeOwned>(json: &[u8]) -> StoreResult<T> {
-    serde_json::from_slice(json).map_err(|_| corrupt("a ledger entry or balance is malformed"))
-}
-
 impl FromRow for Entry {
     fn from_row(row: Row) -> StoreResult<Entry> {
-        decode(row.get(0)?)
+        decode_ledger(row.get(0)?)
     }
 }
 
 impl FromRow for LedgerState {
     fn from_row(row: Row) -> StoreResult<LedgerState> {
-        decode(row.get(0)?)
+        decode_ledger(row.get(0)?)
     }
 }

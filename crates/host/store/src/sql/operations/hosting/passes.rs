@@ -10,7 +10,7 @@ use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::json::{self, MAX_MESSAGE_DEPTH};
 
-use super::subscriptions::BY_CARRY_SPACE;
+use super::subscription_row::BY_CARRY_SPACE;
 use super::{hosting_state, reviews};
 use crate::codec;
 use crate::error::{StoreFuture, StoreResult};

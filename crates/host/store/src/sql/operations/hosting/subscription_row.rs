@@ -2,9 +2,9 @@
 
 use minca_hosting::lifecycle::Lifecycle;
 use minca_hosting::subscription::{Carry, Invoice, JsonText, Subscription, UnknownMember};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::ledger;
 use crate::codec;
 use crate::error::{StoreResult, corrupt};
 use crate::model::{RecordKey, SubscriptionMatch};
@@ -34,6 +34,8 @@ macro_rules! select_subscriptions {
     };
 }
 pub(in crate::sql) use select_subscriptions;
+
+pub(crate) const BY_CARRY_SPACE: &str = select_subscriptions!(where "carry_space = $1 ORDER BY id");
 
 /// The JSON in the `details` column: the fields that no statement inspects.
 #[derive(Serialize, Deserialize)]
@@ -139,7 +141,7 @@ impl FromRow for Subscription {
         });
         let ledger: Option<&[u8]> = row.get(8)?;
         Ok(Subscription {
-            ledger: ledger.map(ledger::decode).transpose()?.unwrap_or_default(),
+            ledger: ledger.map(decode_ledger).transpose()?.unwrap_or_default(),
             id: row.get(0)?,
             paid_until: row.get(1)?,
             created_at: row.get(2)?,
@@ -161,6 +163,10 @@ impl FromRow for SubscriptionMatch {
             subscription: Subscription::from_row(row)?,
         })
     }
+}
+
+pub(super) fn decode_ledger<T: DeserializeOwned>(json: &[u8]) -> StoreResult<T> {
+    serde_json::from_slice(json).map_err(|_| corrupt("a ledger entry or balance is malformed"))
 }
 
 fn parse_json(text: &str) -> StoreResult<JsonText> {

@@ -11,7 +11,7 @@ use minca_record::json::{self, MAX_MESSAGE_DEPTH};
 
 use super::attachments::{Detachment, PauseChange, attach};
 use super::hosting_state::InitialContents;
-use super::subscription_row::{self, select_subscriptions};
+use super::subscription_row::{self, BY_CARRY_SPACE, select_subscriptions};
 use super::{ledger, reviews};
 use crate::error::{StoreFuture, StoreResult};
 use crate::middleware::Operation;
@@ -22,13 +22,17 @@ use crate::sql::Store;
 use crate::sql::backend::TransactionKind;
 use crate::sql::dialect::Sql;
 use crate::sql::operations::backup::records;
-use crate::sql::operations::operators::erasure;
 use crate::sql::param::{Params, column};
 use crate::sql::transaction::Transaction;
 
 pub(crate) const BY_ID: &str = select_subscriptions!(where "id = $1");
 
-pub(crate) const BY_CARRY_SPACE: &str = select_subscriptions!(where "carry_space = $1 ORDER BY id");
+/// Selects the carry space `$1`, the spaces that its passes host or retain, and the retained spaces whose
+/// last payer is the subscription `$2`.
+pub(crate) const HELD_SPACES: &str = "SELECT carry_space FROM carry_spaces WHERE carry_space = $1
+    UNION ALL SELECT space FROM passes
+    WHERE carry_space = $1 AND (NOT is_waiting OR ended_at IS NOT NULL)
+    UNION ALL SELECT id FROM spaces WHERE last_payer = $2 AND is_kept AND NOT is_hosted";
 
 pub(crate) const PAGE: &str = select_subscriptions!(where "id > $1 ORDER BY id LIMIT $2");
 
@@ -509,9 +513,7 @@ async fn write_change(
         let delete_at = change.delete_at.max(kept_until);
         let mut held: Vec<ContentId> = Vec::new();
         if new.is_some() {
-            held = tx
-                .fetch_all(erasure::HELD_SPACES, &[&old, &subscription.id])
-                .await?;
+            held = tx.fetch_all(HELD_SPACES, &[&old, &subscription.id]).await?;
         }
         // The spaces in `held` are updated below. Remove those that are not being detached, because the
         // transaction has not locked them.

@@ -31,13 +31,6 @@ use crate::sql::transaction::Transaction;
 /// erased rows back, and their revisions may rise a few times before the erasure is applied again.
 const REVISION_MARGIN: u64 = 1_000;
 
-/// Selects the carry space `$1`, the spaces that its passes host or retain, and the retained spaces whose
-/// last payer is the subscription `$2`.
-pub(crate) const HELD_SPACES: &str = "SELECT carry_space FROM carry_spaces WHERE carry_space = $1
-    UNION ALL SELECT space FROM passes
-    WHERE carry_space = $1 AND (NOT is_waiting OR ended_at IS NOT NULL)
-    UNION ALL SELECT id FROM spaces WHERE last_payer = $2 AND is_kept AND NOT is_hosted";
-
 /// Selects a [`PlannedSpace`] for each of `$1`. `$2` has the carry spaces that lose their last
 /// subscription.
 pub(crate) const PLANNED_SPACES: &str = "SELECT s.id, s.bytes + s.file_bytes,
@@ -194,7 +187,7 @@ async fn plan(tx: &mut Transaction<'_>, ids: &[SubscriptionId]) -> StoreResult<E
             tx.fetch_optional(subscriptions::BY_ID, &[id]).await?;
         let referrer = subscription.as_ref().and_then(Subscription::referrer_id);
         held.extend(
-            tx.fetch_all::<ContentId>(HELD_SPACES, &[&referrer, id])
+            tx.fetch_all::<ContentId>(subscriptions::HELD_SPACES, &[&referrer, id])
                 .await?,
         );
         let sql = "SELECT id FROM subscriptions WHERE carry_space = $1";
