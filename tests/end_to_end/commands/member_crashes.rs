@@ -505,14 +505,25 @@ async fn sync_of_a_new_space_and_a_new_key_survives() {
     kit.finish().await;
 }
 
-/// Kills `join`, or the `sync` that completes it if `kills_sync`, on devices without an account.
-async fn assert_join_resumes(is_link: bool, kills_sync: bool) {
+enum InviteForm {
+    ShortLink,
+    Long,
+}
+
+#[derive(PartialEq)]
+enum KilledCommand {
+    Join,
+    Sync,
+}
+
+/// Kills `join`, or the `sync` that completes it, on devices without an account.
+async fn assert_join_resumes(invite: InviteForm, killed: KilledCommand) {
+    let kills_sync = killed == KilledCommand::Sync;
     let kit = Kit::start_with(FREE_HOSTING).await;
     let owner = Device::subscribed(&kit).await;
-    let output = if is_link {
-        create_link(&owner.folder(), &["open", "editor"]).await
-    } else {
-        owner.run(&["invite", "open", "editor"]).await
+    let output = match invite {
+        InviteForm::ShortLink => create_link(&owner.folder(), &["open", "editor"]).await,
+        InviteForm::Long => owner.run(&["invite", "open", "editor"]).await,
     };
     owner.run(&["sync"]).await;
     let join = ["join", output.lines().last().unwrap()];
@@ -546,17 +557,21 @@ async fn assert_join_resumes(is_link: bool, kills_sync: bool) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn join_with_a_short_link_resumes() {
-    Box::pin(assert_join_resumes(true, false)).await;
+    Box::pin(assert_join_resumes(
+        InviteForm::ShortLink,
+        KilledCommand::Join,
+    ))
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn join_with_a_long_invite_resumes() {
-    Box::pin(assert_join_resumes(false, false)).await;
+    Box::pin(assert_join_resumes(InviteForm::Long, KilledCommand::Join)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sync_that_completes_a_join_resumes() {
-    Box::pin(assert_join_resumes(false, true)).await;
+    Box::pin(assert_join_resumes(InviteForm::Long, KilledCommand::Sync)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -178,17 +178,24 @@ impl Fixture {
 /// A crash after `steps` store writes or bucket requests. The interrupted one may take effect.
 #[derive(Clone, Copy, Debug)]
 struct CrashPoint {
-    at_store: bool,
+    target: CrashTarget,
     steps: usize,
     takes_effect: bool,
 }
 
+/// The dependency whose requests count as the steps before a crash.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum CrashTarget {
+    Store,
+    Bucket,
+}
+
 /// Kills a worker at each step of an upload and checks recovery. Returns the number of steps.
-fn crash_at_each_step(file: &[u8], at_store: bool) -> usize {
+fn crash_at_each_step(file: &[u8], target: CrashTarget) -> usize {
     for steps in 0.. {
         for takes_effect in [false, true] {
             let crash = CrashPoint {
-                at_store,
+                target,
                 steps,
                 takes_effect,
             };
@@ -213,7 +220,7 @@ async fn run_until_crash(file: &[u8], crash: CrashPoint) -> (tempfile::TempDir, 
     let mut fixture = Fixture::start(config(), &[file.to_vec()]).await;
     let store = Arc::clone(&fixture.host.store);
     let provider = fixture.provider.clone();
-    if crash.at_store {
+    if crash.target == CrashTarget::Store {
         let last = &store.middleware.last_takes_effect;
         last.store(crash.takes_effect, Ordering::SeqCst);
         store
@@ -264,20 +271,20 @@ async fn check_recovery(folder: tempfile::TempDir, file: &[u8], crash: CrashPoin
 #[ignore = "slow"]
 fn a_small_upload_survives_a_crash_at_any_step() {
     let file = file_contents(300_000, 1);
-    assert!(crash_at_each_step(&file, true) >= 3);
-    assert!(crash_at_each_step(&file, false) >= 3);
+    assert!(crash_at_each_step(&file, CrashTarget::Store) >= 3);
+    assert!(crash_at_each_step(&file, CrashTarget::Bucket) >= 3);
 }
 
 #[test]
 #[ignore = "slow"]
 fn a_multipart_upload_survives_a_crash_at_any_store_write() {
-    assert!(crash_at_each_step(&file_contents(PART + 1, 2), true) >= 6);
+    assert!(crash_at_each_step(&file_contents(PART + 1, 2), CrashTarget::Store) >= 6);
 }
 
 #[test]
 #[ignore = "slow"]
 fn a_multipart_upload_survives_a_crash_at_any_bucket_request() {
-    assert!(crash_at_each_step(&file_contents(PART + 1, 3), false) >= 6);
+    assert!(crash_at_each_step(&file_contents(PART + 1, 3), CrashTarget::Bucket) >= 6);
 }
 
 /// The request of a `files.wantFile` case in sync.json.
