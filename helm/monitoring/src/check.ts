@@ -1,12 +1,13 @@
-// Checks that the dashboards, alerts, alert tests and runbooks agree with each other.
+// Checks that the metrics, dashboards, alerts, alert tests and runbooks agree with each other.
 
 import assert from "node:assert/strict";
-import { readFileSync } from "node:fs";
+import { readdirSync, readFileSync } from "node:fs";
 import test from "node:test";
 import { parse } from "yaml";
 import { dashboards } from "./dashboards.js";
 
 const RUNBOOKS = "docs/operations/runbooks.md";
+const GUIDE_FOLDERS = ["../../docs/operations", "../../docs/build"];
 const SCOPE = '{job=~"holdfast.*"';
 
 interface Alert {
@@ -51,6 +52,17 @@ test("every alert links to its runbook, and every runbook has an alert", () => {
   for (const { alert, annotations } of alerts) {
     assert.equal(annotations.runbook_url, `${RUNBOOKS}#${alert.toLowerCase()}`);
   }
+});
+
+test("every metric appears in a dashboard, an alert or a guide", () => {
+  const guides = GUIDE_FOLDERS.flatMap((folder) =>
+    readdirSync(folder).filter((name) => name.endsWith(".md")).map((name) => read(`${folder}/${name}`)),
+  );
+  const uses = [...dashboards.map((it) => it.json), ...alerts.map((it) => it.expr), ...guides].join("\n");
+  const metrics = captures(read("../../docs/reference/metrics.md"), /^\| `(minca_host_\w+)`/gm);
+  assert.ok(metrics.length > 0, "the reference lists no metrics");
+  const unused = metrics.filter((name) => !new RegExp(`${name}(_bucket|_sum|_count)?\\b`).test(uses));
+  assert.deepEqual(unused, [], `use or delete these metrics: ${unused.join(", ")}`);
 });
 
 test("every selector has the job matcher that the chart replaces", () => {

@@ -40,6 +40,8 @@ export default dashboard("holdfast-cluster", "Holdfast / Cluster and storage", {
         rateBy("event", "shard_lease_changes_total")),
       graph("Handover duration", "s", "Time to finish a shard's commits and close its spaces.",
         percentiles("shard_handover_duration_seconds")),
+      graph("Leader", "short", "1 for the worker that runs the host-wide jobs. Exactly one worker should be the leader.",
+        by("instance", metric("leader"))),
     ],
     [
       graph("Link requests", "reqps", "Requests from front-ends to workers. Some errors are normal during a handover.",
@@ -48,6 +50,8 @@ export default dashboard("holdfast-cluster", "Holdfast / Cluster and storage", {
         p99By("operation", "link_request_duration_seconds")),
       graph("Link failures", "ops", "Failed connection attempts and lost sessions to workers.",
         rateBy("reason", "link_failures_total")),
+      graph("Link sessions", "short", "Open sessions from each front-end to workers.",
+        by("instance", metric("link_sessions"))),
     ],
     [
       graph("Detached sockets", "short", "Open sockets that have had no worker for over a second, by front-end. Their devices do not sync. A brief peak is normal when shards move.",
@@ -72,10 +76,14 @@ export default dashboard("holdfast-cluster", "Holdfast / Cluster and storage", {
         by("instance", rate(series("process_cpu_seconds_total")))),
       graph("Memory", "bytes", "Resident memory of each process.",
         by("instance", series("process_resident_memory_bytes"))),
-      graph("Verification threads", "percentunit", "Busy share of verify-threads. Add workers or CPU above 90%.",
-        utilization(rate(metric("cpu_pool_busy_seconds_total")), metric("cpu_pool_threads"))),
       graph("Processes by version", "short", "Shows the progress of an upgrade.",
         by("version", metric("build_info"))),
+    ],
+    [
+      graph("Verification threads", "percentunit", "Busy share of verify-threads. Add workers or CPU above 90%.",
+        utilization(rate(metric("cpu_pool_busy_seconds_total")), metric("cpu_pool_threads"))),
+      graph("Verification queue", "short", "Verification and parsing tasks that wait for a thread.",
+        by("instance", metric("cpu_pool_queued_tasks"))),
     ],
     [
       graph("Sockets", "percentunit", "Share of limits.sockets in use. Parked sockets count on both front-ends and workers.", {
@@ -104,6 +112,8 @@ export default dashboard("holdfast-cluster", "Holdfast / Cluster and storage", {
         utilization(metric("database_pool_connections_in_use", GENERAL_POOL), metric("database_pool_connections_limit", GENERAL_POOL))),
       graph("Connection wait, p99", "s", "Wait for a free connection, which times out after 5 s. Postgres only.",
         p99By("pool", "database_pool_wait_duration_seconds")),
+      graph("Connection timeouts", "ops", "Operations that failed because no connection became free. Postgres only.",
+        rateBy("pool", "database_pool_timeouts_total")),
       graph("Group commit size", "short", "Mean batches per transaction. It grows when the database is the bottleneck.",
         { mean: `${sum(rate(metric("commit_group_size_sum")))} / ${sum(rate(metric("commit_group_size_count")))}` }),
     ],
@@ -126,6 +136,14 @@ export default dashboard("holdfast-cluster", "Holdfast / Cluster and storage", {
       graph("Compaction lag", "s", "Age of the oldest change that awaits a segment rewrite, such as a deleted record.", lagOf("compaction")),
       graph("Stored data", "bytes", "Logical size of records (database) and files (bucket), as quotas count it.",
         by("kind", metric("stored_bytes"), "max")),
+    ],
+    [
+      graph("Segments written", "ops", "Segments written to the bucket.",
+        { segments: sum(rate(metric("segments_written_total"))) }),
+      graph("Compactions", "ops", "Rewrites of one space's segments. Errors are retried.",
+        rateBy("result", "compactions_total")),
+      graph("Other writers' data", "ops", "Segments that other clients wrote to the bucket, by the result of their import, and their damaged files.",
+        { ...rateBy("result", "segments_pulled_total"), "damaged files": sum(rate(metric("damaged_file_copies_total"))) }),
     ],
     [
       graph("Scrubs", "ops", "Spaces compared with their backup. Damaged needs an operator.",

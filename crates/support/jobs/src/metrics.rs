@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use instrumentation::Registry;
 use parking_lot::Mutex;
-use prometheus::{GaugeVec, HistogramOpts, HistogramVec, IntCounterVec, IntGaugeVec, Opts};
+use prometheus::{HistogramOpts, HistogramVec, IntCounterVec, IntGaugeVec};
 
 use crate::job::Error;
 
@@ -24,7 +24,6 @@ pub struct JobFailure {
 pub struct JobMetrics {
     runs: IntCounterVec,
     duration: HistogramVec,
-    last_success: GaugeVec,
     failing: IntGaugeVec,
     failures: Arc<Mutex<BTreeMap<&'static str, JobFailure>>>,
 }
@@ -40,11 +39,6 @@ impl JobMetrics {
             "Duration of background job runs, including time paused or waiting for a lock.",
         );
         let duration = duration.buckets(vec![0.01, 0.1, 1.0, 10.0, 60.0, 600.0]);
-        let last_success = Opts::new(
-            "minca_host_job_last_success_timestamp_seconds",
-            "Unix time of a background job's last successful run. A job without work does not \
-             run. Aggregate with max.",
-        );
         Ok(JobMetrics {
             runs: registry.counters(
                 "minca_host_job_runs_total",
@@ -52,7 +46,6 @@ impl JobMetrics {
                 &[("name", &[]), ("result", &[])],
             )?,
             duration: registry.add(HistogramVec::new(duration, &["name"])?)?,
-            last_success: registry.add(GaugeVec::new(last_success, &["name"])?)?,
             failing: registry.gauges(
                 "minca_host_job_failing_items",
                 "Items of a background job, such as spaces, whose last run failed.",
@@ -94,10 +87,6 @@ impl JobMetrics {
         self.runs.with_label_values(&[name, result]).inc();
         let duration = self.duration.with_label_values(&[name]);
         duration.observe(elapsed.as_secs_f64());
-        if result == "ok" {
-            let now = clock::UnixTime::now().milliseconds() as f64 / 1000.0;
-            self.last_success.with_label_values(&[name]).set(now);
-        }
     }
 
     pub(crate) fn set_failing(&self, name: &str, keys: i64) {

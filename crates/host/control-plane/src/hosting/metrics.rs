@@ -26,7 +26,6 @@ pub struct BillingMetrics {
     mails: IntCounterVec,
     checkouts: IntCounterVec,
     webhooks: IntCounterVec,
-    entries: IntCounterVec,
     cents: IntCounterVec,
     reconciliations: IntCounterVec,
     differences: IntCounterVec,
@@ -55,14 +54,9 @@ impl BillingMetrics {
                  unusable amount, currency or id, and failed ones await the provider's retry.",
                 &[("outcome", WEBHOOK_OUTCOMES)],
             )?,
-            entries: registry.counters(
-                "minca_host_ledger_entries_total",
-                "Ledger entries that moved money. A debit is a negative credit by the operator.",
-                &[("kind", MONETARY_KINDS)],
-            )?,
             cents: registry.counters(
                 "minca_host_ledger_cents_total",
-                "The amounts of those entries, in US cents.",
+                "The amounts of ledger entries, in US cents. A debit is a negative credit by the operator.",
                 &[("kind", MONETARY_KINDS)],
             )?,
             reconciliations: registry.counters(
@@ -118,7 +112,6 @@ impl BillingMetrics {
             kind => kind,
         };
         if MONETARY_KINDS.contains(&kind) {
-            self.entries.with_label_values(&[kind]).inc();
             let total = self.cents.with_label_values(&[kind]);
             total.inc_by(cents.unsigned_abs());
         }
