@@ -86,11 +86,6 @@ impl FullDevice {
         (file, self.0.write(write, UnixTime::now()).unwrap())
     }
 
-    /// Deletes a record. The host receives the deletion during the next connection.
-    pub(crate) fn delete(&mut self, record: &Version) {
-        self.0.delete(record.key(), UnixTime::now()).unwrap();
-    }
-
     /// Pushes the record, and serves the file until the host has stored it.
     pub(crate) async fn upload(
         &mut self,

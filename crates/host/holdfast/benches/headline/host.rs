@@ -46,18 +46,14 @@ pub(crate) struct Storage {
 impl Storage {
     /// Creates storage with Holdfast's schema.
     pub(crate) fn new(backend: Backend) -> Storage {
-        let storage = Storage::empty(backend);
+        let storage = Storage {
+            folder: tempfile::tempdir().unwrap(),
+            postgres: (backend == Backend::Postgres).then(Server::with_default_wal),
+        };
         if backend == Backend::Postgres {
             storage.run("migrate");
         }
         storage
-    }
-
-    pub(crate) fn empty(backend: Backend) -> Storage {
-        Storage {
-            folder: tempfile::tempdir().unwrap(),
-            postgres: (backend == Backend::Postgres).then(Server::with_default_wal),
-        }
     }
 
     /// Replaces the database with a new one, and keeps the bucket and the host key.
@@ -149,9 +145,8 @@ impl Storage {
     /// The size of the database, without its write-ahead log.
     pub(crate) fn database_bytes(&self) -> f64 {
         let sqlite = || {
-            let files = [store::DATABASE_FILE, "nostr.db"].map(|name| self.folder().join(name));
-            let file = files.iter().find_map(|file| file.metadata().ok());
-            file.unwrap().len() as f64
+            let file = self.folder().join(store::DATABASE_FILE);
+            file.metadata().unwrap().len() as f64
         };
         self.query("SELECT pg_database_size(current_database())")
             .unwrap_or_else(sqlite)
@@ -254,15 +249,6 @@ impl Host {
         let _: CarriedView = added.unwrap();
     }
 
-    /// Stops hosting a space and deletes it.
-    pub(crate) async fn delete(&self, space: &Space) {
-        let path = format!("/admin/spaces/{}?delete=true", space.id());
-        self.admin
-            .send(Method::DELETE, &path, Vec::new())
-            .await
-            .unwrap();
-    }
-
     /// Backs up everything that is committed.
     pub(crate) async fn flush(&self) {
         self.send(Method::POST, "/admin/flush").await;
@@ -301,15 +287,6 @@ impl Metrics {
     /// The increase of [`Metrics::sum`] since an earlier scrape.
     pub(crate) fn since(&self, earlier: &Metrics, prefix: &str) -> f64 {
         self.sum(prefix) - earlier.sum(prefix)
-    }
-
-    /// Logs the background jobs that have failed, and returns the number of failures.
-    pub(crate) fn failed_jobs(&self) -> f64 {
-        let failures = self.series("job_runs_total");
-        failures
-            .filter(|(name, count)| !name.contains(r#"result="ok""#) && *count > 0.0)
-            .inspect(|(name, count)| eprintln!("  {name} {count}"))
-            .fold(0.0, |sum, (_, count)| sum + count)
     }
 
     /// Logs each series that starts with `prefix` and has increased since an earlier scrape.

@@ -21,13 +21,11 @@ mod file;
 mod fleet;
 mod host;
 mod large;
-mod nostr;
 mod quiet;
 mod reads;
 mod report;
 mod restore;
 mod scaling;
-mod soak;
 mod sockets;
 mod tenant;
 mod timed_client;
@@ -98,9 +96,7 @@ const EXTENDED: &[Scenario] = &[
     cluster_part!(admission::readers),
     scenario!(cluster::failover, Postgres),
     scenario!(cluster::rollback, Postgres),
-    scenario!(nostr::nostr, Sqlite, Postgres),
     scenario!(cost::unused, Sqlite),
-    scenario!(soak::soak, Postgres),
 ];
 
 /// Runs benchmarks and prints one table. Exits with 1 if a target is missed.

@@ -69,12 +69,8 @@ impl Report {
             let (target, verdict) = row.judgement();
             writeln!(csv, "\"{}\",{},{target},{verdict}", row.measure, row.value).unwrap();
         }
-        std::fs::write(self.path(""), csv).unwrap();
-    }
-
-    /// The path of one of the current scenario's CSV files.
-    pub(crate) fn path(&self, suffix: &str) -> PathBuf {
-        self.folder.join(format!("{}{suffix}.csv", self.scenario))
+        let path = self.folder.join(format!("{}.csv", self.scenario));
+        std::fs::write(path, csv).unwrap();
     }
 
     pub(crate) fn print(&self) {

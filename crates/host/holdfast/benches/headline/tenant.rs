@@ -145,13 +145,6 @@ impl Tenant {
         (self.request(&versions), bytes.sum())
     }
 
-    /// Signs the deletion of a record, and returns the message that pushes it.
-    pub(crate) fn push_delete(&mut self) -> Request {
-        let (key, position) = self.records.remove(0);
-        let version = self.sign(&key, position, Draft::delete);
-        self.request(&[version])
-    }
-
     /// The message that pushes `versions`.
     pub(crate) fn request(&self, versions: &[Version]) -> Request {
         let count = versions.len();
@@ -247,7 +240,7 @@ fn new_device(account: &Account) -> Device {
 }
 
 /// 500 bytes of text.
-pub(crate) fn random_text() -> String {
+fn random_text() -> String {
     let mut bytes = [0; 375];
     rand::fill(&mut bytes[..]);
     base64url::encode(&bytes)
