@@ -3,7 +3,7 @@
 Code in backticks is a path if it contains a slash or ends in a known extension. A path starts at the
 repository root, or with a crate's name. Otherwise it is relative:
 
-- in a table of CONTRIBUTING.md, to a folder that the same cell names, or to the folder of a file that it names
+- in a table of `GUIDE`, to a folder that the same cell names, or to the folder of a file that it names
 - elsewhere, to any folder of a crate that the document names
 
 `crate: name` is a module in the crate's tests/suite/. The `-p` and `--example` of Cargo commands are checked too.
@@ -13,8 +13,10 @@ import difflib
 import posixpath
 import re
 
-GUIDE = "CONTRIBUTING.md"
-CHECKED = re.compile(r"CONTRIBUTING\.md|crates/README\.md|docs/architecture\.md|docs/design/.*\.md|.*/examples/.*\.rs")
+GUIDE = "docs/contributing/where-to-change.md"
+CHECKED = re.compile(
+    r"CONTRIBUTING\.md|crates/README\.md|docs/architecture\.md|docs/(contributing|design)/.*\.md|.*/examples/.*\.rs"
+)
 
 # These look like paths, but are not in the repository.
 NOT_IN_REPOSITORY = {"/", "/opt/holdfast-tools", "host/carried/"}
