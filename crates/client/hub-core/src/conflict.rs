@@ -47,14 +47,14 @@ pub enum ConflictKind {
     /// The sibling `winner` has the same name, so the node is projected with a suffix.
     NameCollision { winner: NodeId },
     /// The delete had not seen the edit but could not be undone, usually because it followed a
-    /// concurrent delete. The specification drops such an edit without a conflict.
+    /// concurrent delete. hub's original design drops such an edit without a conflict.
     EditNotRevived {
         edit: OpId,
         delete: OpId,
         blob: BlobId,
     },
     /// The op `placed` put the node into a directory, which was deleted by an author who had not seen it
-    /// there. The specification deletes such a node without a conflict.
+    /// there. hub's original design deletes such a node without a conflict.
     DeletedUnseen { placed: OpId, delete: OpId },
     /// A merge could not include all of the edit `loser`, so the file `sibling` has that edit's content.
     /// Deleting either file or moving the sibling ends the conflict.

@@ -1,6 +1,6 @@
-//! Siblings that several devices created independently, and that a tree shows as one node.
+//! Siblings that several devices created independently, and that a tree shows as one node (hub §1.5).
 //!
-//! The specification (hub §1.5) gives all but one of them a suffix. Merging is derived from the ops and
+//! hub's original design gives all but one of them a suffix. Merging is derived from the ops and
 //! not recorded, so it needs no write access, and a device that has not seen the other sibling can still
 //! rename or delete its own.
 

@@ -1,6 +1,6 @@
-//! The lineage of a file's contents: the earlier edits from which each edit was derived.
+//! The lineage of a file's contents: the earlier edits from which each edit was derived (hub §2.3).
 //!
-//! The specification (hub §2.3) lets any later edit settle a conflict, although its author saw only the
+//! hub's original design lets any later edit settle a conflict, although its author saw only the
 //! winning content. Here an edit supersedes only the content that it was derived from, so the losing
 //! content stays in a conflict until a merge includes it or a user resolves the conflict.
 //!

@@ -6,7 +6,7 @@ use crate::{BlobId, Frontier, NodeId, OpId};
 
 /// The most by which a counter may exceed the counters that it depends on.
 ///
-/// The specification has no such limit. Without it, one op with the counter `u64::MAX` would leave
+/// hub's original design has no such limit. Without it, one op with the counter `u64::MAX` would leave
 /// no valid counter for any later op.
 pub const MAX_COUNTER_GAP: u64 = 1 << 24;
 

@@ -1,5 +1,6 @@
 //! Integration tests: the specification's scenarios and properties, and a comparison with a naive
-//! model. Numbers in test names are the row or property numbers of the cited section.
+//! model. Numbers in test names are the row or property numbers of the cited section of
+//! `docs/design/hub.md`.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test")]
 

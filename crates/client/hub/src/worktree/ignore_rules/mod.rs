@@ -37,10 +37,10 @@ const DEFAULTS: [&str; 14] = [
     ".DS_Store",
     "Thumbs.db",
     "desktop.ini",
-    // Browsers use these suffixes for downloads in progress. The list in hub §1.6 does not include them.
+    // Browsers use these suffixes for downloads in progress.
     "*.part",
     "*.crdownload",
-    // Not in hub §1.6. `.git` is a reserved name and never synced. Ignoring it keeps `hub status` from
+    // `.git` is a reserved name and never synced. Ignoring it keeps `hub status` from
     // listing it as skipped.
     ".git",
 ];
