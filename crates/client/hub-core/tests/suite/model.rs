@@ -1,4 +1,4 @@
-//! A naive, independent implementation of hub §1.5 and §2 with our departures, and its comparison with the crate.
+//! A naive, independent implementation of hub §1.5 and §2, and its comparison with the crate.
 
 use std::collections::{BTreeMap, BTreeSet};
 

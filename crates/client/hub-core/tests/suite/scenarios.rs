@@ -1,4 +1,4 @@
-//! The 16 rows of hub §2.7, the cases of revival in hub §2.3 and §2.4, and our departures.
+//! The 16 rows of hub §2.7, the cases of revival in hub §2.3 and §2.4, and further conflicts.
 
 use hub_core::ConflictKind::{
     Content, Cycle, DeletedUnseen, EditNotRevived, EditRevived, NameCollision, Revived,
