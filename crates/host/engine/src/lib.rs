@@ -103,5 +103,5 @@ pub use crate::files::file_frames;
 pub use crate::limits::PeerScheduler;
 pub use crate::memory::{MemoryEstimate, memory_to_open};
 pub use crate::parking::stamp;
-pub use crate::ticket::{Interests, Ticket, Tickets};
+pub use crate::ticket::{Interests, Ticket};
 pub use crate::validator::{ValidatedVersion, Validator};

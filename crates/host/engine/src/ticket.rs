@@ -39,17 +39,6 @@ impl Default for Interests {
     }
 }
 
-/// Whether a joining peer uses tickets.
-#[derive(Debug)]
-pub enum Tickets {
-    /// The peer's socket cannot move, so the peer is issued no tickets and is never parked.
-    Unsupported,
-    /// The peer has just completed its handshake.
-    New,
-    /// The peer's socket was attached to another engine before, which issued this ticket.
-    Presented(Box<Ticket>),
-}
-
 /// A peer's state between two exchanges. It is issued only to a peer that may read the space.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ticket {

@@ -46,8 +46,6 @@ pub(crate) enum Reattachment {
     /// It was in the middle of an exchange, or had no ticket for another reason.
     Busy,
     Refused,
-    /// The new owner runs a release without tickets.
-    Unsupported,
     /// No owner admitted it in time.
     Expired,
     /// The device left, or the process is stopping.
@@ -55,14 +53,7 @@ pub(crate) enum Reattachment {
 }
 
 impl Reattachment {
-    const LABELS: [&str; 6] = [
-        "attached",
-        "busy",
-        "refused",
-        "unsupported",
-        "expired",
-        "abandoned",
-    ];
+    const LABELS: [&str; 5] = ["attached", "busy", "refused", "expired", "abandoned"];
 }
 
 /// Why the front-end gave up the writes of a closed socket.
@@ -175,8 +166,8 @@ impl FrontMetrics {
             reattachments: registry.counters(
                 "minca_host_reattachments_total",
                 "WebSockets that lost their worker, by outcome. Only the result attached keeps the \
-                 socket open. A busy socket was in the middle of an exchange, an expired one found no \
-                 owner in time, and unsupported means that the owner runs 0.1.0.",
+                 socket open. A busy socket was in the middle of an exchange, and an expired one found no \
+                 owner in time.",
                 &[("result", &Reattachment::LABELS)],
             )?,
             abandoned_writes: registry.counters(

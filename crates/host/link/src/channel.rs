@@ -8,7 +8,7 @@ use futures::{Stream, StreamExt};
 use tokio::sync::mpsc::{self, Permit};
 use tokio::task::coop;
 
-use crate::{ToFront, ToWorker, VERSION};
+use crate::{ToFront, ToWorker};
 
 /// The other end was dropped, or the transport failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -33,8 +33,6 @@ type Dispatch<M> = dyn Fn(M) + Send + Sync;
 #[derive(Clone)]
 pub struct LinkSender<M> {
     target: Target<M>,
-    /// The protocol version of the session.
-    version: u32,
 }
 
 /// The destination of a sender's messages. The callbacks run on the sending task. That saves a task
@@ -71,7 +69,6 @@ impl<M> LinkSender<M> {
     ) -> Self {
         Self {
             target: Target::Channel(channel, Arc::new(enqueue)),
-            version: VERSION,
         }
     }
 
@@ -79,7 +76,6 @@ impl<M> LinkSender<M> {
     pub(crate) fn direct(dispatch: impl Fn(M) + Send + Sync + 'static) -> Self {
         Self {
             target: Target::Direct(Arc::new(dispatch)),
-            version: VERSION,
         }
     }
 
@@ -113,11 +109,6 @@ impl<M> LinkSender<M> {
             Target::Direct(dispatch) => dispatch(message),
         }
         Ok(())
-    }
-
-    /// Whether the other end understands tickets and [`ToWorker::Watch`], which came with version 2.
-    pub fn supports_tickets(&self) -> bool {
-        self.version >= 2
     }
 
     /// Whether the link is down.
@@ -168,12 +159,6 @@ impl<S, R> End<S, R> {
     ) -> Self {
         let receiver = LinkReceiver(Box::pin(incoming));
         Self { sender, receiver }
-    }
-
-    /// Records the protocol version that the two ends have agreed on. The default is the latest.
-    pub fn with_version(mut self, version: u32) -> Self {
-        self.sender.version = version;
-        self
     }
 
     /// See [`LinkSender::send`].

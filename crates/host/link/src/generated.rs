@@ -26,7 +26,6 @@ pub mod to_worker {
         Oversized(super::Empty),
         #[prost(message, tag = "7")]
         Closed(super::Empty),
-        /// Since version 2.
         #[prost(message, tag = "8")]
         Watch(super::Watch),
     }
@@ -67,7 +66,6 @@ pub mod to_front {
         Close(super::Close),
         #[prost(fixed64, tag = "11")]
         Payer(u64),
-        /// The next three are sent only for an `Admit` with a `socket`, or for a `Watch`.
         #[prost(message, tag = "12")]
         Ticket(super::Ticket),
         #[prost(message, tag = "13")]
@@ -96,10 +94,9 @@ pub struct Admit {
     pub read_key: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(fixed64, tag = "4")]
     pub address: u64,
-    /// Present if the front-end can re-attach the socket.
+    /// Required. The label makes a sender encode the id 0, which release 0.2.0 needs.
     #[prost(fixed64, optional, tag = "5")]
     pub socket: ::core::option::Option<u64>,
-    /// Since version 2. A worker that ignored the ticket would admit a member as anonymous.
     #[prost(bytes = "bytes", optional, tag = "6")]
     pub ticket: ::core::option::Option<::prost::bytes::Bytes>,
 }

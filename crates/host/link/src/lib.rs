@@ -31,7 +31,7 @@ pub use channel::{
     End, FrontEnd, LinkDown, LinkReceiver, LinkSender, Slot, TrySendError, WorkerEnd,
 };
 pub use credit::Window;
-pub use message::{ConnectionId, ReadPolicy, Resumption, SocketId, ToFront, ToWorker};
+pub use message::{ConnectionId, ReadPolicy, SocketId, ToFront, ToWorker};
 pub use multiplexer::{Limits, Multiplexer};
 pub use parking::{Parking, Stamp, interests_digest};
 pub use queue::{Lane, Message};
@@ -39,9 +39,6 @@ pub use relay::{Relay, Request, Signal, Urgency};
 pub use transport::grpc;
 pub use transport::grpc::credentials::{Credentials, CredentialsError};
 pub use transport::local::pair;
-
-/// The latest version of the protocol.
-const VERSION: u32 = 2;
 
 /// Bytes per connection that a front-end may send without receiving credit.
 pub const INBOUND_WINDOW: usize = 1 << 20;

@@ -14,19 +14,6 @@ pub struct ConnectionId(pub u64);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct SocketId(pub u64);
 
-/// The part of an admission that lets a socket outlive its worker.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Resumption {
-    /// The socket.
-    pub socket: SocketId,
-    /// The socket's latest [ticket](ToFront::Ticket), or `None` in a handshake. A ticket may be sent
-    /// only to a worker that [supports tickets](crate::LinkSender::supports_tickets).
-    ///
-    /// The ticket is empty if the socket closed before it was issued one. Such a peer starts as after a
-    /// handshake, but replaces no other socket. Release 0.2.0 refuses it.
-    pub ticket: Option<Bytes>,
-}
-
 /// A message from a front-end to a worker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ToWorker {
@@ -54,8 +41,13 @@ pub enum ToWorker {
         read_key: Option<Did>,
         /// A keyed hash of the client address.
         address: u64,
-        /// `None` if the front-end cannot re-attach sockets. The worker then issues no tickets.
-        resumption: Option<Resumption>,
+        /// The id that all of the socket's connections share.
+        socket: SocketId,
+        /// The socket's latest [ticket](ToFront::Ticket), or `None` in a handshake.
+        ///
+        /// The ticket is empty if the socket closed before it was issued one. Such a peer starts as after a
+        /// handshake, but replaces no other socket. Release 0.2.0 refuses it.
+        ticket: Option<Bytes>,
     },
     /// Registers a parked socket without opening its space. Answered with `Wake` if the space no
     /// longer has this stamp, and otherwise like an `Admit`.
@@ -66,7 +58,7 @@ pub enum ToWorker {
         space: ContentId,
         /// [`Parking::stamp`].
         stamp: Stamp,
-        /// The socket's id in its [`Resumption`].
+        /// The id that all of the socket's connections share.
         socket: SocketId,
         /// A keyed hash of the client address.
         address: u64,

@@ -75,39 +75,36 @@ struct State {
 /// being parked or woken, and counts once until the last of them ends.
 #[derive(Default)]
 struct SocketCounts {
-    total: usize,
     by_address: HashMap<u64, usize>,
-    /// The number of connections of each socket that can be re-attached.
+    /// The number of connections of each socket.
     connections: HashMap<SocketId, usize>,
 }
 
 impl SocketCounts {
-    fn contains(&self, socket: Option<SocketId>) -> bool {
-        socket.is_some_and(|socket| self.connections.contains_key(&socket))
+    fn total(&self) -> usize {
+        self.connections.len()
+    }
+
+    fn contains(&self, socket: SocketId) -> bool {
+        self.connections.contains_key(&socket)
     }
 
     fn of_address(&self, address: u64) -> usize {
         self.by_address.get(&address).map_or(0, |count| *count)
     }
 
-    fn add_connection(&mut self, address: u64, socket: Option<SocketId>) {
+    fn add_connection(&mut self, address: u64, socket: SocketId) {
         if !self.contains(socket) {
-            self.total += 1;
             *self.by_address.entry(address).or_default() += 1;
         }
-        if let Some(socket) = socket {
-            *self.connections.entry(socket).or_default() += 1;
-        }
+        *self.connections.entry(socket).or_default() += 1;
     }
 
-    fn remove_connection(&mut self, address: u64, socket: Option<SocketId>) {
-        if let Some(socket) = socket
-            && let Some(count @ 2..) = self.connections.remove(&socket)
-        {
+    fn remove_connection(&mut self, address: u64, socket: SocketId) {
+        if let Some(count @ 2..) = self.connections.remove(&socket) {
             self.connections.insert(socket, count - 1);
             return;
         }
-        self.total -= 1;
         if let Some(count @ 2..) = self.by_address.remove(&address) {
             self.by_address.insert(address, count - 1);
         }
@@ -142,7 +139,7 @@ struct Origin {
 struct Connection {
     origin: Origin,
     address: u64,
-    socket: Option<SocketId>,
+    socket: SocketId,
     reassembler: Reassembler,
     /// Bytes received and not yet credited.
     inbound_bytes: usize,
@@ -324,16 +321,11 @@ impl State {
                 return None;
             }
             ToWorker::Admit {
-                address,
-                ref resumption,
-                ..
-            } => {
-                let socket = resumption.as_ref().map(|resumption| resumption.socket);
-                self.connect(origin, address, socket)?
-            }
-            ToWorker::Watch {
                 address, socket, ..
-            } => self.connect(origin, address, Some(socket))?,
+            }
+            | ToWorker::Watch {
+                address, socket, ..
+            } => self.connect(origin, address, socket)?,
             ToWorker::Closed { .. } => {
                 session.queue.discard(origin.id);
                 let id = session.ids.remove(&origin.id)?;
@@ -353,7 +345,7 @@ impl State {
     }
 
     /// Adds a connection and returns the worker's id for it, or refuses it and returns `None`.
-    fn connect(&mut self, origin: Origin, address: u64, socket: Option<SocketId>) -> Option<u64> {
+    fn connect(&mut self, origin: Origin, address: u64, socket: SocketId) -> Option<u64> {
         // A socket that is being parked or woken keeps its place. The front-end ends the socket's
         // previous connection once this one is answered.
         let is_new = !self.sockets.contains(socket);
@@ -393,7 +385,7 @@ impl State {
         } else {
             0
         };
-        if self.sockets.total >= self.limits.connections + headroom {
+        if self.sockets.total() >= self.limits.connections + headroom {
             let code = Close::TryAgainLater.code();
             return Some(ToFront::Refused { connection, code });
         }
@@ -402,7 +394,7 @@ impl State {
             max: self.limits.connections_per_address,
         };
         let own = self.sockets.of_address(address);
-        let others = self.sockets.total.saturating_sub(own + preemptible);
+        let others = self.sockets.total().saturating_sub(own + preemptible);
         (!share.allows(own, others)).then_some(ToFront::Limited { connection })
     }
 
@@ -441,7 +433,7 @@ impl State {
     /// displaces one of a heavier payer. `None` if there is none, and the connection was refused.
     fn assign(&mut self, id: u64, payer: Option<Account>) -> Option<()> {
         let is_new = std::mem::take(&mut self.connections.get_mut(&id)?.is_new);
-        if is_new && self.sockets.total > self.limits.connections {
+        if is_new && self.sockets.total() > self.limits.connections {
             self.ranking.remove(id);
             let victim = self.ranking.evict_for(payer, self.limits.connections);
             self.evict(victim.unwrap_or(id), "the worker has too many connections");

@@ -6,7 +6,7 @@ use minca_record::did::Did;
 use minca_sync::close::Close;
 
 use crate::queue::Frame;
-use crate::{ConnectionId, Parking, ReadPolicy, Resumption, SocketId, ToFront, ToWorker};
+use crate::{ConnectionId, Parking, ReadPolicy, SocketId, ToFront, ToWorker};
 
 #[allow(
     unreachable_pub,
@@ -36,15 +36,16 @@ impl From<Frame<ToWorker>> for pb::ToWorker {
                 peer,
                 read_key,
                 address,
-                resumption,
+                socket,
+                ticket,
                 ..
             } => Kind::Admit(pb::Admit {
                 space: digest(space),
                 peer: peer.to_string(),
                 read_key: read_key.map(|key| key.to_string()),
                 address,
-                socket: resumption.as_ref().map(|resumption| resumption.socket.0),
-                ticket: resumption.and_then(|resumption| resumption.ticket),
+                socket: Some(socket.0),
+                ticket,
             }),
             ToWorker::Watch {
                 space,
@@ -95,10 +96,8 @@ impl pb::ToWorker {
                 peer: Did::parse(&admit.peer).ok()?,
                 read_key: admit.read_key.as_deref().map(Did::parse).transpose().ok()?,
                 address: admit.address,
-                resumption: admit.socket.map(|socket| Resumption {
-                    socket: SocketId(socket),
-                    ticket: admit.ticket,
-                }),
+                socket: SocketId(admit.socket?),
+                ticket: admit.ticket,
             },
             Kind::Watch(watch) => ToWorker::Watch {
                 connection,
@@ -296,16 +295,15 @@ mod tests {
         let peer = Did::parse(DID).unwrap();
         let did = DID.as_bytes();
         let hi = || Bytes::from("hi");
-        let admit = |read_key, address| ToWorker::Admit { connection, space, peer, read_key, address, resumption: None };
+        let admit = |read_key, address| ToWorker::Admit { connection, space, peer, read_key, address, socket: SocketId(0), ticket: None };
         let read = pb::ToWorker::into_frame;
         let lookup = |read_keys| ToWorker::Lookup { request, space, read_keys };
         check(lookup(vec![]), 0, &[b"\x12\x22\x0a\x20", DIGEST], read);
         check(lookup(vec![peer]), 0, &[b"\x12\x5d\x0a\x20", DIGEST, b"\x12\x39", did], read);
-        check(admit(None, 1), 0, &[b"\x1a\x66\x0a\x20", DIGEST, b"\x12\x39", did, b"\x21\x01", &[0; 7]], read);
-        check(admit(Some(peer), 0), 0, &[b"\x1a\x98\x01\x0a\x20", DIGEST, b"\x12\x39", did, b"\x1a\x39", did], read);
+        check(admit(None, 1), 0, &[b"\x1a\x6f\x0a\x20", DIGEST, b"\x12\x39", did, b"\x21\x01", &[0; 7], b"\x29", &[0; 8]], read);
+        check(admit(Some(peer), 0), 0, &[b"\x1a\xa1\x01\x0a\x20", DIGEST, b"\x12\x39", did, b"\x1a\x39", did, b"\x29", &[0; 8]], read);
         let socket = SocketId(2);
-        let resumption = Some(Resumption { socket, ticket: Some(hi()) });
-        let reattach = ToWorker::Admit { connection, space, peer, read_key: None, address: 0, resumption };
+        let reattach = ToWorker::Admit { connection, space, peer, read_key: None, address: 0, socket, ticket: Some(hi()) };
         check(reattach, 0, &[b"\x1a\x6a\x0a\x20", DIGEST, b"\x12\x39", did, b"\x29\x02", &[0; 7], b"\x32\x02hi"], read);
         let watch = ToWorker::Watch { connection, space, stamp: [4; 16], socket, address: 1, payer: 3 };
         check(watch, 0, &[b"\x42\x4f\x0a\x20", DIGEST, b"\x12\x10", &[4; 16], b"\x19\x02", &[0; 7], b"\x21\x01", &[0; 7], b"\x29\x03", &[0; 7]], read);

@@ -9,12 +9,12 @@ use testkit::cluster::{Cluster, NodeId};
 
 use super::{flush, reattachments, restart_in_turn, start};
 use crate::cluster::audit::Audit;
-use crate::cluster::device::{Device, idle_during, settle};
+use crate::cluster::device::{Device, assert_never_disconnected, idle_during, settle};
 use crate::cluster::load::{Load, SPACES, disconnects};
 use crate::cluster::log;
 use crate::cluster::members::{add_member, assert_cut_off, remove_member};
 use crate::cluster::team::{Team, subscribe};
-use crate::support::{BINARY, output_text};
+use crate::support::BINARY;
 
 /// The version of the stand-in for the next release.
 const NEXT_VERSION: &str = "99.0.0";
@@ -31,11 +31,11 @@ fn next_release() -> PathBuf {
     built_binary("next-release/debug/holdfast", "build-next-release")
 }
 
-/// Release 0.1.0, whose link has only version 1.
-fn first_release() -> PathBuf {
-    match std::env::var_os("FIRST_RELEASE_BINARY") {
+/// Release 0.2.0. This release's commands cannot call its admin API.
+fn previous_release() -> PathBuf {
+    match std::env::var_os("PREVIOUS_RELEASE_BINARY") {
         Some(path) => PathBuf::from(path),
-        None => built_binary("first-release/holdfast", "build-first-release"),
+        None => built_binary("release-0.2.0/holdfast", "build-previous-release"),
     }
 }
 
@@ -73,13 +73,13 @@ async fn a_rolling_upgrade_and_its_rollback_refuse_no_handshake_and_lose_no_writ
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn release_0_1_0_is_upgraded_in_either_order_and_rolled_back() {
-    Box::pin(mix_with_first_release()).await;
+async fn release_0_2_0_is_upgraded_in_either_order_and_rolled_back() {
+    Box::pin(mix_with_previous_release()).await;
 }
 
-async fn mix_with_first_release() {
+async fn mix_with_previous_release() {
     // No lease can expire during the test, so every shard must be handed over.
-    let mut cluster = Cluster::new(first_release(), &["--lease-ttl=120s"]);
+    let mut cluster = Cluster::new(previous_release(), &["--lease-ttl=120s"]);
     let audit = Audit::install(&mut cluster);
     let (fronts, workers) = start(&mut cluster).await;
     let workers = &workers[..3];
@@ -91,6 +91,7 @@ async fn mix_with_first_release() {
     cluster.set_binary(BINARY);
     log(cluster.run(workers[0], "migrate").await);
     restart_in_turn(&mut cluster, &mut load, workers).await;
+    assert!(reattachments(&cluster, &fronts, "attached").await > 0);
     Box::pin(team.cycle()).await;
     restart_in_turn(&mut cluster, &mut load, &fronts).await;
     verify(&cluster, workers[0]).await;
@@ -104,19 +105,16 @@ async fn mix_with_first_release() {
         members.push(Box::pin(add_member(&mut founder, &urls)).await);
     }
     Box::pin(settle(&mut members)).await;
-    cluster.set_binary(first_release());
+    cluster.set_binary(previous_release());
     for worker in workers.chunks(1) {
         let restart = Box::pin(restart_in_turn(&mut cluster, &mut load, worker));
         idle_during(&mut members, restart).await;
     }
-    assert!(reattachments(&cluster, &fronts, "unsupported").await > 0);
 
-    // An old worker ignores tickets. If it had taken these sockets over, it would treat both members
-    // as anonymous holders of the key, and a removal would not affect them.
+    // The old workers know the members only from this release's tickets. A worker that misread a ticket would
+    // treat the member as an anonymous holder of the key, and a removal would not affect that member.
     Box::pin(settle(&mut members)).await;
-    for member in &members {
-        assert!(!member.disconnects().is_empty());
-    }
+    assert_never_disconnected(&members);
     let mut leaver = Box::new(members.pop().unwrap());
     let secret = Box::pin(remove_member(&mut founder, &leaver)).await;
     members[0]
@@ -127,11 +125,10 @@ async fn mix_with_first_release() {
     assert_cut_off(&mut leaver, secret).await;
     restart_in_turn(&mut cluster, &mut load, &fronts).await;
 
-    // This release verifies first, because a repair by 0.1.0 could hide real damage.
     cluster.set_binary(BINARY);
     verify(&cluster, workers[0]).await;
-    cluster.set_binary(first_release());
-    verify_with_first_release(&cluster, workers[0]).await;
+    cluster.set_binary(previous_release());
+    verify(&cluster, workers[0]).await;
 
     log("upgrade: the front-ends first, so that old workers serve new front-ends");
     cluster.set_binary(BINARY);
@@ -157,19 +154,4 @@ async fn verify(cluster: &Cluster, node: NodeId) {
     let report = cluster.run(node, "verify").await;
     assert!(report.contains("No differences found."), "{report}");
     log(report.trim());
-}
-
-/// Release 0.1.0 can report intact versions as missing from the bucket. The upgrade guide promises that its
-/// repair ends these reports.
-async fn verify_with_first_release(cluster: &Cluster, node: NodeId) {
-    let output = cluster.command(node, "verify").output().await.unwrap();
-    let report = output_text(&output);
-    log(report.trim());
-    if output.status.success() {
-        return;
-    }
-    let side_effect = "missing from the bucket; repairable from the database";
-    assert!(report.contains(side_effect), "{report}");
-    log(cluster.run(node, "verify --repair").await);
-    verify(cluster, node).await;
 }

@@ -13,7 +13,7 @@ use crate::event::{Effect, Lane, Millis, PeerId, PeerMessage, Principal};
 use crate::ingest::Sender;
 use crate::peers::{InboxEntry, TicketIssuer, has_versions};
 use crate::reconcile::{Comparison, PeerSync};
-use crate::ticket::Tickets;
+use crate::ticket::Ticket;
 
 impl Engine {
     pub(super) fn on_joined(
@@ -22,14 +22,14 @@ impl Engine {
         did: Did,
         read_key: Option<Did>,
         address: u64,
-        tickets: Tickets,
+        ticket: Option<Box<Ticket>>,
         now: Millis,
     ) {
         let presence = self.access.admit(id, did, read_key, &self.config, now);
         let mut connection = Connection::new(id, self.host, address, presence);
         let mut sync = PeerSync::new(Arc::clone(&self.config), &self.sizes, now);
-        let issuer = TicketIssuer::new(&tickets);
-        if let Tickets::Presented(ticket) = tickets {
+        let issuer = TicketIssuer::new(ticket.as_deref());
+        if let Some(ticket) = ticket {
             connection.presence_mut().resume(ticket.who);
             self.out.skip_requests(ticket.last_request);
             sync.set_interests(ticket.interests);

@@ -155,8 +155,8 @@ impl Engine {
                 did,
                 read_key,
                 address,
-                tickets,
-            } => self.on_joined(peer, did, read_key, address, tickets, now),
+                ticket,
+            } => self.on_joined(peer, did, read_key, address, ticket, now),
             Event::PeerLeft { peer } => self.on_left(peer, now),
             Event::Message {
                 peer,

@@ -18,7 +18,7 @@ use minca_sync::shallow::Depth;
 
 pub use files::{FileEffect, FileEvent, FileFrame, FileRead, UploadOutcome};
 
-use crate::ticket::{Interests, Tickets};
+use crate::ticket::{Interests, Ticket};
 use crate::validator::ValidatedVersion;
 use rows::{Batch, RowQuery, RowSet, StoredVersion};
 
@@ -115,7 +115,8 @@ pub enum Event {
         /// The read key that the peer proved; `None` in a public space.
         read_key: Option<Did>,
         address: u64,
-        tickets: Tickets,
+        /// The ticket from the previous engine of the peer's socket; `None` after a handshake.
+        ticket: Option<Box<Ticket>>,
     },
     /// A peer disconnected. Its state is dropped (05 §6.1).
     PeerLeft { peer: PeerId },
@@ -285,7 +286,7 @@ pub enum Effect {
     Throttled { peer: PeerId, is_throttled: bool },
     /// Close the peer's socket with this code (04 §4).
     Close { peer: PeerId, code: u16 },
-    /// Give the peer's front-end a [`Ticket`](crate::Ticket), or withdraw it with `None`. `number`
+    /// Give the peer's front-end a [`Ticket`], or withdraw it with `None`. `number`
     /// counts from 1 for each peer.
     ///
     /// A ticket must not overtake the messages sent before it. A withdrawal must not be overtaken by

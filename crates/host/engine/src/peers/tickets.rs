@@ -6,12 +6,10 @@
 
 use crate::event::{Effect, PeerId};
 use crate::outbox::Outbox;
-use crate::ticket::{Ticket, Tickets};
+use crate::ticket::Ticket;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
-    /// The peer's socket cannot move.
-    Unsupported,
     Withdrawn,
     /// The front-end holds a valid ticket.
     Issued,
@@ -30,11 +28,10 @@ pub(crate) struct TicketIssuer {
 }
 
 impl TicketIssuer {
-    pub(crate) fn new(tickets: &Tickets) -> TicketIssuer {
-        let state = match tickets {
-            Tickets::Unsupported => State::Unsupported,
-            Tickets::New => State::Withdrawn,
-            Tickets::Presented(_) => State::Issued,
+    pub(crate) fn new(presented: Option<&Ticket>) -> TicketIssuer {
+        let state = match presented {
+            Some(_) => State::Issued,
+            None => State::Withdrawn,
         };
         TicketIssuer { state, number: 0 }
     }
@@ -49,7 +46,6 @@ impl TicketIssuer {
         self.state = match self.state {
             State::Issued | State::Outdated => State::Outdated,
             State::Oversized | State::Withdrawn => State::Withdrawn,
-            State::Unsupported => State::Unsupported,
         };
     }
 

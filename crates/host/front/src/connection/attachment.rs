@@ -322,7 +322,6 @@ fn jitter(applicant: &Applicant, shared: &Shared) -> Duration {
 fn classify(refusal: Refusal) -> Reattachment {
     match refusal {
         Refusal::Code(_) | Refusal::Limited | Refusal::Outdated => Reattachment::Refused,
-        Refusal::Unsupported => Reattachment::Unsupported,
         Refusal::Expired => Reattachment::Expired,
     }
 }

@@ -1,6 +1,6 @@
 //! Who asks a worker for what, and the ways in which a request can fail.
 
-use link::{ConnectionId, Request, Resumption, SocketId, ToWorker, Urgency};
+use link::{ConnectionId, Request, SocketId, ToWorker, Urgency};
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_sync::close::Close;
@@ -46,14 +46,14 @@ impl Applicant {
                 };
             }
         };
-        let resumption = Some(Resumption { socket, ticket });
         ToWorker::Admit {
             connection,
             space,
             peer,
             read_key,
             address,
-            resumption,
+            socket,
+            ticket,
         }
     }
 }
@@ -107,8 +107,6 @@ pub(crate) enum Refusal {
     Limited,
     /// The space has changed since the socket was parked.
     Outdated,
-    /// The shard's owner runs a release without tickets.
-    Unsupported,
     /// No worker answered before the caller's deadline.
     Expired,
 }
@@ -119,7 +117,7 @@ impl Refusal {
         match self {
             Self::Code(code) => code,
             Self::Limited | Self::Expired => Close::TryAgainLater.code(),
-            Self::Outdated | Self::Unsupported => Close::ShuttingDown.code(),
+            Self::Outdated => Close::ShuttingDown.code(),
         }
     }
 }

@@ -35,8 +35,6 @@ struct Operation<'a, M> {
     space: ContentId,
     /// Whether the worker may have to open the space before it answers.
     may_open: bool,
-    /// Whether only a worker that supports tickets may be asked.
-    needs_tickets: bool,
     /// Receives the connection's messages once it is admitted. `None` for a lookup.
     inbox: Option<&'a Arc<Inbox>>,
     /// Builds the message of one attempt.
@@ -134,7 +132,6 @@ impl Router {
             name: "lookup",
             space,
             may_open: false,
-            needs_tickets: false,
             inbox: None,
             message: |ConnectionId(request)| ToWorker::Lookup {
                 request,
@@ -162,7 +159,6 @@ impl Router {
             name: if is_watch { "watch" } else { "admit" },
             space: applicant.space,
             may_open: !is_watch,
-            needs_tickets: request.is_some(),
             inbox: Some(inbox),
             message: |connection| applicant.message(request.clone(), connection),
         };
@@ -220,9 +216,6 @@ impl Router {
         let Some(session) = self.session(&worker) else {
             return Attempt::NoOwner;
         };
-        if operation.needs_tickets && !session.supports_tickets() {
-            return Attempt::Failed(Refusal::Unsupported);
-        }
         let Some((mut route, mut reply)) = session.register(space, operation.inbox.cloned()) else {
             return Attempt::NoOwner;
         };

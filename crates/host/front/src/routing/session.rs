@@ -56,10 +56,6 @@ impl Session {
         &self.queue
     }
 
-    pub(super) fn supports_tickets(&self) -> bool {
-        self.link.supports_tickets()
-    }
-
     /// Adds a pending request, unless the session has ended.
     pub(super) fn register(
         self: &Arc<Self>,

@@ -5,7 +5,7 @@ use crate::support::*;
 use bytes::Bytes;
 use front::FrontConfig;
 use futures::FutureExt;
-use link::{ConnectionId, Parking, Resumption, ToFront, ToWorker, interests_digest};
+use link::{ConnectionId, Parking, ToFront, ToWorker, interests_digest};
 use minca_sync::message::Holds;
 use minca_sync::shallow::Depth;
 use std::pin::pin;
@@ -106,11 +106,7 @@ async fn next_reattachment(worker: &mut Worker) -> ConnectionId {
     match worker.recv().await {
         ToWorker::Admit {
             connection,
-            resumption:
-                Some(Resumption {
-                    ticket: Some(ticket),
-                    ..
-                }),
+            ticket: Some(ticket),
             ..
         } if ticket == "ticket" => connection,
         other => panic!("expected a re-attachment, got {other:?}"),
@@ -380,8 +376,8 @@ async fn a_departed_devices_write_is_offered_again_if_the_worker_is_busy() {
 }
 
 #[tokio::test]
-async fn a_socket_closes_if_the_new_owner_refuses_it_or_has_no_tickets_or_never_comes() {
-    for (result, code) in [("refused", 4003), ("unsupported", 1001), ("expired", 1001)] {
+async fn a_socket_closes_if_the_new_owner_refuses_it_or_never_comes() {
+    for (result, code) in [("refused", 4003), ("expired", 1001)] {
         let mut fixture = Fixture::start(|config| {
             if result == "expired" {
                 config.timeouts.reattach = Duration::from_millis(50);
@@ -393,8 +389,7 @@ async fn a_socket_closes_if_the_new_owner_refuses_it_or_has_no_tickets_or_never_
             admit_reply: AdmitReply::Refuse(4003),
             ..Behavior::default()
         };
-        let version = if result == "unsupported" { 1 } else { 2 };
-        let _b = (result != "expired").then(|| cluster.worker_with_version("b", behavior, version));
+        let _b = (result != "expired").then(|| cluster.worker("b", behavior));
         cluster.assign(public_space(), Some("b"));
         assert_eq!(fixture.client.closed().await, Some(code));
         assert_eq!(results(cluster, result), 1);

@@ -99,7 +99,7 @@ impl Signal {
 /// What a socket without a connection asks of its shard's owner.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Request {
-    /// [`ToWorker::Admit`] with this [ticket](crate::Resumption::ticket).
+    /// [`ToWorker::Admit`] with this ticket.
     Attach(Bytes),
     /// [`ToWorker::Watch`].
     Watch {

@@ -1,11 +1,12 @@
 //! Routing, fairness, memory limits and failure, on both transports.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
 use link::{
     ConnectionId, Credentials, FrontEnd, LINK_QUEUE, Limits, MAX_MESSAGE_BYTES, Multiplexer,
-    ReadPolicy, ToFront, ToWorker, TrySendError, WorkerEnd, grpc,
+    ReadPolicy, SocketId, ToFront, ToWorker, TrySendError, WorkerEnd, grpc,
 };
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
@@ -97,6 +98,7 @@ impl Worker {
 }
 
 fn admit(address: u64, connection: ConnectionId) -> ToWorker {
+    static NEXT_SOCKET: AtomicU64 = AtomicU64::new(1 << 32);
     let peer = Did::parse("did:key:zDnaed8DYZ8Hx21hjLc7fE9TXMkDUV65S3ys8HtLrnPC1piwd").unwrap();
     ToWorker::Admit {
         connection,
@@ -104,7 +106,8 @@ fn admit(address: u64, connection: ConnectionId) -> ToWorker {
         peer,
         read_key: None,
         address,
-        resumption: None,
+        socket: SocketId(NEXT_SOCKET.fetch_add(1, Ordering::Relaxed)),
+        ticket: None,
     }
 }
 

@@ -172,14 +172,16 @@ impl Router {
                 peer,
                 read_key,
                 address,
-                resumption,
+                socket,
+                ticket,
             } => {
                 let authenticated = AuthenticatedPeer {
                     connection,
                     did: peer,
                     read_key,
                     address,
-                    resumption: resumption.map(Box::new),
+                    socket,
+                    ticket: ticket.map(Box::new),
                 };
                 // The peer may have a write waiting, so its readers attach while the space opens. After a
                 // handshake, the space wakes them once it knows that the peer may read.

@@ -1,7 +1,8 @@
 //! The messages that connections and jobs send to a space's task.
 
+use bytes::Bytes;
 use engine::PeerMessage;
-use link::{ConnectionId, Resumption};
+use link::{ConnectionId, SocketId};
 use minca_record::did::Did;
 use store::HostingState;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
@@ -86,14 +87,15 @@ pub(crate) struct AuthenticatedPeer {
     pub(crate) did: Did,
     pub(crate) read_key: Option<Did>,
     pub(crate) address: u64,
-    /// `None` if the peer's front-end cannot re-attach sockets. It is boxed to keep `Input` small.
-    pub(crate) resumption: Option<Box<Resumption>>,
+    pub(crate) socket: SocketId,
+    /// The ticket of the peer's [`link::ToWorker::Admit`]. It is boxed to keep `Input` small.
+    pub(crate) ticket: Option<Box<Bytes>>,
 }
 
 impl AuthenticatedPeer {
     /// Whether a worker has admitted the peer's socket before.
     pub(crate) fn is_reattaching(&self) -> bool {
-        (self.resumption.as_ref()).is_some_and(|resumption| resumption.ticket.is_some())
+        self.ticket.is_some()
     }
 }
 

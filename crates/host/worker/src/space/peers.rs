@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use engine::{Engine, Millis, ParkingOffer, PeerId, PeerRank, Tickets};
+use engine::{Engine, Millis, ParkingOffer, PeerId, PeerRank, Ticket};
 use link::{ConnectionId, LinkSender, Parking, ToFront, interests_digest};
 use minca_record::did::Did;
 use minca_sync::close::Close;
@@ -235,7 +235,7 @@ impl Peers {
     }
 
     pub(super) async fn disconnect_all(&mut self, close: Close) {
-        for (connection, _) in self.sockets.take_all() {
+        for connection in self.sockets.take_all() {
             self.disconnect(connection, close).await;
         }
     }
@@ -243,11 +243,8 @@ impl Peers {
     /// Hands all sockets back to their front-ends, which attach them to the shard's next owner or close
     /// them.
     pub(super) async fn detach_all(&mut self) {
-        for (connection, socket) in self.sockets.take_all() {
-            match socket {
-                Some(_) => self.send(ToFront::Detach { connection }).await,
-                None => self.disconnect(connection, Close::ShuttingDown).await,
-            }
+        for connection in self.sockets.take_all() {
+            self.send(ToFront::Detach { connection }).await;
         }
     }
 
@@ -256,13 +253,13 @@ impl Peers {
     pub(super) fn admit(
         &mut self,
         peer: &AuthenticatedPeer,
-        tickets: &Tickets,
+        ticket: Option<&Ticket>,
         engine: &mut Engine,
         now: Millis,
     ) -> Option<Admission> {
         self.state?;
         let instant = Instant::now();
-        let (rank, origin) = if let Tickets::Presented(ticket) = tickets {
+        let (rank, origin) = if let Some(ticket) = ticket {
             let rank = engine.reattaching_rank(&peer.did, peer.read_key, ticket, now)?;
             (rank, Origin::Reattachment)
         } else {
@@ -280,7 +277,7 @@ impl Peers {
         let candidate = Candidate {
             did: peer.did,
             connection: peer.connection,
-            socket: peer.resumption.as_ref().map(|resumption| resumption.socket),
+            socket: peer.socket,
             address: peer.address,
             rank,
             origin,

@@ -42,8 +42,7 @@ pub(super) struct Sockets {
 #[derive(Debug)]
 struct Socket {
     connection: ConnectionId,
-    /// `None` if the socket cannot be re-attached.
-    id: Option<SocketId>,
+    id: SocketId,
     address: u64,
     since: Instant,
     /// The times within the last minute at which this DID replaced its socket.
@@ -55,7 +54,7 @@ struct Socket {
 pub(super) struct Candidate {
     pub(super) did: Did,
     pub(super) connection: ConnectionId,
-    pub(super) socket: Option<SocketId>,
+    pub(super) socket: SocketId,
     /// Opaque id of the client address.
     pub(super) address: u64,
     pub(super) rank: PeerRank,
@@ -152,7 +151,7 @@ impl Sockets {
         } = candidate;
         if let Some(socket) = self.by_did.get_mut(&did) {
             let older = socket.connection;
-            let admission = if socket.id.is_some() && socket.id == candidate.socket {
+            let admission = if socket.id == candidate.socket {
                 Admission::Resumes(older)
             } else if origin == Origin::Reattachment {
                 return Admission::Superseded;
@@ -296,13 +295,10 @@ impl Sockets {
         }
     }
 
-    /// Removes and returns all connections, with the ids of the sockets that can be re-attached.
-    pub(super) fn take_all(&mut self) -> Vec<(ConnectionId, Option<SocketId>)> {
-        self.dids.clear();
-        let sockets = self.by_did.drain();
-        sockets
-            .map(|(_, socket)| (socket.connection, socket.id))
-            .collect()
+    /// Removes and returns all connections.
+    pub(super) fn take_all(&mut self) -> Vec<ConnectionId> {
+        self.by_did.clear();
+        std::mem::take(&mut self.dids).into_keys().collect()
     }
 }
 
@@ -355,7 +351,7 @@ mod tests {
         Candidate {
             did,
             connection,
-            socket: Some(SocketId(connection.0)),
+            socket: SocketId(connection.0),
             address: connection.0,
             rank,
             origin: Origin::Handshake,
@@ -376,7 +372,7 @@ mod tests {
             (1, Admission::Resumes(ConnectionId(1))),
         ] {
             let candidate = Candidate {
-                socket: Some(SocketId(socket)),
+                socket: SocketId(socket),
                 origin: Origin::Reattachment,
                 ..newcomer(did(1), ConnectionId(2), Reader)
             };

@@ -5,7 +5,7 @@
 
 use std::collections::VecDeque;
 
-use engine::{Effect, Engine, Event, FileEffect, Metric, PeerMessage, Ticket, Tickets};
+use engine::{Effect, Engine, Event, FileEffect, Metric, PeerMessage, Ticket};
 use jobs::consume_budget_for;
 use link::ToFront;
 use minca_sync::close::Close;
@@ -258,7 +258,7 @@ impl SpaceTask {
             }
             Event::PeerJoined {
                 peer,
-                tickets: Tickets::Presented(ticket),
+                ticket: Some(ticket),
                 ..
             } => {
                 self.executor
@@ -271,7 +271,7 @@ impl SpaceTask {
             Event::WhoChecked { peer, .. }
             | Event::PeerJoined {
                 peer,
-                tickets: Tickets::Presented(_),
+                ticket: Some(_),
                 ..
             } => Some(*peer),
             _ => None,
@@ -404,15 +404,23 @@ impl SpaceTask {
             return None;
         }
         let now = self.activity.clock().now();
-        let Some(tickets) = read_tickets(&authenticated) else {
+        let encoded = authenticated
+            .ticket
+            .as_deref()
+            .filter(|bytes| !bytes.is_empty());
+        let ticket = encoded
+            .and_then(|bytes| Ticket::decode(bytes))
+            .map(Box::new);
+        // Another release may have issued a ticket that this release cannot read.
+        if encoded.is_some() && ticket.is_none() {
             self.peers.refuse(connection, Close::ShuttingDown).await;
             return None;
-        };
+        }
         // A peer also counts as identified once its `who` is overdue, which no event reports.
         Box::pin(self.evict_surplus()).await;
-        let Some(admission) = self
-            .peers
-            .admit(&authenticated, &tickets, &mut self.engine, now)
+        let Some(admission) =
+            self.peers
+                .admit(&authenticated, ticket.as_deref(), &mut self.engine, now)
         else {
             self.peers.refuse(connection, Close::NotAReader).await;
             return None;
@@ -467,7 +475,7 @@ impl SpaceTask {
             did: authenticated.did,
             read_key: authenticated.read_key,
             address: authenticated.address,
-            tickets,
+            ticket,
         })
     }
 
@@ -617,18 +625,6 @@ impl SpaceTask {
     fn is_idle(&self) -> bool {
         self.engine.is_idle() && !self.bucket_reader.needs_restore()
     }
-}
-
-/// Returns whether a joining peer uses tickets, with the one that it presents. Returns `None` if this
-/// release cannot read that ticket.
-fn read_tickets(peer: &AuthenticatedPeer) -> Option<Tickets> {
-    let Some(resumption) = &peer.resumption else {
-        return Some(Tickets::Unsupported);
-    };
-    Some(match &resumption.ticket {
-        Some(ticket) if !ticket.is_empty() => Tickets::Presented(Box::new(Ticket::decode(ticket)?)),
-        _ => Tickets::New,
-    })
 }
 
 /// Returns the cost of handling an event, in bytes. The space's task yields to the async runtime whenever

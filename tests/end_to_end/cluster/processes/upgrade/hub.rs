@@ -1,11 +1,11 @@
-//! hub 0.1.0 and the current hub share a folder through a current host.
+//! hub 0.2.0 and the current hub share a folder through a current host.
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use super::first_release;
+use super::previous_release;
 use crate::support::{BINARY, RunningHost};
 
 /// A device with its own account and one working directory.
@@ -82,10 +82,10 @@ fn sides<'a>(files: &'a BTreeMap<String, String>, stem: &str) -> Vec<&'a str> {
 }
 
 #[test]
-fn hub_0_1_0_shares_a_folder_with_this_release_and_is_upgraded() {
+fn hub_0_2_0_shares_a_folder_with_this_release_and_is_upgraded() {
     let root = tempfile::tempdir().unwrap();
     let host = RunningHost::start(&root.path().join("host"), &[]);
-    let old_hub = first_release().with_file_name("hub");
+    let old_hub = previous_release().with_file_name("hub");
     let new_hub = Path::new(BINARY).with_file_name("hub");
     let mut old = Device::new(old_hub, root.path().join("old"));
     let new = Device::new(new_hub, root.path().join("new"));
@@ -113,7 +113,7 @@ fn hub_0_1_0_shares_a_folder_with_this_release_and_is_upgraded() {
     assert_eq!(sides(&files, "added"), ["new", "old"]);
     assert!(sides(&files, "deleted").is_empty(), "{files:?}");
 
-    // hub 0.1.0 sees this conflict first. It creates no sibling, but receives one.
+    // hub 0.2.0 sees this conflict first.
     old.write("second.txt", "old\n");
     new.write("second.txt", "new\n");
     let mut expected = exchange(&new, &old);

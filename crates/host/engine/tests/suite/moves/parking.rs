@@ -1,6 +1,6 @@
 //! When an engine offers to park its peers, and what prevents the offer.
 
-use engine::{EngineConfig, Event, Millis, PeerMessage, Tickets};
+use engine::{EngineConfig, Event, Millis, PeerMessage};
 use minca_record::json::Object;
 use minca_sync::message::{FileDone, Message};
 use testkit::signer::{Draft, VersionSigner, key, space};
@@ -25,7 +25,7 @@ impl Fixture {
         let space = space(&[&key(1)], &[]);
         let mut host = Host::with_config(key(900).did(), &space, EngineConfig::default());
         host.engine.allow_parking(QUIET_PERIOD);
-        host.join_with_tickets(PEER, did_after(host.node, false), Tickets::New);
+        host.join_and_record(PEER, did_after(host.node, false), None);
         let founder = VersionSigner::new(key(1), &space);
         Fixture { host, founder }
     }

@@ -1,7 +1,7 @@
 //! When a ticket is withdrawn and issued, and how the next engine continues from it.
 
 use bytes::Bytes;
-use engine::{Effect, EngineConfig, Event, PeerMessage, StorageGrant, Ticket, Tickets};
+use engine::{Effect, EngineConfig, Event, PeerMessage, StorageGrant, Ticket};
 use minca_record::did::Did;
 use minca_record::json::Object;
 use minca_sync::envelope::write_who;
@@ -47,8 +47,7 @@ impl Fixture {
 
     /// Connects [`PEER`] as a device of account 2, and returns its ticket.
     fn connect(&mut self) -> Bytes {
-        self.host
-            .join_with_tickets(PEER, self.session, Tickets::New);
+        self.host.join_and_record(PEER, self.session, None);
         self.send_who();
         self.final_ticket()
     }
@@ -76,8 +75,8 @@ impl Fixture {
     }
 
     fn reattach(&mut self, ticket: &[u8]) {
-        let tickets = Tickets::Presented(Box::new(Ticket::decode(ticket).unwrap()));
-        self.host.join_with_tickets(PEER, self.session, tickets);
+        let ticket = Ticket::decode(ticket).unwrap();
+        self.host.join_and_record(PEER, self.session, Some(ticket));
     }
 
     fn want(&self) -> Message {
@@ -120,7 +119,7 @@ fn messages(outputs: &[Output]) -> impl Iterator<Item = &Message> {
 fn a_who_withdraws_the_ticket_until_its_note_is_checked() {
     let mut fixture = Fixture::new();
     let session = fixture.session;
-    fixture.host.join_with_tickets(PEER, session, Tickets::New);
+    fixture.host.join_and_record(PEER, session, None);
     let anonymous = fixture.final_ticket();
 
     fixture.send_who();
@@ -223,7 +222,7 @@ fn a_reader_whose_who_timed_out_is_served_after_a_reattachment() {
     fixture.host.push(FOUNDER, &removal);
     run_ready(&mut fixture.host);
     let session = fixture.session;
-    fixture.host.join_with_tickets(PEER, session, Tickets::New);
+    fixture.host.join_and_record(PEER, session, None);
     fixture.host.now += WHO_TIMEOUT_MS;
     fixture.host.event(Event::Tick);
     let ticket = fixture.final_ticket();

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use engine::{
     CpuAccount, Effect, Engine, EngineConfig, Event, FileEffect, FileEvent, JobId, Lane, Metric,
-    Millis, PeerId, PeerMessage, StorageGrant, StoreFailure, Tickets, Validator,
+    Millis, PeerId, PeerMessage, StorageGrant, StoreFailure, Validator,
 };
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
@@ -90,7 +90,7 @@ pub struct Host {
     pub in_doubt: bool,
     /// What fits under the ceiling.
     pub room: StorageGrant,
-    /// What the front-end of each peer that uses tickets has been sent, in order.
+    /// What the front-end of each recorded peer has been sent, in order.
     outputs: BTreeMap<PeerId, Vec<Output>>,
     rng: Option<StdRng>,
     validator: Validator,
@@ -454,7 +454,7 @@ impl Host {
             did,
             read_key: self.current_read_key(),
             address,
-            tickets: Tickets::Unsupported,
+            ticket: None,
         });
     }
 
@@ -480,7 +480,7 @@ impl Host {
                 did,
                 read_key,
                 address: peer,
-                tickets: Tickets::Unsupported,
+                ticket: None,
             });
         }
         is_admitted

@@ -67,13 +67,7 @@ impl Cluster {
 
     /// Makes worker `id` accept one session.
     pub fn worker(&self, id: &str, behavior: Behavior) -> Worker {
-        self.worker_with_version(id, behavior, 2)
-    }
-
-    /// Like [`Cluster::worker`], for a worker whose highest link version is `version`.
-    pub fn worker_with_version(&self, id: &str, behavior: Behavior, version: u32) -> Worker {
         let (front, worker) = link::pair();
-        let front = front.with_version(version);
         self.directory.links.lock().insert(id.to_owned(), front);
         Worker::start(worker, behavior)
     }

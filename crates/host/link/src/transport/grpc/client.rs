@@ -15,7 +15,7 @@ use tonic::{Request, Status, Streaming};
 
 use super::{
     CONNECT_TIMEOUT, CONNECTION_WINDOW, KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT, STREAM_WINDOW,
-    VERSIONS, advertise, negotiate, root_cause, set_worker,
+    VERSIONS, advertise, check_versions, root_cause, set_worker,
 };
 use crate::channel::stream_channel;
 use crate::proto::pb;
@@ -71,10 +71,10 @@ async fn open_session(
     let open = Box::pin(async {
         let mut client = dial(address, credentials).await?;
         let response = client.session(request).await.map_err(connect_error)?;
-        let version = negotiate(response.metadata()).map_err(connect_error)?;
-        Ok((client, version, response.into_inner()))
+        check_versions(response.metadata()).map_err(connect_error)?;
+        Ok((client, response.into_inner()))
     });
-    let (client, version, responses) = tokio::time::timeout(CONNECT_TIMEOUT, open)
+    let (client, responses) = tokio::time::timeout(CONNECT_TIMEOUT, open)
         .await
         .map_err(connect_error)??;
 
@@ -100,7 +100,7 @@ async fn open_session(
         }
     });
     let incoming = frames.filter_map(move |frame| ready(admissions.lock().incoming(frame)));
-    Ok(End::new(sender, incoming).with_version(version))
+    Ok(End::new(sender, incoming))
 }
 
 pub(super) async fn dial(

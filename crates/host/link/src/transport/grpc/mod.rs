@@ -17,7 +17,7 @@ pub use client::{ConnectError, connect};
 pub use server::serve;
 
 /// The supported protocol versions. The range must overlap the previous release's.
-const VERSIONS: RangeInclusive<u32> = 1..=crate::VERSION;
+const VERSIONS: RangeInclusive<u32> = 2..=2;
 const MIN_VERSION_KEY: &str = "link-min-version";
 const MAX_VERSION_KEY: &str = "link-max-version";
 const WORKER_KEY: &str = "link-worker-bin";
@@ -53,18 +53,18 @@ fn check_worker(id: &[u8], peer: &MetadataMap) -> Result<(), Status> {
     }
 }
 
-/// The highest version that both ends support.
-fn negotiate(peer: &MetadataMap) -> Result<u32, Status> {
+/// Fails unless both ends support a common version.
+fn check_versions(peer: &MetadataMap) -> Result<(), Status> {
     let read = |key| peer.get(key)?.to_str().ok()?.parse::<u32>().ok();
     let (min, max) = read(MIN_VERSION_KEY)
         .zip(read(MAX_VERSION_KEY))
         .unwrap_or_default();
-    let common = VERSIONS.rev().find(|version| (min..=max).contains(version));
-    common.ok_or_else(|| {
-        Status::failed_precondition(format!(
-            "link versions {min}..={max} and {VERSIONS:?} do not overlap; upgrade one release at a time"
-        ))
-    })
+    if (min..=max).contains(VERSIONS.start()) || VERSIONS.contains(&min) {
+        return Ok(());
+    }
+    Err(Status::failed_precondition(format!(
+        "link versions {min}..={max} and {VERSIONS:?} do not overlap; upgrade one release at a time"
+    )))
 }
 
 /// The innermost message. The outer errors of tonic and hyper report only "transport error".

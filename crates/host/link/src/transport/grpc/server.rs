@@ -19,7 +19,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::{
     CONNECT_TIMEOUT, CONNECTION_WINDOW, KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT, STREAM_WINDOW,
-    VERSIONS, advertise, check_worker, negotiate, root_cause,
+    VERSIONS, advertise, check_versions, check_worker, root_cause,
 };
 use crate::multiplexer::Session;
 use crate::proto::pb;
@@ -160,7 +160,7 @@ impl Link for Service {
         &self,
         request: Request<Streaming<pb::ToWorker>>,
     ) -> Result<Response<Self::SessionStream>, Status> {
-        negotiate(request.metadata())?;
+        check_versions(request.metadata())?;
         check_worker(&self.worker_id, request.metadata())?;
         let (session, frames) = self.multiplexer.open(true);
         self.opened

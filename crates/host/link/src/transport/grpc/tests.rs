@@ -185,6 +185,17 @@ async fn a_newer_release_is_served_if_it_shares_a_version() {
 }
 
 #[tokio::test]
+async fn release_0_1_0_is_told_how_to_upgrade_and_release_0_2_0_is_served() {
+    let (address, mut worker) = start(&host()).await;
+    let dial = async || client::dial(&address, &host()).await.unwrap();
+    let error = call(dial().await, 1..=1).await.err().unwrap();
+    assert!(error.message().contains("one release at a time"), "{error}");
+    assert_eq!(worker.recv().now_or_never(), None);
+    let _session = call(dial().await, 1..=2).await.unwrap();
+    assert!(matches!(worker.recv().await, Some(ToWorker::Lookup { .. })));
+}
+
+#[tokio::test]
 async fn a_session_meant_for_another_worker_is_rejected() {
     let (address, _worker) = start(&host()).await;
     let error = connect(&address, b"other", &host()).await.unwrap_err();

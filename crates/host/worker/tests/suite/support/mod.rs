@@ -15,7 +15,7 @@ use backup::HostBucket;
 use bucket::{FolderStore, ObjectBackend};
 use bytes::Bytes;
 use instrumentation::Registry;
-use link::{ConnectionId, FrontEnd, ReadPolicy, ToFront, ToWorker};
+use link::{ConnectionId, FrontEnd, ReadPolicy, SocketId, ToFront, ToWorker};
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
@@ -25,7 +25,7 @@ use minca_sync::close::Close;
 use minca_sync::envelope::{Envelope, write_sync};
 use minca_sync::frame::Frame;
 use minca_sync::message::{Hello, Message, write_push_update, write_versions};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout, timeout_at};
 use worker::{Stores, Worker, WorkerConfig, WorkerMetrics};
 
 use store::{Faults, FaultyStore};
@@ -221,6 +221,10 @@ pub fn decode_sync(message: ToFront) -> Option<Message> {
     }
 }
 
+fn is_ticket_or_offer(message: &ToFront) -> bool {
+    matches!(message, ToFront::Ticket { .. } | ToFront::Park { .. })
+}
+
 /// A scripted front-end.
 pub struct Front {
     end: FrontEnd,
@@ -251,7 +255,8 @@ impl Front {
             peer,
             read_key: None,
             address,
-            resumption: None,
+            socket: SocketId(socket::unique_id()),
+            ticket: None,
         })
         .await;
     }
@@ -269,7 +274,8 @@ impl Front {
             peer,
             read_key: Some(read_key),
             address: connection,
-            resumption: None,
+            socket: SocketId(socket::unique_id()),
+            ticket: None,
         })
         .await;
     }
@@ -346,7 +352,8 @@ impl Front {
         .await;
     }
 
-    /// The next message for a connection. Skips flow-control messages and returns credit at once.
+    /// The next message for a connection. Skips flow-control messages, tickets and offers to park, and
+    /// returns credit at once.
     pub async fn next(&mut self, connection: u64) -> ToFront {
         let next = self.next_within(connection, TIMEOUT).await;
         next.expect("a message before the timeout")
@@ -354,17 +361,30 @@ impl Front {
 
     /// Like [`Front::next`], but returns `None` after `wait` without a message.
     pub async fn next_within(&mut self, connection: u64, wait: Duration) -> Option<ToFront> {
+        self.receive_within(connection, wait, |message| !is_ticket_or_offer(message))
+            .await
+    }
+
+    /// Like [`Front::next_within`], but `is_wanted` selects among the connection's messages.
+    async fn receive_within(
+        &mut self,
+        connection: u64,
+        wait: Duration,
+        is_wanted: fn(&ToFront) -> bool,
+    ) -> Option<ToFront> {
         let wanted = ConnectionId(connection);
-        if let Some(buffered) = self
-            .buffered
-            .get_mut(&wanted)
-            .filter(|buffered| !buffered.is_empty())
-        {
-            return Some(buffered.remove(0));
+        let buffered = self.buffered.entry(wanted).or_default();
+        if let Some(index) = buffered.iter().position(is_wanted) {
+            return Some(buffered.remove(index));
         }
+        let mut deadline = Instant::now() + wait;
         loop {
-            let message = timeout(wait, self.end.recv()).await.ok()?;
+            let message = timeout_at(deadline, self.end.recv()).await.ok()?;
             let message = message.expect("the link is up");
+            // The worker repeats its offers, so they must not restart the wait.
+            if !is_ticket_or_offer(&message) {
+                deadline = Instant::now() + wait;
+            }
             let recipient = match &message {
                 ToFront::ReadPolicy { request, .. } => ConnectionId(*request),
                 ToFront::Credit { .. } | ToFront::Throttled { .. } | ToFront::Payer { .. } => {
@@ -387,7 +407,7 @@ impl Front {
                     connection
                 }
             };
-            if recipient == wanted {
+            if recipient == wanted && is_wanted(&message) {
                 return Some(message);
             }
             self.buffered.entry(recipient).or_default().push(message);
@@ -433,12 +453,13 @@ impl Front {
         }
     }
 
-    /// Skips messages until the connection is closed or refused, and returns the code.
+    /// Skips messages until the connection ends, and returns the close code of a socket without a ticket.
     pub async fn next_code(&mut self, connection: u64) -> u16 {
         loop {
             match self.next(connection).await {
                 ToFront::Close { code, .. } | ToFront::Refused { code, .. } => return code,
                 ToFront::Limited { .. } => return 1013,
+                ToFront::Detach { .. } => return 1001,
                 _ => {}
             }
         }

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use link::{ConnectionId, Parking, Resumption, SocketId, ToFront, ToWorker};
+use link::{ConnectionId, Parking, SocketId, ToFront, ToWorker};
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
@@ -17,7 +17,7 @@ use testkit::signer::version_id;
 use super::{Front, decode_sync};
 
 /// An id for a socket or a connection. These ids start above those that tests choose.
-fn unique_id() -> u64 {
+pub(super) fn unique_id() -> u64 {
     static NEXT: AtomicU64 = AtomicU64::new(1 << 32);
     NEXT.fetch_add(1, Ordering::SeqCst)
 }
@@ -73,17 +73,14 @@ impl Socket {
         self.leave(front).await;
         self.connection = unique_id();
         self.ticket_number = 0;
-        let resumption = Resumption {
-            socket: self.id,
-            ticket: self.ticket.clone(),
-        };
         let admit = ToWorker::Admit {
             connection: self.connection(),
             space: self.space,
             peer: self.session,
             read_key: self.read_key,
             address: self.id.0,
-            resumption: Some(resumption),
+            socket: self.id,
+            ticket: self.ticket.clone(),
         };
         front.send(admit).await;
     }
@@ -147,7 +144,9 @@ impl Socket {
 
     /// Like [`Socket::next`], but returns `None` after `wait` without a message.
     pub async fn next_within(&mut self, front: &mut Front, wait: Duration) -> Option<ToFront> {
-        let message = front.next_within(self.connection, wait).await?;
+        let message = front
+            .receive_within(self.connection, wait, |_| true)
+            .await?;
         match &message {
             ToFront::Ticket { number, ticket, .. } if *number > self.ticket_number => {
                 self.ticket_number = *number;

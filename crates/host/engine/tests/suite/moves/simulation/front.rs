@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use engine::{Millis, PeerMessage};
-use link::{ConnectionId, Relay, Request, Resumption, Signal, SocketId, ToFront, ToWorker};
+use link::{ConnectionId, Relay, Request, Signal, SocketId, ToFront, ToWorker};
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_sync::message::RequestId;
@@ -437,7 +437,8 @@ impl Socket {
             peer: self.handshake.session,
             read_key: self.handshake.read_key,
             address,
-            resumption: Some(Resumption { socket, ticket }),
+            socket,
+            ticket,
         };
         let message = match request.clone() {
             None => admit(None),

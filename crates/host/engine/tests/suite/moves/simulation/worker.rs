@@ -4,12 +4,10 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use engine::{
-    Effect, Engine, EngineConfig, Event, FileEffect, FileEvent, Millis, PeerId, StorageGrant,
-    Ticket, Tickets,
+    Effect, Engine, EngineConfig, Event, FileEffect, FileEvent, Millis, PeerId,
+    StorageGrant, Ticket,
 };
-use link::{
-    ConnectionId, Parking, Resumption, SocketId, Stamp, ToFront, ToWorker, interests_digest,
-};
+use link::{ConnectionId, Parking, SocketId, Stamp, ToFront, ToWorker, interests_digest};
 use minca_record::did::Did;
 use minca_sync::close::Close;
 use minca_sync::peer_state::WHO_TIMEOUT_MS;
@@ -150,10 +148,10 @@ impl Worker {
                 peer: session,
                 read_key,
                 address,
-                resumption,
+                socket,
+                ticket,
                 ..
             } => {
-                let Resumption { socket, ticket } = resumption.unwrap();
                 let peer = Peer {
                     socket,
                     session,
@@ -286,7 +284,7 @@ impl Worker {
             did: peer.session,
             read_key: peer.read_key,
             address: peer.address,
-            tickets: ticket.map_or(Tickets::New, |ticket| Tickets::Presented(Box::new(ticket))),
+            ticket: ticket.map(Box::new),
         };
         self.peers.insert(connection, peer);
         self.feed(joined, context);

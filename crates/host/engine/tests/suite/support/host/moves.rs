@@ -1,7 +1,7 @@
-//! Peers of the test host that use tickets, and the order of what their front-ends are sent.
+//! Records what the front-ends of the test host's peers are sent, in order.
 
 use bytes::Bytes;
-use engine::{Effect, Event, PeerId, PeerMessage, Tickets};
+use engine::{Effect, Event, PeerId, PeerMessage, Ticket};
 use minca_record::did::Did;
 
 use super::{Host, parse_message};
@@ -17,19 +17,19 @@ pub enum Output {
 }
 
 impl Host {
-    /// Connects a peer whose socket can move, and records its outputs from now on.
-    pub fn join_with_tickets(&mut self, peer: u64, did: Did, tickets: Tickets) {
+    /// Connects a peer, and records its outputs from now on.
+    pub fn join_and_record(&mut self, peer: u64, did: Did, ticket: Option<Ticket>) {
         self.outputs.insert(PeerId(peer), Vec::new());
         self.event(Event::PeerJoined {
             peer: PeerId(peer),
             did,
             read_key: self.current_read_key(),
             address: peer,
-            tickets,
+            ticket: ticket.map(Box::new),
         });
     }
 
-    /// Takes the outputs for a peer that [uses tickets](Host::join_with_tickets).
+    /// Takes the outputs for a peer that is [recorded](Host::join_and_record).
     pub fn take_outputs(&mut self, peer: u64) -> Vec<Output> {
         std::mem::take(self.outputs.get_mut(&PeerId(peer)).unwrap())
     }
