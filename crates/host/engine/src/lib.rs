@@ -61,10 +61,10 @@
 //! | `files` | fetching files into the bucket and serving them |
 //! | `ingest` | the write path from a message to a commit; waiting versions |
 //! | `connection` | sending to one peer and charging it |
-//! | `ticket`, `parking` | what a front-end keeps for a socket between two engines |
 //! | `access` | the [`Judge`], the read key and each peer's read access |
 //! | `limits` | CPU budgets, request rates and fair queueing |
 //! | `reads`, `outbox` | store reads with retries; the buffer of effects |
+//! | `ticket`, `parking` | what a front-end keeps for a socket between two engines |
 //!
 //! A new sync message is routed in `engine/messages.rs`. A new per-peer rate limit belongs in
 //! `limits/requests.rs`, with its setting in [`EngineConfig`].

@@ -12,10 +12,32 @@ use minca_record::json::{self, Object, Value};
 use minca_sync::message::Holds;
 use minca_sync::shallow::Depth;
 
-use crate::access::Who;
-
 /// The largest encoded ticket. A front-end keeps one per socket, outside its memory budget.
 const MAX_BYTES: usize = 4 << 10;
+
+/// The result of the peer's latest `who`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Who {
+    Awaited,
+    /// No `who` arrived before the deadline.
+    Overdue,
+    /// The `who` proved no account.
+    Anonymous,
+    /// The `who` had a valid note from this account.
+    Account {
+        account: Did,
+        applies_to_space: bool,
+    },
+}
+
+impl Who {
+    pub(crate) fn account(self) -> Option<Did> {
+        match self {
+            Who::Account { account, .. } => Some(account),
+            Who::Awaited | Who::Overdue | Who::Anonymous => None,
+        }
+    }
+}
 
 /// What a peer's last hello says, apart from its sums (05 §4).
 #[derive(Clone, Debug, PartialEq, Eq)]

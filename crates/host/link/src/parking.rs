@@ -2,10 +2,8 @@
 
 use bytes::Bytes;
 use minca_record::hash::sha256;
-use minca_sync::message::{Hello, Holds, Message};
+use minca_sync::message::Holds;
 use minca_sync::shallow::Depth;
-
-use crate::relay::parse_sync;
 
 /// A hash of a space's sums, read key and ingest policy. A parked socket misses nothing while its
 /// space's stamp stays the same.
@@ -25,21 +23,6 @@ pub struct Parking {
     pub is_silent: bool,
     /// The payer that the socket counts against.
     pub payer: u64,
-}
-
-impl Parking {
-    /// Whether `hello` tells the host nothing new: the device's interests are the same, and it is
-    /// level on every collection that both sides hold (05 §6.2).
-    pub(crate) fn is_unchanged(&self, hello: &Hello) -> bool {
-        let Some(Message::Hello(own)) = parse_sync(&self.reply) else {
-            return false;
-        };
-        let both_hold = |name: &str| hello.holds.includes(name) && own.holds.includes(name);
-        let theirs = hello.sums.iter().filter(|(name, _)| both_hold(name));
-        let ours = own.sums.iter().filter(|(name, _)| both_hold(name));
-        theirs.eq(ours)
-            && interests_digest(&hello.holds, hello.depth, hello.checks_files) == self.interests
-    }
 }
 
 /// A hash of the members of a hello that a ticket records. Workers and front-ends of adjacent

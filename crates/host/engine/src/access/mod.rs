@@ -26,7 +26,7 @@ use minca_sync::peer_state::{Membership, Peer, PeerState, peer_state};
 
 pub use judge::{CorruptAccessError, Judge};
 pub(crate) use judge::{Decision, JudgeInput, decode_stored};
-pub(crate) use presence::{Presence, Who};
+pub(crate) use presence::Presence;
 
 use crate::config::EngineConfig;
 use crate::event::{Effect, Millis, PeerId};

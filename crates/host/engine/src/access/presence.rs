@@ -11,6 +11,7 @@ use minca_sync::peer_state::{self, PeerIdentity, PeerState, WHO_TIMEOUT_MS};
 use super::Judge;
 use crate::event::{Effect, Millis, PeerId};
 use crate::outbox::Outbox;
+use crate::ticket::Who;
 
 /// Delay before a former member's socket is closed, for messages that are still in flight.
 const DISCONNECT_DELAY: Millis = 1_000;
@@ -18,30 +19,6 @@ const DISCONNECT_DELAY: Millis = 1_000;
 /// Maximum disconnect delay while the peer's versions are being committed. A member who leaves
 /// still expects `stored`.
 const MAX_DISCONNECT_DELAY: Millis = 10_000;
-
-/// The result of the peer's latest `who`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Who {
-    Awaited,
-    /// No `who` arrived before the deadline.
-    Overdue,
-    /// The `who` proved no account.
-    Anonymous,
-    /// The `who` had a valid note from this account.
-    Account {
-        account: Did,
-        applies_to_space: bool,
-    },
-}
-
-impl Who {
-    pub(crate) fn account(self) -> Option<Did> {
-        match self {
-            Who::Account { account, .. } => Some(account),
-            Who::Awaited | Who::Overdue | Who::Anonymous => None,
-        }
-    }
-}
 
 /// A [`PeerState`] with its timers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,13 +1,12 @@
 //! Drives an admitted socket's [`Relay`]: forwards its messages, and finds it a new connection when
 //! it loses its worker, is parked or is woken.
 
-use crate::connection::delivery::Delivery;
+use crate::connection::delivery::{Delivery, apply_signals, receive};
 use crate::connection::peer::{Disconnect, Event, Peer};
 use crate::inbox::Inbox;
 use crate::metrics::Reattachment;
 use crate::routing::{Applicant, Caller, Refusal, Route};
 use crate::shared::Shared;
-use crate::websocket::frame::Incoming;
 use instrumentation::GaugeGuard;
 use link::{OUTBOUND_WINDOW, Relay, Signal, ToWorker, Urgency};
 use minca_sync::close::Close;
@@ -326,24 +325,7 @@ fn classify(refusal: Refusal) -> Reattachment {
     }
 }
 
-pub(super) fn apply_signals(inbox: &Inbox, relay: &mut Relay) {
-    for signal in inbox.take_signals() {
-        relay.on_signal(signal);
-    }
-}
-
 fn may_read<S>(peer: &Peer<S>, relay: &Relay) -> bool {
     relay.wants_input() && peer.permit.inbox.unsent_bytes() <= OUTBOUND_WINDOW
 }
 
-/// Passes a binary message to the relay. Text messages are ignored (04 §9).
-pub(super) fn receive<S>(peer: &Peer<S>, relay: &mut Relay, message: Incoming) {
-    let metrics = &peer.shared.metrics;
-    if let Incoming::Binary(message) = message {
-        metrics.messages.with_label_values(&["binary"]).inc();
-        metrics.bytes_in.inc_by(message.len() as u64);
-        relay.on_input(message, Instant::now().into_std());
-    } else {
-        metrics.messages.with_label_values(&["text"]).inc();
-    }
-}

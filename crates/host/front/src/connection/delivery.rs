@@ -1,12 +1,12 @@
 //! Delivers the writes of a socket that has closed. A device counts a write as kept once it is sent,
 //! and may then exit (05 §9).
 
-use crate::connection::attachment::{apply_signals, receive};
 use crate::connection::peer::{Disconnect, DropReason, Event, Peer};
 use crate::inbox::{CloseCommand, Inbox};
 use crate::metrics::{Abandonment, Reattachment};
 use crate::routing::{Applicant, Caller, Refusal, Route};
 use crate::shared::Shared;
+use crate::websocket::frame::Incoming;
 use link::{Relay, Urgency};
 use minca_sync::close::Close;
 use std::sync::Arc;
@@ -277,4 +277,22 @@ fn reason_to_abandon(end: Disconnect, failure: Option<Reattachment>) -> Option<A
 
 fn is_transient(code: u16) -> bool {
     TRANSIENT_CLOSES.iter().any(|close| close.code() == code)
+}
+
+pub(super) fn apply_signals(inbox: &Inbox, relay: &mut Relay) {
+    for signal in inbox.take_signals() {
+        relay.on_signal(signal);
+    }
+}
+
+/// Passes a binary message to the relay. Text messages are ignored (04 §9).
+pub(super) fn receive<S>(peer: &Peer<S>, relay: &mut Relay, message: Incoming) {
+    let metrics = &peer.shared.metrics;
+    if let Incoming::Binary(message) = message {
+        metrics.messages.with_label_values(&["binary"]).inc();
+        metrics.bytes_in.inc_by(message.len() as u64);
+        relay.on_input(message, Instant::now().into_std());
+    } else {
+        metrics.messages.with_label_values(&["text"]).inc();
+    }
 }

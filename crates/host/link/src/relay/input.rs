@@ -8,6 +8,7 @@ use minca_sync::envelope::{Envelope, Kind};
 use minca_sync::frame::Frame;
 use minca_sync::message::{Hello, Message, WantFile};
 
+use crate::parking::{Parking, interests_digest};
 use crate::{INBOUND_WINDOW, Window};
 
 /// The most sent messages that are kept for resending. The window bounds their bytes, and this
@@ -77,9 +78,22 @@ fn parse_envelope(message: &[u8]) -> Option<Envelope> {
 }
 
 /// Parses a small data message. `None` if it is not a valid sync message.
-pub(crate) fn parse_sync(message: &[u8]) -> Option<Message> {
+pub(super) fn parse_sync(message: &[u8]) -> Option<Message> {
     let envelope = parse_envelope(message).filter(|envelope| envelope.kind == Kind::Sync)?;
     Message::from_json(envelope.payload).ok()
+}
+
+/// Whether `hello` tells the host nothing new: the device's interests are the same, and it is
+/// level on every collection that both sides hold (05 §6.2).
+pub(super) fn is_unchanged(hello: &Hello, parking: &Parking) -> bool {
+    let Some(Message::Hello(own)) = parse_sync(&parking.reply) else {
+        return false;
+    };
+    let both_hold = |name: &str| hello.holds.includes(name) && own.holds.includes(name);
+    let theirs = hello.sums.iter().filter(|(name, _)| both_hold(name));
+    let ours = own.sums.iter().filter(|(name, _)| both_hold(name));
+    theirs.eq(ours)
+        && interests_digest(&hello.holds, hello.depth, hello.checks_files) == parking.interests
 }
 
 /// Why a message is queued.

@@ -39,7 +39,6 @@ use minca_sync::close::Close;
 use minca_sync::envelope::write_sync;
 use minca_sync::message::{is_plain_stored, write_file_slowed};
 
-pub(crate) use input::parse_sync;
 use input::{Meaning, Purpose, Uncredited, Unsent};
 
 use crate::parking::{Parking, Stamp};
@@ -298,7 +297,7 @@ impl Relay {
             _ if self.is_closed => return,
             Meaning::Hello(hello) => Purpose::Hello {
                 is_unchanged: (self.parking.as_ref())
-                    .is_some_and(|parking| parking.is_unchanged(&hello)),
+                    .is_some_and(|parking| input::is_unchanged(&hello, parking)),
                 is_reply: hello.reply,
             },
             Meaning::WantFile(_) => Purpose::WantFile(now + WANT_FILE_WAIT),

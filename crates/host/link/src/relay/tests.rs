@@ -210,7 +210,7 @@ fn a_file_request_is_answered_only_if_no_worker_takes_it_in_time() {
             assert_eq!(relay.next_for_device(due), None);
             assert_eq!(forwarded(&mut relay), [want_file()]);
         } else {
-            let done = parse_sync(&relay.next_for_device(due).unwrap());
+            let done = input::parse_sync(&relay.next_for_device(due).unwrap());
             assert!(matches!(done, Some(Message::FileDone(done)) if done.is_slowed));
             assert!(relay.is_drained());
         }
