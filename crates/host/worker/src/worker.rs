@@ -24,11 +24,11 @@ use crate::files::{Downloader, FileCache, Uploader};
 use crate::flush_queue::FlushQueue;
 use crate::history::HistoryLoader;
 use crate::hosting::{Hosting, HostingContext, PassApplier, UserRecorder};
-use crate::jobs::{JobSetup, Jobs, Pause, Queues};
+use crate::jobs::{CommonHandles, HostingHandles, Jobs, Pause, Queues, SyncHandles};
 use crate::last_connections::LastConnections;
 use crate::metrics::WorkerMetrics;
 use crate::parked::ParkedSockets;
-use crate::scheduling::{CpuPool, PayerIndex};
+use crate::scheduling::{CpuPool, PayerIndex, SpaceLocks};
 use crate::shards::{LeaseManager, LeaseTable, LeaseWatch, ShutdownSteps};
 use crate::space::{BucketSource, EffectServices, OpenSpaces, SpaceOpener, SpaceStorage};
 use crate::verify::VersionVerifier;
@@ -124,193 +124,43 @@ impl Worker {
         metrics: WorkerMetrics,
     ) -> BoxFuture<'static, Result<Worker, StartError>> {
         Box::pin(async move {
-            let bucket = bucket.with_deletion_log(metrics.deletions.clone());
-            let monitor = Arc::new(StoreMonitor::new(config.lease));
-            let middleware = Arc::new(MonitorMiddleware(monitor.clone()));
-            let store = stores.spaces.with_middleware(middleware);
-            metrics.total_shards.set(store.shards().into());
-            let retention = Arc::new(RetentionClock::new(store.clone(), unix_seconds));
-            // Read the retention clock once now, before any deletion deadline is computed from it.
-            retention.read().await?;
-            let pause = Arc::new(Pause::load(store.clone(), metrics.paused.clone()).await?);
-
-            // Create the lease table and the components that verify and commit versions.
-            let flush_queue = Arc::new(FlushQueue::new(config.flush_policy()));
-            let queues = Queues::new(flush_queue.clone());
-            let scans = queues.clone();
-            let sharding = store.clone();
-            let table = LeaseTable::new(config.lease, move |shard| scans.scan(shard), &metrics);
-            let leases = table.watch(move |space| sharding.shard_of(space));
-            let batcher = Batcher::start(
-                &store,
-                &leases,
-                &flush_queue,
-                config.max_concurrent_commits,
-                &metrics,
-            );
-            let index = PayerIndex::default();
-            let pool = Arc::new(CpuPool::start(
-                config.verify_threads,
-                index.clone(),
-                &metrics,
-            )?);
-            let policy = stores
+            let (common, table) = start_common(config, holder, &stores, bucket, metrics).await?;
+            let hosting = stores
                 .hosting
-                .as_ref()
-                .map(|hosting| hosting.policy.clone());
-            let accounts = Arc::new(Accounts::new(
-                store.clone(),
-                policy,
-                index,
-                &config,
-                &metrics,
-            ));
-            let histories = Arc::new(HistoryLoader::new(store.clone(), pool.clone()));
-            let connections = LastConnections::new(store.clone());
-            let users = stores.hosting.as_ref().map(UserRecorder::new);
-            let hosting = stores.hosting.map(|hosting| {
-                Arc::new(HostingContext::new(
-                    hosting,
-                    monitor.clone(),
-                    retention.clone(),
-                ))
-            });
-            let passes = hosting.clone().map(|hosting| {
-                let retries = queues.carry_spaces();
-                Arc::new(PassApplier::new(
-                    hosting,
-                    store.clone(),
-                    accounts.clone(),
-                    histories.clone(),
-                    retries,
-                    queues.damage(),
-                    &metrics,
-                ))
-            });
-
-            // Create the components that open spaces and route connections to them.
+                .map(|hosting| build_hosting(&common, hosting));
             let (to_front, from_front) = end.split();
-            let parked = ParkedSockets::new(
-                &config,
-                &store,
-                leases.clone(),
-                to_front.clone(),
-                users.clone(),
-            );
-            let cache = Arc::new(FileCache::new(config.file_cache_bytes));
-            let services = EffectServices {
-                storage: Arc::new(SpaceStorage::new(
-                    store.clone(),
-                    batcher.clone(),
-                    config.max_concurrent_bulk_reads,
-                    accounts.clone(),
-                    histories,
-                    passes.clone(),
-                    queues.damage(),
-                )),
-                versions: Arc::new(VersionVerifier::new(pool.clone(), &metrics)),
-                notes: Arc::default(),
-                downloader: Arc::new(Downloader::new(
-                    node,
-                    store.clone(),
-                    bucket.clone(),
-                    cache.clone(),
-                    pool.clone(),
-                    RepairHandle {
-                        queue: queues.damage(),
-                        lookups: queues.file_lookups(),
-                    },
-                    &metrics,
-                )),
-                uploader: Arc::new(Uploader::new(
-                    store.clone(),
-                    bucket.clone(),
-                    cache,
-                    flush_queue.clone(),
-                    &metrics,
-                )),
-                upload_budget: Arc::new(UploadBudget::new(config.file_memory)),
-                users: users.clone(),
-                connections: connections.clone(),
-                parked: parked.clone(),
-            };
-            let open_spaces = OpenSpaces::default();
-            let source = BucketSource::new(
-                store.clone(),
-                bucket.clone(),
-                pool.clone(),
-                flush_queue,
-                queues.file_copies(),
-                queues.scrubs(),
-                &metrics,
-            );
-            let uploader = services.uploader.clone();
-            let upload_budget = services.upload_budget.clone();
-            let opener = SpaceOpener::new(
-                &config,
-                node,
-                leases.clone(),
-                open_spaces.clone(),
-                services,
-                source,
-                &metrics,
-            );
-            let parser = Parser::new(pool, &config, &metrics);
-            let (router_task, router) = Router::new(
-                opener,
-                parser,
-                parked.clone(),
-                &store,
-                leases.clone(),
-                to_front.clone(),
-                &metrics,
-            );
+            let (router_task, sync) = build_sync(&common, hosting.as_ref(), node, &to_front);
 
             // Join the cluster, then start the jobs, and only then admit peers.
             let info = WorkerInfo {
                 id: holder,
-                name: config.name.clone(),
-                address: config.link_address.clone(),
+                name: common.config.name.clone(),
+                address: common.config.link_address.clone(),
                 version: env!("CARGO_PKG_VERSION").to_owned(),
             };
-            let load = load_reporter(open_spaces.clone(), router.clone(), batcher.clone());
+            let load = load_reporter(
+                sync.open_spaces.clone(),
+                sync.router.clone(),
+                common.batcher.clone(),
+            );
+            let store = common.store.clone();
+            let monitor = common.monitor.clone();
             let manager =
-                LeaseManager::start(store.clone(), monitor.clone(), table, info, load, &metrics)
-                    .await?;
-            let setup = JobSetup {
-                worker: holder,
-                store,
-                bucket,
-                leases: leases.clone(),
-                queues,
-                pause: pause.clone(),
-                retention,
-                router: router.clone(),
-                batcher: batcher.clone(),
-                open_spaces,
-                parked,
-                uploader,
-                upload_budget,
-                hosting,
-                passes,
-                users,
-                connections,
-                accounts,
-            };
-            let jobs = Jobs::start(setup, &config, &metrics).await;
-            jobs.spawn_database_jobs(monitor.clone(), stores.spaces);
+                LeaseManager::start(store, monitor, table, info, load, &common.metrics).await?;
+            let jobs = Jobs::start(&common, &sync, hosting).await;
+            jobs.spawn_database_jobs(common.monitor.clone(), stores.spaces);
             let tasks = Tasks {
                 router: tokio::spawn(router_task.run(from_front)),
                 to_front,
                 jobs,
             };
             Ok(Worker {
-                monitor,
+                monitor: common.monitor,
                 manager,
-                leases,
-                router,
-                batcher,
-                pause,
+                leases: common.leases,
+                router: sync.router,
+                batcher: common.batcher,
+                pause: common.pause,
                 tasks: Mutex::new(Some(tasks)),
             })
         })
@@ -407,6 +257,198 @@ impl Worker {
             self.manager.stop(steps).await
         })
     }
+}
+
+/// Starts the components that several subjects use. The returned lease table has no leases yet.
+async fn start_common(
+    config: WorkerConfig,
+    worker: Holder,
+    stores: &Stores,
+    bucket: HostBucket,
+    metrics: WorkerMetrics,
+) -> Result<(CommonHandles, LeaseTable), StartError> {
+    let bucket = bucket.with_deletion_log(metrics.deletions.clone());
+    let monitor = Arc::new(StoreMonitor::new(config.lease));
+    let middleware = Arc::new(MonitorMiddleware(monitor.clone()));
+    let store = stores.spaces.with_middleware(middleware);
+    metrics.total_shards.set(store.shards().into());
+    let retention = Arc::new(RetentionClock::new(store.clone(), unix_seconds));
+    // Read the retention clock once now, before any deletion deadline is computed from it.
+    retention.read().await?;
+    let pause = Arc::new(Pause::load(store.clone(), metrics.paused.clone()).await?);
+
+    let flush_queue = Arc::new(FlushQueue::new(config.flush_policy()));
+    let queues = Queues::new(flush_queue.clone());
+    let scans = queues.clone();
+    let sharding = store.clone();
+    let table = LeaseTable::new(config.lease, move |shard| scans.scan(shard), &metrics);
+    let leases = table.watch(move |space| sharding.shard_of(space));
+    let batcher = Batcher::start(
+        &store,
+        &leases,
+        &flush_queue,
+        config.max_concurrent_commits,
+        &metrics,
+    );
+    let index = PayerIndex::default();
+    let pool = Arc::new(CpuPool::start(
+        config.verify_threads,
+        index.clone(),
+        &metrics,
+    )?);
+    let policy = stores
+        .hosting
+        .as_ref()
+        .map(|hosting| hosting.policy.clone());
+    let accounts = Arc::new(Accounts::new(
+        store.clone(),
+        policy,
+        index,
+        &config,
+        &metrics,
+    ));
+    let histories = Arc::new(HistoryLoader::new(store.clone(), pool.clone()));
+    let common = CommonHandles {
+        worker,
+        config,
+        metrics,
+        store,
+        monitor,
+        bucket,
+        leases,
+        queues,
+        pause,
+        retention,
+        batcher,
+        accounts,
+        pool,
+        histories,
+        locks: SpaceLocks::default(),
+    };
+    Ok((common, table))
+}
+
+/// Creates the components that apply passes and record the users of spaces.
+fn build_hosting(common: &CommonHandles, hosting: Hosting) -> HostingHandles {
+    let users = UserRecorder::new(&hosting);
+    let context = Arc::new(HostingContext::new(
+        hosting,
+        common.monitor.clone(),
+        common.retention.clone(),
+    ));
+    let passes = Arc::new(PassApplier::new(
+        context.clone(),
+        common.store.clone(),
+        common.accounts.clone(),
+        common.histories.clone(),
+        common.queues.carry_spaces(),
+        common.queues.damage(),
+        &common.metrics,
+    ));
+    HostingHandles {
+        context,
+        passes,
+        users,
+    }
+}
+
+/// Creates the components that open spaces and route connections to them. The caller runs the router.
+fn build_sync(
+    common: &CommonHandles,
+    hosting: Option<&HostingHandles>,
+    node: Did,
+    to_front: &LinkSender<ToFront>,
+) -> (Router, SyncHandles) {
+    let config = &common.config;
+    let metrics = &common.metrics;
+    let store = &common.store;
+    let queues = &common.queues;
+    let users = hosting.map(|hosting| hosting.users.clone());
+    let connections = LastConnections::new(store.clone());
+    let parked = ParkedSockets::new(
+        config,
+        store,
+        common.leases.clone(),
+        to_front.clone(),
+        users.clone(),
+    );
+    let cache = Arc::new(FileCache::new(config.file_cache_bytes));
+    let services = EffectServices {
+        storage: Arc::new(SpaceStorage::new(
+            store.clone(),
+            common.batcher.clone(),
+            config.max_concurrent_bulk_reads,
+            common.accounts.clone(),
+            common.histories.clone(),
+            hosting.map(|hosting| hosting.passes.clone()),
+            queues.damage(),
+        )),
+        versions: Arc::new(VersionVerifier::new(common.pool.clone(), metrics)),
+        notes: Arc::default(),
+        downloader: Arc::new(Downloader::new(
+            node,
+            store.clone(),
+            common.bucket.clone(),
+            cache.clone(),
+            common.pool.clone(),
+            RepairHandle {
+                queue: queues.damage(),
+                lookups: queues.file_lookups(),
+            },
+            metrics,
+        )),
+        uploader: Arc::new(Uploader::new(
+            store.clone(),
+            common.bucket.clone(),
+            cache,
+            queues.flush.clone(),
+            metrics,
+        )),
+        upload_budget: Arc::new(UploadBudget::new(config.file_memory)),
+        users,
+        connections: connections.clone(),
+        parked: parked.clone(),
+    };
+    let open_spaces = OpenSpaces::default();
+    let source = BucketSource::new(
+        store.clone(),
+        common.bucket.clone(),
+        common.pool.clone(),
+        queues.flush.clone(),
+        queues.file_copies(),
+        queues.scrubs(),
+        metrics,
+    );
+    let uploader = services.uploader.clone();
+    let upload_budget = services.upload_budget.clone();
+    let opener = SpaceOpener::new(
+        config,
+        node,
+        common.leases.clone(),
+        open_spaces.clone(),
+        services,
+        source,
+        metrics,
+    );
+    let parser = Parser::new(common.pool.clone(), config, metrics);
+    let (router_task, router) = Router::new(
+        opener,
+        parser,
+        parked.clone(),
+        store,
+        common.leases.clone(),
+        to_front.clone(),
+        metrics,
+    );
+    let sync = SyncHandles {
+        router,
+        open_spaces,
+        parked,
+        connections,
+        uploader,
+        upload_budget,
+    };
+    (router_task, sync)
 }
 
 /// Returns a function that reports the worker's load: its open spaces, its connections and the number of

@@ -6,7 +6,8 @@
 //! job's concurrent executions, and leaves the rest to other spaces.
 //!
 //! Each job is a struct of the handles it uses. To add a job that runs per space, implement
-//! `scan::SpaceJob`, add its queue to [`Queues`] and to `Queues::scan`, and start it in [`Jobs::start`].
+//! `scan::SpaceJob`, add its queue to [`Queues`] and to `Queues::scan`, and start it in the `start_*` function
+//! of its subject.
 
 mod breaker;
 mod budget;
@@ -15,6 +16,7 @@ mod control;
 mod copy_files;
 mod flush;
 mod gc;
+mod handles;
 mod lag;
 mod metadata;
 mod orphans;
@@ -29,31 +31,21 @@ mod scrub;
 
 use std::sync::Arc;
 
-use backup::HostBucket;
 use jobs::{Job, Queue, Runner};
-use store::{Holder, RetentionClock, Store};
+use store::{RetentionClock, Store};
 use tokio::time::{Duration, timeout};
 
-use crate::accounts::{Accounts, UploadBudget, UsageThreshold};
-use crate::batcher::Batcher;
-use crate::config::WorkerConfig;
-use crate::connection::RouterHandle;
+use crate::accounts::{Accounts, UsageThreshold};
 use crate::database::StoreMonitor;
-use crate::files::Uploader;
-use crate::hosting::{HostingContext, PassApplier, UserRecorder};
-use crate::last_connections::LastConnections;
 use crate::metrics::WorkerMetrics;
-use crate::parked::ParkedSockets;
-use crate::shards::LeaseWatch;
-use crate::space::OpenSpaces;
 
-use crate::scheduling::SpaceLocks;
 use breaker::CircuitBreaker;
 use compact::Compactor;
 use control::{MaintenanceRequests, Outbox};
 use copy_files::FileCopier;
 use flush::{Flusher, SegmentCounter};
 use gc::GarbageCollector;
+pub(crate) use handles::{CommonHandles, HostingHandles, SyncHandles};
 use metadata::{MetadataBackup, MetadataRepair};
 use orphans::OrphanCollector;
 pub(crate) use pause::Pause;
@@ -72,33 +64,16 @@ const RECLAIM_INTERVAL: Duration = Duration::from_secs(15);
 /// once during the cooldown, and then the bucket is tested again.
 const MAX_BREAKER_COOLDOWN: Duration = Duration::from_secs(10);
 
-/// The arguments of [`Jobs::start`], which distributes them among the jobs.
-pub(crate) struct JobSetup {
-    pub(crate) worker: Holder,
-    pub(crate) store: Arc<Store>,
-    pub(crate) bucket: HostBucket,
-    pub(crate) leases: LeaseWatch,
-    pub(crate) queues: Queues,
-    pub(crate) pause: Arc<Pause>,
-    pub(crate) retention: Arc<RetentionClock>,
-    pub(crate) router: RouterHandle,
-    pub(crate) batcher: Batcher,
-    pub(crate) open_spaces: OpenSpaces,
-    pub(crate) parked: Arc<ParkedSockets>,
-    pub(crate) uploader: Arc<Uploader>,
-    pub(crate) upload_budget: Arc<UploadBudget>,
-    pub(crate) hosting: Option<Arc<HostingContext>>,
-    pub(crate) passes: Option<Arc<PassApplier>>,
-    pub(crate) users: Option<Arc<UserRecorder>>,
-    pub(crate) connections: Arc<LastConnections>,
-    pub(crate) accounts: Arc<Accounts>,
+/// The two groups of jobs, which stop at different times.
+struct Runners {
+    /// Runs the jobs that must continue during shutdown, until the worker's last flush has finished.
+    backup: Runner,
+    maintenance: Runner,
 }
 
 /// The running jobs. Dropping this value cancels them.
 pub(crate) struct Jobs {
-    /// Runs the jobs that must continue during shutdown, until the worker's last flush has finished.
-    backup: Runner,
-    maintenance: Runner,
+    runners: Runners,
     flusher: Arc<Flusher>,
     pause: Arc<Pause>,
     accounts: Arc<Accounts>,
@@ -108,212 +83,38 @@ impl Jobs {
     /// Reads the outbox once and starts the jobs. Call this before any space opens. Otherwise a change
     /// that was left in the outbox from before the start could needlessly disconnect that space's peers.
     pub(crate) async fn start(
-        setup: JobSetup,
-        config: &WorkerConfig,
-        metrics: &WorkerMetrics,
+        common: &CommonHandles,
+        sync: &SyncHandles,
+        hosting: Option<HostingHandles>,
     ) -> Jobs {
-        let JobSetup {
-            worker,
-            store,
-            bucket,
-            leases,
-            queues,
-            pause,
-            retention,
-            router,
-            batcher,
-            open_spaces,
-            parked,
-            uploader,
-            upload_budget,
-            hosting,
-            passes,
-            users,
-            connections,
-            accounts,
-        } = setup;
-        let outbox = Outbox {
-            store: store.clone(),
-            worker,
-            open_spaces,
-            parked: parked.clone(),
-            router: router.clone(),
-            disconnects: Queue::default(),
-            metadata: queues.metadata.clone(),
-            restore: queues.restore.clone(),
-            delete_space: queues.delete_space.clone(),
-            passes: queues.passes.clone(),
+        let metrics = &common.metrics;
+        let runners = Runners {
+            backup: Runner::new(metrics.jobs.clone()),
+            maintenance: Runner::new(metrics.jobs.clone()),
         };
-        // Ignore a failure: the outbox job reads the outbox again once it has started.
-        let _ = outbox.read().await;
-
-        let backup = Runner::new(metrics.jobs.clone());
-        // The jobs share one set of per-space locks, because deleting a space's objects must not overlap
-        // with writing them. The flush and compaction jobs also share one counter of written segments.
-        let locks = SpaceLocks::default();
-        let segments = SegmentCounter::new(metrics.segments_written.clone());
-        let cooldown = config.flush_after.min(MAX_BREAKER_COOLDOWN);
-        let breaker = Arc::new(CircuitBreaker::new(bucket.clone(), cooldown));
-        let flusher = Arc::new(Flusher {
-            store: store.clone(),
-            bucket: bucket.clone(),
-            leases: leases.clone(),
-            locks: locks.clone(),
-            breaker: breaker.clone(),
-            policy: config.flush_policy(),
-            queue: queues.flush.clone(),
-            metadata_backups: queues.metadata.spaces(),
-            segments: segments.clone(),
-            damage: queues.damage(),
-        });
-        flusher.spawn(&backup);
-        connections.spawn(&backup);
-        if let Some(users) = users {
-            users.spawn(&backup);
-        }
-        let repairs = MetadataRepair::spawn(
-            &backup,
-            store.clone(),
-            leases.clone(),
-            config.max_request_delay,
-            queues.metadata.spaces(),
-        );
-        let metadata = MetadataBackup {
-            store: store.clone(),
-            bucket: bucket.clone(),
-            locks: locks.clone(),
-            breaker,
-            repairs: repairs.clone(),
-            flush_after: config.flush_after,
-        };
-        queues.metadata.spawn(&backup, &leases, Arc::new(metadata));
-
-        let maintenance = Runner::new(metrics.jobs.clone());
-        accounts.spawn(&maintenance, worker, parked.clone());
-        parked.spawn(&maintenance, config.idle_timeout);
-        outbox.spawn(&maintenance, &queues.outbox);
-        let requests = MaintenanceRequests {
-            store: store.clone(),
-            worker,
-            leases: leases.clone(),
-            flusher: flusher.clone(),
-            pause: pause.clone(),
-        };
-        requests.spawn(&maintenance, &queues.flush_requests);
-        let repairer = Arc::new(Repairer {
-            store: store.clone(),
-            bucket: bucket.clone(),
-            leases: leases.clone(),
-            locks: locks.clone(),
-            router: router.clone(),
-            batcher,
-            queues: queues.clone(),
-            segment_bytes: config.segment_bytes,
-            results: metrics.scrubs.clone(),
-        });
-        repairer.spawn(&maintenance);
-        let compactor = Compactor {
-            damage: queues.damage(),
-            store: store.clone(),
-            bucket: bucket.clone(),
-            locks: locks.clone(),
-            pause: pause.clone(),
-            retention: retention.clone(),
-            compact_after: config.compact_after,
-            segment_bytes: config.segment_bytes,
-            read_barrier: read_barrier::ReadBarrier::default(),
-            budget: budget::SegmentBudget::new(
-                compact::MEMORY_SEGMENTS,
-                config.segment_bytes as u64,
-            ),
-            segments,
-            results: metrics.compactions.clone(),
-        };
-        queues
-            .compact
-            .spawn(&maintenance, &leases, Arc::new(compactor));
-        let gc = GarbageCollector {
-            store: store.clone(),
-            bucket: bucket.clone(),
-            leases: leases.clone(),
-            locks: locks.clone(),
-            pause: pause.clone(),
-            retention: retention.clone(),
-            router: router.clone(),
-            repairs,
-            damage: queues.damage(),
-            compact_after: config.compact_after,
-            spaces: queues.delete_space.clone(),
-            files: queues.delete_files,
-        };
-        gc.spawn(&maintenance, &queues.expire_uploads);
-        let copier = FileCopier {
-            store: store.clone(),
-            bucket: bucket.clone(),
-            uploader,
-            budget: upload_budget,
-            accounts: accounts.clone(),
-            router: router.clone(),
-            file_quota: config.engine.file_quota,
-            interval: config.pull_interval,
-            cursors: queues.copy_cursors,
-            idle_runs: Default::default(),
-            damaged_copies: metrics.damaged_file_copies.clone(),
-        };
-        queues
-            .copy_files
-            .spawn(&maintenance, &leases, Arc::new(copier));
-        let orphans = OrphanCollector {
-            hosting,
-            leases: leases.clone(),
-            locks,
-            pause: pause.clone(),
-            interval: scan::scan_interval(config.compact_after),
-            space_deletions: queues.delete_space,
-            log: metrics.deletions.clone(),
-        };
-        orphans.spawn(&maintenance, &queues.expire, &queues.prune);
-        if let Some(passes) = passes {
-            queues.passes.spawn(&maintenance, &leases, passes);
-        }
-        let restorer = Arc::new(Restorer {
-            store: store.clone(),
-            leases: leases.clone(),
-            router,
-            scrubs: queues.scrub.spaces(),
-        });
-        queues.restore.spawn(&maintenance, &leases, restorer);
-        let scrubber = Scrubber {
-            repairer,
-            interval: config.scrub_interval,
-            bytes_per_second: config.scrub_rate,
-            pause: pause.clone(),
-            seen_request: 0.into(),
-            listings: Queue::default(),
-            oldest_scrub: metrics.oldest_scrub.clone(),
-        };
-        scrubber.spawn(&maintenance, config.lease);
-        lag::spawn(&maintenance, store, leases, config, metrics);
-        spawn_retention_clock(&maintenance, retention, metrics);
+        start_sync(&runners, common, sync).await;
+        let flusher = start_backup(&runners, common, sync);
+        start_repair(&runners.maintenance, common, sync);
+        start_hosting(&runners, common, hosting);
+        spawn_retention_clock(&runners.maintenance, common.retention.clone(), metrics);
         Jobs {
-            backup,
-            maintenance,
+            runners,
             flusher,
-            pause,
-            accounts,
+            pause: common.pause.clone(),
+            accounts: common.accounts.clone(),
         }
     }
 
     /// Starts two periodic jobs. One probes the database on behalf of `monitor`, and the other reclaims
     /// the database's disk space. `store` must be a handle without the monitor's middleware.
     pub(crate) fn spawn_database_jobs(&self, monitor: Arc<StoreMonitor>, store: Arc<Store>) {
-        self.maintenance.spawn_periodic(
+        self.runners.maintenance.spawn_periodic(
             Job::new("reclaim_disk"),
             RECLAIM_INTERVAL,
             Arc::clone(&store),
             |store| async move { Ok(store.reclaim_disk().await?) },
         );
-        self.maintenance.spawn_periodic(
+        self.runners.maintenance.spawn_periodic(
             Job::new("database_probe"),
             monitor.probe_interval(),
             (monitor, store),
@@ -328,7 +129,7 @@ impl Jobs {
     /// harmless.
     pub(crate) async fn stop_maintenance(&self) {
         let _ = timeout(SHUTDOWN_GRACE, self.pause.shut_down()).await;
-        self.maintenance.stop().await;
+        self.runners.maintenance.stop().await;
         let _ = timeout(
             SHUTDOWN_GRACE,
             self.accounts.record_usage(UsageThreshold::Any),
@@ -342,8 +143,196 @@ impl Jobs {
     }
 
     pub(crate) async fn stop_backups(&self) {
-        self.backup.stop().await;
+        self.runners.backup.stop().await;
     }
+}
+
+/// Starts the jobs that serve open spaces and their sockets.
+async fn start_sync(runners: &Runners, common: &CommonHandles, sync: &SyncHandles) {
+    let queues = &common.queues;
+    let outbox = Outbox {
+        store: common.store.clone(),
+        worker: common.worker,
+        open_spaces: sync.open_spaces.clone(),
+        parked: sync.parked.clone(),
+        router: sync.router.clone(),
+        disconnects: Queue::default(),
+        metadata: queues.metadata.clone(),
+        restore: queues.restore.clone(),
+        delete_space: queues.delete_space.clone(),
+        passes: queues.passes.clone(),
+    };
+    // Ignore a failure: the outbox job reads the outbox again once it has started.
+    let _ = outbox.read().await;
+    let runner = &runners.maintenance;
+    outbox.spawn(runner, &queues.outbox);
+    sync.parked.spawn(runner, common.config.idle_timeout);
+    common
+        .accounts
+        .spawn(runner, common.worker, sync.parked.clone());
+    sync.connections.spawn(&runners.backup);
+}
+
+/// Starts the jobs that apply passes, record users and expire orphaned spaces.
+fn start_hosting(runners: &Runners, common: &CommonHandles, hosting: Option<HostingHandles>) {
+    let queues = &common.queues;
+    let runner = &runners.maintenance;
+    let orphans = OrphanCollector {
+        hosting: hosting.as_ref().map(|hosting| hosting.context.clone()),
+        leases: common.leases.clone(),
+        locks: common.locks.clone(),
+        pause: common.pause.clone(),
+        interval: scan::scan_interval(common.config.compact_after),
+        space_deletions: queues.delete_space.clone(),
+        log: common.metrics.deletions.clone(),
+    };
+    orphans.spawn(runner, &queues.expire, &queues.prune);
+    if let Some(hosting) = hosting {
+        queues.passes.spawn(runner, &common.leases, hosting.passes);
+        hosting.users.spawn(&runners.backup);
+    }
+}
+
+/// Starts the jobs that write to the bucket, compact it and delete from it.
+fn start_backup(runners: &Runners, common: &CommonHandles, sync: &SyncHandles) -> Arc<Flusher> {
+    let config = &common.config;
+    let queues = &common.queues;
+    let runner = &runners.backup;
+    let segments = SegmentCounter::new(common.metrics.segments_written.clone());
+    let cooldown = config.flush_after.min(MAX_BREAKER_COOLDOWN);
+    let breaker = Arc::new(CircuitBreaker::new(common.bucket.clone(), cooldown));
+    let flusher = Arc::new(Flusher {
+        store: common.store.clone(),
+        bucket: common.bucket.clone(),
+        leases: common.leases.clone(),
+        locks: common.locks.clone(),
+        breaker: breaker.clone(),
+        policy: config.flush_policy(),
+        queue: queues.flush.clone(),
+        metadata_backups: queues.metadata.spaces(),
+        segments: segments.clone(),
+        damage: queues.damage(),
+    });
+    flusher.spawn(runner);
+    let repairs = MetadataRepair::spawn(
+        runner,
+        common.store.clone(),
+        common.leases.clone(),
+        config.max_request_delay,
+        queues.metadata.spaces(),
+    );
+    let metadata = MetadataBackup {
+        store: common.store.clone(),
+        bucket: common.bucket.clone(),
+        locks: common.locks.clone(),
+        breaker,
+        repairs: repairs.clone(),
+        flush_after: config.flush_after,
+    };
+    queues
+        .metadata
+        .spawn(runner, &common.leases, Arc::new(metadata));
+
+    let runner = &runners.maintenance;
+    let requests = MaintenanceRequests {
+        store: common.store.clone(),
+        worker: common.worker,
+        leases: common.leases.clone(),
+        flusher: flusher.clone(),
+        pause: common.pause.clone(),
+    };
+    requests.spawn(runner, &queues.flush_requests);
+    let compactor = Compactor {
+        damage: queues.damage(),
+        store: common.store.clone(),
+        bucket: common.bucket.clone(),
+        locks: common.locks.clone(),
+        pause: common.pause.clone(),
+        retention: common.retention.clone(),
+        compact_after: config.compact_after,
+        segment_bytes: config.segment_bytes,
+        read_barrier: read_barrier::ReadBarrier::default(),
+        budget: budget::SegmentBudget::new(compact::MEMORY_SEGMENTS, config.segment_bytes as u64),
+        segments,
+        results: common.metrics.compactions.clone(),
+    };
+    queues
+        .compact
+        .spawn(runner, &common.leases, Arc::new(compactor));
+    let gc = GarbageCollector {
+        store: common.store.clone(),
+        bucket: common.bucket.clone(),
+        leases: common.leases.clone(),
+        locks: common.locks.clone(),
+        pause: common.pause.clone(),
+        retention: common.retention.clone(),
+        router: sync.router.clone(),
+        repairs,
+        damage: queues.damage(),
+        compact_after: config.compact_after,
+        spaces: queues.delete_space.clone(),
+        files: queues.delete_files.clone(),
+    };
+    gc.spawn(runner, &queues.expire_uploads);
+    lag::spawn(
+        runner,
+        common.store.clone(),
+        common.leases.clone(),
+        config,
+        &common.metrics,
+    );
+    flusher
+}
+
+/// Starts the jobs that find missing or damaged data, and restore it from the other copy.
+fn start_repair(runner: &Runner, common: &CommonHandles, sync: &SyncHandles) {
+    let config = &common.config;
+    let queues = &common.queues;
+    let repairer = Arc::new(Repairer {
+        store: common.store.clone(),
+        bucket: common.bucket.clone(),
+        leases: common.leases.clone(),
+        locks: common.locks.clone(),
+        router: sync.router.clone(),
+        batcher: common.batcher.clone(),
+        queues: queues.clone(),
+        segment_bytes: config.segment_bytes,
+        results: common.metrics.scrubs.clone(),
+    });
+    repairer.spawn(runner);
+    let copier = FileCopier {
+        store: common.store.clone(),
+        bucket: common.bucket.clone(),
+        uploader: sync.uploader.clone(),
+        budget: sync.upload_budget.clone(),
+        accounts: common.accounts.clone(),
+        router: sync.router.clone(),
+        file_quota: config.engine.file_quota,
+        interval: config.pull_interval,
+        cursors: queues.copy_cursors.clone(),
+        idle_runs: Default::default(),
+        damaged_copies: common.metrics.damaged_file_copies.clone(),
+    };
+    queues
+        .copy_files
+        .spawn(runner, &common.leases, Arc::new(copier));
+    let restorer = Arc::new(Restorer {
+        store: common.store.clone(),
+        leases: common.leases.clone(),
+        router: sync.router.clone(),
+        scrubs: queues.scrub.spaces(),
+    });
+    queues.restore.spawn(runner, &common.leases, restorer);
+    let scrubber = Scrubber {
+        repairer,
+        interval: config.scrub_interval,
+        bytes_per_second: config.scrub_rate,
+        pause: common.pause.clone(),
+        seen_request: 0.into(),
+        listings: Queue::default(),
+        oldest_scrub: common.metrics.oldest_scrub.clone(),
+    };
+    scrubber.spawn(runner, config.lease);
 }
 
 /// Advances the retention clock periodically.

@@ -15,7 +15,7 @@ use crate::flush_queue::FlushQueue;
 /// The work queues of all background jobs. Clones share the queues.
 #[derive(Clone)]
 pub(crate) struct Queues {
-    pub(super) flush: Arc<FlushQueue>,
+    pub(crate) flush: Arc<FlushQueue>,
     pub(super) metadata: ScanQueue,
     pub(super) restore: ScanQueue,
     pub(super) passes: ScanQueue,
