@@ -8,40 +8,12 @@ use crate::event::Millis;
 pub struct EngineConfig {
     /// Maximum ids per `want`, and versions per `versions` message (05 §17).
     pub ids_per_request: usize,
-    /// Maximum collections reconciled concurrently with one peer, as initiator.
-    pub sessions_per_peer: usize,
-    /// Maximum unanswered `want`s per peer. Each covers one collection.
-    pub wants_in_flight: usize,
     /// No further `want` is sent while this many ids are in flight to the peer.
     pub ids_in_flight: usize,
-    /// Maximum files fetched concurrently.
-    pub max_concurrent_files: usize,
-    /// Maximum file parts per space that hold or await upload budget.
-    pub max_buffered_parts: usize,
     /// Maximum parts of one file that are buffered in memory. They are fetched again after a crash.
     pub parts_per_file: usize,
-    /// Initial backoff after a failed upload to the bucket.
-    pub upload_retry_initial: Millis,
-    /// Maximum backoff after a failed upload.
-    pub upload_retry_max: Millis,
-    /// Page size for listing pending files.
-    pub files_per_read: usize,
     /// The space's file quota in bytes. Files that would exceed it are not fetched.
     pub file_quota: Option<u64>,
-    /// Maximum unanswered `want-file`s per peer.
-    pub file_requests_per_peer: usize,
-    /// A peer that takes longer to deliver one chunk times out.
-    pub chunk_timeout: Millis,
-    /// How long a peer that timed out is not asked for files.
-    pub slow_peer_cooldown: Millis,
-    /// Initial backoff before unavailable files are requested again.
-    pub file_rescan_initial: Millis,
-    /// Maximum backoff before unavailable files are requested again.
-    pub file_rescan_max: Millis,
-    /// Maximum `want-file`s a peer may have open. Further ones get a reply with every part missing.
-    pub max_open_file_requests: usize,
-    /// File frames are sent only while the peer's send backlog is below this many bytes.
-    pub file_backlog_bytes: usize,
     /// Maximum ids tracked per peer across sessions, wants and offers. A session that finds more
     /// ends early, and a later one finds the rest.
     pub ids_per_peer: usize,
@@ -58,8 +30,6 @@ pub struct EngineConfig {
     pub wants_per_minute: u64,
     /// `want-file`s answered per peer and minute. Further ones are delayed.
     pub file_wants_per_minute: u64,
-    /// `who`s checked per peer and minute (04 §7.2). Further ones are dropped.
-    pub whos_per_minute: u64,
     /// Maximum bytes of versions in the response to a `want`. At least one version is sent.
     pub response_bytes: usize,
     /// Maximum bytes of versions in an unsolicited message after a session.
@@ -85,19 +55,6 @@ pub struct EngineConfig {
     pub change_reserve_bytes: usize,
     /// Rounds after which the host ends a session that it initiated.
     pub rounds_per_session: usize,
-    /// Timeout for the response to a `reconcile`, `want` or `want-file`.
-    pub response_timeout: Millis,
-    /// Delay between a commit and the hello that announces it; longer in a space with many
-    /// collections.
-    pub hello_after_commit: Millis,
-    /// Delay before a hello to a peer that was skipped because of its backlog.
-    pub hello_after_skip: Millis,
-    /// Interval between hellos that tell a peer which collections are level during a transfer.
-    pub level_hello_interval: Millis,
-    /// Maximum interval between hellos.
-    pub hello_interval: Millis,
-    /// Malformed messages tolerated before the connection is closed (04 §7.2).
-    pub max_malformed_messages: u32,
     /// Bytes of versions that may wait for their dependencies, including index overhead.
     pub waiting_bytes: usize,
     /// Memory for the access history and the list of collections. Versions that would exceed it are
@@ -112,33 +69,15 @@ pub struct EngineConfig {
     pub item_cache_bytes: usize,
     /// The item cache is cleared after this long without use.
     pub item_cache_ttl: Millis,
-    /// Initial backoff after a store failure.
-    pub retry_initial: Millis,
-    /// Maximum backoff after a store failure.
-    pub retry_max: Millis,
 }
 
 impl Default for EngineConfig {
     fn default() -> EngineConfig {
         EngineConfig {
             ids_per_request: 200,
-            sessions_per_peer: 64,
-            wants_in_flight: 64,
             ids_in_flight: 800,
-            max_concurrent_files: 32,
-            max_buffered_parts: 8,
             parts_per_file: 4,
-            upload_retry_initial: 10_000,
-            upload_retry_max: 900_000,
-            files_per_read: 64,
             file_quota: None,
-            file_requests_per_peer: 2,
-            chunk_timeout: 60_000,
-            slow_peer_cooldown: 300_000,
-            file_rescan_initial: 30_000,
-            file_rescan_max: 3_600_000,
-            max_open_file_requests: 128,
-            file_backlog_bytes: 16 << 10,
             ids_per_peer: 131_072,
             hellos_per_minute: 1_200,
             sessions_per_minute: 10_000,
@@ -146,7 +85,6 @@ impl Default for EngineConfig {
             costs: CpuCosts::default(),
             wants_per_minute: 10_000,
             file_wants_per_minute: 10_000,
-            whos_per_minute: 4,
             response_bytes: 1 << 20,
             offer_bytes: 1 << 20,
             max_backlog_bytes: 8 << 20,
@@ -158,20 +96,12 @@ impl Default for EngineConfig {
             ingest_bytes: 32 << 20,
             change_reserve_bytes: 1 << 20,
             rounds_per_session: 64,
-            response_timeout: 30_000,
-            hello_after_commit: 100,
-            hello_after_skip: 1_000,
-            level_hello_interval: 5_000,
-            hello_interval: 300_000,
-            max_malformed_messages: 100,
             waiting_bytes: 512 << 20,
             history_bytes: 170 << 20,
             refusal_cache_size: 10_000,
             runs_per_read: 64,
             item_cache_bytes: 16 << 20,
             item_cache_ttl: 60_000,
-            retry_initial: 250,
-            retry_max: 5_000,
         }
     }
 }

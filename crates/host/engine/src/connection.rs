@@ -16,6 +16,12 @@ use crate::event::{Effect, Millis, PeerId, Principal};
 use crate::limits::{CpuLimiter, Throttled};
 use crate::outbox::Outbox;
 
+/// Timeout for the response to a `reconcile`, `want` or `want-file`.
+pub(crate) const RESPONSE_TIMEOUT: Millis = 30_000;
+
+/// Malformed messages tolerated before the connection is closed (04 §7.2).
+const MAX_MALFORMED_MESSAGES: u32 = 100;
+
 /// Replaces `max_backlog_bytes` for a slowed peer, whose messages the driver may hold in memory.
 const MAX_SLOWED_BACKLOG_BYTES: usize = 64 << 10;
 
@@ -120,11 +126,11 @@ impl Connection {
         self.backlog = self.backlog.saturating_sub(bytes);
     }
 
-    /// Closes the connection after more than `max` malformed messages (04 §7.2).
-    pub(crate) fn on_malformed(&mut self, max: u32, out: &mut Outbox) {
+    /// Closes the connection after too many malformed messages.
+    pub(crate) fn on_malformed(&mut self, out: &mut Outbox) {
         out.record_limit("malformed");
         self.malformed_messages += 1;
-        if self.malformed_messages > max {
+        if self.malformed_messages > MAX_MALFORMED_MESSAGES {
             let peer = self.id;
             let code = Close::Malformed.code();
             out.push(Effect::Close { peer, code });

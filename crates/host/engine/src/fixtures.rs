@@ -52,7 +52,7 @@ pub(crate) struct Bench {
 
 impl Bench {
     pub(crate) fn new(config: &EngineConfig) -> Bench {
-        let presence = ReadAccess::new(None).admit(PEER, key(1).did(), None, config, 0);
+        let presence = ReadAccess::new(None).admit(PEER, key(1).did(), None, 0);
         Bench {
             judge: Judge::open(constitution(), &[]).unwrap(),
             cpu: CpuLimiter::per_minute(config.cpu_micros_per_minute),

@@ -12,6 +12,12 @@ use crate::event::{Effect, JobId, Millis, PeerId, Principal, StoreFailure};
 use crate::outbox::Outbox;
 use rows::RowQuery;
 
+/// Initial backoff after a store failure.
+pub(crate) const RETRY_INITIAL: Millis = 250;
+
+/// Maximum backoff after a store failure.
+pub(crate) const RETRY_MAX: Millis = 5_000;
+
 /// The purpose of a read in flight, by which the engine routes its result.
 #[derive(Debug)]
 pub(crate) enum Read {
@@ -67,7 +73,7 @@ impl StoreReads {
         StoreReads {
             in_flight: HashMap::new(),
             postponed: Vec::new(),
-            backoff: Backoff::new(config.retry_initial, config.retry_max),
+            backoff: Backoff::new(RETRY_INITIAL, RETRY_MAX),
             response_bytes: config.response_bytes,
             offer_bytes: config.offer_bytes,
         }
@@ -175,8 +181,8 @@ mod tests {
         assert!(effects(out).is_empty());
 
         reads.remove_peer(PEER);
-        assert!(reads.tick(config.retry_initial - 1).is_none());
-        let due = reads.tick(config.retry_initial);
+        assert!(reads.tick(RETRY_INITIAL - 1).is_none());
+        let due = reads.tick(RETRY_INITIAL);
         assert!(matches!(due.as_deref(), Some([Lookup::Retry(_)])));
     }
 }

@@ -28,7 +28,6 @@ pub use judge::{CorruptAccessError, Judge};
 pub(crate) use judge::{Decision, JudgeInput, decode_stored};
 pub(crate) use presence::Presence;
 
-use crate::config::EngineConfig;
 use crate::event::{Effect, Millis, PeerId};
 use crate::outbox::Outbox;
 
@@ -129,13 +128,11 @@ impl ReadAccess {
         id: PeerId,
         session: Did,
         read_key: Option<Did>,
-        config: &EngineConfig,
         now: Millis,
     ) -> Presence {
         self.invalidate([id]);
         let is_on_probation = read_key != self.read_key;
-        let whos_per_minute = config.whos_per_minute;
-        Presence::new(id, session, read_key, is_on_probation, whos_per_minute, now)
+        Presence::new(id, session, read_key, is_on_probation, now)
     }
 
     /// Schedules access checks for these peers.
@@ -285,8 +282,7 @@ mod tests {
     #[test]
     fn a_new_peer_is_held_until_it_is_checked() {
         let (mut access, mut judge, read_key) = private();
-        let config = EngineConfig::default();
-        let mut presence = access.admit(PEER, key(1).did(), Some(read_key), &config, 0);
+        let mut presence = access.admit(PEER, key(1).did(), Some(read_key), 0);
         assert!(!presence.is_open());
         assert_eq!(access.take_pending_checks(), [PEER].into());
         let state = access.check(&mut presence, &mut judge, 0);

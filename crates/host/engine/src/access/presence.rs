@@ -13,6 +13,9 @@ use crate::event::{Effect, Millis, PeerId};
 use crate::outbox::Outbox;
 use crate::ticket::Who;
 
+/// `who`s checked per peer and minute (04 §7.2). Further ones are dropped.
+const WHOS_PER_MINUTE: u64 = 4;
+
 /// Delay before a former member's socket is closed, for messages that are still in flight.
 const DISCONNECT_DELAY: Millis = 1_000;
 
@@ -56,7 +59,6 @@ impl Presence {
         session: Did,
         read_key: Option<Did>,
         is_on_probation: bool,
-        whos_per_minute: u64,
         now: Millis,
     ) -> Presence {
         Presence {
@@ -66,7 +68,7 @@ impl Presence {
             is_on_probation,
             admitted_at: now,
             who: Who::Awaited,
-            who_rate: RateLimiter::per_minute(whos_per_minute),
+            who_rate: RateLimiter::per_minute(WHOS_PER_MINUTE),
             is_checking_who: false,
             state: read_key.map_or(State::Open, |_| State::Held),
         }

@@ -25,7 +25,7 @@ impl Engine {
         ticket: Option<Box<Ticket>>,
         now: Millis,
     ) {
-        let presence = self.access.admit(id, did, read_key, &self.config, now);
+        let presence = self.access.admit(id, did, read_key, now);
         let mut connection = Connection::new(id, self.host, address, presence);
         let mut sync = PeerSync::new(Arc::clone(&self.config), &self.sizes, now);
         let issuer = TicketIssuer::new(ticket.as_deref());
@@ -94,7 +94,7 @@ impl Engine {
         match message {
             PeerMessage::Malformed => peer
                 .connection
-                .on_malformed(self.config.max_malformed_messages, out),
+                .on_malformed(out),
             // The size limits are shared by all peers, so only a reader may lower them.
             PeerMessage::Oversized if peer.connection.presence().is_on_probation() => return,
             PeerMessage::Oversized => {
@@ -113,7 +113,7 @@ impl Engine {
             PeerMessage::Sync(Message::WantFile(want)) => {
                 peer.tickets.invalidate();
                 let io = &mut peer.connection.io(&self.judge, &mut self.cpu, out, now);
-                peer.downloads.on_request(want, io, &self.config);
+                peer.downloads.on_request(want, io);
             }
             PeerMessage::Sync(Message::File(message)) => {
                 self.fetcher.on_bytes(id, message, now, out)

@@ -21,6 +21,12 @@ use crate::event::{FileEffect, FileFrame, FileRead, JobId, Millis};
 use crate::limits::{CPU_LIMIT, REQUEST_LIMIT};
 use crate::outbox::Outbox;
 
+/// Maximum `want-file`s a peer may have open. Further ones get a reply with every part missing.
+const MAX_OPEN_FILE_REQUESTS: usize = 128;
+
+/// File frames are sent only while the peer's send backlog is below this many bytes.
+const FILE_BACKLOG_BYTES: usize = 16 << 10;
+
 /// Replies streamed concurrently to one peer. With more, none might complete a chunk in time on a
 /// slow link.
 const MAX_ACTIVE: usize = 4;
@@ -171,18 +177,13 @@ impl Downloads {
     }
 
     /// Queues a request, or reports everything as missing if the peer has too many open.
-    pub(crate) fn on_request(
-        &mut self,
-        want: WantFile,
-        io: &mut PeerIo<'_>,
-        config: &EngineConfig,
-    ) {
+    pub(crate) fn on_request(&mut self, want: WantFile, io: &mut PeerIo<'_>) {
         let job = io.out().next_job();
         let now = io.now();
         let Some(first) = want.selection.parts().next() else {
             return;
         };
-        if self.len() >= config.max_open_file_requests {
+        if self.len() >= MAX_OPEN_FILE_REQUESTS {
             io.out().record_limit("file_requests");
             return send_done(
                 &want,
@@ -233,7 +234,7 @@ impl Downloads {
     pub(crate) fn poll(&mut self, io: &mut PeerIo<'_>, config: &EngineConfig) {
         let next_wake = self.next_wake();
         let now = io.now();
-        self.send_frames(io, config.file_backlog_bytes);
+        self.send_frames(io);
         self.finish_replies(io);
         self.start_replies(io, config);
         self.read_ahead(io);
@@ -256,10 +257,10 @@ impl Downloads {
     }
 
     /// Sends data only while the socket is nearly drained, so that files never delay sync.
-    fn send_frames(&mut self, io: &mut PeerIo<'_>, max_backlog: usize) {
+    fn send_frames(&mut self, io: &mut PeerIo<'_>) {
         let now = io.now();
         let can_send = |reply: &Reply| !reply.ready.is_empty() && !reply.is_over(now);
-        while io.backlog() < max_backlog
+        while io.backlog() < FILE_BACKLOG_BYTES
             && let Some(index) = self.active.iter().position(can_send)
             && let Some(mut reply) = self.active.remove(index)
         {
@@ -358,7 +359,7 @@ mod tests {
             file: FileId::from_bytes([1; 32]),
             selection: PartSelection::Chunks(0..=0),
         };
-        downloads.on_request(want, &mut bench.io(0), config);
+        downloads.on_request(want, &mut bench.io(0));
         downloads.poll(&mut bench.io(0), config);
         while let Some(at) = downloads.next_wake() {
             downloads.poll(&mut bench.io(at), config);

@@ -24,6 +24,24 @@ use crate::outbox::Outbox;
 use crate::reads::StoreReads;
 use rows::PendingFiles;
 
+/// Maximum files fetched concurrently.
+const MAX_CONCURRENT_FILES: usize = 32;
+
+/// Maximum file parts per space that hold or await upload budget.
+const MAX_BUFFERED_PARTS: usize = 8;
+
+/// Initial backoff after a failed upload to the bucket.
+const UPLOAD_RETRY_INITIAL: Millis = 10_000;
+
+/// Maximum backoff after a failed upload.
+const UPLOAD_RETRY_MAX: Millis = 900_000;
+
+/// Page size for listing pending files.
+const FILES_PER_READ: usize = 64;
+
+/// Maximum unanswered `want-file`s per peer.
+const FILE_REQUESTS_PER_PEER: usize = 2;
+
 /// The active fetches of a space, and their possible sources.
 #[derive(Debug)]
 pub(crate) struct Fetcher {
@@ -51,8 +69,8 @@ impl Fetcher {
             fetches: Vec::new(),
             sources: Sources::default(),
             listing: Listing::default(),
-            rescan: RescanTimer::new(&config),
-            upload_backoff: Backoff::new(config.upload_retry_initial, config.upload_retry_max),
+            rescan: RescanTimer::new(),
+            upload_backoff: Backoff::new(UPLOAD_RETRY_INITIAL, UPLOAD_RETRY_MAX),
             stored_bytes: 0,
             max_bytes: None,
             hedge_at: None,
@@ -157,7 +175,7 @@ impl Fetcher {
 
     pub(crate) fn next_wake(&self) -> Option<Millis> {
         let timers = [
-            self.sources.next_wake(&self.config),
+            self.sources.next_wake(),
             self.rescan.next_wake(),
             self.hedge_at,
         ];
@@ -176,7 +194,7 @@ impl Fetcher {
         now: Millis,
         out: &mut Outbox,
     ) {
-        for peer in self.sources.expire(&self.config, has_input, now) {
+        for peer in self.sources.expire(has_input, now) {
             out.record(Metric::File("timeout"));
             self.cancel_requests(peer);
             self.rescan();
@@ -250,16 +268,16 @@ impl Fetcher {
             self.restart_scan();
         }
         if let Some((job, after)) = self.listing.start_read(|| out.next_job()) {
-            let max = self.config.files_per_read;
+            let max = FILES_PER_READ;
             out.push_file(FileEffect::ListPending { job, after, max });
         }
     }
 
     /// Whether another file may be started. Idle fetches make way for it.
     fn can_start_file(&self, now: Millis) -> bool {
-        (self.fetches.len() < self.config.max_concurrent_files || self.idle_fetch().is_some())
+        (self.fetches.len() < MAX_CONCURRENT_FILES || self.idle_fetch().is_some())
             && (!self.is_buffer_full() || self.has_spare_part(now))
-            && self.sources.has_free(self.config.file_requests_per_peer)
+            && self.sources.has_free(FILE_REQUESTS_PER_PEER)
     }
 
     /// The index of a fetch with nothing in flight, preferably one without buffered chunks.
@@ -275,7 +293,7 @@ impl Fetcher {
 
     fn is_buffer_full(&self) -> bool {
         let parts: usize = self.fetches.iter().map(Fetch::buffered_parts).sum();
-        parts >= self.config.max_buffered_parts
+        parts >= MAX_BUFFERED_PARTS
     }
 
     fn has_spare_part(&self, now: Millis) -> bool {
@@ -303,14 +321,12 @@ impl Fetcher {
             let Some(fetch) = Fetch::new(&file) else {
                 continue;
             };
-            let source = self
-                .sources
-                .select(&fetch, self.config.file_requests_per_peer, true);
+            let source = self.sources.select(&fetch, FILE_REQUESTS_PER_PEER, true);
             if source.is_none() && self.sources.may_have(&fetch) {
                 self.listing.mark_skipped();
                 continue;
             }
-            if self.fetches.len() >= self.config.max_concurrent_files
+            if self.fetches.len() >= MAX_CONCURRENT_FILES
                 && let Some(idle) = self.idle_fetch()
             {
                 self.listing.mark_skipped();
@@ -356,9 +372,9 @@ impl Fetcher {
             let file = fetch.file();
             let step = fetch.next_step(self.config.parts_per_file);
             let needs_budget = matches!(step, Some(Step::Reserve(..)));
-            let source =
-                self.sources
-                    .select(fetch, self.config.file_requests_per_peer, needs_budget);
+            let source = self
+                .sources
+                .select(fetch, FILE_REQUESTS_PER_PEER, needs_budget);
             match (step, source) {
                 (Some(Step::ReadList), _) => {
                     let job = out.next_job();
@@ -522,7 +538,7 @@ impl Fetcher {
             return;
         }
         self.is_dirty = true;
-        if let Some(stored_bytes) = self.listing.finish_read(page, self.config.files_per_read) {
+        if let Some(stored_bytes) = self.listing.finish_read(page, FILES_PER_READ) {
             self.stored_bytes = stored_bytes;
             self.max_bytes = quota.map(|remaining| stored_bytes.saturating_add(remaining));
             self.fetches.iter_mut().for_each(Fetch::mark_counted);

@@ -2,8 +2,13 @@
 
 use limits::Backoff;
 
-use crate::config::EngineConfig;
 use crate::event::Millis;
+
+/// Initial backoff before unavailable files are requested again.
+const FILE_RESCAN_INITIAL: Millis = 30_000;
+
+/// Maximum backoff before unavailable files are requested again.
+const FILE_RESCAN_MAX: Millis = 3_600_000;
 
 /// Peers that connect within this window share one scan.
 const NEW_PEER_DEBOUNCE: Millis = 1_000;
@@ -28,7 +33,6 @@ pub(super) struct RescanTimer {
     /// When all sources are asked for all pending files again.
     rescan_at: Option<Millis>,
     backoff: Backoff,
-    max_interval: Millis,
     /// New files became pending after `rescan_at` was set.
     has_new_files: bool,
     /// When newly connected peers are asked for the deferred files.
@@ -36,12 +40,11 @@ pub(super) struct RescanTimer {
 }
 
 impl RescanTimer {
-    pub(super) fn new(config: &EngineConfig) -> RescanTimer {
+    pub(super) fn new() -> RescanTimer {
         RescanTimer {
             deferred: None,
             rescan_at: None,
-            backoff: Backoff::new(config.file_rescan_initial, config.file_rescan_max),
-            max_interval: config.file_rescan_max,
+            backoff: Backoff::new(FILE_RESCAN_INITIAL, FILE_RESCAN_MAX),
             has_new_files: false,
             new_peers_at: None,
         }
@@ -80,7 +83,7 @@ impl RescanTimer {
         }
         let delay = match self.deferred {
             Some(Deferred::OverQuota) => self.backoff.next_delay(QUOTA_POLL_INTERVAL),
-            Some(Deferred::Unavailable) => self.backoff.next_delay(self.max_interval),
+            Some(Deferred::Unavailable) => self.backoff.next_delay(FILE_RESCAN_MAX),
             None => return,
         };
         self.rescan_by(now + delay);
@@ -115,7 +118,7 @@ mod tests {
 
     #[test]
     fn rescans_back_off_but_poll_the_quota_regularly() {
-        let mut timer = RescanTimer::new(&EngineConfig::default());
+        let mut timer = RescanTimer::new();
         for seconds in [30, 60, 120, 240, 480, 600, 600] {
             // The scan has not found the files yet.
             timer.schedule(0);

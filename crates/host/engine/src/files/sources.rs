@@ -8,8 +8,14 @@ use minca_record::files::{FileId, FileRef};
 use minca_sync::message::RequestId;
 
 use super::fetch::{Fetch, FileKey};
-use crate::config::EngineConfig;
+use crate::connection::RESPONSE_TIMEOUT;
 use crate::event::{Millis, PeerId};
+
+/// A peer that takes longer to deliver one chunk times out.
+const CHUNK_TIMEOUT: Millis = 60_000;
+
+/// How long a peer that timed out is not asked for files.
+const SLOW_PEER_COOLDOWN: Millis = 300_000;
 
 /// Maximum recent senders to remember. The sender of a version is a preferred source of its files.
 const MAX_SENDERS: usize = 256;
@@ -75,9 +81,9 @@ impl FileSource {
     }
 
     /// When the peer times out. All requests share the deadline, because the peer replies in order.
-    fn deadline(&self, config: &EngineConfig) -> Option<Millis> {
-        let silent_at = self.last_activity + config.response_timeout;
-        let stalled_at = self.last_progress + config.chunk_timeout;
+    fn deadline(&self) -> Option<Millis> {
+        let silent_at = self.last_activity + RESPONSE_TIMEOUT;
+        let stalled_at = self.last_progress + CHUNK_TIMEOUT;
         (!self.requests.is_empty()).then_some(silent_at.min(stalled_at))
     }
 }
@@ -276,9 +282,9 @@ impl Sources {
         Some(source)
     }
 
-    pub(super) fn next_wake(&self, config: &EngineConfig) -> Option<Millis> {
+    pub(super) fn next_wake(&self) -> Option<Millis> {
         let sources = self.sources.values();
-        let timers = sources.flat_map(|source| [source.deadline(config), source.cooldown_until]);
+        let timers = sources.flat_map(|source| [source.deadline(), source.cooldown_until]);
         timers.flatten().min()
     }
 
@@ -286,17 +292,16 @@ impl Sources {
     /// has unhandled input from the peer, which may be the cause (04 §7.2).
     pub(super) fn expire(
         &mut self,
-        config: &EngineConfig,
         has_input: impl Fn(PeerId) -> bool,
         now: Millis,
     ) -> Vec<PeerId> {
         let mut expired = Vec::new();
         for (peer, source) in &mut self.sources {
-            if source.deadline(config).is_some_and(|at| at <= now) {
+            if source.deadline().is_some_and(|at| at <= now) {
                 let cooldown = if has_input(*peer) {
-                    config.response_timeout
+                    RESPONSE_TIMEOUT
                 } else {
-                    config.slow_peer_cooldown
+                    SLOW_PEER_COOLDOWN
                 };
                 source.cooldown_until = Some(now + cooldown);
                 source.requests.clear();

@@ -12,7 +12,7 @@ use crate::access::Judge;
 use crate::config::EngineConfig;
 use crate::event::{Effect, JobId, Metric, Millis, Principal, StoreFailure, Verdict};
 use crate::outbox::Outbox;
-use crate::reads::{Lookup, StoreReads};
+use crate::reads::{Lookup, RETRY_INITIAL, RETRY_MAX, StoreReads};
 use rows::{Batch, UnbilledBytes};
 
 /// How long the space counts as receiving live writes after the last push.
@@ -38,7 +38,7 @@ pub(super) struct CommitControl {
 impl CommitControl {
     pub(super) fn new(config: &EngineConfig) -> CommitControl {
         CommitControl {
-            backoff: Backoff::new(config.retry_initial, config.retry_max),
+            backoff: Backoff::new(RETRY_INITIAL, RETRY_MAX),
             max_versions: config.versions_per_commit,
             last_live_write: None,
             suspect: None,

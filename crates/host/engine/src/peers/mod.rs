@@ -36,7 +36,7 @@ use crate::ingest::{BatchId, Candidate, Commit};
 use crate::limits::CpuLimiter;
 use crate::memory;
 use crate::outbox::Outbox;
-use crate::reconcile::PeerSync;
+use crate::reconcile::{HELLO_AFTER_SKIP, PeerSync};
 
 /// Ids per `stored`. A receiver considers at most 2,000 (05 §4).
 const MAX_STORED_IDS: usize = 1_000;
@@ -266,7 +266,7 @@ impl Peers {
                     continue;
                 }
                 if peer.connection.is_backlogged(&self.config) {
-                    peer.sync.hello_by(now + self.config.hello_after_skip);
+                    peer.sync.hello_by(now + HELLO_AFTER_SKIP);
                     out.record_limit("send_backlog");
                     continue;
                 }

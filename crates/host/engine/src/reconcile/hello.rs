@@ -11,10 +11,19 @@ use minca_sync::shallow::Depth;
 
 use super::{ItemSets, PeerSync};
 use crate::config::EngineConfig;
-use crate::connection::PeerIo;
+use crate::connection::{PeerIo, RESPONSE_TIMEOUT};
 use crate::event::Millis;
 use crate::ingest::Ingest;
 use crate::ticket::Interests;
+
+/// Delay before a hello to a peer that was skipped because of its backlog.
+pub(crate) const HELLO_AFTER_SKIP: Millis = 1_000;
+
+/// Interval between hellos that tell a peer which collections are level during a transfer.
+pub(super) const LEVEL_HELLO_INTERVAL: Millis = 5_000;
+
+/// Maximum interval between hellos.
+const HELLO_INTERVAL: Millis = 300_000;
 
 /// Maximum hellos sent to a new peer when the collections do not fit in one.
 const MAX_PAGES: usize = 32;
@@ -112,7 +121,7 @@ impl Hellos {
         if self.level_at.is_some_and(|at| at <= io.now()) {
             // Avoid filling a slow link with hellos.
             if io.backlog() > config.offer_bytes {
-                self.level_at = Some(io.now() + config.level_hello_interval)
+                self.level_at = Some(io.now() + LEVEL_HELLO_INTERVAL)
             } else {
                 io.wake()
             }
@@ -257,7 +266,7 @@ impl PeerSync {
                     differing.extend(omitted.map(str::to_owned));
                 }
             } else {
-                self.hellos.next_full_comparison = now + self.config.hello_interval;
+                self.hellos.next_full_comparison = now + HELLO_INTERVAL;
             }
             self.sessions.replace_queue(differing, sets);
             if ingest.restore_wait().is_running() {
@@ -285,7 +294,7 @@ impl PeerSync {
         }
         // The initiator's reply starts no exchange, so it cannot replace an announcement.
         if !(reply && initiates) {
-            hellos.announce_at = io.now() + self.config.hello_interval;
+            hellos.announce_at = io.now() + HELLO_INTERVAL;
             hellos.has_news = false;
         }
         // A peer that initiates learns of collections only from hellos, so it gets all pages at
@@ -320,7 +329,7 @@ impl PeerSync {
         if let Some(due) = self.hellos.level_at
             && (is_level || (due <= io.now() && io.backlog() <= self.config.offer_bytes))
         {
-            self.hellos.level_at = (!is_level).then(|| io.now() + self.config.level_hello_interval);
+            self.hellos.level_at = (!is_level).then(|| io.now() + LEVEL_HELLO_INTERVAL);
             self.send_hello(true, io, sets, ingest);
         }
     }
@@ -348,7 +357,7 @@ impl PeerSync {
             self.send_hello(true, io, sets, ingest);
         } else if self.next_announcement(has_input) <= now {
             if io.is_backlogged(&self.config) {
-                self.hellos.announce_at = now + self.config.hello_after_skip
+                self.hellos.announce_at = now + HELLO_AFTER_SKIP
             } else {
                 self.send_hello(false, io, sets, ingest)
             }
@@ -367,16 +376,12 @@ impl PeerSync {
     }
 
     fn next_announcement(&self, has_input: bool) -> Millis {
-        self.next_pause(
-            self.hellos.announce_at,
-            self.config.response_timeout,
-            has_input,
-        )
+        self.next_pause(self.hellos.announce_at, RESPONSE_TIMEOUT, has_input)
     }
 
     fn next_reply(&self, has_input: bool) -> Option<Millis> {
         let due = self.hellos.reply_at?;
-        Some(self.next_pause(due, self.config.level_hello_interval, has_input))
+        Some(self.next_pause(due, LEVEL_HELLO_INTERVAL, has_input))
     }
 
     /// The time of the first pause in the transfer at or after `due`, capped at `due + max_delay`.

@@ -7,12 +7,16 @@ use minca_sync::message::{Hello, ReconcileReply, Reconciled, is_system, write_re
 use minca_sync::negentropy::{FrameLimit, Initiator};
 use minca_sync::shallow::Depth;
 
+use super::hello::LEVEL_HELLO_INTERVAL;
 use super::priority::Priority;
 use super::session::{Session, Step};
 use super::{ItemSets, PeerSync};
-use crate::connection::PeerIo;
+use crate::connection::{PeerIo, RESPONSE_TIMEOUT};
 use crate::event::Millis;
 use crate::ingest::Ingest;
+
+/// Maximum collections reconciled concurrently with one peer, as initiator.
+const SESSIONS_PER_PEER: usize = 64;
 
 /// The active sessions with one peer, and the collections waiting for a session.
 #[derive(Debug, Default)]
@@ -96,7 +100,7 @@ impl PeerSync {
             queued,
             download_only,
         } = &self.sessions;
-        let slots = self.config.sessions_per_peer.saturating_sub(active.len());
+        let slots = SESSIONS_PER_PEER.saturating_sub(active.len());
         if queued.is_empty() || slots == 0 || self.tracked_ids() >= self.config.ids_per_peer {
             return;
         }
@@ -192,7 +196,7 @@ impl PeerSync {
                 let collection = session.collection().to_owned();
                 self.end_session(session, io, ingest);
                 // The next session starts once these ids have arrived, or else after a hello.
-                self.hello_by(now + self.config.response_timeout);
+                self.hello_by(now + RESPONSE_TIMEOUT);
                 if self.wants.ids().includes(&collection) {
                     self.sessions.enqueue(collection, sets);
                 }
@@ -227,7 +231,7 @@ impl PeerSync {
         // session, in an endless loop.
         if io.host_initiates() {
             self.hellos
-                .schedule_level_hello(io.now() + self.config.level_hello_interval);
+                .schedule_level_hello(io.now() + LEVEL_HELLO_INTERVAL);
         }
     }
 
@@ -240,7 +244,7 @@ impl PeerSync {
         ingest: &Ingest,
     ) {
         let now = io.now();
-        let Some(cutoff) = now.checked_sub(self.config.response_timeout) else {
+        let Some(cutoff) = now.checked_sub(RESPONSE_TIMEOUT) else {
             return;
         };
         if has_input || ingest.is_ingesting_from(io.id()) {

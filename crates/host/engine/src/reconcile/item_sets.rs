@@ -24,6 +24,10 @@ use crate::memory::MemoryEstimate;
 use crate::outbox::Outbox;
 use crate::reads::{Read, StoreReads};
 
+/// Delay between a commit and the hello that announces it; longer in a space with many
+/// collections.
+const HELLO_AFTER_COMMIT: Millis = 100;
+
 /// Maximum collections per read of runs.
 const COLLECTIONS_PER_READ: usize = 64;
 
@@ -65,7 +69,7 @@ impl ItemSets {
 
     /// How long commits are coalesced before a hello announces them.
     pub(crate) fn hello_delay(&self) -> Millis {
-        self.config.hello_after_commit * self.collections.hello_weight()
+        HELLO_AFTER_COMMIT * self.collections.hello_weight()
     }
 
     pub(super) fn collections(&mut self) -> &mut Collections {

@@ -52,8 +52,8 @@ use confirmation::{Request, Unconfirmed};
 use deliveries::Deliveries;
 use first_downloads::FirstDownloads;
 use gaps::Gaps;
-pub(crate) use hello::Comparison;
 use hello::Hellos;
+pub(crate) use hello::{Comparison, HELLO_AFTER_SKIP};
 use initiator::Sessions;
 pub(crate) use item_sets::ItemSets;
 use offers::Offers;
@@ -62,7 +62,7 @@ pub(crate) use wants::MessageSizes;
 use wants::WantQueue;
 
 use crate::config::EngineConfig;
-use crate::connection::PeerIo;
+use crate::connection::{PeerIo, RESPONSE_TIMEOUT};
 use crate::event::Millis;
 use crate::ingest::Ingest;
 use crate::memory;
@@ -149,7 +149,7 @@ impl PeerSync {
             .sessions
             .awaited_since()
             .chain(self.wants.waiting_since());
-        let timeouts = requests.map(|since| since + self.config.response_timeout);
+        let timeouts = requests.map(|since| since + RESPONSE_TIMEOUT);
         let timers = timeouts.chain(self.offers.next_wake());
         let timers = timers.chain(self.hellos.level_at());
         let timers = timers.chain(self.first_downloads.idle_at());
@@ -185,7 +185,7 @@ impl PeerSync {
         if self.unconfirmed.has_discarded() {
             self.unconfirmed = Unconfirmed::default();
         }
-        self.hello_by(now + self.config.hello_after_skip);
+        self.hello_by(now + HELLO_AFTER_SKIP);
     }
 
     /// Whether the peer has asked for a version that it cannot get.

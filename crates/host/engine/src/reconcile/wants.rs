@@ -17,6 +17,9 @@ use crate::config::EngineConfig;
 use crate::connection::PeerIo;
 use crate::event::Millis;
 
+/// Maximum unanswered `want`s per peer. Each covers one collection.
+const WANTS_IN_FLIGHT: usize = 64;
+
 /// Missing dependencies remembered per peer. Reconciliation finds any others.
 const MAX_DEPENDENCIES: usize = 1_000;
 
@@ -258,7 +261,7 @@ impl WantQueue {
 
     fn can_send(&self, config: &EngineConfig) -> bool {
         !self.queue.is_empty()
-            && self.in_flight.len() < config.wants_in_flight
+            && self.in_flight.len() < WANTS_IN_FLIGHT
             && self.ids.len() - self.queue.len() < config.ids_in_flight
     }
 

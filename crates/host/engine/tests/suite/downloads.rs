@@ -151,9 +151,9 @@ fn rate_limits_delay_replies_without_silence() {
 
 #[test]
 fn requests_beyond_the_limit_are_refused_at_once_and_succeed_on_retry() {
-    let config = EngineConfig::default();
-    let count = config.max_open_file_requests + 10;
-    let mut sim = Simulation::new(config);
+    // A peer may have 128 requests open.
+    let count = 128 + 10;
+    let mut sim = Simulation::new(EngineConfig::default());
     let files: Vec<_> = (0..count).map(|n| sim.download(25_000 + n, 0)).collect();
     for file in &files {
         sim.completes_within(file, 16_000);

@@ -2,7 +2,7 @@
 
 use crate::support::files::{file_content, named_file, run_ready, write_with_files};
 use crate::support::host::{Host, sync_all};
-use engine::{EngineConfig, Event, PeerId, PeerMessage};
+use engine::{Event, PeerId, PeerMessage};
 use minca_record::did::Did;
 use minca_record::files::FileId;
 use minca_sync::message::{Message, Part, PartSelection, RequestId, WantFile};
@@ -82,7 +82,8 @@ fn a_download_does_not_block_other_messages() {
     host.take_sent(7);
     host.receive_sync(7, want(1, held.id, PartSelection::Chunks(0..=63)));
     while host.step() {}
-    let max = EngineConfig::default().file_backlog_bytes + 33_000;
+    // One frame may exceed the limit of 16 KiB on the backlog.
+    let max = (16 << 10) + 33_000;
     let backlog = |host: &Host| {
         host.sent
             .iter()
