@@ -3,7 +3,20 @@
 use crate::costs::CpuCosts;
 use crate::event::Millis;
 
-/// Settings of one engine. The defaults are the protocol's where it specifies one.
+/// The settings that the driver chooses for each space when it opens.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct SpaceOptions {
+    /// The highest ceiling among the space's payers, in bytes, or `None` if a payer has none. The room for
+    /// non-members' versions follows from it.
+    pub ceiling: Option<u64>,
+    /// Whether a ceiling could ever discard a write. The engine must know this from the start, because a
+    /// request that was answered normally has already confirmed the writes that follow it.
+    pub expects_discards: bool,
+    /// How long the space must be quiet before the engine offers to park its peers. `None` disables parking.
+    pub quiet_period: Option<Millis>,
+}
+
+/// The settings that all engines share. The defaults are the protocol's where it specifies one.
 #[derive(Clone, Debug)]
 pub struct EngineConfig {
     /// Maximum ids per `want`, and versions per `versions` message (05 §17).

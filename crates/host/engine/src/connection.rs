@@ -84,13 +84,13 @@ impl Connection {
             || (self.is_slowed && self.backlog > MAX_SLOWED_BACKLOG_BYTES)
     }
 
-    /// See [`Engine::set_slowed`](crate::Engine::set_slowed).
+    /// See [`Event::Slowed`](crate::Event::Slowed).
     pub(crate) fn is_slowed(&self) -> bool {
         self.is_slowed
     }
 
-    pub(crate) fn replace_slowed(&mut self, is_slowed: bool) -> bool {
-        std::mem::replace(&mut self.is_slowed, is_slowed)
+    pub(crate) fn set_slowed(&mut self, is_slowed: bool) {
+        self.is_slowed = is_slowed;
     }
 
     /// The account or address that the peer's work is charged to.

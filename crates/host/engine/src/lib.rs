@@ -91,7 +91,7 @@ mod ticket;
 mod validator;
 
 pub use crate::access::{CorruptAccessError, Judge, PeerRank};
-pub use crate::config::EngineConfig;
+pub use crate::config::{EngineConfig, SpaceOptions};
 pub use crate::costs::CpuCosts;
 pub use crate::engine::Engine;
 pub use crate::event::{

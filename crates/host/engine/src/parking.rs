@@ -38,7 +38,7 @@ pub fn stamp<'a>(
 }
 
 /// Measures how long a space has been quiet.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct QuietTimer {
     /// `None` if the space never parks its peers.
     period: Option<Millis>,
@@ -46,11 +46,8 @@ pub(crate) struct QuietTimer {
 }
 
 impl QuietTimer {
-    pub(crate) fn new(period: Millis) -> QuietTimer {
-        QuietTimer {
-            period: Some(period),
-            due: None,
-        }
+    pub(crate) fn new(period: Option<Millis>) -> QuietTimer {
+        QuietTimer { period, due: None }
     }
 
     /// Starts the period again.

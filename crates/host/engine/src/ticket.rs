@@ -72,11 +72,6 @@ pub struct Ticket {
 }
 
 impl Ticket {
-    /// What the peer's last hello said.
-    pub fn interests(&self) -> &Interests {
-        &self.interests
-    }
-
     /// Encodes the ticket as a JSON object. `None` if it would be too large.
     ///
     /// Adjacent releases exchange tickets. A release may add members, which older ones ignore.

@@ -92,9 +92,7 @@ impl Engine {
         }
         let out = &mut self.out;
         match message {
-            PeerMessage::Malformed => peer
-                .connection
-                .on_malformed(out),
+            PeerMessage::Malformed => peer.connection.on_malformed(out),
             // The size limits are shared by all peers, so only a reader may lower them.
             PeerMessage::Oversized if peer.connection.presence().is_on_probation() => return,
             PeerMessage::Oversized => {
@@ -273,6 +271,7 @@ impl Engine {
             peer: id,
             did: peer.connection.presence().session(),
             principal: peer.connection.principal(&self.judge),
+            checks_files: peer.sync.interests().checks_files,
         };
         let micros = self.ingest.submit(sender, versions, lane, bytes, now, out);
         self.cpu.charge(sender.principal, micros);

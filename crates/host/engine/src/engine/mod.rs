@@ -10,10 +10,9 @@ use std::sync::Arc;
 
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
-use minca_sync::shallow::Sums;
 
 use crate::access::{Judge, PeerRank, ReadAccess};
-use crate::config::EngineConfig;
+use crate::config::{EngineConfig, SpaceOptions};
 use crate::event::{Effect, Event, Millis, PeerId, Principal};
 use crate::files::Fetcher;
 use crate::ingest::{Capacity, Ingest};
@@ -24,7 +23,7 @@ use crate::parking::QuietTimer;
 use crate::peers::{IngestSlots, Peers};
 use crate::reads::StoreReads;
 use crate::reconcile::{ItemSets, MessageSizes};
-use rows::{IngestPolicy, WaitingRow};
+use rows::OpenedSpace;
 
 /// The state machine of one open space. See the [crate documentation](crate).
 #[derive(Debug)]
@@ -43,8 +42,6 @@ pub struct Engine {
     reads: StoreReads,
     out: Outbox,
     quiet: QuietTimer,
-    /// See [`Engine::take_has_new_reader`].
-    has_new_reader: bool,
     /// Replaying or judging was interrupted to yield the thread.
     has_yielded: bool,
     /// Caches [`Peers::next_wake`].
@@ -52,64 +49,48 @@ pub struct Engine {
 }
 
 impl Engine {
-    /// Opens a space from its stored state.
-    ///
-    /// `host` is the host's DID, `sums` has every stored collection, and `read_key` is the stored
-    /// read key of a private space.
+    /// Opens a space from its stored state. `host` is the host's DID, and `judge` has loaded the stored access
+    /// changes.
     pub fn new(
         host: Did,
-        sums: Vec<(String, Sums)>,
+        stored: OpenedSpace,
         judge: Judge,
-        read_key: Option<Did>,
-        policy: IngestPolicy,
+        options: SpaceOptions,
         config: impl Into<Arc<EngineConfig>>,
     ) -> Engine {
         let config = config.into();
-        Engine {
+        let mut reads = StoreReads::new(&config);
+        let mut out = Outbox::default();
+        let is_private = stored.read_key.is_some();
+        let mut ingest = Ingest::new(host, stored.policy, is_private, Arc::clone(&config));
+        ingest.set_ceiling(options.ceiling);
+        if options.expects_discards {
+            ingest.expect_discards();
+        }
+        ingest.load_outsider_bytes(stored.outsider_bytes);
+        ingest.load_waiting(stored.waiting, &judge, &mut reads, &mut out);
+        let mut engine = Engine {
             host,
             judge,
-            access: ReadAccess::new(read_key),
-            ingest: Ingest::new(host, policy, read_key.is_some(), Arc::clone(&config)),
-            sets: ItemSets::new(sums, Arc::clone(&config)),
+            access: ReadAccess::new(stored.read_key),
+            ingest,
+            sets: ItemSets::new(stored.sums, Arc::clone(&config)),
             sizes: MessageSizes::new(&config),
             fetcher: Fetcher::new(Arc::clone(&config)),
             peers: Peers::new(host, Arc::clone(&config)),
             slots: IngestSlots::default(),
             cpu: CpuLimiter::per_minute(config.cpu_micros_per_minute),
-            reads: StoreReads::new(&config),
-            out: Outbox::default(),
-            quiet: QuietTimer::default(),
-            has_new_reader: false,
+            reads,
+            out,
+            quiet: QuietTimer::new(options.quiet_period),
             has_yielded: false,
             peers_wake: None,
             config,
+        };
+        if stored.has_pending_files {
+            engine.rescan_files();
         }
-    }
-
-    /// Loads the waiting versions of a space that was just opened. Call before the first event.
-    pub fn load_waiting(&mut self, rows: Vec<WaitingRow>) {
-        self.ingest
-            .load_waiting(rows, &self.judge, &mut self.reads, &mut self.out);
-    }
-
-    /// Sets the bytes that non-members have stored without effect. Call before the first event.
-    pub fn load_outsider_bytes(&mut self, bytes: u64) {
-        self.ingest.load_outsider_bytes(bytes);
-    }
-
-    /// Tells the engine that a write may be discarded without a [`StorageGrant`](crate::StorageGrant),
-    /// so that it confirms none by accident. Call before the first event if a ceiling could ever apply:
-    /// a request that was answered normally has already confirmed the writes that follow it.
-    pub fn expect_discards(&mut self) {
-        self.ingest.expect_discards();
-    }
-
-    /// Sets whether the driver is limiting the rate at which it sends to a peer, and may therefore
-    /// delay its reads of versions for minutes. Such a peer gets no pushes, and its `want`s do not hold
-    /// back its writes. Returns whether the peer has just become slowed.
-    pub fn set_slowed(&mut self, peer: PeerId, is_slowed: bool) -> bool {
-        let peer = self.peers.get_mut(peer);
-        peer.is_some_and(|peer| !peer.connection.replace_slowed(is_slowed) && is_slowed)
+        engine
     }
 
     /// Whether the access history names more than one account.
@@ -117,14 +98,7 @@ impl Engine {
         self.judge.is_shared()
     }
 
-    /// Sets the highest ceiling among the space's payers, in bytes, or `None` if one has none. The
-    /// room for non-members' versions follows from it.
-    pub fn set_ceiling(&mut self, ceiling: Option<u64>) {
-        self.ingest.set_ceiling(ceiling);
-    }
-
-    /// Tells the engine that the store has pending files or withheld versions.
-    pub fn fetch_pending_files(&mut self) {
+    fn rescan_files(&mut self) {
         self.fetcher.rescan();
         self.ingest.rescan_withheld();
     }
@@ -157,6 +131,7 @@ impl Engine {
                 address,
                 ticket,
             } => self.on_joined(peer, did, read_key, address, ticket, now),
+            Event::PeerRefused => self.quiet.restart(now),
             Event::PeerLeft { peer } => self.on_left(peer, now),
             Event::Message {
                 peer,
@@ -164,13 +139,23 @@ impl Engine {
                 bytes,
             } => self.on_message(peer, message, bytes, now),
             Event::Credit { peer, bytes } => self.on_credit(peer, bytes),
+            Event::Slowed { peer, is_slowed } => {
+                if let Some(peer) = self.peers.get_mut(peer) {
+                    peer.connection.set_slowed(is_slowed);
+                }
+            }
             Event::WhoChecked { peer, note } => self.on_who_checked(peer, note.as_deref()),
             Event::Verified {
                 job,
                 outcomes,
                 notes_checked,
                 room,
-            } => self.on_verified(job, outcomes, notes_checked, room),
+                ceiling,
+            } => {
+                self.ingest.set_ceiling(ceiling);
+                self.on_verified(job, outcomes, notes_checked, room);
+            }
+            Event::RescanFiles => self.rescan_files(),
             Event::RoomFreed => {
                 self.fetcher.rescan();
                 self.resume_uploads(now);

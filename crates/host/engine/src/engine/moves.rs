@@ -7,7 +7,7 @@ use crate::access::PeerRank;
 use crate::connection::encode;
 use crate::event::{Effect, Millis, ParkingOffer, PeerId};
 use crate::outbox::Outbox;
-use crate::parking::{QuietTimer, stamp};
+use crate::parking::stamp;
 use crate::ticket::Ticket;
 
 /// A space whose access history and collections take more memory than this keeps its peers, because
@@ -21,27 +21,10 @@ const MAX_PARKED_COLLECTIONS: usize = 64;
 const MAX_REPLY_BYTES: usize = 4 << 10;
 
 impl Engine {
-    /// Lets the engine offer to [park](Effect::Park) its peers whenever the space has been quiet for
-    /// `period` milliseconds. Call before the first event.
-    pub fn allow_parking(&mut self, period: Millis) {
-        self.quiet = QuietTimer::new(period);
-    }
-
-    /// Starts the quiet period again.
-    pub fn postpone_parking(&mut self, now: Millis) {
-        self.quiet.restart(now);
-    }
-
-    /// Whether a peer has gained read access since the last call. That peer may be about to write, so
-    /// the space's parked sockets should be woken.
-    pub fn take_has_new_reader(&mut self) -> bool {
-        std::mem::take(&mut self.has_new_reader)
-    }
-
     /// Records that a peer has gained read access. Until then, nothing that it does counts as activity,
     /// because a removed member's app redials for as long as it runs.
     pub(super) fn on_new_reader(&mut self, now: Millis) {
-        self.has_new_reader = true;
+        self.out.push_first(Effect::WakeParked);
         self.ingest.restore_wait_mut().on_new_reader(now);
         self.quiet.restart(now);
     }

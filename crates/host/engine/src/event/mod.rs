@@ -118,6 +118,9 @@ pub enum Event {
         /// The ticket from the previous engine of the peer's socket; `None` after a handshake.
         ticket: Option<Box<Ticket>>,
     },
+    /// A peer was refused because the space is full. This postpones parking, which would free a slot for that
+    /// peer's next dial.
+    PeerRefused,
     /// A peer disconnected. Its state is dropped (05 §6.1).
     PeerLeft { peer: PeerId },
     /// A peer sent a message of `bytes` bytes, which [`Effect::Handled`] returns as credit.
@@ -143,6 +146,9 @@ pub enum Event {
     },
     /// The peer's socket accepted `bytes` bytes of the messages sent to it.
     Credit { peer: PeerId, bytes: usize },
+    /// The driver started or stopped limiting the rate at which it sends to a peer. It may delay a slowed peer's
+    /// reads for minutes, so that peer gets no pushes, and its `want`s do not hold back its writes.
+    Slowed { peer: PeerId, is_slowed: bool },
     /// The result of [`Effect::Verify`]: one outcome per version, in order, and the value of
     /// [`Validator::take_notes_checked`](crate::Validator::take_notes_checked).
     Verified {
@@ -151,7 +157,11 @@ pub enum Event {
         notes_checked: u64,
         /// The others are discarded without confirmation.
         room: StorageGrant,
+        /// The current value of [`SpaceOptions::ceiling`](crate::SpaceOptions::ceiling).
+        ceiling: Option<u64>,
     },
+    /// The store may have new pending files or withheld versions.
+    RescanFiles,
     /// There is more room than when something last did not fit.
     RoomFreed,
     /// The result of [`Effect::ReadRows`].
@@ -236,6 +246,8 @@ pub enum Effect {
         lane: Lane,
         in_carry_space: bool,
         is_new: bool,
+        /// The sender's [`Interests::checks_files`]. If it is set, the versions need no room for their files.
+        checks_files: bool,
         versions: Vec<Value>,
         micros: u64,
     },
@@ -301,6 +313,8 @@ pub enum Effect {
         peer: PeerId,
         offer: Box<ParkingOffer>,
     },
+    /// Wake the space's parked sockets, because a peer has gained read access and may be about to write.
+    WakeParked,
     /// Record a metric.
     Metric(Metric),
     /// Readers of this private space must prove this key from now on (04 §6.3).

@@ -27,6 +27,8 @@ pub(crate) struct Sender {
     pub(crate) did: Did,
     /// [`Principal::Account`] if the sender is a current member.
     pub(crate) principal: Principal,
+    /// See [`Interests::checks_files`](crate::Interests::checks_files).
+    pub(crate) checks_files: bool,
 }
 
 impl Sender {
@@ -41,6 +43,7 @@ impl Sender {
             peer,
             did,
             principal: Principal::HOST,
+            checks_files: false,
         }
     }
 }

@@ -322,6 +322,7 @@ impl Ingest {
             },
             in_carry_space: is_from_peer && self.filter.is_only_carry_space(),
             is_new: is_from_peer,
+            checks_files: sender.checks_files,
             versions,
             micros: self.config.costs.validation_time(count, bytes),
         });

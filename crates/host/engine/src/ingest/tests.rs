@@ -13,6 +13,7 @@ fn stage(ingest: &mut Ingest, bench: &mut Bench, version: &Object) -> (JobId, Ve
         peer: PEER,
         did: key(1).did(),
         principal: bench.connection.principal(&bench.judge),
+        checks_files: false,
     };
     let version = Value::Object(version.clone());
     let outcome = Validator::default().validate(version.clone(), constitution().id());

@@ -27,8 +27,9 @@ fn large_definition(signer: &mut VersionSigner, number: usize, seen: &[ContentId
 fn a_write_at_the_ceiling_stays_pending_until_there_is_room() {
     for initiates in [true, false] {
         let (mut host, mut signer) = host_and_signer(EngineConfig::default());
-        host.engine.set_ceiling(Some(CEILING));
-        host.engine.expect_discards();
+        host.options.ceiling = Some(CEILING);
+        host.restart_expecting_discards(EngineConfig::default());
+        host.join(1, signer.did);
         let stored = signer.write(&Draft::first("stored", "one"));
         assert!(send(&mut host, 1, &stored));
         host.room = StorageGrant::CHANGES;
@@ -106,7 +107,7 @@ fn a_removed_member_can_store_only_a_small_unbilled_amount() {
     let space = space(&[&owner], &[&guest]);
     for are_changes in [false, true] {
         let mut host = Host::new(key(900).did(), &space);
-        host.engine.set_ceiling(Some(CEILING));
+        host.options.ceiling = Some(CEILING);
         host.join(1, owner.did());
         assert!(send(
             &mut host,
@@ -142,7 +143,7 @@ fn a_removed_member_can_store_only_a_small_unbilled_amount() {
 #[test]
 fn only_the_waiting_versions_of_members_count_toward_the_ceiling() {
     let (mut host, mut member) = host_and_signer(EngineConfig::default());
-    host.engine.set_ceiling(Some(CEILING));
+    host.options.ceiling = Some(CEILING);
     host.join(2, key(2).did());
     let missing = [ContentId::of(b"missing")];
     let text = "x".repeat(20_000);

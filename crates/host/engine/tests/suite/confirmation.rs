@@ -23,6 +23,10 @@ fn restricted_host(room: StorageGrant, collection: &str) -> (Host, VersionSigner
     let stored = ["a", "b"].map(|name| record(&mut signer, collection, name));
     host.receive_versions(1, &stored);
     host.settle();
+    if room != StorageGrant::All {
+        host.options.ceiling = Some(1 << 20);
+        host.options.expects_discards = true;
+    }
     host.restart_with_policy(
         IngestPolicy {
             is_carry_space: true,
@@ -31,11 +35,6 @@ fn restricted_host(room: StorageGrant, collection: &str) -> (Host, VersionSigner
         host.node,
         EngineConfig::default(),
     );
-    host.engine
-        .set_ceiling((room != StorageGrant::All).then_some(1 << 20));
-    if room != StorageGrant::All {
-        host.engine.expect_discards();
-    }
     host.room = room;
     (host, signer, stored)
 }

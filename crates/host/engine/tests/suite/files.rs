@@ -523,7 +523,7 @@ fn a_restart_asks_only_for_parts_that_are_not_in_the_bucket() {
     fixture
         .host
         .restart(key(901).did(), EngineConfig::default());
-    fixture.host.engine.fetch_pending_files();
+    fixture.host.event(Event::RescanFiles);
     fixture.host.join(7, founder.did());
     fixture.run();
     let mut chunks = 0;

@@ -37,9 +37,10 @@ impl Fixture {
 
     /// A host with subscriptions, on which a ceiling may apply at any moment.
     fn with_subscriptions(config: EngineConfig) -> Fixture {
-        let mut fixture = Fixture::new(config);
-        fixture.host.engine.set_ceiling(Some(64 << 20));
-        fixture.host.engine.expect_discards();
+        let mut fixture = Fixture::new(config.clone());
+        fixture.host.options.ceiling = Some(64 << 20);
+        fixture.host.restart_expecting_discards(config);
+        fixture.host.join(1, fixture.signer.did);
         fixture
     }
 
@@ -124,7 +125,9 @@ fn every_kind_of_copy_receives_each_version_once() {
     ];
     for has_subscriptions in [false, true] {
         if has_subscriptions {
-            fixture.host.engine.expect_discards();
+            fixture
+                .host
+                .restart_expecting_discards(EngineConfig::default());
         }
         for (kind, total) in copies {
             for (initiates, step_millis) in

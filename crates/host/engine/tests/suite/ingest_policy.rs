@@ -170,7 +170,7 @@ fn a_carry_space_fetches_no_files() {
     let file = file_content(1_000, 1);
     let (mut host, mut signer) = host_with_policy(SYSTEM_ONLY);
     host.take_sent(1);
-    host.engine.fetch_pending_files();
+    host.event(Event::RescanFiles);
     let version = write_with_files(&mut signer, &pass("a"), &[named_file(&file)]);
     host.receive_versions(1, &[version]);
     run_ready(&mut host);

@@ -2,7 +2,7 @@
 //! confirmation and few duplicates.
 #![allow(clippy::print_stdout, reason = "the counts show with --no-capture")]
 
-use engine::{Event, StorageGrant};
+use engine::{EngineConfig, Event, StorageGrant};
 use minca_record::json::Object;
 use testkit::shapes::Shape;
 use testkit::signer::{Draft, VersionSigner, key, space, version_id};
@@ -26,8 +26,8 @@ impl Gap {
     fn new(initiates: bool) -> Gap {
         let space = space(&[&key(WRITER), &key(DEVICE)], &[]);
         let mut host = Host::new(key(900).did(), &space);
-        host.engine.set_ceiling(Some(4 << 20));
-        host.engine.expect_discards();
+        host.options.ceiling = Some(4 << 20);
+        host.restart_expecting_discards(EngineConfig::default());
         let mut writer = VersionSigner::new(key(WRITER), &space);
         host.join(WRITER, writer.did);
         let [discarded, successor] =
@@ -179,7 +179,7 @@ fn check_download(shape: Shape) {
     let mut peer = DEVICE;
     for may_discard in [false, true] {
         if may_discard {
-            host.engine.expect_discards();
+            host.restart_expecting_discards(EngineConfig::default());
         }
         for initiates in [true, false] {
             peer += 1;

@@ -1,7 +1,7 @@
 //! During a restore, devices upload only what the bucket does not supply in time.
 
 use clock::UnixTime;
-use engine::{Event, Millis};
+use engine::{EngineConfig, Event, Millis};
 use minca_client::identity::Account;
 use minca_client::identity::randomness::SeededRandomness;
 use minca_client::replica::Replica;
@@ -40,7 +40,7 @@ fn records(count: usize) -> Vec<Object> {
 fn restoring_host(has_subscriptions: bool) -> Host {
     let mut host = Host::new(key(900).did(), &space(&[&key(1)], &[]));
     if has_subscriptions {
-        host.engine.expect_discards();
+        host.restart_expecting_discards(EngineConfig::default());
     }
     host.event(Event::RestoreStarted);
     host

@@ -84,11 +84,9 @@ fn an_interrupted_upload_of_a_shallow_clients_edits_resumes() {
         // The host restarts before it has fetched the first of the three edits.
         host.receive_versions(1, &edits[2..]);
         host.settle();
+        host.options.expects_discards = may_discard;
         host.restart(host.node, EngineConfig::default());
         assert_eq!(host.rows.waiting.len(), 2);
-        if may_discard {
-            host.engine.expect_discards();
-        }
         let mut client = agent(&mut host, 2, initiates);
         for edit in &edits[1..] {
             client.write_offline(edit);

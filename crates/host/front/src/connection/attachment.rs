@@ -328,4 +328,3 @@ fn classify(refusal: Refusal) -> Reattachment {
 fn may_read<S>(peer: &Peer<S>, relay: &Relay) -> bool {
     relay.wants_input() && peer.permit.inbox.unsent_bytes() <= OUTBOUND_WINDOW
 }
-

@@ -19,8 +19,7 @@ pub struct Decision {
     pub at: u64,
     /// What was decided.
     pub content: DecisionContent,
-    /// The operator's note on an admission. It is not part of `content`, because release 0.1.0 ignores an
-    /// unknown field here, but could not read a changed variant of [`DecisionContent`].
+    /// The operator's note on an admission. The released format stores it beside `content`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub note: Option<String>,
 }
@@ -239,8 +238,6 @@ mod tests {
 
     use super::*;
 
-    /// Release 0.1.0 must read admissions after a rollback, and it ignores only unknown fields of the
-    /// outer object.
     #[test]
     fn a_note_adds_one_field_to_the_released_format_of_an_admission() {
         let account = "did:key:zDnaed8DYZ8Hx21hjLc7fE9TXMkDUV65S3ys8HtLrnPC1piwd";

@@ -12,11 +12,15 @@ use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
 use link::{ConnectionId, ToFront};
 
-use crate::accounts::{PeerMeter, SpaceAccount, Urgency};
+use crate::accounts::{Membership, PeerMeter, SpaceAccount, Urgency};
 
-/// One connection's traffic meter, and its outgoing messages that wait for the minimum rate.
+/// How one connection is charged, and its outgoing messages that wait for the minimum rate.
 struct Output {
     meter: Arc<PeerMeter>,
+    /// The share of sockets that the front-end counts the connection against, in a public space.
+    share: Membership,
+    /// Whether the connection was last reported to the engine as slowed.
+    is_slowed: bool,
     /// The messages that wait for the minimum rate, each with its size in bytes. While this queue is not
     /// empty, `Egress::payments` contains a future that waits until the rate allows more bytes for this
     /// connection.
@@ -40,9 +44,26 @@ impl Egress {
     }
 
     pub(super) fn add(&mut self, connection: ConnectionId) {
-        let meter = Arc::new(PeerMeter::new(Arc::clone(&self.account)));
-        let held = VecDeque::new();
-        self.outputs.insert(connection, Output { meter, held });
+        let output = Output {
+            meter: Arc::new(PeerMeter::new(Arc::clone(&self.account))),
+            share: Membership::NonMember,
+            is_slowed: false,
+            held: VecDeque::new(),
+        };
+        self.outputs.insert(connection, output);
+    }
+
+    /// Records a connection's share of sockets, and returns whether it has changed.
+    pub(super) fn set_share(&mut self, connection: ConnectionId, share: Membership) -> bool {
+        let output = self.outputs.get_mut(&connection);
+        output.is_some_and(|output| std::mem::replace(&mut output.share, share) != share)
+    }
+
+    /// Records whether a connection is slowed, and returns whether that has changed.
+    pub(super) fn set_slowed(&mut self, connection: ConnectionId, is_slowed: bool) -> bool {
+        let output = self.outputs.get_mut(&connection);
+        output
+            .is_some_and(|output| std::mem::replace(&mut output.is_slowed, is_slowed) != is_slowed)
     }
 
     /// Drops a closed connection's held messages, and ends its waits for the minimum rate.
@@ -95,7 +116,7 @@ impl Egress {
         let Some(output) = self.outputs.get_mut(&connection) else {
             return Vec::new();
         };
-        let Output { meter, held } = output;
+        let Output { meter, held, .. } = output;
         let paid = std::iter::from_fn(|| held.pop_front_if(|(_, bytes)| meter.try_send(*bytes)));
         let released = paid.map(|(message, _)| message).collect();
         if !held.is_empty() {

@@ -2,7 +2,6 @@
 //!
 //! The space's task polls the work in flight, so ending the task cancels it.
 
-use std::collections::HashSet;
 use std::sync::Arc;
 
 use engine::{Effect, Event, Metric, Millis, ParkingOffer, PeerId, StorageGrant};
@@ -74,9 +73,6 @@ pub(super) struct Executor {
     account: Arc<SpaceAccount>,
     files: FileEffects,
     in_flight: InFlight,
-    /// The peers that ask the host about each file before they count the file as kept. The host may store
-    /// such a peer's versions even if it has no room for the files that they reference.
-    file_checkers: HashSet<PeerId>,
     passes: PassCommitState,
     cost: Cost,
     trace: WriteTrace,
@@ -120,7 +116,6 @@ impl Executor {
                 Arc::clone(&services.upload_budget),
             ),
             in_flight: InFlight::new(),
-            file_checkers: HashSet::new(),
             passes: if stored.policy.is_carry_space {
                 PassCommitState::Unchanged
             } else {
@@ -148,21 +143,6 @@ impl Executor {
         }
     }
 
-    /// Records whether `peer` asks the host about each file before it counts the file as kept. If it
-    /// does, the host may store its versions even without room for the files that they reference.
-    pub(super) fn set_checks_files(&mut self, peer: PeerId, checks_files: bool) {
-        if checks_files {
-            self.file_checkers.insert(peer);
-        } else {
-            self.file_checkers.remove(&peer);
-        }
-    }
-
-    /// Forgets a peer that has left.
-    pub(super) fn forget_peer(&mut self, peer: PeerId) {
-        self.file_checkers.remove(&peer);
-    }
-
     /// Notes that a device has connected to the space.
     pub(super) fn record_connection(&self) {
         self.connections.record(self.space);
@@ -176,17 +156,12 @@ impl Executor {
         self.passes == PassCommitState::Committing
     }
 
-    /// Wakes the space's parked sockets.
-    pub(super) fn wake_parked(&self) {
-        self.parked.wake(&self.space);
-    }
-
     /// The result of the next effect to finish. Pending while none is in flight. Cancel-safe.
     pub(super) async fn next(&mut self) -> Event {
         let event = self.in_flight.next().await;
         if let Event::Committed { .. } = event {
             // This includes a failed commit, which may have succeeded nevertheless.
-            self.wake_parked();
+            self.parked.wake(&self.space);
             if self.is_committing_passes() {
                 self.passes = PassCommitState::Unchanged;
             }
@@ -216,6 +191,7 @@ impl Executor {
                 lane,
                 in_carry_space,
                 is_new,
+                checks_files,
                 versions,
                 micros,
             } => {
@@ -227,7 +203,6 @@ impl Executor {
                 };
                 let verifier = Arc::clone(&self.versions);
                 let account = Arc::clone(&self.account);
-                let with_files = !self.file_checkers.contains(&peer);
                 let span = self.trace.verify(job, versions.len());
                 self.start(async move {
                     let outcomes = verifier
@@ -238,12 +213,13 @@ impl Executor {
                     let room = if is_new && !valid.is_empty() {
                         // Box the future, because it is large and would otherwise enlarge the future
                         // of every verification.
-                        Box::pin(account.admit(&valid, with_files, principal)).await
+                        Box::pin(account.admit(&valid, !checks_files, principal)).await
                     } else {
                         StorageGrant::All
                     };
                     Event::Verified {
                         room,
+                        ceiling: account.ceiling(),
                         job,
                         outcomes: outcomes.results,
                         notes_checked: outcomes.notes,
@@ -353,6 +329,10 @@ impl Executor {
                 ticket,
             }),
             Effect::Park { peer, offer } => Some(Action::Park(peer, offer)),
+            Effect::WakeParked => {
+                self.parked.wake(&space);
+                None
+            }
             Effect::ReadKeyChanged(read_key) => Some(Action::ReadKeyChanged(read_key)),
             Effect::ReportMissingRows => {
                 storage.report(space, Damage::MissingRows);

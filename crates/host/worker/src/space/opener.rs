@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use engine::{Engine, memory_to_open};
+use engine::{Engine, Millis, SpaceOptions, memory_to_open};
 use instrumentation::{record_result, span};
 use link::{LinkSender, ToFront};
 use minca_record::content_id::ContentId;
@@ -183,24 +183,15 @@ impl SpaceOpener {
             Arc::clone(&account),
         );
 
-        let ceiling = account.ceiling();
-        let may_be_limited = account.may_be_limited();
+        let idle_timeout = Millis::try_from(config.idle_timeout.as_millis()).unwrap_or(Millis::MAX);
+        let options = SpaceOptions {
+            ceiling: account.ceiling(),
+            expects_discards: account.may_be_limited(),
+            quiet_period: config.allows_parking().then_some(idle_timeout),
+        };
         let executor = Executor::new(&self.services, self.leases.clone(), account, lease, &stored);
         let limits = Arc::clone(&config.engine);
-        let mut engine = Engine::new(self.node, stored.sums, judge, read_key, policy, limits);
-        engine.set_ceiling(ceiling);
-        if may_be_limited {
-            engine.expect_discards();
-        }
-        if config.allows_parking() {
-            engine
-                .allow_parking(u64::try_from(config.idle_timeout.as_millis()).unwrap_or(u64::MAX));
-        }
-        engine.load_outsider_bytes(stored.outsider_bytes);
-        engine.load_waiting(stored.waiting);
-        if stored.has_pending_files {
-            engine.fetch_pending_files();
-        }
+        let mut engine = Engine::new(self.node, stored, judge, options, limits);
         let recorder = self.services.users.clone();
         let users = recorder.map(|recorder| UserTracker::new(recorder, space, lease, &mut engine));
         let is_idle = !needs_restore;

@@ -1,9 +1,9 @@
 //! The connections of one open space, and the hosting state under which they were admitted.
 
-use std::collections::HashSet;
+use std::collections::VecDeque;
 use std::sync::Arc;
 
-use engine::{Engine, Millis, ParkingOffer, PeerId, PeerRank, Ticket};
+use engine::{Engine, Event, Millis, ParkingOffer, PeerId, PeerRank, Ticket};
 use link::{ConnectionId, LinkSender, Parking, ToFront, interests_digest};
 use minca_record::did::Did;
 use minca_sync::close::Close;
@@ -26,6 +26,14 @@ pub(super) fn to_connection_id(peer: PeerId) -> ConnectionId {
     ConnectionId(peer.0)
 }
 
+fn membership_of(peer: PeerId, engine: &mut Engine) -> Membership {
+    if engine.is_member(peer) {
+        Membership::Member
+    } else {
+        Membership::NonMember
+    }
+}
+
 /// Admits, disconnects and sends to the peers of one space.
 pub(super) struct Peers {
     to_front: LinkSender<ToFront>,
@@ -37,8 +45,8 @@ pub(super) struct Peers {
     registration: Registration,
     payer: PayerId,
     egress: Egress,
-    /// The connections of a public space that the front-end counts against the members' share.
-    in_members_share: HashSet<ConnectionId>,
+    /// The [`Event::Slowed`]s that the engine has yet to handle. The task takes them after each event.
+    events: VecDeque<Event>,
     /// The number of access changes when the shares of all connections were last checked.
     checked_changes: Option<usize>,
 }
@@ -61,7 +69,7 @@ impl Peers {
             registration,
             payer: account.payer(),
             egress: Egress::new(account),
-            in_members_share: HashSet::new(),
+            events: VecDeque::new(),
             checked_changes: None,
         }
     }
@@ -99,7 +107,29 @@ impl Peers {
         if let Some(message) = self.egress.pass(connection, message, bytes) {
             self.send(message).await;
         }
-        engine.set_slowed(peer, meter.was_slowed())
+        self.report_slowed(peer, meter.was_slowed())
+    }
+
+    /// Queues an event if `is_slowed` has changed. Returns whether the peer has just become slowed.
+    fn report_slowed(&mut self, peer: PeerId, is_slowed: bool) -> bool {
+        let has_changed = self.egress.set_slowed(to_connection_id(peer), is_slowed);
+        if has_changed {
+            self.events.push_back(Event::Slowed { peer, is_slowed });
+        }
+        has_changed && is_slowed
+    }
+
+    /// Takes the next event for the engine.
+    pub(super) fn next_event(&mut self) -> Option<Event> {
+        self.events.pop_front()
+    }
+
+    /// Applies the allowance and the share of sockets that follow from a peer's identity.
+    pub(super) async fn on_identified(&mut self, peer: PeerId, engine: &mut Engine) {
+        if let Some(meter) = self.meter(peer, engine) {
+            self.report_slowed(peer, meter.is_slowed());
+        }
+        self.update_share(to_connection_id(peer), engine).await;
     }
 
     /// Sends a message that must not overtake the connection's held messages.
@@ -122,17 +152,12 @@ impl Peers {
             reply,
             is_silent,
         } = offer;
-        let membership = if engine.is_member(peer) {
-            Membership::Member
-        } else {
-            Membership::NonMember
-        };
         let parking = Box::new(Parking {
             stamp,
             interests: interests_digest(&interests.holds, interests.depth, interests.checks_files),
             reply,
             is_silent,
-            payer: self.share_of(membership),
+            payer: self.share_of(membership_of(peer, engine)),
         });
         let connection = to_connection_id(peer);
         self.send_in_order(
@@ -178,16 +203,13 @@ impl Peers {
     }
 
     /// Moves a connection of a public space to the other share if its membership has changed.
-    pub(super) async fn update_share(&mut self, connection: ConnectionId, engine: &mut Engine) {
+    async fn update_share(&mut self, connection: ConnectionId, engine: &mut Engine) {
         if !self.is_public() {
             return;
         }
-        if engine.is_member(to_peer_id(connection)) {
-            if self.in_members_share.insert(connection) {
-                self.send_payer(connection, Membership::Member).await;
-            }
-        } else if self.in_members_share.remove(&connection) {
-            self.send_payer(connection, Membership::NonMember).await;
+        let membership = membership_of(to_peer_id(connection), engine);
+        if self.egress.set_share(connection, membership) {
+            self.send_payer(connection, membership).await;
         }
     }
 
@@ -335,7 +357,6 @@ impl Peers {
     pub(super) fn remove(&mut self, connection: ConnectionId) {
         self.sockets.remove(connection);
         self.egress.remove(connection);
-        self.in_members_share.remove(&connection);
     }
 
     pub(super) fn add_barrier(&mut self, connection: ConnectionId, barrier: Barrier) {

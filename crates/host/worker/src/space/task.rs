@@ -5,11 +5,10 @@
 
 use std::collections::VecDeque;
 
-use engine::{Effect, Engine, Event, FileEffect, Metric, PeerMessage, Ticket};
+use engine::{Effect, Engine, Event, FileEffect, Metric, Ticket};
 use jobs::consume_budget_for;
 use link::ToFront;
 use minca_sync::close::Close;
-use minca_sync::message::Message;
 use rows::StoredVersion;
 use tokio::sync::mpsc::Receiver;
 use tokio::time::{Duration, Instant, sleep_until};
@@ -20,7 +19,7 @@ use super::bucket_reader::{BucketEvent, BucketReader};
 use super::executor::{Action, Executor};
 use super::input::{AuthenticatedPeer, Input};
 use super::metrics::SpaceMetrics;
-use super::peers::{Peers, to_connection_id, to_peer_id};
+use super::peers::{Peers, to_peer_id};
 use super::sockets::Admission;
 use crate::accounts::Pressure;
 use crate::hosting::UserTracker;
@@ -239,33 +238,25 @@ impl SpaceTask {
         Flow::Continue
     }
 
+    /// Feeds an event to the engine, followed by the events that sending its messages has caused.
+    async fn feed(&mut self, mut event: Event) -> Flow {
+        while self.feed_one(event).await == Flow::Continue {
+            match self.peers.next_event() {
+                Some(next) => event = next,
+                None => return Flow::Continue,
+            }
+        }
+        Flow::End
+    }
+
     /// Feeds one event to the engine and dispatches its effects.
-    async fn feed(&mut self, event: Event) -> Flow {
+    async fn feed_one(&mut self, event: Event) -> Flow {
         let _span = self.executor.trace().before(&event);
         let clock = self.activity.clock();
         let mut effects = Vec::new();
         if let (Some(users), Event::Committed { outcome, .. }) = (&mut self.users, &event) {
             let is_counted = outcome.is_ok() && !self.bucket_reader.needs_restore();
             users.on_commit_finished(is_counted);
-        }
-        match &event {
-            Event::Message {
-                peer,
-                message: PeerMessage::Sync(Message::Hello(hello)),
-                ..
-            } => {
-                self.executor.set_checks_files(*peer, hello.checks_files);
-            }
-            Event::PeerJoined {
-                peer,
-                ticket: Some(ticket),
-                ..
-            } => {
-                self.executor
-                    .set_checks_files(*peer, ticket.interests().checks_files);
-            }
-            Event::PeerLeft { peer } => self.executor.forget_peer(*peer),
-            _ => {}
         }
         let identified = match &event {
             Event::WhoChecked { peer, .. }
@@ -276,22 +267,12 @@ impl SpaceTask {
             } => Some(*peer),
             _ => None,
         };
-        if let Event::Verified { .. } = event {
-            self.engine.set_ceiling(self.executor.account().ceiling());
-        }
         self.engine.handle(clock.now(), event, &mut effects);
-        if self.engine.take_has_new_reader() {
-            self.executor.wake_parked();
-        }
         let account = self.executor.account();
         account.set_load(self.engine.peer_count(), self.engine.ingesting_bytes());
         account.set_audience(!self.peers.is_public(), self.engine.is_shared());
         if let Some(peer) = identified {
-            if let Some(meter) = self.peers.meter(peer, &mut self.engine) {
-                self.engine.set_slowed(peer, meter.is_slowed());
-            }
-            let connection = to_connection_id(peer);
-            self.peers.update_share(connection, &mut self.engine).await;
+            self.peers.on_identified(peer, &mut self.engine).await;
         }
         self.peers.follow_access_changes(&mut self.engine).await;
         if let Some(users) = &mut self.users {
@@ -384,10 +365,7 @@ impl SpaceTask {
                 self.bucket_reader.request_restore(done);
                 None
             }
-            Input::RescanFiles => {
-                self.engine.fetch_pending_files();
-                Some(Event::Tick)
-            }
+            Input::RescanFiles => Some(Event::RescanFiles),
             // A `Disconnect` can end the space's task, which this method cannot do. The callers therefore
             // handle that input themselves.
             Input::Disconnect { .. } => None,
@@ -428,14 +406,10 @@ impl SpaceTask {
         if let Some(limit) = admission.exceeded_limit() {
             self.metrics.count(Metric::Limited(limit));
         }
-        // Parking would free the peers' slots, and the refused reader's next dial would take one.
-        if admission == Admission::Full {
-            self.engine.postpone_parking(now);
-        }
         let displaced = match admission {
             Admission::Full | Admission::RateLimited => {
                 self.peers.send(ToFront::Limited { connection }).await;
-                return None;
+                return (admission == Admission::Full).then_some(Event::PeerRefused);
             }
             Admission::Superseded => {
                 self.peers.refuse(connection, Close::Replaced).await;

@@ -1,6 +1,6 @@
 //! Limits on file fetching: the space's storage quota and the memory budget for parts.
 
-use engine::EngineConfig;
+use engine::{EngineConfig, Event};
 use minca_record::files::FileRef;
 use minca_sync::message::Part;
 use rows::IngestPolicy;
@@ -72,7 +72,7 @@ fn a_full_space_finishes_started_files_and_starts_no_new_ones() {
     let config = EngineConfig::default();
     fixture.host.restart_with_policy(policy, node, config);
     fixture.host.files.remaining_quota = Some(0);
-    fixture.host.engine.fetch_pending_files();
+    fixture.host.event(Event::RescanFiles);
     fixture.host.join(7, key(1).did());
     fixture.push("b", &[named_file(&picture)]);
     fixture.serve(7, &[&video, &picture], intact);

@@ -79,7 +79,7 @@ fn withheld_files_are_fetched_once_their_version_stands() {
                 assert!(host.step());
             }
             host.restart(key(901).did(), EngineConfig::default());
-            host.engine.fetch_pending_files();
+            host.event(Event::RescanFiles);
             host.join(7, key(2).did());
             scenario.advance(0);
         } else {

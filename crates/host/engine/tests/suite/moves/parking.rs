@@ -1,6 +1,6 @@
 //! When an engine offers to park its peers, and what prevents the offer.
 
-use engine::{EngineConfig, Event, Millis, PeerMessage};
+use engine::{EngineConfig, Event, Millis, PeerId, PeerMessage};
 use minca_record::json::Object;
 use minca_sync::message::{FileDone, Message};
 use testkit::signer::{Draft, VersionSigner, key, space};
@@ -24,7 +24,8 @@ impl Fixture {
     fn new() -> Fixture {
         let space = space(&[&key(1)], &[]);
         let mut host = Host::with_config(key(900).did(), &space, EngineConfig::default());
-        host.engine.allow_parking(QUIET_PERIOD);
+        host.options.quiet_period = Some(QUIET_PERIOD);
+        host.restart(host.node, EngineConfig::default());
         host.join_and_record(PEER, did_after(host.node, false), None);
         let founder = VersionSigner::new(key(1), &space);
         Fixture { host, founder }
@@ -75,6 +76,16 @@ fn a_quiet_space_repeats_its_offer_and_a_write_restarts_the_period() {
     assert!(!fixture.is_offered_within(QUIET_PERIOD - 1));
     assert!(fixture.is_offered_within(1));
     assert!(fixture.is_offered_within(QUIET_PERIOD));
+}
+
+#[test]
+fn there_is_no_offer_while_a_peer_is_slowed() {
+    let mut fixture = Fixture::new();
+    let peer = PeerId(PEER);
+    for is_slowed in [true, false] {
+        fixture.host.event(Event::Slowed { peer, is_slowed });
+        assert_eq!(fixture.is_offered_within(5 * QUIET_PERIOD), !is_slowed);
+    }
 }
 
 #[test]

@@ -173,7 +173,8 @@ fn a_want_file_withdraws_the_ticket_until_it_is_answered() {
 #[test]
 fn no_ticket_is_issued_while_a_discarded_write_is_remembered() {
     let mut fixture = Fixture::new();
-    fixture.host.engine.expect_discards();
+    fixture.host.options.expects_discards = true;
+    fixture.restart();
     fixture.connect();
     fixture.host.room = StorageGrant::CHANGES;
     let write = fixture.founder.write(&Draft::first("b", "two"));

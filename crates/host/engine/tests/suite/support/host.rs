@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use engine::{
     CpuAccount, Effect, Engine, EngineConfig, Event, FileEffect, FileEvent, JobId, Lane, Metric,
-    Millis, PeerId, PeerMessage, StorageGrant, StoreFailure, Validator,
+    Millis, PeerId, PeerMessage, SpaceOptions, StorageGrant, StoreFailure, Validator,
 };
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
@@ -90,6 +90,8 @@ pub struct Host {
     pub in_doubt: bool,
     /// What fits under the ceiling.
     pub room: StorageGrant,
+    /// The options for the next restart. The ceiling also applies from the next validation.
+    pub options: SpaceOptions,
     /// What the front-end of each recorded peer has been sent, in order.
     outputs: BTreeMap<PeerId, Vec<Output>>,
     rng: Option<StdRng>,
@@ -142,6 +144,7 @@ impl Host {
             conflicting: None,
             in_doubt: false,
             room: StorageGrant::All,
+            options: SpaceOptions::default(),
             outputs: BTreeMap::new(),
             rng: None,
             validator: Validator::default(),
@@ -188,7 +191,10 @@ impl Host {
                 }
                 Effect::Close { peer, code } => self.closed.push((peer, code)),
                 Effect::Metric(metric) => self.metrics.push(metric),
-                Effect::ReportMissingRows | Effect::Ticket { .. } | Effect::Park { .. } => {}
+                Effect::ReportMissingRows
+                | Effect::Ticket { .. }
+                | Effect::Park { .. }
+                | Effect::WakeParked => {}
                 Effect::Abandon => self.abandoned = true,
                 Effect::ReadKeyChanged(read_key) => {
                     assert_eq!(
@@ -307,6 +313,7 @@ impl Host {
                     outcomes,
                     notes_checked: 0,
                     room: self.room.clone(),
+                    ceiling: self.options.ceiling,
                 }
             }
             Effect::Verify {
@@ -329,6 +336,7 @@ impl Host {
                     outcomes: outcomes.collect(),
                     notes_checked: self.validator.take_notes_checked(),
                     room: self.room.clone(),
+                    ceiling: self.options.ceiling,
                 }
             }
             Effect::CheckWho {
@@ -429,11 +437,17 @@ impl Host {
         self.restart_with_policy(IngestPolicy::default(), node, config);
     }
 
+    /// Restarts the engine as on a host with subscriptions, where a ceiling may apply at any moment.
+    pub fn restart_expecting_discards(&mut self, config: EngineConfig) {
+        self.options.expects_discards = true;
+        self.restart(self.node, config);
+    }
+
     /// Like `restart`, with the given ingest policy.
     pub fn restart_with_policy(&mut self, policy: IngestPolicy, node: Did, config: EngineConfig) {
         self.engine = self
             .rows
-            .engine_with_policy(policy, node, &self.space, config);
+            .engine_with(policy, self.options, node, &self.space, config);
         self.pending_effects.clear();
         self.undelivered.clear();
         self.sent.clear();

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use engine::{Effect, Engine, EngineConfig, Event, Judge};
+use engine::{Effect, Engine, EngineConfig, Event, Judge, SpaceOptions};
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
@@ -12,8 +12,8 @@ use minca_sync::item::Item;
 use minca_sync::run::{Run, Span};
 use minca_sync::shallow::{Depth, Sums};
 use rows::{
-    Batch, IngestPolicy, RecordRow, RowQuery, RowSet, StoredVersion, VersionMeta, VersionRow,
-    WaitingRow,
+    Batch, IngestPolicy, OpenedSpace, RecordRow, RowQuery, RowSet, StoredVersion, VersionMeta,
+    VersionRow, WaitingRow,
 };
 
 /// The contents of a space's tables.
@@ -272,13 +272,20 @@ impl Rows {
 
     /// Opens an engine on the stored rows, as after a restart.
     pub fn engine(&self, node: Did, space: &Constitution, config: EngineConfig) -> Engine {
-        self.engine_with_policy(IngestPolicy::default(), node, space, config)
+        self.engine_with(
+            IngestPolicy::default(),
+            SpaceOptions::default(),
+            node,
+            space,
+            config,
+        )
     }
 
-    /// Like `engine`, with the given ingest policy.
-    pub fn engine_with_policy(
+    /// Like `engine`, with the given ingest policy and options.
+    pub fn engine_with(
         &self,
         policy: IngestPolicy,
+        options: SpaceOptions,
         node: Did,
         space: &Constitution,
         config: EngineConfig,
@@ -293,16 +300,18 @@ impl Rows {
             .collect();
         let access = self.versions(&access, usize::MAX);
         let judge = Judge::open(space.clone(), &access).expect("stored changes parse");
-        let read_key = self.read_key.or(space.read_key().copied());
-        let mut engine = Engine::new(
-            node,
-            self.sums().into_iter().collect(),
-            judge,
-            read_key,
+        let stored = OpenedSpace {
+            read_key: self.read_key.or(space.read_key().copied()),
+            constitution: space.canonical(),
+            needs_restore: false,
+            is_hosted: true,
+            has_pending_files: false,
+            sums: self.sums().into_iter().collect(),
+            access,
+            waiting: self.waiting.values().map(|(row, _)| row.clone()).collect(),
+            outsider_bytes: 0,
             policy,
-            config,
-        );
-        engine.load_waiting(self.waiting.values().map(|(row, _)| row.clone()).collect());
-        engine
+        };
+        Engine::new(node, stored, judge, options, config)
     }
 }

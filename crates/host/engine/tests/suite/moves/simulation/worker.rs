@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use engine::{
-    Effect, Engine, EngineConfig, Event, FileEffect, FileEvent, Millis, PeerId,
+    Effect, Engine, EngineConfig, Event, FileEffect, FileEvent, Millis, PeerId, SpaceOptions,
     StorageGrant, Ticket,
 };
 use link::{ConnectionId, Parking, SocketId, Stamp, ToFront, ToWorker, interests_digest};
@@ -295,12 +295,14 @@ impl Worker {
             self.opening += 1;
             let fixture = context.fixture;
             let rows = context.store.rows();
-            let mut engine = rows.engine(fixture.host, &fixture.space, EngineConfig::default());
-            engine.allow_parking(QUIET_PERIOD);
-            if context.profile.has_ceiling {
-                engine.expect_discards();
-            }
-            engine
+            let options = SpaceOptions {
+                ceiling: None,
+                expects_discards: context.profile.has_ceiling,
+                quiet_period: Some(QUIET_PERIOD),
+            };
+            let policy = rows::IngestPolicy::default();
+            let config = EngineConfig::default();
+            rows.engine_with(policy, options, fixture.host, &fixture.space, config)
         })
     }
 
@@ -383,9 +385,6 @@ impl Worker {
         let mut effects = Vec::new();
         if let Some(engine) = &mut self.engine {
             engine.handle(context.now(), event, &mut effects);
-            if engine.take_has_new_reader() {
-                self.wake_all(context);
-            }
         }
         for effect in effects {
             self.apply(effect, context);
@@ -443,6 +442,7 @@ impl Worker {
                 let delay = context.io_delay();
                 context.agenda.after(delay, Step::Commit(commit));
             }
+            Effect::WakeParked => self.wake_all(context),
             Effect::Abandon => self.resign(context),
             Effect::Metric(_)
             | Effect::CpuUsed { .. }
@@ -476,6 +476,7 @@ impl Worker {
                     job,
                     outcomes,
                     notes_checked: 0,
+                    ceiling: None,
                     room: if is_limited {
                         StorageGrant::CHANGES
                     } else {
