@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use axum::Router;
 use axum::routing::{any, get};
-use minca_client::Member;
+use minca_client::Client;
 use minca_client::api::{Notice, Unsubscribe};
 use minca_client::hosts::account_spaces;
 use minca_client::hosts::api::HostClient;
@@ -42,7 +42,7 @@ impl Move {
         member(&device, &["init"]).await;
         member(&device, &["found", "Notes"]).await;
         member(&device, &["host", "use", &old]).await;
-        let subscription = Member::new(open_folder(&device)).host(&old).unwrap();
+        let subscription = Client::new(open_folder(&device)).hosts().get(&old).unwrap();
         Move {
             new: kit.http_url(),
             kit,
@@ -244,8 +244,13 @@ async fn the_subscription_survives_two_devices_leaving_different_addresses() {
     member(&second, &["host", "leave", &host.new]).await;
 
     // The command would sync first, and so learn of the other device's change.
-    let mut unaware = Member::new(open_folder(&host.device));
-    let left = Box::pin(unaware.unsubscribe(&host.old, Unsubscribe::default())).await;
+    let unaware = Client::new(open_folder(&host.device));
+    let left = Box::pin(
+        unaware
+            .hosts()
+            .unsubscribe(&host.old, Unsubscribe::default()),
+    )
+    .await;
     assert_eq!(left.unwrap().continues_at.as_ref(), Some(&host.new));
     let notices = unaware.take_notices();
     let is_warning = |notice: &Notice| matches!(notice, Notice::AllAddressesLeft(_));

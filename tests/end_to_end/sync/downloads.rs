@@ -1,14 +1,15 @@
-//! `Member::download_file` and `Watch::download_file` against real hosts.
+//! `SpaceHandle::download_file` against real hosts, with and without background syncing.
 
 use std::time::Duration;
 
 use minca_client::error::TransferError;
 use minca_client::files::{SealedFile, content_length};
-use minca_client::{ContentId, Member, MemberError, Replica, UnixTime, Watch, WatchEvent};
+use minca_client::{Client, ClientError, ContentId, Event, SpaceHandle};
 use testkit::tcp_proxy::TcpProxy;
+use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
-use super::watch::{Pair, TIMEOUT, until_synced, wait_for, wait_for_key, write};
+use super::watch::{Pair, TIMEOUT, Watch, until_synced, wait_for, wait_for_key, write};
 use crate::support::{FREE_HOSTING, Kit};
 
 /// Returns the content of a file of four chunks.
@@ -16,42 +17,52 @@ fn content() -> Vec<u8> {
     (0..=250_u8).cycle().take(1_000_000).collect()
 }
 
-fn attach(replica: &mut Replica) -> SealedFile {
+fn attach(handle: &SpaceHandle) -> SealedFile {
     let content = content();
-    let written = replica.write_file("app.file", "film", &mut content.as_slice(), UnixTime::now());
+    let written = handle.write_file("app.file", "film", &mut content.as_slice());
     written.unwrap().1
 }
 
-async fn sync(member: &mut Member) {
-    for outcome in Box::pin(member.sync_all()).await.unwrap() {
+async fn sync(member: &Client) {
+    for outcome in Box::pin(member.sync()).await.unwrap() {
         outcome.result.unwrap();
     }
 }
 
 /// Attaches a file that every host then has, and whose record Bob has.
 async fn share_file(pair: &mut Pair) -> SealedFile {
-    let file = attach(&mut pair.alice.replica(pair.space).unwrap());
-    sync(&mut pair.alice).await;
-    sync(&mut pair.bob).await;
+    let file = attach(&pair.alice.space(pair.space).unwrap());
+    sync(&pair.alice).await;
+    sync(&pair.bob).await;
     file
 }
 
 /// Attaches a file on Alice's device without syncing. Bob then sends the hosts a record that references it.
 async fn share_record_only(pair: &mut Pair) -> SealedFile {
-    let mut source = pair.alice.replica(pair.space).unwrap();
-    let file = attach(&mut source);
+    let mut source = pair.alice.space(pair.space).unwrap();
+    let file = attach(&source);
     drop(source);
-    let mut replica = pair.bob.replica(pair.space).unwrap();
+    let mut handle = pair.bob.space(pair.space).unwrap();
     let record = minca_client::Write {
         collection: "app.file".to_owned(),
         body: Some(file.to_body_json()),
         files: vec![file.to_files_entry()],
         ..minca_client::Write::default()
     };
-    replica.write(record, UnixTime::now()).unwrap();
-    drop(replica);
-    sync(&mut pair.bob).await;
+    handle.write(record).unwrap();
+    drop(handle);
+    sync(&pair.bob).await;
     file
+}
+
+fn start_download(
+    watch: &Watch,
+    space: ContentId,
+    file: &SealedFile,
+) -> JoinHandle<Result<(), ClientError>> {
+    let space = watch.space(space);
+    let file = file.reference;
+    tokio::spawn(async move { space.download_file(file).await })
 }
 
 fn assert_readable(watch: &Watch, space: ContentId, file: &SealedFile) {
@@ -59,18 +70,21 @@ fn assert_readable(watch: &Watch, space: ContentId, file: &SealedFile) {
     for range in [0..content.len(), 200_000..600_000] {
         let mut read = Vec::new();
         let bytes = range.start as u64..range.end as u64;
-        watch.read_file(space, file, &bytes, &mut read).unwrap();
+        watch
+            .space(space)
+            .read_file(file, &bytes, &mut read)
+            .unwrap();
         assert!(read == content[range]);
     }
 }
 
-fn is_missing_at_the_only_host(result: &Result<(), MemberError>) -> bool {
-    let Err(MemberError::FileUnavailable(failures)) = result else {
+fn is_missing_at_the_only_host(result: &Result<(), ClientError>) -> bool {
+    let Err(ClientError::FileUnavailable(failures)) = result else {
         return false;
     };
     matches!(
         failures[..],
-        [(_, MemberError::Transfer(TransferError::Missing))]
+        [(_, ClientError::Transfer(TransferError::Missing))]
     )
 }
 
@@ -82,20 +96,27 @@ async fn a_member_downloads_from_the_next_host_and_then_needs_none() {
     let space = pair.space;
     let file = Box::pin(share_file(&mut pair)).await;
     let bob = &mut pair.bob;
-    assert_eq!(bob.replica(space).unwrap().absent_files(), [file.reference]);
+    assert_eq!(
+        bob.space(space).unwrap().absent_files().unwrap(),
+        [file.reference]
+    );
 
     first.stop().await;
-    Box::pin(bob.download_file(space, file.reference))
+    bob.space(space)
+        .unwrap()
+        .download_file(file.reference)
         .await
         .unwrap();
     second.stop().await;
-    Box::pin(bob.download_file(space, file.reference))
+    bob.space(space)
+        .unwrap()
+        .download_file(file.reference)
         .await
         .unwrap();
     let mut read = Vec::new();
     let whole = 0..content_length(file.reference.size);
-    let mut replica = bob.replica(space).unwrap();
-    replica.read_file(&file, &whole, &mut read).unwrap();
+    let mut handle = bob.space(space).unwrap();
+    handle.read_file(&file, &whole, &mut read).unwrap();
     assert!(read == content());
 }
 
@@ -104,14 +125,16 @@ async fn a_file_that_a_watch_attaches_reaches_another_watch() {
     let kit = Kit::start_with(FREE_HOSTING).await;
     let pair = Box::pin(Pair::new(&[kit.http_url()])).await;
     let space = pair.space;
-    let mut alice = pair.alice.watch().unwrap();
-    let mut bob = pair.bob.watch().unwrap();
+    let mut alice = Watch::start(pair.alice);
+    let mut bob = Watch::start(pair.bob);
 
-    let written = alice.write_file(space, "app.file", "film", &mut content().as_slice());
+    let written = alice
+        .space(space)
+        .write_file("app.file", "film", &mut content().as_slice());
     let (version, file) = written.unwrap();
     wait_for_key(&mut bob, version.key()).await;
-    let download = timeout(TIMEOUT, bob.download_file(space, file.reference));
-    download.await.unwrap().unwrap();
+    let download = timeout(TIMEOUT, start_download(&bob, space, &file));
+    download.await.unwrap().unwrap().unwrap();
     assert_readable(&bob, space, &file);
 }
 
@@ -121,23 +144,22 @@ async fn a_file_that_no_host_has_is_an_error_that_names_the_host() {
     let mut pair = Box::pin(Pair::new(&[kit.http_url()])).await;
     let space = pair.space;
     let file = Box::pin(share_record_only(&mut pair)).await;
-    let result = Box::pin(pair.bob.download_file(space, file.reference)).await;
-    assert!(is_missing_at_the_only_host(&result), "{result:?}");
-
-    let mut bob = pair
+    let result = pair
         .bob
-        .with_timeout(Duration::from_secs(2))
-        .watch()
-        .unwrap();
-    until_synced(&mut bob, space).await;
-    let result = timeout(TIMEOUT, bob.download_file(space, file.reference))
-        .await
-        .unwrap();
+        .space(space)
+        .unwrap()
+        .download_file(file.reference)
+        .await;
     assert!(is_missing_at_the_only_host(&result), "{result:?}");
 
-    let orphan = bob.download_file(space, file.reference);
-    drop(bob);
-    assert!(matches!(orphan.await, Err(MemberError::NotWatched(_))));
+    pair.bob.set_timeout(Duration::from_secs(2));
+    let bob = Watch::start(pair.bob);
+    until_synced(&bob, space).await;
+    let result = timeout(TIMEOUT, start_download(&bob, space, &file))
+        .await
+        .unwrap()
+        .unwrap();
+    assert!(is_missing_at_the_only_host(&result), "{result:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -146,27 +168,24 @@ async fn a_watch_keeps_syncing_while_it_waits_for_a_file_to_reach_the_host() {
     let mut pair = Box::pin(Pair::new(&[kit.http_url()])).await;
     let space = pair.space;
     let file = Box::pin(share_record_only(&mut pair)).await;
-    let mut bob = pair.bob.watch().unwrap();
-    let download = bob.download_file(space, file.reference);
-    let duplicate = bob.download_file(space, file.reference);
-    let cancelled = bob.download_file(space, file.reference);
-    let key = write(&mut bob, space, "meanwhile");
-    until_synced(&mut bob, space).await;
-    drop(cancelled);
-    drop(bob.pause().await);
+    let mut bob = Watch::start(pair.bob);
+    let download = start_download(&bob, space, &file);
+    let duplicate = start_download(&bob, space, &file);
+    let cancelled = start_download(&bob, space, &file);
+    let key = write(&bob, space, "meanwhile");
+    until_synced(&bob, space).await;
+    cancelled.abort();
+    bob.space(space).sync().await.unwrap();
 
-    let mut alice = pair.alice.watch().unwrap();
+    let mut alice = Watch::start(pair.alice);
     wait_for_key(&mut alice, &key).await;
-    timeout(TIMEOUT, download).await.unwrap().unwrap();
-    timeout(TIMEOUT, duplicate).await.unwrap().unwrap();
+    timeout(TIMEOUT, download).await.unwrap().unwrap().unwrap();
+    timeout(TIMEOUT, duplicate).await.unwrap().unwrap().unwrap();
     assert_readable(&bob, space, &file);
-    let key = write(&mut alice, space, "afterwards");
+    let key = write(&alice, space, "afterwards");
     wait_for(&mut bob, |event| {
-        assert!(
-            !matches!(event, WatchEvent::Disconnected { .. }),
-            "{event:?}"
-        );
-        matches!(event, WatchEvent::Changed { keys, .. } if keys.contains(&key))
+        assert!(!matches!(event, Event::Disconnected { .. }), "{event:?}");
+        matches!(event, Event::Changed { keys, .. } if keys.contains(&key))
     })
     .await;
 }
@@ -181,14 +200,14 @@ async fn a_watch_moves_to_the_host_that_has_the_file() {
     let space = pair.space;
     let file = Box::pin(share_record_only(&mut pair)).await;
     proxy.reset();
-    let outcomes = Box::pin(pair.alice.sync_all()).await.unwrap();
+    let outcomes = Box::pin(pair.alice.sync()).await.unwrap();
     let synced = outcomes.iter().filter(|outcome| outcome.result.is_ok());
     assert_eq!(synced.count(), 1);
     proxy.heal();
 
-    let bob = pair.bob.watch().unwrap();
-    let download = bob.download_file(space, file.reference);
-    timeout(TIMEOUT, download).await.unwrap().unwrap();
+    let bob = Watch::start(pair.bob);
+    let download = start_download(&bob, space, &file);
+    timeout(TIMEOUT, download).await.unwrap().unwrap().unwrap();
     assert_readable(&bob, space, &file);
 }
 
@@ -201,9 +220,19 @@ async fn a_member_resumes_a_download_after_a_lost_connection() {
     let file = Box::pin(share_file(&mut pair)).await;
 
     proxy.cut_after(900_000);
-    Box::pin(pair.bob.download_file(space, file.reference))
+    pair.bob
+        .space(space)
+        .unwrap()
+        .download_file(file.reference)
         .await
         .unwrap();
     assert_eq!(proxy.cuts(), 1);
-    assert!(pair.bob.replica(space).unwrap().absent_files().is_empty());
+    assert!(
+        pair.bob
+            .space(space)
+            .unwrap()
+            .absent_files()
+            .unwrap()
+            .is_empty()
+    );
 }

@@ -7,6 +7,7 @@ mod first_download;
 mod long_histories;
 mod membership;
 mod offline;
+mod random_devices;
 mod shallow;
 mod slow_links;
 mod version_limits;

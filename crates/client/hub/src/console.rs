@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use client_cli::member::{add_hint, escape_control, format_error};
 use hub_core::Frontier;
 use indicatif::{ProgressBar, ProgressStyle};
-use minca_client::MemberError;
+use minca_client::ClientError;
 use minca_client::replica::WriteError;
 use serde::Serialize;
 
@@ -85,8 +85,8 @@ impl Console {
             SpaceError::Write(error) => write_remedy(error),
             _ => None,
         });
-        let (error, remedy) = match error.downcast_ref::<MemberError>() {
-            Some(MemberError::Offline { .. } | MemberError::Deleted { .. }) => {
+        let (error, remedy) = match error.downcast_ref::<ClientError>() {
+            Some(ClientError::Offline { .. } | ClientError::Deleted { .. }) => {
                 (add_hint(error), None)
             }
             // Do not call `add_hint` for this error. Its hint tells the user to leave the space, which
@@ -94,12 +94,12 @@ impl Console {
             Some(cause) if cause.is_admission_denied() || cause.is_former_member() => {
                 (error, Some(NOT_ADMITTED))
             }
-            Some(MemberError::DamagedFile) => (error, Some(DAMAGED_UPLOAD)),
+            Some(ClientError::DamagedFile) => (error, Some(DAMAGED_UPLOAD)),
             _ => (add_hint(error), remedy),
         };
         let message = format_error(&error);
         // Detect a full disk by searching the error's message. Walking the chain of causes would miss some
-        // cases, because several variants of `MemberError` do not expose their I/O error as a source.
+        // cases, because several variants of `ClientError` do not expose their I/O error as a source.
         let disk_full = rustix::io::Errno::NOSPC.to_string();
         let remedy = remedy.or(message
             .contains(&disk_full)

@@ -6,8 +6,8 @@ use std::path::Path;
 
 use anyhow::{Result, ensure};
 use minca_client::{
-    Account, DEFAULT_LINK_LIFETIME, DataFolder, HostInfo, Member, SyncOutcome, SystemRandomness,
-    UnixTime, Visibility, cutoff,
+    Account, Client, DEFAULT_LINK_LIFETIME, DataFolder, HostInfo, Removal, SyncOutcome,
+    SystemRandomness, Visibility,
 };
 
 #[tokio::main]
@@ -29,44 +29,40 @@ pub(crate) async fn share_notes(url: &str) -> Result<usize> {
     let host = HostInfo::fetch(url).await?;
 
     // Alice creates a space, subscribes, and shares a link that works while she is offline.
-    let mut alice = device("alice", Account::new(&mut SystemRandomness)?)?;
-    let space = alice.found("Notes", Visibility::Private)?;
-    check(alice.subscribe(&host).await?)?;
-    let link = alice
-        .invite_link(space, Some("editor"), DEFAULT_LINK_LIFETIME)
+    let alice = device("alice", Account::new(&mut SystemRandomness)?)?;
+    let notes = alice.found("Notes", Visibility::Private)?;
+    check(alice.hosts().subscribe(&host).await?)?;
+    let link = notes
+        .members()
+        .invite_link(Some("editor"), DEFAULT_LINK_LIFETIME)
         .await?;
 
     // Bob needs no subscription of his own.
-    let mut bob = device("bob", Account::new(&mut SystemRandomness)?)?;
-    bob.join(&link.text).await?;
-    bob.replica(space)?
-        .create("app.note", "from Bob".into(), UnixTime::now())?;
-    check(bob.sync_all().await?)?;
+    let bob = device("bob", Account::new(&mut SystemRandomness)?)?;
+    let bobs_notes = bob.join(&link.text).await?;
+    bobs_notes.create("app.note", "from Bob".into())?;
+    bobs_notes.until_synced().await?;
 
-    // Removing Bob changes the space's key.
-    check(alice.sync_all().await?)?;
-    let mut notes = alice.replica(space)?;
-    let guest = bob.folder().account().did();
-    let cutoff = cutoff::for_account(&notes, &guest);
-    notes.remove_member(&guest, cutoff, UnixTime::now())?;
-    notes.create("app.note", "not for Bob".into(), UnixTime::now())?;
-    drop(notes);
-    check(alice.sync_all().await?)?;
+    // Removing Bob first fetches his note, and then changes the space's key.
+    let guest = bob.account().did();
+    notes.members().remove(&guest, Removal::default()).await?;
+    notes.create("app.note", "not for Bob".into())?;
+    notes.until_synced().await?;
     ensure!(
-        check(bob.sync_all().await?).is_err(),
+        bobs_notes.until_synced().await.is_err(),
         "the host still serves Bob"
     );
 
     // The recovery code and the host's address are enough for a new device.
-    let code = alice.folder().account().recovery_code();
-    let mut replacement = device("replacement", Account::from_recovery_code(&code)?)?;
-    check(replacement.recover(&host).await?)?;
-    Ok(replacement.replica(space)?.records(Some("app.note")).len())
+    let code = alice.account().recovery_code();
+    let replacement = device("replacement", Account::from_recovery_code(&code)?)?;
+    check(replacement.hosts().recover(&host).await?)?;
+    Ok(replacement.space(notes.id())?.records("app.note")?.len())
 }
 
-fn new_device(directory: &Path, account: Account) -> Result<Member> {
+fn new_device(directory: &Path, account: Account) -> Result<Client> {
     let data = DataFolder::new(&directory.join("data"), &directory.join("state"))?;
-    Ok(Member::new(data.create("Example", account, None)?))
+    Ok(Client::new(data.create("Example", account, None)?))
 }
 
 /// Fails if the sync failed for any space or host.

@@ -3,23 +3,24 @@
 
 use anyhow::{Context, Result, bail};
 use minca_client::json::{Object, Value};
-use minca_client::{ContentId, HostInfo, Member, Record, Visibility, Watch, WatchEvent};
+use minca_client::{Client, Event, HostInfo, Record, SpaceHandle, Visibility};
 use std::time::Duration;
 
 const USAGE: &str = "usage: todo FOLDER [new HOST_URL | join LINK]; a folder holds one list";
 const ITEMS: &str = "app.todo";
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
-async fn open_list(member: &mut Member, setup: &[String]) -> Result<ContentId> {
-    match (member.spaces()?.first(), setup) {
-        (Some(list), []) => Ok(list.id()),
+async fn open_list(client: &Client, setup: &[String]) -> Result<SpaceHandle> {
+    match (client.spaces()?.first(), setup) {
+        (Some(list), []) => Ok(client.space(list.id())?),
         (None, [command, url]) if command == "new" => {
-            member.subscribe(&HostInfo::fetch(url).await?).await?;
-            let list = member.found("To do", Visibility::Private)?;
-            member.sync_all().await?;
+            let host = HostInfo::fetch(url).await?;
+            client.hosts().subscribe(&host).await?;
+            let list = client.found("To do", Visibility::Private)?;
+            list.until_synced().await?;
             Ok(list)
         }
-        (None, [command, link]) if command == "join" => Ok(member.join(link).await?),
+        (None, [command, link]) if command == "join" => Ok(client.join(link).await?),
         _ => bail!(USAGE),
     }
 }
@@ -39,18 +40,17 @@ fn show(records: &[Record]) {
     }
 }
 
-async fn run_command(watch: &mut Watch, list: ContentId, line: &str) -> Result<()> {
+async fn run_command(list: &SpaceHandle, line: &str) -> Result<()> {
     if let Some(text) = line.strip_prefix("add ") {
-        watch.create(list, ITEMS, Object::from([("text", text)]).into())?;
+        list.create(ITEMS, Object::from([("text", text)]).into())?;
     } else if let Some(text) = line.strip_prefix("tick ") {
-        let records = watch.records(list, ITEMS)?;
+        let records = list.records(ITEMS)?;
         let is_match = |record: &Record| parse_item(record) == Some((text, false));
         let item = records.into_iter().find(is_match).context("no such item")?;
         let body = Object::from([("text", Value::from(text)), ("done", Value::Bool(true))]);
-        watch.edit(list, &item.key, body.into())?;
+        list.edit(&item.key, body.into())?;
     } else if line == "invite" {
-        let mut member = watch.pause().await;
-        let link = member.invite_link(list, Some("editor"), DAY).await?;
+        let link = list.members().invite_link(Some("editor"), DAY).await?;
         println!("Link: {}", link.text);
     } else {
         println!("Type `add TEXT`, `tick TEXT` or `invite`. Ctrl-D quits.");
@@ -63,9 +63,10 @@ async fn main() -> Result<()> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let (folder, setup) = arguments.split_first().context(USAGE)?;
     let passphrase = std::env::var("TODO_PASSPHRASE").ok();
-    let mut member = Member::open_or_create(folder, passphrase.as_deref())?;
-    let list = open_list(&mut member, setup).await?;
-    let mut watch = member.watch()?;
+    let client = Client::open_or_create(folder, passphrase.as_deref())?;
+    let list = open_list(&client, setup).await?;
+    let mut events = client.events();
+    client.start_syncing()?;
 
     let (sender, mut lines) = tokio::sync::mpsc::channel(1);
     std::thread::spawn(move || {
@@ -76,20 +77,21 @@ async fn main() -> Result<()> {
         tokio::select! {
             line = lines.recv() => {
                 let Some(line) = line else { break };
-                if let Err(error) = run_command(&mut watch, list, line.trim()).await {
+                if let Err(error) = run_command(&list, line.trim()).await {
                     println!("Failed: {error}");
                 }
             }
-            Some(event) = watch.next() => match event {
-                WatchEvent::Changed { .. } => show(&watch.records(list, ITEMS)?),
-                WatchEvent::Disconnected { error, .. } => println!("Offline: {error}"),
-                WatchEvent::Stalled { .. } => println!("The host is not accepting changes"),
-                WatchEvent::Failed { error, .. } => bail!(error),
-                WatchEvent::Notice(notice) => println!("{notice}"),
+            Some(event) = events.next() => match event {
+                Event::Changed { .. } => show(&list.records(ITEMS)?),
+                Event::Disconnected { error, .. } => println!("Offline: {error}"),
+                Event::Unresponsive { .. } => println!("Offline: the host does not answer"),
+                Event::Stalled { .. } => println!("The host is not accepting changes"),
+                Event::Failed { error, .. } => bail!(error),
+                Event::Notice(notice) => println!("{notice}"),
                 _ => {}
             },
         }
     }
-    let synced = tokio::time::timeout(Duration::from_secs(5), watch.until_synced(list)).await;
+    let synced = tokio::time::timeout(Duration::from_secs(5), list.until_synced()).await;
     Ok(synced.context("not synced: the next start will send your changes")??)
 }

@@ -67,8 +67,9 @@ pub mod sync;
 #[doc(inline)]
 pub use {
     api::{
-        Closing, CreatedInvite, DEFAULT_LINK_LIFETIME, HostInfo, Member, MemberError, Notice,
-        PausedWatch, SyncOutcome, SyncStats, Watch, WatchEvent,
+        Client, ClientError, Closing, CreatedInvite, DEFAULT_LINK_LIFETIME, Event, Events,
+        HostInfo, Hosts, Members, Notice, Removal, Removed, SpaceHandle, SyncOutcome, SyncState,
+        SyncStats,
     },
     clock::UnixTime,
     folder::{AccountSummary, DataFolder, MemberFolder},
@@ -79,7 +80,7 @@ pub use {
     space::{OpenedBody, Space, Visibility},
 };
 
-/// The causes of a [`MemberError`], and the errors of the other types.
+/// The causes of a [`ClientError`], and the errors of the other types.
 pub mod error {
     #[doc(inline)]
     pub use crate::{

@@ -7,7 +7,7 @@ use super::program::Advice;
 use minca_client::api::{HostNotice, Notice, Subscriber, Warning};
 use minca_client::client::{ConnectError, DialError};
 use minca_client::hosts::api::CallError;
-use minca_client::{Member, MemberError};
+use minca_client::{Client, ClientError};
 use minca_hosting::retention::Cause;
 
 const CHECK_URL: &str = "Check that the URL is that of a host that accepts subscriptions";
@@ -28,29 +28,29 @@ const NOT_HELD: &str = "No subscription at that host covers this space. A member
 
 /// Appends the remedy to a command's error, if it is one of the library's.
 pub fn add_hint(error: anyhow::Error) -> anyhow::Error {
-    let Some(cause) = error.downcast_ref::<MemberError>() else {
+    let Some(cause) = error.downcast_ref::<ClientError>() else {
         return error;
     };
     anyhow!(with_hint(&format_error(&error), cause))
 }
 
 /// Formats an error with its remedy.
-pub(super) fn explain(error: &MemberError) -> String {
+pub(super) fn explain(error: &ClientError) -> String {
     with_hint(&error.to_string(), error)
 }
 
 /// Takes the member's notices as sentences.
-pub fn take_messages(member: &mut Member) -> Vec<String> {
-    member.take_notices().iter().map(describe_notice).collect()
+pub fn take_messages(client: &Client) -> Vec<String> {
+    client.take_notices().iter().map(describe_notice).collect()
 }
 
 /// Formats a notice with its remedy.
 pub(super) fn describe_notice(notice: &Notice) -> String {
     match notice {
         Notice::Failed(
-            MemberError::PaidTimeUnknown(_)
-            | MemberError::DetachFailed(_)
-            | MemberError::DepartureUnconfirmed(_),
+            ClientError::PaidTimeUnknown(_)
+            | ClientError::DetachFailed(_)
+            | ClientError::DepartureUnconfirmed(_),
         ) => escape_control(&notice.to_string()),
         Notice::Host(warning) => escape_control(&format!("{notice} {}.", Advice(&remedy(warning)))),
         Notice::AllAddressesLeft(url) => {
@@ -66,10 +66,10 @@ pub(super) fn describe_notice(notice: &Notice) -> String {
 }
 
 /// Prints the member's notices, to standard error if the output is JSON.
-pub(super) fn print_notices(member: &mut Member, json: bool, out: Output<'_>) -> Result<()> {
+pub(super) fn print_notices(client: &Client, json: bool, out: Output<'_>) -> Result<()> {
     let mut stderr = std::io::stderr();
     let out: Output<'_> = if json { &mut stderr } else { out };
-    for message in take_messages(member) {
+    for message in take_messages(client) {
         writeln!(out, "{message}")?;
     }
     Ok(())
@@ -156,89 +156,89 @@ fn remedy_for(cause: Cause, url: &str, space: Option<String>) -> String {
 }
 
 /// Control characters are escaped, since an error may quote a host.
-fn with_hint(message: &str, error: &MemberError) -> String {
+fn with_hint(message: &str, error: &ClientError) -> String {
     escape_control(&match hint(error) {
         Some(hint) => format!("{message}. {}", Advice(&hint)),
         None => message.to_owned(),
     })
 }
 
-fn hint(error: &MemberError) -> Option<String> {
+fn hint(error: &ClientError) -> Option<String> {
     Some(match error {
-        MemberError::Write(error) => write_hint(error)?.to_owned(),
-        MemberError::Call { subscriber, source } => call_hint(source, subscriber.as_deref())?,
-        MemberError::NoHost => {
+        ClientError::Write(error) => write_hint(error)?.to_owned(),
+        ClientError::Call { subscriber, source } => call_hint(source, subscriber.as_deref())?,
+        ClientError::NoHost => {
             "Add one with `holdfast member host use <url>` or `holdfast member sync --node <node URL>`".to_owned()
         }
-        MemberError::UnknownHost(url) => format!(
+        ClientError::UnknownHost(url) => format!(
             "`holdfast member host status` lists its hosts, and `holdfast member host use {url}` subscribes"
         ),
-        MemberError::HostKeyChanged(url) => format!(
+        ClientError::HostKeyChanged(url) => format!(
             "{MOVED}. If you trust the new key instead, run `holdfast member host leave {url} --force` and \
              repeat this command"
         ),
-        MemberError::KnownHost { known, new } => format!(
+        ClientError::KnownHost { known, new } => format!(
             "Only if the operator of the host at {known} has announced this move, run `holdfast member host \
              move {} {}`",
             quote(known),
             quote(new)
         ),
-        MemberError::DifferentHost { new, .. } => {
+        ClientError::DifferentHost { new, .. } => {
             format!("To add it as a separate host, run `holdfast member host use {new}`")
         }
         // The page pays one of the subscriptions that hosted the space, so a subscriber is not sent there.
-        MemberError::Offline { origin, space, notice, is_subscriber: false } if notice.cause == Cause::Lapsed => format!(
+        ClientError::Offline { origin, space, notice, is_subscriber: false } if notice.cause == Cause::Lapsed => format!(
             "A payment to the lapsed subscription that hosted it brings it back. Anyone can pay at \
              {origin}/host/pay?space={space}"
         ),
-        MemberError::Offline { origin, space, notice, .. } => {
+        ClientError::Offline { origin, space, notice, .. } => {
             remedy_for(notice.cause, origin, Some(space.to_string()))
         }
-        MemberError::Deleted { origin, .. } => upload_again(origin),
-        MemberError::SubscriptionEnded(url) => format!(
+        ClientError::Deleted { origin, .. } => upload_again(origin),
+        ClientError::SubscriptionEnded(url) => format!(
             "See `holdfast member host status`. To subscribe again, run `holdfast member host use {url}`"
         ),
-        MemberError::PaidTimeRemains(until) => format!(
+        ClientError::PaidTimeRemains(until) => format!(
             "It is paid until {}: use `--give-up-paid-time` to leave anyway",
             units::format_date(*until)
         ),
-        MemberError::DepartureUnconfirmed(cause) if cause.is_admission_denied() => {
+        ClientError::DepartureUnconfirmed(cause) if cause.is_admission_denied() => {
             "The account may already have been removed. Use `--force` to leave anyway".to_owned()
         }
-        MemberError::NoOtherAddressAnswers(_) => {
+        ClientError::NoOtherAddressAnswers(_) => {
             "To end the subscription, use `--all-addresses`. To remove only this address, use `--force`".to_owned()
         }
-        MemberError::PaidTimeUnknown(cause) => {
+        ClientError::PaidTimeUnknown(cause) => {
             let retry = hint(cause).unwrap_or_else(|| "Try again later".to_owned());
             format!(
                 "{retry}. If the host has moved, first run `holdfast member host move <old URL> \
                  <new URL>`. Use `--force` to leave anyway, although paid time is not refunded"
             )
         }
-        MemberError::DetachFailed(cause) => {
+        ClientError::DetachFailed(cause) => {
             let retry = hint(cause).unwrap_or_else(|| "Try again later".to_owned());
             format!(
                 "{retry}. If the host has moved, first run `holdfast member host move <old URL> \
                  <new URL>`. Use `--force` to leave anyway, although any monthly payment may then continue"
             )
         }
-        MemberError::Connect(ConnectError::Dial(
+        ClientError::Connect(ConnectError::Dial(
             DialError::Io(_)
             | DialError::PinMismatch { .. }
             | DialError::UpgradeRejected { status: 200..=399 | 404 | 410, .. },
         )) => MOVED.to_owned(),
-        MemberError::DepartureUnconfirmed(cause) => {
+        ClientError::DepartureUnconfirmed(cause) => {
             let retry = hint(cause).unwrap_or_else(|| "Try again later".to_owned());
             format!("{retry}. Use `--force` to leave anyway")
         }
-        MemberError::FilesNotStored => "See `holdfast member host status`".to_owned(),
-        MemberError::SoleMember => "Use `--force` to leave anyway".to_owned(),
-        MemberError::ViewOnlyInvite => "Run `holdfast member key change`".to_owned(),
-        MemberError::InvalidInvite(_) | MemberError::UnknownInvite => {
+        ClientError::FilesNotStored => "See `holdfast member host status`".to_owned(),
+        ClientError::SoleMember => "Use `--force` to leave anyway".to_owned(),
+        ClientError::ViewOnlyInvite => "Run `holdfast member key change`".to_owned(),
+        ClientError::InvalidInvite(_) | ClientError::UnknownInvite => {
             "Pass the invite, its link, or its key (did:key:zDn…) from `holdfast member access`".to_owned()
         }
-        MemberError::LinkTooLarge(_) => "Omit `--link` for a long invite".to_owned(),
-        MemberError::NoMailbox(_) => "Check the address in the link. If it is right, try again later or use a long invite".to_owned(),
+        ClientError::LinkTooLarge(_) => "Omit `--link` for a long invite".to_owned(),
+        ClientError::NoMailbox(_) => "Check the address in the link. If it is right, try again later or use a long invite".to_owned(),
         error if error.is_former_member() => {
             "This account is no longer a member. The copy on this device remains readable".to_owned()
         }

@@ -19,7 +19,7 @@ use minca_client::folder::entry::SpaceEntry;
 use minca_client::folder::read_object;
 use minca_client::identity::Account;
 use minca_client::space::SpaceError;
-use minca_client::{Member, MemberError};
+use minca_client::{Client, ClientError};
 
 /// `holdfast member join`
 #[derive(Clone, Debug, Args)]
@@ -45,11 +45,11 @@ pub(super) struct RecoverArgs {
 pub(super) async fn join(folder: &FolderArgs, args: &JoinArgs, out: Output<'_>) -> Result<()> {
     // Validate the input first, so that a bad invite does not leave a new account behind.
     let (entry, account) = read_input(args).await?;
-    let mut member = Member::new(folder.open_or_create(account, args.json, out)?);
-    let is_new = member.add_space(entry.clone())?;
-    print_notices(&mut member, args.json, out)?;
-    let entry = member.folder().space(entry.space.id())?;
-    let account = member.folder().account().did();
+    let client = Client::new(folder.open_or_create(account, args.json, out)?);
+    let is_new = client.manual().add_space(entry.clone())?;
+    print_notices(&client, args.json, out)?;
+    let entry = client.folder().space(entry.space.id())?;
+    let account = client.folder().account().did();
     if args.json {
         let summary = Object::from([
             ("space", Value::from(entry.space.id().to_string())),
@@ -75,7 +75,7 @@ pub(super) async fn join(folder: &FolderArgs, args: &JoinArgs, out: Output<'_>) 
     for node in &nodes {
         writeln!(out, "  host     {}", escape_control(node))?;
     }
-    let option = if nodes.is_empty() && member.active_hosts()?.is_empty() {
+    let option = if nodes.is_empty() && client.hosts().active()?.is_empty() {
         " --node <node URL>"
     } else {
         ""
@@ -102,10 +102,10 @@ async fn read_input(args: &JoinArgs) -> Result<(SpaceEntry, Option<Account>)> {
         return read_card(path, &args.node);
     }
     match resolve_invite(&text, &args.node, &[]).await {
-        Err(error @ MemberError::InvalidInvite(_)) if path.is_file() => {
+        Err(error @ ClientError::InvalidInvite(_)) if path.is_file() => {
             Err(anyhow!("{}: {error}", path.display()))
         }
-        Err(error @ MemberError::InvalidInvite(_)) => Err(anyhow!(
+        Err(error @ ClientError::InvalidInvite(_)) => Err(anyhow!(
             "{error}. Expected an invite or a link, also inside a URL after `invite=`, or the path \
              of an existing file with one or with a space card"
         )),
@@ -139,16 +139,16 @@ pub(super) async fn recover(
     let info = HostInfo::fetch(&args.url).await?;
     let account = folder.read_recovery_code()?;
     info.check_account(&account).await?;
-    let mut member = Member::new(folder.open_or_create(Some(account), false, out)?);
-    let outcomes = Box::pin(member.recover(&info)).await;
-    print_notices(&mut member, false, out)?;
+    let client = Client::new(folder.open_or_create(Some(account), false, out)?);
+    let outcomes = Box::pin(client.hosts().recover(&info)).await;
+    print_notices(&client, false, out)?;
     let outcomes = outcomes?;
     writeln!(
         out,
         "Recovered the account {}",
-        member.folder().account().did()
+        client.folder().account().did()
     )?;
-    print_space_summaries(&member, &outcomes, false, out)?;
+    print_space_summaries(&client, &outcomes, false, out)?;
     let note = "Files stay at the host until they are read, so it may have their only copy. \
         `holdfast member file get` downloads one.";
     Ok(writeln!(out, "{}", Advice(note))?)

@@ -28,7 +28,7 @@ use futures::future::BoxFuture;
 
 use access::{collections, invites, keys, membership, relays_and_keepers, roles, show};
 use args::{CommonArgs, SpaceSelector};
-use minca_client::Member;
+use minca_client::Client;
 
 /// A command-line client: create spaces, write records and sync them with a host.
 #[derive(Clone, Debug, Args)]
@@ -157,7 +157,7 @@ pub fn run(args: MemberArgs, out: &mut (dyn std::io::Write + Send)) -> BoxFuture
 async fn dispatch(args: &MemberArgs, out: output::Output<'_>) -> Result<()> {
     let location = &args.folder;
     let folder = || location.open();
-    let member = || folder().map(Member::new);
+    let client = || folder().map(Client::new);
     match &args.command {
         Command::Init(args) => unlock::init(location, args, out),
         Command::Passphrase(args) => unlock::set_passphrase(&folder()?, args, out),
@@ -165,26 +165,26 @@ async fn dispatch(args: &MemberArgs, out: output::Output<'_>) -> Result<()> {
         Command::Mirror(args) => mirrors::run(&folder()?, args, out),
         Command::Join(args) => join::join(location, args, out).await,
         Command::Recover(args) => join::recover(location, args, out).await,
-        Command::Found(args) => spaces::found(member()?, args, out),
+        Command::Found(args) => spaces::found(client()?, args, out),
         Command::Spaces(args) => spaces::list(&folder()?, args, out),
         Command::Space(args) => spaces::show(&folder()?, args, out),
         Command::Card(args) => spaces::card(&folder()?, args, out),
-        Command::Write(args) => records::write(&folder()?, args, out),
-        Command::Edit(args) => records::edit(&folder()?, args, out),
-        Command::Delete(args) => records::delete(&folder()?, args, out),
+        Command::Write(args) => records::write(&client()?, args, out),
+        Command::Edit(args) => records::edit(&client()?, args, out),
+        Command::Delete(args) => records::delete(&client()?, args, out),
         Command::List(args) => records::list(&folder()?, args, out),
-        Command::File(args) => files::run(&member()?, args, out).await,
-        Command::Sync(args) => sync::sync(member()?, args, out).await,
-        Command::Host(args) => hosts::run(member()?, args, out).await,
+        Command::File(args) => files::run(&client()?, args, out).await,
+        Command::Sync(args) => sync::sync(client()?, args, out).await,
+        Command::Host(args) => hosts::run(client()?, args, out).await,
         Command::Access(args) => show::show(&folder()?, args, out),
         Command::Define(args) => collections::define(&folder()?, args, out),
         Command::Role(args) => roles::run(&folder()?, args, out),
-        Command::Invite(args) => invites::run(member()?, args, out).await,
+        Command::Invite(args) => invites::run(client()?, args, out).await,
         Command::Key(args) => keys::run(&mut folder()?, args, out),
         Command::Relays(args) => relays_and_keepers::relays(&folder()?, args, out),
         Command::Keepers(args) => relays_and_keepers::keepers(&folder()?, args, out),
-        Command::Remove(args) => membership::remove(&folder()?, args, out),
-        Command::Leave(args) => membership::leave(member()?, args, out).await,
+        Command::Remove(args) => membership::remove(&client()?, args, out).await,
+        Command::Leave(args) => membership::leave(client()?, args, out).await,
         Command::StepDown(args) => membership::step_down(&folder()?, args, out),
         Command::Succeed(args) => membership::succeed(&folder()?, args, out),
         Command::Profile(args) => membership::profile(&folder()?, args, out),

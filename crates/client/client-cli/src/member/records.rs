@@ -2,11 +2,12 @@
 
 use anyhow::{Context, Result};
 use clap::Args;
-use clock::UnixTime;
+use minca_client::{Client, ClientError};
 use minca_record::json::{Object, Value};
 use minca_record::version::Version;
 
 use super::args::{CommonArgs, SpaceSelector, find_key, parse_body};
+use super::hints::print_notices;
 use super::output::{
     NOT_IN_FOLDER, Output, SAVED_LOCALLY, app_records, escape_control, print_json, with_hint,
 };
@@ -57,31 +58,31 @@ pub(super) struct ListArgs {
     json: bool,
 }
 
-pub(super) fn write(folder: &MemberFolder, args: &WriteArgs, out: Output<'_>) -> Result<()> {
+pub(super) fn write(client: &Client, args: &WriteArgs, out: Output<'_>) -> Result<()> {
     let body = parse_body(&args.body)?;
-    let mut replica = folder.replica(&args.common.selector.find(folder)?)?;
-    let version = replica.create(&args.collection, body, UnixTime::now());
-    let version = with_hint(version)?;
-    replica.sync_mirrors().context(NOT_IN_FOLDER)?;
+    let space = client.space(args.common.selector.find(client.folder())?.space.id())?;
+    let version = with_write_hint(space.create(&args.collection, body))?;
+    space.sync_folder().context(NOT_IN_FOLDER)?;
+    print_notices(client, args.common.json, out)?;
     print_version("Wrote", &version, args.common.json, out)
 }
 
-pub(super) fn edit(folder: &MemberFolder, args: &EditArgs, out: Output<'_>) -> Result<()> {
+pub(super) fn edit(client: &Client, args: &EditArgs, out: Output<'_>) -> Result<()> {
     let body = parse_body(&args.body)?;
-    let mut replica = folder.replica(&args.common.selector.find(folder)?)?;
-    let key = find_key(&replica, &args.key)?;
-    let version = replica.edit(&key, body, UnixTime::now());
-    let version = with_hint(version)?;
-    replica.sync_mirrors().context(NOT_IN_FOLDER)?;
+    let space = client.space(args.common.selector.find(client.folder())?.space.id())?;
+    let key = space.inspect(|replica| find_key(replica, &args.key))??;
+    let version = with_write_hint(space.edit(&key, body))?;
+    space.sync_folder().context(NOT_IN_FOLDER)?;
+    print_notices(client, args.common.json, out)?;
     print_version("Edited", &version, args.common.json, out)
 }
 
-pub(super) fn delete(folder: &MemberFolder, args: &DeleteArgs, out: Output<'_>) -> Result<()> {
-    let mut replica = folder.replica(&args.common.selector.find(folder)?)?;
-    let key = find_key(&replica, &args.key)?;
-    let version = replica.delete(&key, UnixTime::now());
-    let version = with_hint(version)?;
-    replica.sync_mirrors().context(NOT_IN_FOLDER)?;
+pub(super) fn delete(client: &Client, args: &DeleteArgs, out: Output<'_>) -> Result<()> {
+    let space = client.space(args.common.selector.find(client.folder())?.space.id())?;
+    let key = space.inspect(|replica| find_key(replica, &args.key))??;
+    let version = with_write_hint(space.delete(&key))?;
+    space.sync_folder().context(NOT_IN_FOLDER)?;
+    print_notices(client, args.common.json, out)?;
     print_version("Deleted", &version, args.common.json, out)
 }
 
@@ -106,6 +107,13 @@ pub(super) fn list(folder: &MemberFolder, args: &ListArgs, out: Output<'_>) -> R
         }
     }
     Ok(())
+}
+
+fn with_write_hint(result: Result<Version, ClientError>) -> Result<Version> {
+    match result {
+        Err(ClientError::Write(error)) => with_hint(Err(error)),
+        result => Ok(result?),
+    }
 }
 
 fn print_record(out: Output<'_>, record: &Record) -> Result<()> {

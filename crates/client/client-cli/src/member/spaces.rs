@@ -13,7 +13,7 @@ use super::output::{
     Output, app_records, display_name, escape_control, print_json, visibility_label,
 };
 use crate::member::program::MEMBER;
-use minca_client::Member;
+use minca_client::Client;
 use minca_client::api::parse_node_url;
 use minca_client::folder::entry::{Purpose, SpaceEntry};
 use minca_client::folder::{MemberFolder, write_secret};
@@ -60,7 +60,7 @@ pub(super) struct CardArgs {
     selector: SpaceSelector,
 }
 
-pub(super) fn found(mut member: Member, args: &FoundArgs, out: Output<'_>) -> Result<()> {
+pub(super) fn found(client: Client, args: &FoundArgs, out: Output<'_>) -> Result<()> {
     for node in &args.node {
         parse_node_url(node)?;
     }
@@ -69,7 +69,7 @@ pub(super) fn found(mut member: Member, args: &FoundArgs, out: Output<'_>) -> Re
     } else {
         Visibility::Private
     };
-    let founder = member.folder().account().did().to_string();
+    let founder = client.folder().account().did().to_string();
     let now = UnixTime::now();
     let mut randomness = SystemRandomness;
     let space = match &args.succeeds {
@@ -82,7 +82,7 @@ pub(super) fn found(mut member: Member, args: &FoundArgs, out: Output<'_>) -> Re
         }
     };
     let entry = SpaceEntry::new(space, args.node.clone());
-    member.add_space(entry.clone())?;
+    client.manual().add_space(entry.clone())?;
     if args.json {
         return print_json(out, &entry.space.constitution().to_object_with_id());
     }
@@ -93,7 +93,7 @@ pub(super) fn found(mut member: Member, args: &FoundArgs, out: Output<'_>) -> Re
         visibility_label(&entry)
     )?;
     writeln!(out, "  id       {}", entry.space.id())?;
-    if !member.active_hosts()?.is_empty() {
+    if !client.hosts().active()?.is_empty() {
         writeln!(
             out,
             "Run `{MEMBER} sync` to upload it to this account's hosts."

@@ -12,9 +12,9 @@ use super::args::SpaceSelector;
 use super::hints::{describe_notice, explain, print_notices, take_messages};
 use super::output::{Output, app_records, display_name, escape_control, print_json};
 use super::program::Advice;
-use minca_client::api::{Notice, SyncOutcome};
-use minca_client::folder::entry::SpaceEntry;
-use minca_client::{Member, MemberError, Watch, WatchEvent};
+use minca_client::Space;
+use minca_client::api::SyncOutcome;
+use minca_client::{Client, ClientError, Event, Events};
 
 /// `holdfast member sync`
 #[derive(Clone, Debug, Args)]
@@ -36,42 +36,42 @@ pub(super) struct SyncArgs {
     json: bool,
 }
 
-pub(super) async fn sync(member: Member, args: &SyncArgs, out: Output<'_>) -> Result<()> {
-    let mut member = member.with_timeout(args.timeout);
+pub(super) async fn sync(client: Client, args: &SyncArgs, out: Output<'_>) -> Result<()> {
+    client.set_timeout(args.timeout);
     let needs_one_space = args.selector.is_explicit() || !args.node.is_empty();
     let space = if needs_one_space {
-        Some(args.selector.find(member.folder())?.space.id())
+        Some(args.selector.find(client.folder())?.space.id())
     } else {
         None
     };
     // The first sync waits for each host in turn, so a host that hangs would delay the watch by a
     // timeout per space. The watch needs it only to add hosts and to print JSON.
     if args.watch && args.node.is_empty() && !args.json {
-        return watch_spaces(member, space, out).await;
+        return watch_spaces(client, space, out).await;
     }
     let outcomes = match space {
-        Some(space) => Box::pin(member.sync(space, &args.node)).await,
-        None => Box::pin(member.sync_all()).await,
+        Some(space) => Box::pin(client.manual().sync(space, &args.node)).await,
+        None => Box::pin(client.sync()).await,
     };
-    let is_incomplete = member.notices().iter().any(Notice::is_failure);
+    let is_incomplete = client.has_failure_notice();
     if !outcomes
         .as_ref()
         .is_ok_and(|outcomes| args.json && !outcomes.is_empty())
     {
-        print_notices(&mut member, args.json, out)?;
+        print_notices(&client, args.json, out)?;
     }
     let mut outcomes = outcomes?;
-    let is_local = |outcome: &SyncOutcome| matches!(outcome.result, Err(MemberError::NoHost));
+    let is_local = |outcome: &SyncOutcome| matches!(outcome.result, Err(ClientError::NoHost));
     if !outcomes.is_empty() && outcomes.iter().all(is_local) {
-        print_notices(&mut member, args.json, out)?;
-        bail!(MemberError::NoHost);
+        print_notices(&client, args.json, out)?;
+        bail!(ClientError::NoHost);
     }
     for local in outcomes.extract_if(.., |outcome| is_local(outcome)) {
         if !args.json {
             writeln!(
                 out,
                 "Skipped {}, which has no host",
-                space_name(&member, local.space)
+                space_name(&client, local.space)
             )?;
         }
     }
@@ -81,21 +81,21 @@ pub(super) async fn sync(member: Member, args: &SyncArgs, out: Output<'_>) -> Re
     let mut last_notice = None;
     for outcome in &outcomes {
         let notice = match &outcome.result {
-            Err(MemberError::Offline { origin, notice, .. }) => Some((origin, notice)),
+            Err(ClientError::Offline { origin, notice, .. }) => Some((origin, notice)),
             _ => None,
         };
         if args.json {
-            print_json(out, &to_json(outcome, take_messages(&mut member)))?
+            print_json(out, &to_json(outcome, take_messages(&client)))?
         } else if notice.is_some() && notice == last_notice {
-            let name = space_name(&member, outcome.space);
+            let name = space_name(&client, outcome.space);
             writeln!(out, "Sync of {name} failed for the same reason")?
         } else {
-            print_outcome(&member, outcome, out)?
+            print_outcome(&client, outcome, out)?
         }
         last_notice = notice;
     }
     if args.watch {
-        return watch_spaces(member, space, out).await;
+        return watch_spaces(client, space, out).await;
     }
     match outcomes
         .iter()
@@ -108,8 +108,8 @@ pub(super) async fn sync(member: Member, args: &SyncArgs, out: Output<'_>) -> Re
     }
 }
 
-fn print_outcome(member: &Member, outcome: &SyncOutcome, out: Output<'_>) -> Result<()> {
-    let name = space_name(member, outcome.space);
+fn print_outcome(client: &Client, outcome: &SyncOutcome, out: Output<'_>) -> Result<()> {
+    let name = space_name(client, outcome.space);
     let stats = match &outcome.result {
         Ok(stats) => stats,
         Err(error) => {
@@ -161,17 +161,17 @@ fn to_json(outcome: &SyncOutcome, messages: Vec<String>) -> Object {
 
 /// Prints one line per space and host, unless the output is JSON, and fails if any sync failed.
 pub(super) fn print_space_summaries(
-    member: &Member,
+    client: &Client,
     outcomes: &[SyncOutcome],
     json: bool,
     out: Output<'_>,
 ) -> Result<()> {
     let mut failed = 0;
     for outcome in outcomes {
-        let name = space_name(member, outcome.space);
+        let name = space_name(client, outcome.space);
         let line = match &outcome.result {
             Ok(stats) => format!("synced   {name} (versions {})", stats.versions),
-            Err(MemberError::NoHost) => continue,
+            Err(ClientError::NoHost) => continue,
             Err(error) => {
                 failed += 1;
                 format!("failed   {name}: {}", explain(error))
@@ -189,41 +189,63 @@ pub(super) fn print_space_summaries(
     Ok(())
 }
 
-fn space_name(member: &Member, space: ContentId) -> String {
-    match member.folder().space(space) {
+fn space_name(client: &Client, space: ContentId) -> String {
+    match client.folder().space(space) {
         Ok(entry) => format!("{:?}", display_name(&entry)),
         Err(_) => space.to_string(),
     }
 }
 
 /// Watches `space`, or all spaces.
-async fn watch_spaces(member: Member, space: Option<ContentId>, out: Output<'_>) -> Result<()> {
-    let watch = match space {
-        Some(space) => member.watch_only(&[space])?,
-        None => member.watch()?,
+async fn watch_spaces(client: Client, space: Option<ContentId>, out: Output<'_>) -> Result<()> {
+    let spaces = match space {
+        Some(space) => vec![space],
+        None => client.spaces()?.iter().map(Space::id).collect(),
     };
-    Box::pin(print_events(watch, out)).await
+    // The handles keep the spaces loaded until the sync starts. An event reports a space that cannot be loaded.
+    let handles: Vec<_> = spaces.iter().map(|space| client.space(*space)).collect();
+    let version_count = |space| {
+        (
+            space,
+            counts(&client, space).map_or(0, |(versions, _)| versions),
+        )
+    };
+    let version_counts = spaces.into_iter().map(version_count).collect();
+    let events = client.events();
+    match space {
+        Some(space) => client.start_syncing_only(&[space])?,
+        None => client.start_syncing()?,
+    }
+    drop(handles);
+    Box::pin(print_events(&client, version_counts, events, out)).await
 }
 
-/// Prints changes and connection states until the process is stopped.
-async fn print_events(mut watch: Watch, out: Output<'_>) -> Result<()> {
-    let mut version_counts = HashMap::new();
-    for space in watch.spaces() {
-        let count = watch.read(space, |replica| replica.store().len());
-        version_counts.insert(space, count.unwrap_or_default());
-    }
-    while let Some(event) = watch.next().await {
-        let prefix = event
-            .space()
-            .map(|space| line_prefix(&mut watch, space))
-            .unwrap_or_default();
+/// Returns the numbers of a space's versions and of its records outside the system collections.
+fn counts(client: &Client, space: ContentId) -> Result<(usize, usize), ClientError> {
+    client
+        .space(space)?
+        .inspect(|replica| (replica.store().len(), app_records(replica).len()))
+}
+
+/// Prints changes and connection states until the process is stopped. `version_counts` has each watched space.
+async fn print_events(
+    client: &Client,
+    mut version_counts: HashMap<ContentId, usize>,
+    mut events: Events,
+    out: Output<'_>,
+) -> Result<()> {
+    while let Some(event) = events.next().await {
+        let mut prefix = String::new();
+        if let Some(space) = event.space() {
+            version_counts.entry(space).or_default();
+            if version_counts.len() > 1 {
+                prefix = format!("{}: ", space_name(client, space));
+            }
+        }
         match event {
-            WatchEvent::Changed { space, .. } => {
-                let counts = watch.read(space, |replica| {
-                    (replica.store().len(), app_records(replica).len())
-                });
+            Event::Changed { space, .. } => {
                 // If the space has just been closed, another event says why.
-                let Ok((versions, records)) = counts else {
+                let Ok((versions, records)) = counts(client, space) else {
                     continue;
                 };
                 let known = version_counts.insert(space, versions).unwrap_or_default();
@@ -234,14 +256,14 @@ async fn print_events(mut watch: Watch, out: Output<'_>) -> Result<()> {
                     )?;
                 }
             }
-            WatchEvent::Connected { url, .. } => {
+            Event::Connected { url, .. } => {
                 let url = escape_control(&url);
                 writeln!(
                     out,
                     "{prefix}Connected. Waiting for changes from {url}; stop with Ctrl-C."
                 )?;
             }
-            WatchEvent::Disconnected {
+            Event::Disconnected {
                 error, retry_in, ..
             } => {
                 writeln!(out, "{prefix}Not connected: {}", explain(&error))?;
@@ -251,7 +273,7 @@ async fn print_events(mut watch: Watch, out: Output<'_>) -> Result<()> {
                     retry_in.as_secs_f64()
                 )?;
             }
-            WatchEvent::Stalled {
+            Event::Stalled {
                 url,
                 versions: 0,
                 files: 0,
@@ -261,7 +283,7 @@ async fn print_events(mut watch: Watch, out: Output<'_>) -> Result<()> {
                 "{prefix}The sync with {} makes no progress, so recent changes may not have arrived. It is retried.",
                 escape_control(&url)
             )?,
-            WatchEvent::Stalled {
+            Event::Stalled {
                 url,
                 versions,
                 files,
@@ -272,34 +294,24 @@ async fn print_events(mut watch: Watch, out: Output<'_>) -> Result<()> {
                 escape_control(&url),
                 Advice("It is retried; see `holdfast member host status`")
             )?,
-            WatchEvent::NoHost { .. } => {
-                writeln!(out, "{prefix}Not syncing: the space has no host")?
-            }
-            WatchEvent::Left { space, .. } => {
+            Event::Unresponsive { url, .. } => writeln!(
+                out,
+                "{prefix}Not connected: {} does not answer",
+                escape_control(&url)
+            )?,
+            Event::NoHost { .. } => writeln!(out, "{prefix}Not syncing: the space has no host")?,
+            Event::Left { space, .. } => {
                 writeln!(out, "This account has left the space {space}")?;
-                ensure!(!watch.spaces().is_empty(), "no space is left to watch");
+                version_counts.remove(&space);
+                ensure!(!version_counts.is_empty(), "no space is left to watch");
             }
-            WatchEvent::Failed { error, .. } if watch.spaces().len() == 1 => bail!(error),
-            WatchEvent::Failed { error, .. } => {
+            Event::Failed { error, .. } if version_counts.len() == 1 => bail!(explain(&error)),
+            Event::Failed { error, .. } => {
                 writeln!(out, "{prefix}Not syncing: {}", explain(&error))?
             }
-            WatchEvent::Notice(notice) => writeln!(out, "{}", describe_notice(&notice))?,
+            Event::Notice(notice) => writeln!(out, "{}", describe_notice(&notice))?,
             _ => {}
         }
     }
     bail!("the sync stopped unexpectedly")
-}
-
-/// Returns the space's name and a colon if several spaces are watched.
-fn line_prefix(watch: &mut Watch, space: ContentId) -> String {
-    if watch.spaces().len() < 2 {
-        return String::new();
-    }
-    let entry = watch.read(space, |replica| {
-        SpaceEntry::new(replica.space().clone(), Vec::new())
-    });
-    match entry {
-        Ok(entry) => format!("{:?}: ", display_name(&entry)),
-        Err(_) => format!("{space}: "),
-    }
 }

@@ -5,7 +5,7 @@ use std::fmt;
 
 use anyhow::Result;
 use client_cli::member::{FolderArgs, escape_control, take_messages};
-use minca_client::Member;
+use minca_client::Client;
 use minca_client::folder::entry::SpaceEntry;
 use serde::Serialize;
 
@@ -46,16 +46,16 @@ impl fmt::Display for Folders {
 
 /// Lists the folders, after syncing the account's records if its hosts can be reached.
 pub(super) async fn list(session: &Session<'_>) -> Result<Folders> {
-    let mut member = Member::new(account_flags(session)?.open()?);
-    Box::pin(sync_records(&mut member, session)).await?;
+    let client = Client::new(account_flags(session)?.open()?);
+    Box::pin(sync_records(&client, session)).await?;
     let mut folders = Vec::new();
-    for entry in member
+    for entry in client
         .folder()
         .spaces()?
         .iter()
         .filter(|entry| is_folder(entry))
     {
-        let name = folder_name(&member.replica(entry.space.id())?);
+        let name = folder_name(&client.manual().replica(entry.space.id())?);
         folders.push(Folder {
             name,
             space: entry.space.id().to_string(),
@@ -72,15 +72,15 @@ pub(super) fn is_folder(entry: &SpaceEntry) -> bool {
 
 /// Syncs the records of all of the account's spaces with the hosts that can be reached. Does not wait for
 /// uploads of file contents.
-pub(super) async fn sync_records(member: &mut Member, session: &Session<'_>) -> Result<()> {
+pub(super) async fn sync_records(client: &Client, session: &Session<'_>) -> Result<()> {
     let mut files = HashSet::new();
-    for entry in member.folder().spaces()? {
-        let complete = member.replica(entry.space.id())?.complete_files();
+    for entry in client.folder().spaces()? {
+        let complete = client.manual().replica(entry.space.id())?.complete_files();
         files.extend(complete.iter().map(|file| file.id));
     }
-    member.manage_files(files);
-    member.sync_all().await?;
-    for message in take_messages(member) {
+    client.manual().manage_files(files);
+    client.sync().await?;
+    for message in take_messages(client) {
         session.console.notify(&message);
     }
     Ok(())

@@ -5,7 +5,7 @@ use std::io::{stderr, stdout};
 
 use anyhow::{Result, bail};
 use client_cli::member::{self, MemberArgs};
-use minca_client::Member;
+use minca_client::Client;
 use minca_client::api::Addresses;
 
 use super::folders::{is_folder, sync_records};
@@ -51,11 +51,11 @@ pub(super) async fn leave(
     let flags = args.folder().clone();
     let folder = flags.open()?;
     let account = folder.account().clone();
-    let mut member = Member::new(folder);
+    let client = Client::new(folder);
     // Check the URL first, so that an unknown host fails before any transfer.
-    member.host(url)?;
+    client.hosts().get(url)?;
     match Box::pin(hand_over(
-        session, member, location, url, addresses, departure,
+        session, client, location, url, addresses, departure,
     ))
     .await
     {
@@ -70,14 +70,14 @@ pub(super) async fn leave(
     // Sync, so that the remaining hosts get the account's updated host list. Otherwise a device that
     // recovers the account from one of them would get the old list, and connect to the host that was left.
     let folder = flags.open_or_create(Some(account), false, &mut stderr())?;
-    Box::pin(sync_records(&mut Member::new(folder), session)).await
+    Box::pin(sync_records(&Client::new(folder), session)).await
 }
 
 /// For each of the account's folders, prints what only the host at `url` has, and copies those contents to
 /// the other hosts. Fails if some contents could not be copied, unless the departure is forced.
 async fn hand_over(
     session: &Session<'_>,
-    mut member: Member,
+    client: Client,
     location: Option<Location>,
     url: &str,
     addresses: Addresses,
@@ -85,12 +85,12 @@ async fn hand_over(
 ) -> Result<()> {
     let console = &session.console;
     // Sync first, because other devices may have added folders and changes that must be copied too.
-    Box::pin(sync_records(&mut member, session)).await?;
-    let (node, mut spaces) = member.carried_spaces(url, addresses)?;
+    Box::pin(sync_records(&client, session)).await?;
+    let (node, mut spaces) = client.hosts().carried_spaces(url, addresses)?;
     spaces.retain(is_folder);
     let login = match location {
         Some(location) => {
-            Login::with_account(location, member.folder().account().clone(), console)?
+            Login::with_account(location, client.folder().account().clone(), console)?
         }
         None => None,
     };
@@ -113,7 +113,7 @@ async fn hand_over(
                 .await
             }
             _ => {
-                let handed = hand_over_space(&mut member, entry, &node, handover, timeout, console);
+                let handed = hand_over_space(&client, entry, &node, handover, timeout, console);
                 Box::pin(handed).await
             }
         };

@@ -5,7 +5,7 @@ use std::{fmt, fs};
 
 use anyhow::{Context, Result, bail, ensure};
 use client_cli::member::escape_control;
-use minca_client::MemberError;
+use minca_client::ClientError;
 use minca_client::api::resolve_invite;
 use minca_client::replica::mirrors::has_space;
 use minca_client::space::Visibility;
@@ -111,8 +111,8 @@ pub(super) async fn init(
         IfNoAccount::Create,
         &session.console,
     )?;
-    Repository::create(&mut login, |member| {
-        Ok(member.found(SPACE_NAME, Visibility::Private)?)
+    Repository::create(&mut login, |client| {
+        Ok(client.found(SPACE_NAME, Visibility::Private)?.id())
     })
     .await?;
     let mut repository = Repository::open(&login).await?;
@@ -161,7 +161,7 @@ pub(super) async fn clone(
         Ok(space) => (space, None),
         Err(_) => match Box::pin(resolve_invite(source, &[], &[])).await {
             Ok(entry) => (entry.space.id(), Some(entry)),
-            Err(error @ MemberError::InvalidInvite(_)) => {
+            Err(error @ ClientError::InvalidInvite(_)) => {
                 let named = Box::pin(folder_named(session, source)).await?;
                 (
                     named.with_context(|| {
@@ -170,7 +170,7 @@ pub(super) async fn clone(
                     None,
                 )
             }
-            // Convert the error to text. For a typed `MemberError`, the console would append a hint that is
+            // Convert the error to text. For a typed `ClientError`, the console would append a hint that is
             // meant for `hub member` and not for `hub clone`.
             Err(error) => bail!("{error}"),
         },
@@ -219,10 +219,10 @@ pub(super) async fn clone(
     };
     let (mut login, recovery_code) =
         Login::for_new_directory(location, session.account, if_no_account, &session.console)?;
-    Repository::create(&mut login, |member| {
+    Repository::create(&mut login, |client| {
         match invite {
-            Some(entry) => _ = member.add_space(entry)?,
-            None => drop(member.folder().space(space).context(
+            Some(entry) => _ = client.manual().add_space(entry)?,
+            None => drop(client.folder().space(space).context(
                 "cannot clone by id (use an invite, or first get the account's spaces with \
                  `hub member recover HOST_URL`)",
             )?),

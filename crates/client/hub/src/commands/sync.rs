@@ -9,7 +9,7 @@ use client_cli::member::escape_control;
 use hub_core::Frontier;
 use minca_client::api::{DEFAULT_LINK_LIFETIME, HostInfo};
 use minca_client::replica::WriteError;
-use minca_client::{Member, MemberError};
+use minca_client::{Client, ClientError};
 use serde::Serialize;
 use units::plural;
 
@@ -21,7 +21,7 @@ use crate::sync::{
 };
 use crate::watch::Event;
 
-/// The name of the role with write access, which [`Member::found`] defines in every new space.
+/// The name of the role with write access, which [`Client::found`] defines in every new space.
 const EDITOR: &str = "editor";
 
 const MAX_LISTED_CONFLICTS: usize = 5;
@@ -317,12 +317,13 @@ pub(super) async fn invite(
         .iter()
         .for_each(|problem| console.warn(problem));
     let lifetime = expires.unwrap_or(DEFAULT_LINK_LIFETIME);
-    let create = async |member: &mut Member| {
+    let create = async |client: &Client| {
+        let handle = client.space(space)?;
         if has_host && !long {
-            match Box::pin(member.invite_link(space, role, lifetime)).await {
+            match Box::pin(handle.members().invite_link(role, lifetime)).await {
                 // Fall back to a long (self-contained) invite only if no expiry was requested, because a
                 // long invite cannot expire.
-                Err(error @ (MemberError::NoMailbox(_) | MemberError::LinkTooLarge(_)))
+                Err(error @ (ClientError::NoMailbox(_) | ClientError::LinkTooLarge(_)))
                     if expires.is_none() =>
                 {
                     console.warn(format!("creating a long invite, because {error}"));
@@ -330,13 +331,13 @@ pub(super) async fn invite(
                 link => return link.map(|link| (link, true)),
             }
         }
-        member.invite(space, role).map(|invite| (invite, false))
+        handle.members().invite(role).map(|invite| (invite, false))
     };
-    let (mut repository, created) = repository.with_member(options.timeout, create).await?;
+    let (mut repository, created) = repository.with_client(options.timeout, create).await?;
     ensure!(
         !matches!(
             created,
-            Err(MemberError::Write(WriteError::ChangeNotGranted { .. }))
+            Err(ClientError::Write(WriteError::ChangeNotGranted { .. }))
         ),
         "this account may not invite editors: ask the folder's founder for an invite"
     );

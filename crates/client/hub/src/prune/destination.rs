@@ -337,7 +337,7 @@ impl<'a> Source<'a> {
         let small: Vec<BlobId> = small.map(|blob| blob.id).collect();
         let timeout = SyncOptions::default().timeout;
         download_from_all_hosts(
-            &self.repository.member,
+            &self.repository.client,
             &new.store,
             &mut new.replica,
             &small,

@@ -27,7 +27,7 @@ use clock::UnixTime;
 use hub_core::BlobId;
 use minca_client::api::Admission;
 use minca_client::replica::mirrors::MirrorFailure;
-use minca_client::{Member, MemberError};
+use minca_client::{Client, ClientError};
 
 use crate::merge::Merger;
 use crate::repository::{
@@ -113,7 +113,7 @@ impl<'a> Pruner<'a> {
         );
         let cause = failure
             .as_ref()
-            .and_then(|error| error.downcast_ref::<MemberError>());
+            .and_then(|error| error.downcast_ref::<ClientError>());
         let mut destination = Box::pin(self.join_destination(admission(cause))).await?;
         let role = match destination {
             Some(_) => Role::Follower,
@@ -160,7 +160,7 @@ impl<'a> Pruner<'a> {
         let mut exceeds_quota = false;
         if role == Role::Founder {
             unavailable_blobs.extend(self.absent_contents()?);
-            let unused = Box::pin(self.repository.member.unused_quota()).await?;
+            let unused = Box::pin(self.repository.client.hosts().unused_quota()).await?;
             exceeds_quota = unused.is_some_and(|unused| unused + i128::from(sizes.history) < 0);
         }
         let has_host = !self.repository.nodes()?.is_empty();
@@ -175,7 +175,7 @@ impl<'a> Pruner<'a> {
         if check_writable(&mut self.repository.replica).is_ok() {
             full_mirrors = room::full_mirrors(self.repository, preview.demand)?;
         }
-        let has_mirror = self.repository.member.folder().mirrors()?.len() > full_mirrors.len();
+        let has_mirror = self.repository.client.folder().mirrors()?.len() > full_mirrors.len();
         let conflicts = tree.conflicts().iter();
         Ok(PruneStep::Confirm(Box::new(PrunePlan {
             role,
@@ -209,12 +209,21 @@ impl<'a> Pruner<'a> {
     async fn join_destination(&mut self, admission: Admission) -> Result<Option<Destination>> {
         let found = self
             .repository
-            .member
+            .client
+            .manual()
+            .succession()
             .find_successor(&self.repository.replica, admission);
         let Some(successor) = Box::pin(found).await? else {
             return Ok(None);
         };
-        let replica = Box::pin(self.repository.member.join_successor(successor)).await?;
+        let replica = Box::pin(
+            self.repository
+                .client
+                .manual()
+                .succession()
+                .join_successor(successor),
+        )
+        .await?;
         ensure!(
             replica.space().current_key().is_some(),
             "this account does not have the key of the folder's new space. A member gets it with the \
@@ -269,7 +278,7 @@ impl<'a> Pruner<'a> {
         blobs.extend(Fetcher::new(self.repository).missing_contents(&head)?);
         let timeout = SyncOptions::default().timeout;
         download_from_all_hosts(
-            &self.repository.member,
+            &self.repository.client,
             &self.repository.store,
             &mut self.repository.replica,
             &blobs,
@@ -350,7 +359,7 @@ impl<'a> Pruner<'a> {
     /// Retires the spaces that the working directory has left. The next exchange tells the hosts.
     fn retire_earlier_spaces(&mut self) -> Result<()> {
         for space in earlier_spaces(self.repository.login())? {
-            self.repository.member.retire(space)?;
+            self.repository.client.manual().succession().retire(space)?;
         }
         Ok(())
     }
@@ -361,13 +370,13 @@ impl<'a> Pruner<'a> {
         let packs = self.repository.replica.complete_files().into_iter();
         let packs = packs.filter(|pack| unsent.contains(&pack.id));
         let needed: u64 = packs.map(|pack| pack.size).sum();
-        let unused = Box::pin(self.repository.member.unused_quota()).await?;
+        let unused = Box::pin(self.repository.client.hosts().unused_quota()).await?;
         Ok(unused.is_none_or(|unused| unused > i128::from(needed)))
     }
 
     /// Returns whether a host may be refusing the new space or its files for lack of room.
     fn may_lack_room(&self, failure: &Error) -> bool {
-        match failure.downcast_ref::<MemberError>() {
+        match failure.downcast_ref::<ClientError>() {
             Some(error) => error.is_not_served() || error.suggests_full_quota(),
             None => {
                 !self
@@ -401,7 +410,13 @@ async fn exchange_with_old_space(repository: Repository) -> Result<(Repository, 
 pub(crate) async fn begin_prune(mut repository: Repository, plan: PrunePlan) -> Result<()> {
     let mut new = match plan.destination {
         Some(destination) => destination,
-        None => Destination::open(repository.member.found_successor(&repository.replica)?)?,
+        None => Destination::open(
+            repository
+                .client
+                .manual()
+                .succession()
+                .found_successor(&repository.replica)?,
+        )?,
     };
     keep_contents(&mut repository, &plan.preview.deleted_work)?;
     let announced = &plan.unavailable_blobs;
@@ -422,7 +437,7 @@ pub(crate) async fn begin_prune(mut repository: Repository, plan: PrunePlan) -> 
         {
             return Err(failure.context("cannot tell the members of the new space"));
         }
-        new = Destination::open(repository.member.replica(space)?)?;
+        new = Destination::open(repository.client.manual().replica(space)?)?;
         let mut pruner = Pruner::new(&mut repository);
         Box::pin(pruner.transfer_late_changes(&mut new, plan.role, announced)).await?;
     }
@@ -431,8 +446,8 @@ pub(crate) async fn begin_prune(mut repository: Repository, plan: PrunePlan) -> 
     if !plan.full_mirrors.is_empty() {
         room::free_mirrors(&repository, repository.login().space()?, &plan.full_mirrors);
         // Reopening the old space writes the record that names its successor, which may not have fitted.
-        let reopen = async |_: &mut Member| ();
-        (repository, ()) = repository.with_member(OLD_SPACE_TIMEOUT, reopen).await?;
+        let reopen = async |_: &Client| ();
+        (repository, ()) = repository.with_client(OLD_SPACE_TIMEOUT, reopen).await?;
     }
     begin_switch(repository.login(), space, &index)
 }
@@ -515,7 +530,7 @@ pub(crate) async fn finish_prune(login: &Login) -> Result<Repository> {
         return Err(failure.context(KEPT));
     }
     for space in earlier_spaces(repository.login())? {
-        repository.member.folder().discard_contents(space)?;
+        repository.client.folder().discard_contents(space)?;
     }
     forget_earlier_spaces(repository.location())?;
     repository.replica.sync_mirrors()?;
@@ -523,6 +538,6 @@ pub(crate) async fn finish_prune(login: &Login) -> Result<Repository> {
 }
 
 fn suggests_full_quota(error: &Error) -> bool {
-    let cause = error.downcast_ref::<MemberError>();
-    cause.is_some_and(MemberError::suggests_full_quota)
+    let cause = error.downcast_ref::<ClientError>();
+    cause.is_some_and(ClientError::suggests_full_quota)
 }

@@ -7,7 +7,7 @@ use std::{env, fs, io};
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use clap::Args;
 use client_cli::member::FolderArgs;
-use minca_client::Member;
+use minca_client::Client;
 use minca_client::folder::DataFolder;
 use minca_client::identity::Account;
 use minca_record::content_id::ContentId;
@@ -357,7 +357,7 @@ impl Login {
 
     /// Opens the account with this working directory's own device key. The caller must hold the working
     /// directory's lock.
-    pub(super) fn member(&self) -> Result<Member> {
+    pub(super) fn client(&self) -> Result<Client> {
         let console = self.console.clone();
         let mut data = DataFolder::new(&self.config.folder, &self.location.state_path("state"))?
             .on_warning(move |message| console.warn(message));
@@ -366,7 +366,7 @@ impl Login {
             data = data.manage_mirrors(space);
         }
         let summary = data.select(Some(&self.config.account))?;
-        Ok(Member::new(data.open(&summary, self.account.clone())?))
+        Ok(Client::new(data.open(&summary, self.account.clone())?))
     }
 
     /// Writes `.hub/config` if the configuration has changed. The caller must hold the working directory's

@@ -9,7 +9,7 @@ use anyhow::{Context, Result};
 use client_cli::member::take_messages;
 use clock::UnixTime;
 use hub_core::{BlobId, Fold, Frontier, Op, OpId, Tree};
-use minca_client::Member;
+use minca_client::Client;
 use minca_client::api::nodes_to_dial;
 use minca_client::replica::Replica;
 use minca_record::content_id::ContentId;
@@ -50,7 +50,7 @@ pub(crate) struct Repository {
     // Fields are dropped in the order of their declaration. `_lock` must stay last, so that the lock is
     // released only after `replica` and `member` are closed.
     pub(crate) replica: Replica,
-    pub(crate) member: Member,
+    pub(crate) client: Client,
     _lock: Lock,
 }
 
@@ -65,14 +65,14 @@ impl Repository {
     /// attempt. The configuration is written last, so its presence marks a usable working directory.
     pub(crate) async fn create(
         login: &mut Login,
-        add_space: impl FnOnce(&mut Member) -> Result<ContentId>,
+        add_space: impl FnOnce(&Client) -> Result<ContentId>,
     ) -> Result<()> {
         let directory = login.location.state_directory();
         let created = durable_fs::create_folder_if_missing(&directory);
         created.with_context(|| format!("cannot create {directory:?}"))?;
         login.location.check_owner()?;
         let _lock = Lock::acquire(login).await?;
-        login.set_space(add_space(&mut login.member()?)?);
+        login.set_space(add_space(&login.client()?)?);
         if login.location.known_space().is_none() {
             login.location.worktree().save_index(&Index::default())?;
         }
@@ -117,8 +117,8 @@ impl Repository {
     async fn open_without_index(login: &Login) -> Result<Repository> {
         let lock = Lock::acquire(login).await?;
         let login = &complete_switch(login)?;
-        let mut member = login.member()?;
-        let replica = member.replica(login.space()?)?;
+        let client = login.client()?;
+        let replica = client.manual().replica(login.space()?)?;
         login.save_config()?;
         let location = &login.location;
         let summary = Summary::load(&location.state_directory());
@@ -145,7 +145,7 @@ impl Repository {
             ),
             summary,
             replica,
-            member,
+            client,
             _lock: lock,
         };
         repository.print_notices();
@@ -271,32 +271,32 @@ impl Repository {
         MemberNames::new(names.collect())
     }
 
-    /// Runs `call` on the [`Member`], and then refreshes the store. The replica is closed during the call,
+    /// Runs `call` on the [`Client`], and then refreshes the store. The replica is closed during the call,
     /// because the member opens the replica itself.
-    pub(crate) async fn with_member<T>(
+    pub(crate) async fn with_client<T>(
         mut self,
         timeout: Duration,
-        call: impl AsyncFnOnce(&mut Member) -> T,
+        call: impl AsyncFnOnce(&Client) -> T,
     ) -> Result<(Repository, T)> {
         let space = self.login.space()?;
         drop(self.replica);
-        self.member = self.member.with_timeout(timeout);
-        let result = call(&mut self.member).await;
-        self.replica = self.member.replica(space)?;
+        self.client.set_timeout(timeout);
+        let result = call(&self.client).await;
+        self.replica = self.client.manual().replica(space)?;
         self.store.refresh(&self.replica)?;
         Ok((self, result))
     }
 
     /// Returns the URLs of the space's hosts.
     pub(crate) fn nodes(&self) -> Result<Vec<String>> {
-        let entry = self.member.folder().space(self.replica.space().id())?;
+        let entry = self.client.folder().space(self.replica.space().id())?;
         Ok(nodes_to_dial(&entry, &self.replica))
     }
 
     /// Returns the URLs of the account's hosts. These can differ from the space's hosts, because a new
     /// space has no hosts until its first sync adds those of the account.
     pub(crate) fn account_hosts(&mut self) -> Result<Vec<String>> {
-        let hosts = self.member.hosts()?.into_iter();
+        let hosts = self.client.hosts().list()?.into_iter();
         Ok(hosts.map(|host| host.url).collect())
     }
 
@@ -312,7 +312,7 @@ impl Repository {
     }
 
     pub(super) fn print_notices(&mut self) {
-        for message in take_messages(&mut self.member) {
+        for message in take_messages(&self.client) {
             self.login.console.notify(&message);
         }
     }

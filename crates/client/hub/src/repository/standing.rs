@@ -1,6 +1,6 @@
 //! Whether this device can still sync in its space, and the messages that say why it cannot.
 
-use minca_client::MemberError;
+use minca_client::ClientError;
 
 pub(crate) const REMOVED: &str = "this account was removed from the shared folder, so it no longer \
     syncs. The files and the history on this device remain readable";
@@ -37,7 +37,7 @@ impl Standing {
     }
 
     /// Notes the result of an exchange with the hosts, which ended with `error`.
-    pub(crate) fn note_exchange(&mut self, error: Option<&MemberError>) {
+    pub(crate) fn note_exchange(&mut self, error: Option<&ClientError>) {
         match error {
             Some(error) => {
                 self.is_denied |= error.is_admission_denied() || error.is_former_member()
@@ -47,7 +47,7 @@ impl Standing {
     }
 
     /// Notes the result of the search for a successor, after an exchange that ended with `error`.
-    pub(crate) fn note_search(&mut self, is_found: bool, error: Option<&MemberError>) {
+    pub(crate) fn note_search(&mut self, is_found: bool, error: Option<&ClientError>) {
         // An unreachable host does not disprove an earlier finding.
         self.has_found_successor = is_found || (self.has_found_successor && error.is_some());
     }

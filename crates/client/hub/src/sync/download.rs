@@ -8,7 +8,7 @@ use hub_core::{BlobId, Frontier, Kind};
 use minca_client::api::nodes_to_dial;
 use minca_client::client::Connection;
 use minca_client::replica::Replica;
-use minca_client::{Member, MemberError};
+use minca_client::{Client, ClientError};
 
 use super::options::SyncOptions;
 use crate::console::Progress;
@@ -151,15 +151,16 @@ impl<'a> Fetcher<'a> {
             .await?)
     }
 
-    pub(super) async fn connect(&mut self, node: &str) -> Result<Connection, MemberError> {
+    pub(super) async fn connect(&mut self, node: &str) -> Result<Connection, ClientError> {
         let mut entry = self
             .repository
-            .member
+            .client
             .folder()
             .space(self.repository.replica.space().id())?;
         (self
             .repository
-            .member
+            .client
+            .manual()
             .connect(&mut entry, node, &mut self.repository.replica))
         .await
     }
@@ -168,13 +169,13 @@ impl<'a> Fetcher<'a> {
 /// Downloads each of `blobs` that any host has. Fails if a host that is asked does not answer, so a content that is
 /// still missing afterwards is on no host.
 pub(crate) async fn download_from_all_hosts(
-    member: &Member,
+    client: &Client,
     store: &Store,
     replica: &mut Replica,
     blobs: &[BlobId],
     timeout: Duration,
 ) -> Result<()> {
-    let mut entry = member.folder().space(replica.space().id())?;
+    let mut entry = client.folder().space(replica.space().id())?;
     let mut result: Result<()> = Ok(());
     for node in nodes_to_dial(&entry, replica) {
         let missing = store.missing_blobs(replica, blobs.iter().copied())?;
@@ -182,13 +183,14 @@ pub(crate) async fn download_from_all_hosts(
         if missing.is_empty() {
             return Ok(());
         }
-        let mut connection = match Box::pin(member.connect(&mut entry, &node, replica)).await {
-            Ok(connection) => connection,
-            Err(error) => {
-                result = Err(error.into());
-                continue;
-            }
-        };
+        let mut connection =
+            match Box::pin(client.manual().connect(&mut entry, &node, replica)).await {
+                Ok(connection) => connection,
+                Err(error) => {
+                    result = Err(error.into());
+                    continue;
+                }
+            };
         let mut progress = Progress::bytes("Downloading");
         let report = |done, total| progress.set(done, total);
         let fetched = store.fetch_blobs(&mut connection, replica, &missing, timeout, report);

@@ -4,8 +4,8 @@ use std::collections::HashSet;
 
 use anyhow::{Error, Result, anyhow};
 use client_cli::member::take_messages;
-use minca_client::api::{Admission, Notice, SyncOutcome};
-use minca_client::{Member, MemberError};
+use minca_client::api::{Admission, SyncOutcome};
+use minca_client::{Client, ClientError};
 use minca_record::files::FileId;
 
 use super::hosts::with_upload_progress;
@@ -14,8 +14,8 @@ use super::options::SyncOptions;
 use crate::repository::Repository;
 
 /// Returns whether an exchange that ended with `error` was denied access to the space.
-pub(crate) fn admission(error: Option<&MemberError>) -> Admission {
-    if error.is_some_and(MemberError::is_not_served) {
+pub(crate) fn admission(error: Option<&ClientError>) -> Admission {
+    if error.is_some_and(ClientError::is_not_served) {
         Admission::Denied
     } else {
         Admission::NotDenied
@@ -26,25 +26,25 @@ pub(crate) fn admission(error: Option<&MemberError>) -> Admission {
 /// contents) except `unawaited`. A failure to sync with a host is returned as the second value of the
 /// tuple, so that the caller keeps the repository and can continue offline.
 pub(crate) async fn exchange(
-    mut repository: Repository,
+    repository: Repository,
     options: &SyncOptions,
     unawaited: HashSet<FileId>,
 ) -> Result<(Repository, Option<Error>)> {
     let space = repository.login().space()?;
-    repository.member.manage_files(unawaited);
-    let exchange = async |member: &mut Member| match &options.host {
-        Some(host) => Box::pin(member.subscribe(host)).await,
-        None => Box::pin(member.sync(space, &[])).await,
+    repository.client.manual().manage_files(unawaited);
+    let exchange = async |client: &Client| match &options.host {
+        Some(host) => Box::pin(client.hosts().subscribe(host)).await,
+        None => Box::pin(client.manual().sync(space, &[])).await,
     };
-    let call = async |member: &mut Member| with_upload_progress(member, exchange).await;
-    let (mut repository, outcomes) = repository.with_member(options.timeout, call).await?;
+    let call = async |client: &Client| with_upload_progress(client, exchange).await;
+    let (mut repository, outcomes) = repository.with_client(options.timeout, call).await?;
     let host_error = |outcome: SyncOutcome| match outcome.result {
-        Err(MemberError::NoHost) => None,
+        Err(ClientError::NoHost) => None,
         result => result.err().filter(|_| outcome.space == space),
     };
     // If there are several errors, report `FilesNotStored` only if there is no other kind. Callers
     // tolerate that error, so it would hide the others.
-    let is_refusal = |error: &MemberError| matches!(error, MemberError::FilesNotStored);
+    let is_refusal = |error: &ClientError| matches!(error, ClientError::FilesNotStored);
     let mut error = outcomes.map_or_else(Some, |all| {
         all.into_iter()
             .filter_map(host_error)
@@ -57,12 +57,12 @@ pub(crate) async fn exchange(
         repository.console().notify(&notice.to_string());
     }
     Box::pin(look_for_successor(&mut repository, error.as_ref())).await?;
-    let is_incomplete = repository.member.notices().iter().any(Notice::is_failure);
+    let is_incomplete = repository.client.has_failure_notice();
     error.take_if(|error| is_incomplete && is_refusal(error));
     // Skip the messages that only repeat the returned error. They arise because an unreachable host
     // fails the sync of the account as well as the sync of the space.
     let cause = error.as_ref().map(ToString::to_string);
-    for message in take_messages(&mut repository.member) {
+    for message in take_messages(&repository.client) {
         if cause.as_ref().is_none_or(|cause| !message.contains(cause)) {
             repository.console().notify(&message);
         }
@@ -84,10 +84,12 @@ pub(crate) async fn exchange_records(
 /// Looks for the folder's new space after an exchange with the hosts, which ended with `error`.
 pub(super) async fn look_for_successor(
     repository: &mut Repository,
-    error: Option<&MemberError>,
+    error: Option<&ClientError>,
 ) -> Result<()> {
     let found = repository
-        .member
+        .client
+        .manual()
+        .succession()
         .find_successor(&repository.replica, admission(error));
     let is_found = Box::pin(found).await?.is_some();
     repository.standing.note_search(is_found, error);
@@ -98,7 +100,7 @@ pub(super) async fn look_for_successor(
 /// device knows only from someone else's invite does not count.
 pub(crate) fn has_own_host(repository: &Repository) -> Result<bool> {
     Ok(!repository
-        .member
+        .client
         .folder()
         .space(repository.replica.space().id())?
         .nodes

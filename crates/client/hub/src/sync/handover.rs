@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use hub_core::{BlobId, Tree};
-use minca_client::Member;
+use minca_client::Client;
 use minca_client::api::is_guest_at;
 use minca_client::folder::entry::SpaceEntry;
 use minca_record::files::{FileId, FileRef};
@@ -73,17 +73,17 @@ pub(crate) async fn hand_over_directory(
 
 /// Like [`HostUploader::hand_over`], for a folder whose working directory is unknown.
 pub(crate) async fn hand_over_space(
-    member: &mut Member,
+    client: &Client,
     entry: &SpaceEntry,
     leaving: &str,
     handover: Handover,
     timeout: Duration,
     console: &Console,
 ) -> Result<Option<String>> {
-    let mut replica = member.replica(entry.space.id())?;
+    let mut replica = client.manual().replica(entry.space.id())?;
     let mut store = Store::without_snapshot(&replica)?;
     let mut hosts = HostUploader {
-        member,
+        client,
         replica: &mut replica,
         store: &mut store,
         working_files: HashMap::new(),
@@ -103,7 +103,7 @@ impl HostUploader<'_> {
         handover: Handover,
         console: &Console,
     ) -> Result<Option<String>> {
-        let entry = self.member.folder().space(self.replica.space().id())?;
+        let entry = self.client.folder().space(self.replica.space().id())?;
         if is_guest_at(&entry, self.replica, leaving) {
             return Ok(None);
         }

@@ -17,7 +17,7 @@ use minca_client::client::{Connection, ConnectionError, FetchError};
 use minca_client::folder::entry::is_same_node;
 use minca_client::replica::Replica;
 use minca_client::sync::TransferError;
-use minca_client::{Member, MemberError};
+use minca_client::{Client, ClientError};
 use minca_record::files::{FileId, FileRef};
 
 use crate::console::Progress;
@@ -31,7 +31,7 @@ const COPY_GROUP_BYTES: u64 = 128 << 20;
 /// Supplies the hosts of one folder with the contents that this device can obtain. The methods identify a
 /// host by its node URL.
 pub(super) struct HostUploader<'a> {
-    pub(super) member: &'a mut Member,
+    pub(super) client: &'a Client,
     pub(super) replica: &'a mut Replica,
     pub(super) store: &'a mut Store,
     /// Maps the hash of each checked-out content to a file in the working directory that has this content.
@@ -43,7 +43,7 @@ pub(super) struct HostUploader<'a> {
 impl HostUploader<'_> {
     /// Returns the space's hosts, except `node`.
     pub(super) fn others(&self, node: &str) -> Result<Vec<String>> {
-        let entry = self.member.folder().space(self.replica.space().id())?;
+        let entry = self.client.folder().space(self.replica.space().id())?;
         let mut nodes = nodes_to_dial(&entry, self.replica);
         nodes.retain(|other| !is_same_node(other, node));
         Ok(nodes)
@@ -97,7 +97,7 @@ impl HostUploader<'_> {
         // have recovered the packs meanwhile.
         let missing = self.missing(node, &packs).await?;
         let mut avoided = &missing & &unavailable;
-        if remaining_quota(self.member, node).await.is_some() {
+        if remaining_quota(self.client, node).await.is_some() {
             avoided.extend(self.store.sparse_packs(blobs, &missing));
         }
         if check_writable(self.replica).is_ok() {
@@ -177,8 +177,13 @@ impl HostUploader<'_> {
             return Ok(true);
         }
         let mut connection = Box::pin(self.connect(node)).await?;
-        let uploaded = with_upload_progress(self.member, async |member| {
-            Box::pin(member.upload_files(&mut connection, self.replica, packs)).await
+        let uploaded = with_upload_progress(self.client, async |client| {
+            Box::pin(
+                client
+                    .manual()
+                    .upload_files(&mut connection, self.replica, packs),
+            )
+            .await
         });
         let result = uploaded.await;
         connection.close(self.replica).await;
@@ -211,8 +216,12 @@ impl HostUploader<'_> {
     /// Connects to a host and exchanges records with it. The exchange must precede any upload, because a
     /// host fetches a pack (a bundle of file contents) only once it has a record that refers to the pack.
     async fn connect(&mut self, node: &str) -> Result<Connection> {
-        let mut entry = self.member.folder().space(self.replica.space().id())?;
-        let mut connection = self.member.connect(&mut entry, node, self.replica).await?;
+        let mut entry = self.client.folder().space(self.replica.space().id())?;
+        let mut connection = self
+            .client
+            .manual()
+            .connect(&mut entry, node, self.replica)
+            .await?;
         match (connection.sync_until_level(self.replica, self.timeout)).await {
             Ok(()) => Ok(connection),
             Err(error) => {
@@ -229,19 +238,19 @@ pub(super) fn ids(packs: &[FileRef]) -> HashSet<FileId> {
 
 /// Returns the account's remaining quota at a host, in bytes. Returns `None` unless the host reports that
 /// files are waiting for more quota.
-pub(super) async fn remaining_quota(member: &mut Member, node: &str) -> Option<u64> {
+pub(super) async fn remaining_quota(client: &Client, node: &str) -> Option<u64> {
     let host = parse_node_url(node).ok()?.pin()?;
-    Box::pin(member.remaining_room(host)).await
+    Box::pin(client.hosts().remaining_room(host)).await
 }
 
 /// Runs `call`, and shows the progress of its uploads.
 pub(super) async fn with_upload_progress<T>(
-    member: &mut Member,
-    call: impl AsyncFnOnce(&mut Member) -> T,
+    client: &Client,
+    call: impl AsyncFnOnce(&Client) -> T,
 ) -> T {
-    let mut uploaded = member.upload_progress();
+    let mut uploaded = client.upload_progress();
     let mut progress = Progress::bytes("Uploading");
-    let mut result = pin!(call(member));
+    let mut result = pin!(call(client));
     loop {
         tokio::select! {
             result = &mut result => return result,
@@ -282,7 +291,7 @@ fn is_local(error: &Error) -> bool {
 }
 
 fn sync_error(source: ConnectionError) -> Error {
-    let error = MemberError::Sync {
+    let error = ClientError::Sync {
         unacknowledged: 0,
         source,
     };

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use minca_client::Member;
+use minca_client::Client;
 use minca_client::api::Notice;
 
 use super::options::{Repair, SyncOptions};
@@ -18,7 +18,7 @@ use crate::space::check_writable;
 /// script can thus repeat the flag without filling the mount point of an unplugged drive.
 pub(crate) async fn use_mirror(repository: Repository, path: Option<&Path>) -> Result<Repository> {
     match path {
-        Some(path) if !repository.member.folder().has_mirror(path)? => {
+        Some(path) if !repository.client.folder().has_mirror(path)? => {
             Box::pin(add_mirror(repository, path)).await
         }
         _ => Ok(repository),
@@ -28,14 +28,14 @@ pub(crate) async fn use_mirror(repository: Repository, path: Option<&Path>) -> R
 /// Makes `path` a mirror of this working directory, and exchanges the recorded changes with it.
 pub(crate) async fn add_mirror(repository: Repository, path: &Path) -> Result<Repository> {
     repository.location().check_new_mirror(path)?;
-    repository.member.folder().add_shared_mirror(path)?;
+    repository.client.folder().add_shared_mirror(path)?;
     Box::pin(reopen_mirrors(repository)).await
 }
 
 /// Stops using a mirror, without deleting its contents.
 pub(crate) async fn remove_mirror(repository: Repository, path: &Path) -> Result<Repository> {
     ensure!(
-        repository.member.folder().remove_mirror(path)?,
+        repository.client.folder().remove_mirror(path)?,
         "{path:?} is not a mirror of this working directory: see `hub member mirror list`"
     );
     Box::pin(reopen_mirrors(repository)).await
@@ -45,7 +45,7 @@ pub(crate) async fn remove_mirror(repository: Repository, path: &Path) -> Result
 async fn reopen_mirrors(repository: Repository) -> Result<Repository> {
     let timeout = SyncOptions::default().timeout;
     let (mut repository, ()) = repository
-        .with_member(timeout, async |_: &mut Member| ())
+        .with_client(timeout, async |_: &Client| ())
         .await?;
     repository.save_caches()?;
     Ok(repository)
@@ -67,11 +67,12 @@ pub(super) fn maintain_through_mirrors(repository: &mut Repository) -> Result<Op
         return Ok(None);
     }
     let mut entry = repository
-        .member
+        .client
         .folder()
         .space(repository.login().space()?)?;
     repository
-        .member
+        .client
+        .manual()
         .maintain(&mut entry, &mut repository.replica)?;
     repository.store.refresh(&repository.replica)?;
     Ok(Notice::for_exposed_key(&repository.replica))

@@ -32,7 +32,8 @@ pub(crate) fn recover_withdrawn(repository: &mut Repository) -> Result<(usize, V
     }
     if is_key_forked(repository) {
         repository
-            .member
+            .client
+            .manual()
             .replace_device_key(&mut repository.replica)?;
         repository
             .console()
@@ -65,7 +66,8 @@ pub(crate) fn replace_device_key(
     plan.batches.retain(|_| rescue);
     if !dry_run {
         repository
-            .member
+            .client
+            .manual()
             .replace_device_key(&mut repository.replica)?;
         repository
             .store

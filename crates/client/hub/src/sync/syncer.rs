@@ -1,7 +1,7 @@
 //! The steps of `hub sync`, in order.
 
 use anyhow::{Result, anyhow};
-use minca_client::MemberError;
+use minca_client::ClientError;
 
 use super::download::Fetcher;
 use super::exchange::exchange;
@@ -117,7 +117,7 @@ impl Syncer {
                 Box::pin(exchange(self.repository, &options, unawaited.clone())).await?;
             options.host.take_if(|_| failure.is_none());
             let refusal = failure
-                .take_if(|error| matches!(error.downcast_ref(), Some(MemberError::FilesNotStored)));
+                .take_if(|error| matches!(error.downcast_ref(), Some(ClientError::FilesNotStored)));
             if refusal.is_some() {
                 self.repository
                     .refused

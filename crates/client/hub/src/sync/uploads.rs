@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use hub_core::BlobId;
-use minca_client::MemberError;
+use minca_client::ClientError;
 use minca_client::api::is_guest_at;
 use minca_client::client::Connection;
 use minca_client::folder::entry::is_same_node;
@@ -42,8 +42,8 @@ impl<'a> Uploads<'a> {
     /// Uploads the current files to a host that `hub member host use` has added, without recording or
     /// changing files. Returns a sentence for each reason why hosts still lack files.
     pub(crate) async fn supply_added_host(&mut self, url: &str) -> Result<Vec<String>> {
-        let node = self.repository.member.host(url)?.node();
-        let repair = self.repair_for_added(node.ok_or(MemberError::NoSyncEndpoint)?);
+        let node = self.repository.client.hosts().get(url)?.node();
+        let repair = self.repair_for_added(node.ok_or(ClientError::NoSyncEndpoint)?);
         let timeout = SyncOptions::default().timeout;
         let checked = Box::pin(self.check_hosts(ExchangeOutcome::Nothing, &repair, timeout)).await;
         self.repository.save_caches()?;
@@ -211,7 +211,7 @@ impl<'a> Uploads<'a> {
     async fn oversized_packs(&mut self) -> Result<HashSet<FileId>> {
         let entry = self
             .repository
-            .member
+            .client
             .folder()
             .space(self.repository.replica.space().id())?;
         let mut largest_quota = None;
@@ -221,7 +221,7 @@ impl<'a> Uploads<'a> {
             if is_guest_at(&entry, &self.repository.replica, &node) {
                 return Ok(HashSet::new());
             }
-            let Some(quota) = remaining_quota(&mut self.repository.member, &node).await else {
+            let Some(quota) = remaining_quota(&self.repository.client, &node).await else {
                 return Ok(HashSet::new());
             };
             largest_quota = largest_quota.max(Some(quota));
@@ -246,7 +246,7 @@ impl<'a> Uploads<'a> {
 /// lacks.
 fn host_uploader(repository: &mut Repository, timeout: Duration) -> HostUploader<'_> {
     HostUploader {
-        member: &mut repository.member,
+        client: &repository.client,
         replica: &mut repository.replica,
         store: &mut repository.store,
         working_files: HashMap::new(),

@@ -23,7 +23,7 @@ use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
-use minca_client::MemberError;
+use minca_client::ClientError;
 use minca_client::api::{Disconnection, Session, SessionEvent};
 use minca_client::client::{ConnectionError, FetchError};
 use minca_client::folder::FolderMonitor;
@@ -196,7 +196,7 @@ impl Watcher<'_> {
         if self.space != repository.login().space()? {
             self.change_space(repository.login().space()?);
         }
-        let mut folder = repository.member.folder().monitor()?;
+        let mut folder = repository.client.folder().monitor()?;
         self.session.detach();
         self.updater.note_reopened();
         self.update_hosts(&mut repository)?;
@@ -230,7 +230,7 @@ impl Watcher<'_> {
             if self.expects_connection(&repository) {
                 let event = self
                     .session
-                    .next(&repository.member, &mut repository.replica)
+                    .next(&repository.client, &mut repository.replica)
                     .await?;
                 self.handle(event, &repository);
                 continue;
@@ -336,11 +336,12 @@ impl Watcher<'_> {
         let mut records = Vec::new();
         if self.is_connected(repository) || has_connected_mirror(repository) {
             let mut entry = repository
-                .member
+                .client
                 .folder()
                 .space(repository.login().space()?)?;
             let written = repository
-                .member
+                .client
+                .manual()
                 .maintain(&mut entry, &mut repository.replica)?;
             if !written.is_empty() {
                 // Sync the account now, because the hosts need a new pass after a key change. Also refresh
@@ -566,12 +567,12 @@ fn record_counts(repository: &Repository) -> (usize, usize) {
 async fn next_news(
     session: &mut Session,
     repository: &mut Repository,
-) -> Result<SessionEvent, MemberError> {
+) -> Result<SessionEvent, ClientError> {
     let replica = &mut repository.replica;
     let records = replica.store().len();
     let status = session.status(replica);
     loop {
-        let event = session.next(&repository.member, replica).await?;
+        let event = session.next(&repository.client, replica).await?;
         if !matches!(event, SessionEvent::Progress)
             || replica.store().len() != records
             || session.status(replica) != status

@@ -1,91 +1,83 @@
 //! Chooses between the addresses of one host, and follows a host that has moved.
 //!
 //! An address that answers with a host's key may be a stranger who forwards requests to that host. Only
-//! [`Member::move_host`] therefore accepts a new address for a known key. Every other call refuses it with
-//! [`MemberError::KnownHost`].
+//! [`super::Hosts::move_host`] therefore accepts a new address for a known key. Every other call refuses it with
+//! [`ClientError::KnownHost`].
 //!
 //! The registry has one record for each address. Only the user adds or removes one. The exception is a
 //! subscription without any address: a device then restores the one that it already uses.
 
 use clock::UnixTime;
 use minca_record::did::Did;
-use minca_record::url::NodeUrl;
+use minca_record::url::{NodeUrl, RelayUrl};
 
 use super::host_notices::origin_of;
+use super::shared::Shared;
 use super::subscription::parse_origin;
-use super::sync::PassAge;
-use super::{HostInfo, Member, MemberError, Notice, Result, SyncOutcome, parse_node_url};
-use crate::folder::entry::{SpaceEntry, has_same_pin, other_address, pinned_url};
-use crate::hosts::account_spaces;
+use super::{ClientError, HostInfo, Result, parse_node_url};
+use crate::client::mailbox;
+use crate::folder::entry::{SpaceEntry, has_same_pin, other_address};
 use crate::hosts::registry::{
-    RegisteredHost, carry_generation, find_host, has_left, host_from_carrier, list_hosts, save_host,
+    RegisteredHost, carry_generation, find_host, has_left, host_from_carrier, list_hosts,
 };
+use crate::hosts::{account_spaces, memberships};
 use crate::replica::Replica;
 
-impl Member {
-    /// Declares that the host at `old` has moved to `new`, and syncs every space through the new address.
-    /// Each is a host's URL or a node URL, and `old` need not answer.
-    ///
-    /// Call this only on the user's word, and take `new` only from the host's operator: a stranger who
-    /// forwards requests to the host passes every check, and can then discard writes.
-    ///
-    /// A subscription continues at both addresses. The account's other devices follow once it
-    /// [leaves](Member::unsubscribe) the old one.
-    ///
-    /// # Errors
-    /// [`MemberError::UnknownHost`], [`MemberError::DifferentHost`] or [`MemberError::UnprovenKey`], which
-    /// change nothing, or an error of [`subscribe`](Member::subscribe).
-    pub async fn move_host(&mut self, old: &str, new: &str) -> Result<Vec<SyncOutcome>> {
-        let old = origin_of_either(old)?;
-        let new_origin = origin_of_either(new)?;
-        let keys = self.keys_at(&old)?;
-        let Some(first_key) = keys.first() else {
-            return Err(MemberError::UnknownHost(old));
-        };
-        let check_key = |key: Did| {
-            if keys.contains(&key) {
-                return Ok(());
-            }
-            let old = old.clone();
-            let new = new_origin.clone();
-            Err(MemberError::DifferentHost { old, new })
-        };
-        // A host without subscriptions has no description, so a node URL must do for it.
-        if let Ok(url) = NodeUrl::parse_user_input(new) {
-            let key = url.pin().unwrap_or(*first_key);
-            check_key(key)?;
-            if !self.has_record_for(key)? {
-                self.replace_address(&pinned_url(&url, key))?;
-                return self.sync_all().await;
-            }
-        }
-        let info = HostInfo::fetch(&new_origin).await?;
-        check_key(info.description.did)?;
-        Box::pin(info.prove_key()).await?;
-        let node = info.node();
-        self.replace_address(&node)?;
-        // Another device may have subscribed to the host, or left it.
-        self.fetch_registry(&node).await?;
-        if !self.has_record_for(info.description.did)? {
-            return self.sync_all().await;
-        }
-        Box::pin(self.start_subscription(&info)).await?;
-        // The registry may have added spaces that list the old address.
-        self.replace_address(&node)?;
-        Box::pin(self.close_unused_carry_spaces()).await?;
-        self.sync_spaces(self.user_spaces()?, &[], PassAge::New)
-            .await
+/// The hosts that the account knows, and the addresses at which this device reaches them.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct AddressBook<'a> {
+    shared: &'a Shared,
+}
+
+impl<'a> AddressBook<'a> {
+    pub(super) fn new(shared: &'a Shared) -> AddressBook<'a> {
+        AddressBook { shared }
+    }
+
+    /// Returns a host's pinned node URL. The address at which this device reached the host takes
+    /// precedence over the one that another device registered.
+    pub(super) fn endpoint(self, host: &RegisteredHost) -> Result<String> {
+        let registered = host.node().ok_or(ClientError::NoSyncEndpoint)?;
+        let pin = format!("#{}", host.host);
+        let mut nodes = self.shared.registry_entry()?.nodes.into_iter();
+        Ok(nodes
+            .find(|node| node.ends_with(&pin))
+            .unwrap_or(registered))
+    }
+
+    /// Returns the hosts that carry the account's spaces, by their last known status. A subscription
+    /// with several addresses is listed once.
+    pub(super) fn active_hosts(self) -> Result<Vec<RegisteredHost>> {
+        let mut hosts = self.hosts()?;
+        hosts.retain(RegisteredHost::is_carrying);
+        Ok(self.one_per_subscription(hosts))
+    }
+
+    /// Adds a host of the account to every space except carry spaces.
+    pub(super) fn add_node_to_spaces(self, node: &str) -> Result<()> {
+        self.shared.edit_entries(|entry| entry.add_node(node))
+    }
+
+    /// Removes a former host from every space that does not have its own subscription there.
+    pub(super) fn remove_node_from_spaces(self, node: &str) -> Result<()> {
+        let registry = self.shared.open_registry()?;
+        let registry = registry.lock();
+        let now = UnixTime::now();
+        self.shared.edit_entries(|entry| {
+            let listed = memberships::find(&registry, entry.space.id(), now);
+            !listed.is_some_and(|listed| listed.is_synced_with(node)) && entry.remove_host(node)
+        })
     }
 
     /// Returns the keys that the account's records and this device's spaces have for `origin`.
-    fn keys_at(&mut self, origin: &str) -> Result<Vec<Did>> {
+    pub(super) fn keys_at(self, origin: &str) -> Result<Vec<Did>> {
         let mut keys = Vec::new();
         let mut nodes = Vec::new();
         for host in self.hosts()? {
             keys.extend((host.url == origin).then_some(host.host));
             nodes.extend(host.node());
         }
-        for entry in self.folder.spaces()? {
+        for entry in self.shared.folder().spaces()? {
             nodes.extend(entry.nodes);
             nodes.extend(entry.invited_nodes);
         }
@@ -98,13 +90,13 @@ impl Member {
         Ok(keys)
     }
 
-    fn has_record_for(&mut self, key: Did) -> Result<bool> {
+    pub(super) fn has_record_for(self, key: Did) -> Result<bool> {
         Ok(self.hosts()?.iter().any(|host| host.host == key))
     }
 
     /// Fails if the key of `node` is known at another address. The addresses of the account's own hosts
     /// decide. For any other key, those of `spaces` do.
-    pub(super) fn check_address(&mut self, node: &str, spaces: &[SpaceEntry]) -> Result<()> {
+    pub(super) fn check_address(self, node: &str, spaces: &[SpaceEntry]) -> Result<()> {
         let mut own = Vec::new();
         for host in self.hosts()? {
             own.extend(self.endpoint(&host).ok());
@@ -119,7 +111,7 @@ impl Member {
     }
 
     /// Keeps one of `hosts` for each subscription, preferably at the address that this device syncs with.
-    pub(super) fn one_per_subscription(&self, hosts: Vec<RegisteredHost>) -> Vec<RegisteredHost> {
+    pub(super) fn one_per_subscription(self, hosts: Vec<RegisteredHost>) -> Vec<RegisteredHost> {
         let rank = |host: &RegisteredHost| {
             let is_dialed = self.endpoint(host).ok() == host.node();
             (is_dialed, host.last_status().is_some())
@@ -139,72 +131,41 @@ impl Member {
     }
 
     /// Has every space that syncs with the host of `node` use that address. The user must have
-    /// [named it](Member::move_host) as that host's.
-    pub(super) fn replace_address(&self, node: &str) -> Result<()> {
-        for mut entry in self.folder.spaces()? {
+    /// [named it](super::Hosts::move_host) as that host's.
+    pub(super) fn replace_address(self, node: &str) -> Result<()> {
+        for mut entry in self.shared.folder().spaces()? {
             if entry.replace_address(node) {
-                self.folder.save_space(&entry)?;
+                self.shared.folder().save_space(&entry)?;
             }
         }
         Ok(())
     }
 
-    /// Registers the address at which this device syncs `carry` again, and tells the user. A subscription
-    /// loses all of its addresses if devices concurrently leave different ones.
-    pub(super) async fn restore_address(&mut self, carry: &SpaceEntry) -> Result<()> {
-        let Some(node) = carry.nodes.first() else {
-            return Ok(());
-        };
-        let Some(origin) = origin_of(node) else {
-            return Ok(());
-        };
-        let mut registry = self.open_registry()?;
-        // The account now uses a host with another key at this address. Do not overwrite its record.
-        if find_host(&registry, &origin).is_some() {
-            return Ok(());
-        }
-        let host = host_from_carrier(&registry, &carry.space.id(), &origin, node);
-        self.notices.push(Notice::AllAddressesLeft(origin));
-        let Some(host) = host else {
-            return Ok(());
-        };
-        save_host(&mut registry, &host, UnixTime::now())?;
-        drop(registry);
-        // Syncs skip a host until its record has a receipt.
-        if let Err(error) = self.host_status(&host).await {
-            self.notices.push(Notice::Failed(error));
-        }
-        // Upload the record now, because a 0.1.0 device that finds no address ends the subscription.
-        if let Err(error) = Box::pin(self.fetch_registry(node)).await {
-            self.notices.push(Notice::Failed(error));
-        }
-        Ok(())
-    }
-
     /// Adds the host's carry space to a recovered device if the subscription has no address. The next
-    /// sync then [restores the address](Member::restore_address) of `info`.
-    pub(super) fn add_carry_space_without_address(&mut self, info: &HostInfo) -> Result<()> {
+    /// sync then restores the address of `info`.
+    pub(super) fn add_carry_space_without_address(self, info: &HostInfo) -> Result<()> {
         let did = info.description.did;
-        let registry = self.open_registry()?;
+        let registry = self.shared.open_registry()?;
+        let registry = registry.lock();
         if list_hosts(&registry).iter().any(|host| host.host == did) {
             return Ok(());
         }
         let generation = carry_generation(&registry, &did);
-        let carry = account_spaces::carry_space(self.folder.account(), &did, generation)?;
+        let carry = account_spaces::carry_space(self.shared.folder().account(), &did, generation)?;
         let node = info.node();
         if let Some(host) = host_from_carrier(&registry, &carry.id(), &info.origin, &node) {
-            self.carry_entry(&host, &node)?;
+            self.shared.carry_entry(&host, &node)?;
         }
         Ok(())
     }
 
     /// Moves the spaces that use an address which the account has left to another of the account's
     /// addresses for that host.
-    pub(super) fn follow_addresses(&self, registry: &Replica) -> Result<()> {
+    pub(super) fn follow_addresses(self, registry: &Replica) -> Result<()> {
         let mut hosts = list_hosts(registry);
         hosts.retain(|host| host.last_status().is_some());
         let current: Vec<String> = hosts.iter().filter_map(RegisteredHost::node).collect();
-        for mut entry in self.folder.spaces()? {
+        for mut entry in self.shared.folder().spaces()? {
             let mut is_changed = false;
             for node in &mut entry.nodes {
                 if !current.contains(node)
@@ -216,10 +177,36 @@ impl Member {
                 }
             }
             if is_changed {
-                self.folder.save_space(&entry)?;
+                self.shared.folder().save_space(&entry)?;
             }
         }
         Ok(())
+    }
+
+    /// Returns the relays of the account's hosts.
+    pub(super) fn own_relays(self) -> Result<Vec<RelayUrl>> {
+        let hosts = self.active_hosts()?;
+        let nodes = hosts.iter().filter_map(|host| self.endpoint(host).ok());
+        Ok(nodes.filter_map(|node| mailbox::relay_of(&node)).collect())
+    }
+
+    /// Returns the hosts in the account registry.
+    pub(super) fn hosts(self) -> Result<Vec<RegisteredHost>> {
+        Ok(self
+            .shared
+            .registry()?
+            .map(|registry| list_hosts(&registry.lock()))
+            .unwrap_or_default())
+    }
+
+    /// Returns the registered host at `url`.
+    pub(super) fn host(self, url: &str) -> Result<RegisteredHost> {
+        let origin = parse_origin(url)?;
+        let host = self
+            .shared
+            .registry()?
+            .and_then(|registry| find_host(&registry.lock(), &origin));
+        host.ok_or(ClientError::UnknownHost(origin))
     }
 }
 
@@ -229,19 +216,19 @@ pub(super) fn check_address_in(entry: &SpaceEntry, node: &str) -> Result<()> {
     known.map_or(Ok(()), |known| Err(known_host_error(known, node)))
 }
 
-fn known_host_error(known: &str, new: &str) -> MemberError {
+fn known_host_error(known: &str, new: &str) -> ClientError {
     let address = |node: &str| node.split('#').next().unwrap_or_default().to_owned();
-    MemberError::KnownHost {
+    ClientError::KnownHost {
         known: address(known),
         new: address(new),
     }
 }
 
 /// Returns the origin of a host's URL or of a node URL.
-fn origin_of_either(url: &str) -> Result<String> {
+pub(super) fn origin_of_either(url: &str) -> Result<String> {
     if !url.starts_with("ws") {
         return parse_origin(url);
     }
     parse_node_url(url)?;
-    origin_of(url).ok_or(MemberError::NoSyncEndpoint)
+    origin_of(url).ok_or(ClientError::NoSyncEndpoint)
 }

@@ -5,62 +5,70 @@ use std::time::Duration;
 use minca_record::content_id::ContentId;
 use minca_record::files::FileRef;
 
-use super::{Member, MemberError, Result, Session, SessionEvent, nodes_to_dial};
-use crate::client::FetchError;
+use super::open_spaces::Claim;
+use super::shared::Shared;
+use super::transfers::Transfers;
+use super::{ClientError, Result, nodes_to_dial};
+use crate::client::reconnect::ReconnectBackoff;
+use crate::client::{ConnectionError, FetchError};
 use crate::folder::FolderError;
+use crate::folder::entry::SpaceEntry;
 use crate::replica::Replica;
 use crate::sync::TransferError;
 
 /// Effectively infinite. The sync state machine ends a stalled fetch itself.
 const NO_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
 
-impl Member {
-    /// Downloads and verifies an attached file, unless this device has it. [`Replica::read_file`] can then read
-    /// the file. The [`files`](crate::files) module has an example.
-    ///
-    /// The call tries each of the space's hosts, and reconnects after a connection that has delivered data. It
-    /// waits while a host limits the rate. After a failure, the next call resumes the download.
-    ///
-    /// # Errors
-    /// [`MemberError::FileUnavailable`] if every host has failed, [`MemberError::NoHost`],
-    /// [`MemberError::Transfer`] if no record references the file or it cannot be stored, or another local failure.
-    pub async fn download_file(&mut self, space: ContentId, file: FileRef) -> Result<()> {
-        let entry = self.folder.space(space)?;
-        let mut replica = self.open(&entry)?;
-        if !needs_download(&mut replica, file)? {
+/// Downloads a file over a connection of its own.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Downloader<'a> {
+    shared: &'a Shared,
+}
+
+impl<'a> Downloader<'a> {
+    pub(super) fn new(shared: &'a Shared) -> Downloader<'a> {
+        Downloader { shared }
+    }
+
+    /// Tries each of the space's hosts, and reconnects after a connection that has delivered data.
+    pub(super) async fn download_file(self, space: ContentId, file: FileRef) -> Result<()> {
+        let mut entry = self.shared.folder().space(space)?;
+        let mut replica = self.shared.claim(&entry).await?;
+        if !needs_download(&mut replica.lock(), file)? {
             return Ok(());
         }
-        let hosts = nodes_to_dial(&entry, &replica);
+        let hosts = nodes_to_dial(&entry, &replica.lock());
         if hosts.is_empty() {
-            return Err(MemberError::NoHost);
+            return Err(ClientError::NoHost);
         }
         let mut failures = Vec::new();
         for url in hosts {
-            match Box::pin(self.download_from(&url, &mut replica, file)).await? {
+            match Box::pin(self.download_from(&mut entry, &url, &mut replica, file)).await? {
                 Attempt::Complete => {
-                    replica.sync_mirrors().map_err(FolderError::from)?;
+                    replica.lock().sync_mirrors().map_err(FolderError::from)?;
                     return Ok(());
                 }
                 Attempt::Failed(error) => failures.push((url, error)),
             }
         }
-        Err(MemberError::FileUnavailable(failures))
+        Err(ClientError::FileUnavailable(failures))
     }
 
     /// Returns an error only for a local failure, with which another host would not help.
     async fn download_from(
-        &mut self,
+        self,
+        entry: &mut SpaceEntry,
         url: &str,
-        replica: &mut Replica,
+        replica: &mut Claim,
         file: FileRef,
     ) -> Result<Attempt> {
-        let mut session = Session::new(vec![url.to_owned()]);
         loop {
-            if let SessionEvent::Disconnected(lost) = session.next(self, replica).await? {
-                return Ok(Attempt::Failed(lost.error));
-            }
-            let Some(connection) = session.connection() else {
-                continue;
+            let mut connection = match Transfers::new(self.shared)
+                .connect(entry, url, replica)
+                .await
+            {
+                Ok(connection) => connection,
+                Err(error) => return Ok(Attempt::Failed(error)),
             };
             let node = connection.node();
             let mut has_progressed = false;
@@ -72,16 +80,23 @@ impl Member {
                 Ok(()) => Ok(Attempt::Complete),
                 Err(FetchError::Transfer(error)) if error.is_local() => Err(error.into()),
                 Err(FetchError::Transfer(error)) => Ok(Attempt::Failed(error.into())),
-                Err(FetchError::Connection(error)) => {
-                    session.reset_backoff();
-                    let lost = session.fail(replica, error)?;
-                    if has_progressed && lost.retry_in <= self.timeout {
+                Err(FetchError::Connection(ConnectionError::Journal(error))) => Err(error.into()),
+                Err(FetchError::Connection(source)) => {
+                    connection.abort(&mut replica.lock());
+                    let delay = ReconnectBackoff::default().next_delay(source.disconnect_reason());
+                    let may_resume =
+                        has_progressed || matches!(source, ConnectionError::KeyReplaced);
+                    if may_resume && delay <= self.shared.timeout() {
+                        tokio::time::sleep(delay).await;
                         continue;
                     }
-                    Ok(Attempt::Failed(lost.error))
+                    return Ok(Attempt::Failed(ClientError::Sync {
+                        unacknowledged: 0,
+                        source,
+                    }));
                 }
             };
-            session.close(replica).await;
+            connection.close(replica).await;
             return result;
         }
     }
@@ -90,7 +105,7 @@ impl Member {
 /// How the download from one host ended.
 enum Attempt {
     Complete,
-    Failed(MemberError),
+    Failed(ClientError),
 }
 
 /// Returns whether this device lacks an intact copy of a file that one of its records references.

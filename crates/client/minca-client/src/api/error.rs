@@ -1,4 +1,4 @@
-//! The errors of [`Member`](super::Member).
+//! The errors of [`Client`](super::Client).
 
 use minca_access::{InviteError, OpenLinkError, SealInviteError};
 use minca_hosting::retention;
@@ -21,10 +21,10 @@ use crate::storage::files::{FileError, OpenError};
 use crate::storage::local_store::JournalError;
 use crate::sync::TransferError;
 
-/// An error of a [`Member`](super::Member) call.
+/// An error of a [`Client`](super::Client) call.
 #[derive(Debug, Error)]
 #[non_exhaustive]
-pub enum MemberError {
+pub enum ClientError {
     /// The folder cannot be read or written, or lacks the space.
     #[error(transparent)]
     Folder(#[from] FolderError),
@@ -43,12 +43,9 @@ pub enum MemberError {
     /// The call applies only to user spaces.
     #[error("this space is internal to the account and cannot be shared or left")]
     AccountSpace,
-    /// The [`Watch`](super::Watch) does not have this space open.
-    #[error(
-        "the space {0} is not being watched: the account has not joined it or has left it, or it \
-         cannot be opened on this device"
-    )]
-    NotWatched(ContentId),
+    /// The account is leaving the space, which would discard the write.
+    #[error("this account is leaving the space")]
+    Leaving,
 
     /// A node URL is malformed.
     #[error(
@@ -105,9 +102,9 @@ pub enum MemberError {
     #[error("a file cannot be uploaded, because its copies on this device are damaged")]
     DamagedFile,
     /// No host provided a file. The field has each host's node URL and last error. A
-    /// [`Watch`](super::Watch) lists only the hosts that it could ask.
+    /// background download lists only the hosts that it could ask.
     #[error("cannot download the file{}", describe_downloads(.0))]
-    FileUnavailable(Vec<(String, MemberError)>),
+    FileUnavailable(Vec<(String, ClientError)>),
     /// The transfer of a file failed.
     #[error(transparent)]
     Transfer(#[from] TransferError),
@@ -152,7 +149,7 @@ pub enum MemberError {
     )]
     UnprovenKey(String),
     /// An address has the key of a host that is known at another address, and was not accepted. If the
-    /// user confirms that the host has moved, pass both to [`move_host`](super::Member::move_host).
+    /// user confirms that the host has moved, pass both to [`move_host`](super::Hosts::move_host).
     #[error(
         "{new} was not accepted, because it claims the key of the host at {known}. Either that host has \
          moved, or someone is impersonating it and could discard your changes"
@@ -183,7 +180,7 @@ pub enum MemberError {
     PaidTimeRemains(u64),
     /// The status request that precedes unsubscribing failed.
     #[error("could not check whether the subscription has paid time left: {0}")]
-    PaidTimeUnknown(#[source] Box<MemberError>),
+    PaidTimeUnknown(#[source] Box<ClientError>),
     /// Leaving an address would leave the subscription only with addresses that do not answer, such as
     /// this one.
     #[error(
@@ -195,7 +192,7 @@ pub enum MemberError {
     EndUnconfirmed,
     /// The host could not be told to end the subscription.
     #[error("could not notify the host: {0}")]
-    DetachFailed(#[source] Box<MemberError>),
+    DetachFailed(#[source] Box<ClientError>),
     /// The host at this origin does not store the account's registry.
     #[error(
         "the host at {0} has no data for this account: check the recovery code, in which a typo \
@@ -243,7 +240,7 @@ pub enum MemberError {
     SoleMember,
     /// No host confirmed the change that removes the account.
     #[error("could not tell the other members that this account leaves: {0}")]
-    DepartureUnconfirmed(#[source] Box<MemberError>),
+    DepartureUnconfirmed(#[source] Box<ClientError>),
 }
 
 /// The identifiers by which a host's operator knows an account's subscription.
@@ -255,7 +252,7 @@ pub struct Subscriber {
     pub subscription: Did,
 }
 
-impl MemberError {
+impl ClientError {
     /// Returns whether a host denied admission: it does not host the space, or does not accept this
     /// device as a reader.
     pub fn is_admission_denied(&self) -> bool {
@@ -267,7 +264,7 @@ impl MemberError {
     pub fn is_not_served(&self) -> bool {
         let is_not_held = matches!(
             self,
-            MemberError::Sync {
+            ClientError::Sync {
                 source: ConnectionError::NotHeld { .. },
                 ..
             }
@@ -280,18 +277,18 @@ impl MemberError {
     #[doc(hidden)]
     pub fn suggests_full_quota(&self) -> bool {
         match self {
-            MemberError::Offline { notice, .. } => notice.cause == retention::Cause::Quota,
-            MemberError::Sync {
+            ClientError::Offline { notice, .. } => notice.cause == retention::Cause::Quota,
+            ClientError::Sync {
                 unacknowledged,
                 source: ConnectionError::TimedOut { .. },
             } => *unacknowledged > 0,
-            error => matches!(error, MemberError::FilesNotStored),
+            error => matches!(error, ClientError::FilesNotStored),
         }
     }
 
     /// Returns whether a host ended a sync in the way that it disconnects former members (04 §6.3).
     pub fn is_former_member(&self) -> bool {
-        matches!(self, MemberError::Sync { .. })
+        matches!(self, ClientError::Sync { .. })
             && self.disconnect_reason() == Some(DisconnectReason::Closed(1000))
     }
 
@@ -299,19 +296,19 @@ impl MemberError {
     #[doc(hidden)]
     pub fn disconnect_reason(&self) -> Option<DisconnectReason> {
         match self {
-            MemberError::Connect(ConnectError::Dial(error)) => Some(error.disconnect_reason()),
-            MemberError::Offline { .. } | MemberError::Deleted { .. } => {
+            ClientError::Connect(ConnectError::Dial(error)) => Some(error.disconnect_reason()),
+            ClientError::Offline { .. } | ClientError::Deleted { .. } => {
                 Some(DisconnectReason::Closed(Close::NotAReader.code()))
             }
-            MemberError::Sync { source, .. } => Some(source.disconnect_reason()),
+            ClientError::Sync { source, .. } => Some(source.disconnect_reason()),
             _ => None,
         }
     }
 }
 
-impl From<CallError> for MemberError {
-    fn from(source: CallError) -> MemberError {
-        MemberError::Call {
+impl From<CallError> for ClientError {
+    fn from(source: CallError) -> ClientError {
+        ClientError::Call {
             subscriber: None,
             source,
         }
@@ -325,12 +322,12 @@ fn describe_incomplete(unacknowledged: usize) -> String {
     }
 }
 
-fn describe_downloads(failures: &[(String, MemberError)]) -> String {
+fn describe_downloads(failures: &[(String, ClientError)]) -> String {
     if failures.is_empty() {
         return ": no host is connected".to_owned();
     }
-    let describe = |(url, error): &(String, MemberError)| match error {
-        MemberError::Transfer(TransferError::Missing) => format!(
+    let describe = |(url, error): &(String, ClientError)| match error {
+        ClientError::Transfer(TransferError::Missing) => format!(
             "; {url:?} does not have it: try again after the device that attached it has synced"
         ),
         _ => format!("; {url:?}: {error}"),

@@ -4,8 +4,10 @@ use std::collections::HashSet;
 
 use minca_record::files::{FileId, FileRef};
 
-use super::sync::{PassAge, close_after_error};
-use super::{Addresses, Member, Result, nodes_to_dial};
+use super::account_sync::AccountSync;
+use super::open_spaces::Claim;
+use super::transfers::{PassAge, Transfers, close_after_error};
+use super::{Addresses, Hosts, Result, nodes_to_dial};
 use crate::folder::entry::{SpaceEntry, is_same_node};
 use crate::replica::Replica;
 
@@ -20,30 +22,30 @@ pub struct ExclusiveFiles {
     pub is_guest: bool,
 }
 
-impl Member {
-    /// Returns the files of the [carried spaces](Member::carried_spaces) that neither this device nor
+impl Hosts<'_> {
+    /// Returns the files of the [carried spaces](Hosts::carried_spaces) that neither this device nor
     /// another host has, except those that the host at `url` reports as missing too. A host that
     /// does not answer counts as having every file if it is that one, and as having none otherwise.
     ///
     /// # Errors
-    /// [`MemberError::UnknownHost`](super::MemberError::UnknownHost), or a local failure.
-    #[doc(hidden)]
+    /// [`ClientError::UnknownHost`](super::ClientError::UnknownHost), or a local failure.
     pub async fn exclusive_files(
-        &mut self,
+        self,
         url: &str,
         addresses: Addresses,
     ) -> Result<Vec<ExclusiveFiles>> {
         // Other devices may have added spaces and hosts.
-        self.sync_account().await?;
+        AccountSync::new(self.shared).sync_account().await?;
         let (leaving, spaces) = self.carried_spaces(url, addresses)?;
         let mut exclusive = Vec::new();
         for mut entry in spaces {
-            let mut replica = self.open(&entry)?;
+            let mut replica = self.shared.claim(&entry).await?;
             let lost = Box::pin(self.absent_at(&mut entry, &leaving, &mut replica)).await;
             let lost = lost.unwrap_or_default();
-            let mut files = replica.absent_files();
+            let mut files = replica.lock().absent_files();
             files.retain(|file| !lost.contains(&file.id));
-            for node in nodes_to_dial(&entry, &replica) {
+            let nodes = nodes_to_dial(&entry, &replica.lock());
+            for node in nodes {
                 if files.is_empty() || is_same_node(&node, &leaving) {
                     continue;
                 }
@@ -54,7 +56,7 @@ impl Member {
             }
             if !files.is_empty() {
                 exclusive.push(ExclusiveFiles {
-                    is_guest: is_guest_at(&entry, &replica, &leaving),
+                    is_guest: is_guest_at(&entry, &replica.lock(), &leaving),
                     entry,
                     files,
                 });
@@ -65,17 +67,17 @@ impl Member {
 
     /// Exchanges records with a host, and returns the files that both it and this device lack.
     async fn absent_at(
-        &self,
+        self,
         entry: &mut SpaceEntry,
         node: &str,
-        replica: &mut Replica,
+        replica: &mut Claim,
     ) -> Result<HashSet<FileId>> {
-        let mut connection = self
+        let mut connection = Transfers::new(self.shared)
             .pull(entry, node, replica, PassAge::Established)
             .await?;
-        let absent = replica.absent_files();
+        let absent = replica.lock().absent_files();
         match connection
-            .missing_files(replica, &absent, self.timeout)
+            .missing_files(replica, &absent, self.shared.timeout())
             .await
         {
             Ok(missing) => {

@@ -8,7 +8,8 @@ use std::time::{Duration, Instant};
 use clock::UnixTime;
 use minca_hosting::billing::Money;
 use minca_hosting::limits_report::LimitWarning;
-use minca_hosting::retention::{self, Cause};
+use minca_hosting::retention;
+use minca_hosting::retention::Cause;
 use minca_hosting::status::{OverSpace, QuotaNotice, StatedNotice, Status};
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
@@ -16,7 +17,9 @@ use minca_record::did::Did;
 use minca_record::url::NodeUrl;
 use units::format_date;
 
-use super::{Member, MemberError, Notice, Result};
+use super::addresses::AddressBook;
+use super::shared::Shared;
+use super::{ClientError, Notice, Result};
 use crate::folder::entry::{Purpose, SpaceEntry, is_same_node};
 use crate::hosts::api::HostClient;
 use crate::hosts::memberships;
@@ -199,14 +202,24 @@ pub(super) fn describe(notice: &retention::Notice) -> String {
     notice.describe(UnixTime::now().seconds(), format_date)
 }
 
-impl Member {
-    /// Adds the warnings about the account's subscriptions to the [notices](Member::notices).
+/// Fetches the hosts' warnings, and turns the new ones into notices.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct HostWarnings<'a> {
+    shared: &'a Shared,
+}
+
+impl<'a> HostWarnings<'a> {
+    pub(super) fn new(shared: &'a Shared) -> HostWarnings<'a> {
+        HostWarnings { shared }
+    }
+
+    /// Adds the warnings about the account's subscriptions to the notices.
     ///
     /// # Errors
-    /// [`MemberError`] if the account's registry cannot be read.
-    pub(super) async fn check_subscriptions(&mut self) -> Result<()> {
-        let hosts = self.hosts()?;
-        for host in self.one_per_subscription(hosts) {
+    /// [`ClientError`] if the account's registry cannot be read.
+    pub(super) async fn check_subscriptions(self) -> Result<()> {
+        let hosts = AddressBook::new(self.shared).hosts()?;
+        for host in AddressBook::new(self.shared).one_per_subscription(hosts) {
             let client = HostClient::new(&host.url).with_timeout(TIMEOUT);
             let subscription = client.subscription(host.host, host.subscription_key());
             if let Ok(response) = subscription.status().await {
@@ -216,18 +229,21 @@ impl Member {
         Ok(())
     }
 
-    /// Like [`check_subscriptions`](Member::check_subscriptions), for a space that `node` hosts for
+    /// Like [`check_subscriptions`](HostWarnings::check_subscriptions), for a space that `node` hosts for
     /// someone else or under the space's own subscription.
     ///
     /// # Errors
-    /// [`MemberError`] if the account's registry cannot be read.
-    pub(super) async fn check_space(&mut self, entry: &SpaceEntry, node: &str) -> Result<()> {
+    /// [`ClientError`] if the account's registry cannot be read.
+    pub(super) async fn check_space(self, entry: &SpaceEntry, node: &str) -> Result<()> {
         let space = entry.space.id();
-        let mut own_nodes = self.hosts()?.into_iter().filter_map(|host| host.node());
+        let mut own_nodes = AddressBook::new(self.shared)
+            .hosts()?
+            .into_iter()
+            .filter_map(|host| host.node());
         let is_own_host = own_nodes.any(|own| is_same_node(&own, node));
-        let registry = self.registry()?;
-        let listed =
-            registry.and_then(|registry| memberships::find(&registry, space, UnixTime::now()));
+        let registry = self.shared.registry()?;
+        let listed = registry
+            .and_then(|registry| memberships::find(&registry.lock(), space, UnixTime::now()));
         if (!is_own_host || listed.is_some_and(|listed| listed.is_synced_with(node)))
             && let Some((origin, status)) = space_status(node, space).await
         {
@@ -236,19 +252,12 @@ impl Member {
         Ok(())
     }
 
-    /// Whether the account's subscription at `node` has files that wait for room, and is not slowed.
-    /// Returns `false` if the account has no subscription there, or the host does not answer.
-    #[doc(hidden)]
-    pub async fn is_out_of_room(&mut self, node: Did) -> bool {
-        self.remaining_room(node).await.is_some()
-    }
-
-    /// If the subscription at `node` [is out of room](Member::is_out_of_room), returns the size in bytes
-    /// above which no file fits. A smaller file may be waiting for another reason.
-    #[doc(hidden)]
-    pub async fn remaining_room(&mut self, node: Did) -> Option<u64> {
-        let hosts = self.hosts().unwrap_or_default();
-        let mut hosts = self.one_per_subscription(hosts).into_iter();
+    /// See [`Hosts::remaining_room`](super::Hosts::remaining_room).
+    pub(super) async fn remaining_room(self, node: Did) -> Option<u64> {
+        let hosts = AddressBook::new(self.shared).hosts().unwrap_or_default();
+        let mut hosts = AddressBook::new(self.shared)
+            .one_per_subscription(hosts)
+            .into_iter();
         let host = hosts.find(|host| host.host == node)?;
         let client = HostClient::new(&host.url).with_timeout(TIMEOUT);
         let subscription = client.subscription(node, host.subscription_key());
@@ -271,30 +280,32 @@ impl Member {
         })
     }
 
-    pub(super) fn report_warnings(&mut self, origin: &str, status: &Status) {
-        (self.warnings).retain(|(_, reported_at)| reported_at.elapsed() < REPEAT_INTERVAL);
+    pub(super) fn report_warnings(self, origin: &str, status: &Status) {
+        let mut warnings = self.shared.warnings();
+        warnings.retain(|(_, reported_at)| reported_at.elapsed() < REPEAT_INTERVAL);
         for notice in HostNotice::all(origin, status) {
             if self.is_about_retired_spaces(&notice.warning) {
                 continue;
             }
-            if self.warnings.iter().all(|(known, _)| *known != notice) {
-                self.warnings.push((notice.clone(), Instant::now()));
-                self.notices.push(Notice::Host(notice));
+            if warnings.iter().all(|(known, _)| *known != notice) {
+                warnings.push((notice.clone(), Instant::now()));
+                self.shared.notify(Notice::Host(notice));
             }
         }
     }
 
     /// Whether a warning only announces the deletion of spaces that the account has retired on purpose.
-    fn is_about_retired_spaces(&self, warning: &Warning) -> bool {
+    fn is_about_retired_spaces(self, warning: &Warning) -> bool {
         let Warning::Ending(StatedNotice { notice, spaces }) = warning else {
             return false;
         };
-        let is_retired = |space: &ContentId| self.folder.is_retired(*space).unwrap_or(false);
+        let is_retired =
+            |space: &ContentId| self.shared.folder().is_retired(*space).unwrap_or(false);
         notice.cause == Cause::PassDeleted && !spaces.is_empty() && spaces.iter().all(is_retired)
     }
 
     /// Whether a warning has already said why the host at `origin` stopped serving the account.
-    pub(super) fn has_reported_end(&self, origin: &str) -> bool {
+    pub(super) fn has_reported_end(self, origin: &str) -> bool {
         let now = UnixTime::now().seconds();
         let is_end = |warning: &Warning| match warning {
             Warning::Ending(StatedNotice { notice, .. }) => {
@@ -302,22 +313,24 @@ impl Member {
             }
             warning => matches!(warning, Warning::Suspended | Warning::Deleted(_)),
         };
-        let mut known = self.warnings.iter().map(|(known, _)| known);
+        let warnings = self.shared.warnings();
+        let mut known = warnings.iter().map(|(known, _)| known);
         known.any(|known| known.origin == origin && known.space.is_none() && is_end(&known.warning))
     }
 
     /// If `error` is a denial of admission by `node`, adds what the account's own warnings say about it.
     pub(super) fn explain_denial(
-        &self,
+        self,
         node: &str,
         space: ContentId,
-        error: MemberError,
-    ) -> MemberError {
+        error: ClientError,
+    ) -> ClientError {
         let Some(origin) = origin_of(node).filter(|_| error.is_admission_denied()) else {
             return error;
         };
         let removal = self
-            .warnings
+            .shared
+            .warnings()
             .iter()
             .find_map(|(known, _)| match &known.warning {
                 Warning::Ending(StatedNotice { notice, spaces })
@@ -330,7 +343,7 @@ impl Member {
                 _ => None,
             });
         let mut error = match removal {
-            Some(notice) => MemberError::Offline {
+            Some(notice) => ClientError::Offline {
                 origin: origin.clone(),
                 space,
                 notice,
@@ -338,7 +351,7 @@ impl Member {
             },
             None => error,
         };
-        if let MemberError::Offline { is_subscriber, .. } = &mut error {
+        if let ClientError::Offline { is_subscriber, .. } = &mut error {
             *is_subscriber = self.subscribes_at(&origin, node);
         }
         error
@@ -347,43 +360,45 @@ impl Member {
     /// Whether the account subscribes to the host at `origin` and `node`. A subscription that has
     /// ended has a warning, and any other has a carry space. The registry is not read, because the
     /// caller may have it open.
-    fn subscribes_at(&self, origin: &str, node: &str) -> bool {
+    fn subscribes_at(self, origin: &str, node: &str) -> bool {
         let is_for_account =
             |notice: &HostNotice| notice.origin == origin && notice.space.is_none();
         let is_carry_space = |entry: &SpaceEntry| {
             entry.purpose == Purpose::Carry
                 && entry.nodes.iter().any(|known| is_same_node(known, node))
         };
-        self.warnings
+        self.shared
+            .warnings()
             .iter()
             .any(|(notice, _)| is_for_account(notice))
             || self
-                .folder
+                .shared
+                .folder()
                 .spaces()
                 .is_ok_and(|entries| entries.iter().any(is_carry_space))
     }
 
     /// Adds a notice for each of the space's hosts at which the space has a monthly payment of its own.
-    pub(super) async fn report_renewals(&mut self, space: ContentId, nodes: &[String]) {
+    pub(super) async fn report_renewals(self, space: ContentId, nodes: &[String]) {
         for node in nodes {
             if let Some((origin, status)) = space_status(node, space).await
                 && status.renews
             {
-                self.notices.push(Notice::SpaceRenews(origin));
+                self.shared.notify(Notice::SpaceRenews(origin));
             }
         }
     }
 }
 
-/// [`MemberError::Offline`] if `node` retains `space` without serving it, or [`MemberError::Deleted`].
-pub(super) async fn offline_error(node: &str, space: ContentId) -> Option<MemberError> {
+/// [`ClientError::Offline`] if `node` retains `space` without serving it, or [`ClientError::Deleted`].
+pub(super) async fn offline_error(node: &str, space: ContentId) -> Option<ClientError> {
     let (origin, status) = space_status(node, space).await?;
     let Some(notice) = status.offline else {
         return status
             .deleted_at
-            .map(|at| MemberError::Deleted { origin, at });
+            .map(|at| ClientError::Deleted { origin, at });
     };
-    Some(MemberError::Offline {
+    Some(ClientError::Offline {
         origin,
         space,
         notice,

@@ -14,10 +14,16 @@ use minca_record::json::{MAX_SAFE_INTEGER, Object, Text};
 use minca_record::url::{MAX_URLS, NodeUrl, RelayUrl};
 use minca_record::version::Version;
 
-use super::{Member, MemberError, Notice, Result, nodes_to_dial};
-use crate::client::mailbox::{self, MailboxError};
+use super::addresses::AddressBook;
+use super::open_spaces::{Claim, SharedReplica};
+use super::shared::Shared;
+use super::sync::SpaceSync;
+use super::{ClientError, Notice, Result, nodes_to_dial};
+use crate::client::mailbox;
+use crate::client::mailbox::MailboxError;
 use crate::folder::entry::{Purpose, SpaceEntry};
-use crate::hosts::links::{self, LinkRecord};
+use crate::hosts::links;
+use crate::hosts::links::LinkRecord;
 use crate::identity::randomness::{SystemRandomness, random_bytes};
 use crate::replica::{Replica, WriteError, access};
 use crate::space::SpaceError;
@@ -41,7 +47,7 @@ impl fmt::Debug for CreatedInvite {
     }
 }
 
-/// The result of [`Member::close_invite`].
+/// The result of [`Invites::close_invite`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Closing {
     /// The invite with this key was closed.
@@ -52,15 +58,22 @@ pub enum Closing {
     LinkWithdrawn,
 }
 
-impl Member {
-    /// Creates a long, self-contained invite for `role`, or a view-only one. This needs no network,
-    /// but a role invite works only after the next sync. It stays open until it is closed.
-    ///
-    /// # Errors
-    /// [`MemberError::Write`] if the account may not assign the role or lacks the current key.
-    pub fn invite(&mut self, space: ContentId, role: Option<&str>) -> Result<CreatedInvite> {
-        let entry = self.user_space(space)?;
-        let mut replica = self.open(&entry)?;
+/// Creates and ends the invites of the account's spaces.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Invites<'a> {
+    shared: &'a Shared,
+}
+
+impl<'a> Invites<'a> {
+    pub(super) fn new(shared: &'a Shared) -> Invites<'a> {
+        Invites { shared }
+    }
+
+    /// See [`Members::invite`](super::Members::invite).
+    pub(super) fn invite(self, space: ContentId, role: Option<&str>) -> Result<CreatedInvite> {
+        let entry = self.shared.user_space(space)?;
+        let replica = self.shared.open(&entry)?;
+        let mut replica = replica.lock();
         let invitation = self.sign_invitation(&entry, &mut replica, role)?;
         let secret = role
             .map(|_| random_bytes(&mut SystemRandomness))
@@ -76,35 +89,27 @@ impl Member {
         Ok(CreatedInvite { text, key })
     }
 
-    /// Creates a short link for `role`, or a view-only one, and syncs so that it works while this
-    /// device is offline. It ends after `lifetime` or at the next key change.
-    ///
-    /// For a viewer, pass `None`. A viewer gets the space's key but is not a member: it cannot write, has no
-    /// profile, and is not listed in [`readers`](crate::Replica::readers). Viewers cannot be removed one by one.
-    /// **Every [key change](crate::Replica::change_key), including the one after a member's removal, ends all
-    /// viewers' access**, and they then need a new link.
-    ///
-    /// # Errors
-    /// The errors of [`invite`](Member::invite), a sync error, or [`MemberError::NoMailbox`] if none
-    /// of the space's hosts and relays stores the link.
-    pub async fn invite_link(
-        &mut self,
+    /// See [`Members::invite_link`](super::Members::invite_link).
+    pub(super) async fn invite_link(
+        self,
         space: ContentId,
         role: Option<&str>,
         lifetime: Duration,
     ) -> Result<CreatedInvite> {
-        self.user_space(space)?;
+        self.shared.user_space(space)?;
         // The link must have the current key.
-        self.sync_with_any_host(space).await?;
-        let entry = self.user_space(space)?;
-        let mut replica = self.open(&entry)?;
+        SpaceSync::new(self.shared)
+            .sync_with_any_host(space)
+            .await?;
+        let entry = self.shared.user_space(space)?;
+        let replica = self.shared.open(&entry)?;
         let now = UnixTime::now();
         let secret: [u8; 16] = random_bytes(&mut SystemRandomness)?;
         let key = role.map(|_| invite_key(&invite_link_secret(&secret)).did());
         let opening = role.zip(key);
         let opening = opening.map(|(role, key)| access::invite(&key.to_string(), role, true));
         if let Some(opening) = &opening {
-            replica.prepare(opening.clone(), now)?;
+            replica.lock().prepare(opening.clone(), now)?;
         }
         let lifetime_ms = u64::try_from(lifetime.as_millis()).unwrap_or(u64::MAX);
         let until = Some(
@@ -112,7 +117,12 @@ impl Member {
                 .saturating_add(lifetime_ms)
                 .min(MAX_SAFE_INTEGER),
         );
-        let invitation = self.sign_invitation(&entry, &mut replica, role)?;
+        let (invitation, key_id, relays) = {
+            let mut replica = replica.lock();
+            let invitation = self.sign_invitation(&entry, &mut replica, role)?;
+            let key_id = replica.space().current_key().map(SpaceKey::key_id);
+            (invitation, key_id, relays(&entry, &replica))
+        };
         let link = LinkRecord {
             space,
             sealed: seal_invite(
@@ -122,52 +132,47 @@ impl Member {
                 random_bytes(&mut SystemRandomness)?,
             )?,
             invite: key.map(|key| key.to_string()),
-            key_id: replica.space().current_key().map(SpaceKey::key_id),
+            key_id,
             until,
         };
-        let (places, refusals) = self
-            .store_link(&link, relays(&entry, &replica), lifetime)
-            .await?;
+        let (places, refusals) = self.store_link(&link, relays, lifetime).await?;
         // The record goes first, so that no invite is opened without an expiry.
-        link.save(&mut self.open_registry()?, now)?;
+        link.save(&mut self.shared.open_registry()?.lock(), now)?;
         if let Some(opening) = opening {
-            replica.write(opening, now)?;
+            replica.lock().write(opening, now)?;
         }
-        drop(replica);
-        let earlier_notices = self.notices.len();
-        self.sync_with_any_host(space).await?;
+        let earlier_failures = self.shared.subscribers().failure_count();
+        SpaceSync::new(self.shared)
+            .sync_with_any_host(space)
+            .await?;
         if places.len() == refusals.len()
-            && self.notices[earlier_notices..]
-                .iter()
-                .any(Notice::is_failure)
+            && self.shared.subscribers().failure_count() > earlier_failures
         {
-            return Err(MemberError::NoMailbox(refusals));
+            return Err(ClientError::NoMailbox(refusals));
         }
         let text = ShortLink::new(secret, link.sealed.pin, &places).to_string();
         Ok(CreatedInvite { text, key })
     }
 
-    /// Closes an invite, given as its text, its short link or its key. This takes effect with the next
-    /// sync.
-    ///
-    /// # Errors
-    /// [`MemberError::Write`] if the account may not close it, or an error about `invite`.
-    pub fn close_invite(&mut self, space: ContentId, invite: &str) -> Result<Closing> {
+    /// See [`Members::close_invite`](super::Members::close_invite).
+    pub(super) fn close_invite(self, space: ContentId, invite: &str) -> Result<Closing> {
         let invite = invite.trim();
         let (key, topic) = match parse_any_invite(invite) {
             _ if invite.starts_with("did:key:") => (invite.to_owned(), None),
             Ok(AnyInvite::Short(link)) => (key_of(&link.invite_secret()), Some(link.topic())),
             Ok(AnyInvite::Long(invite)) if invite.space_id() != space.to_string() => {
-                return Err(MemberError::OtherSpace);
+                return Err(ClientError::OtherSpace);
             }
             Ok(AnyInvite::Long(invite)) => (
-                key_of(invite.secret().ok_or(MemberError::ViewOnlyInvite)?),
+                key_of(invite.secret().ok_or(ClientError::ViewOnlyInvite)?),
                 None,
             ),
             Err(error) => return Err(error.into()),
         };
-        let mut replica = self.open(&self.user_space(space)?)?;
-        let mut registry = self.registry()?;
+        let replica = self.shared.open(&self.shared.user_space(space)?)?;
+        let mut replica = replica.lock();
+        let registry = self.shared.registry()?;
+        let mut registry = registry.as_ref().map(SharedReplica::lock);
         let links = registry
             .iter()
             .flat_map(|registry| links::list(registry, space));
@@ -187,7 +192,7 @@ impl Member {
     /// Closes the invites of the links that expired or whose key was replaced, and deletes their
     /// records. Returns the space's new versions.
     pub(super) fn end_links(
-        &mut self,
+        self,
         entry: &SpaceEntry,
         replica: &mut Replica,
     ) -> Result<Vec<Version>> {
@@ -195,9 +200,10 @@ impl Member {
         if entry.purpose != Purpose::Records {
             return Ok(written);
         }
-        let Some(mut registry) = self.registry()? else {
+        let Some(registry) = self.shared.registry()? else {
             return Ok(written);
         };
+        let mut registry = registry.lock();
         let now = UnixTime::now();
         for link in links::list(&registry, entry.space.id()) {
             if !link.has_ended(replica, now) {
@@ -211,38 +217,38 @@ impl Member {
             {
                 Ok(closing) => written.extend(closing.flatten()),
                 // The invite has not reached this device yet.
-                Err(MemberError::UnknownInvite) => continue,
+                Err(ClientError::UnknownInvite) => continue,
                 // The account has lost the permission, which a join also needs (03 §4.5).
-                Err(MemberError::Write(
+                Err(ClientError::Write(
                     WriteError::ChangeNotGranted { .. } | WriteError::ChangeRefused(_),
                 )) => {}
                 Err(error) => return Err(error),
             }
             link.delete(&mut registry, now)?;
-            self.notices.push(Notice::LinkEnded);
+            self.shared.notify(Notice::LinkEnded);
         }
         Ok(written)
     }
 
     /// Stores the space's links again where a mailbox has lost them. This is unnecessary if a host
     /// of the account serves them.
-    pub(super) async fn renew_links(
-        &mut self,
-        entry: &SpaceEntry,
-        replica: &mut Replica,
-    ) -> Result<()> {
-        if entry.purpose != Purpose::Records || !self.active_hosts()?.is_empty() {
+    pub(super) async fn renew_links(self, entry: &SpaceEntry, replica: &Claim) -> Result<()> {
+        if entry.purpose != Purpose::Records
+            || !AddressBook::new(self.shared).active_hosts()?.is_empty()
+        {
             return Ok(());
         }
         let links = self
+            .shared
             .registry()?
-            .map(|registry| links::list(&registry, entry.space.id()));
+            .map(|registry| links::list(&registry.lock(), entry.space.id()));
         for link in links.unwrap_or_default() {
             let until = link.until.unwrap_or(MAX_SAFE_INTEGER);
             let ttl = Duration::from_millis(until.saturating_sub(UnixTime::now().milliseconds()));
             let topic = link.topic();
             let blob = &link.sealed.blob;
-            for relay in relays(entry, replica) {
+            let relays = relays(entry, &replica.lock());
+            for relay in relays {
                 let stored = mailbox::fetch(&relay, &topic).await;
                 if !ttl.is_zero() && stored.is_ok_and(|blobs| !blobs.contains(blob)) {
                     // The next sync retries.
@@ -255,7 +261,7 @@ impl Member {
 
     /// Signs an invitation with the space's current key, relays and nodes.
     fn sign_invitation(
-        &mut self,
+        self,
         entry: &SpaceEntry,
         replica: &mut Replica,
         role: Option<&str>,
@@ -271,7 +277,7 @@ impl Member {
         nodes.retain(|node| NodeUrl::parse(node).is_ok());
         nodes.truncate(MAX_URLS);
         if nodes.is_empty() && !entry.invited_nodes.is_empty() {
-            self.notices.push(Notice::InviteWithoutHost);
+            self.shared.notify(Notice::InviteWithoutHost);
         }
         let key = space.current_key();
         let now = UnixTime::now();
@@ -281,12 +287,12 @@ impl Member {
     /// Stores a link's sealed invite, and returns the relays that serve it. Also returns the
     /// refusals of those that will serve it only once they have the carry space's copy.
     async fn store_link(
-        &mut self,
+        self,
         link: &LinkRecord,
         relays: Vec<RelayUrl>,
         ttl: Duration,
     ) -> Result<(Vec<RelayUrl>, Vec<(RelayUrl, MailboxError)>)> {
-        let own_relays = self.own_relays()?;
+        let own_relays = AddressBook::new(self.shared).own_relays()?;
         let mut places = Vec::new();
         let mut refusals = Vec::new();
         let mut failures = Vec::new();
@@ -305,26 +311,10 @@ impl Member {
             }
         }
         if places.is_empty() {
-            Err(MemberError::NoMailbox(failures))
+            Err(ClientError::NoMailbox(failures))
         } else {
             Ok((places, refusals))
         }
-    }
-
-    /// Returns the relays of the account's hosts.
-    pub(crate) fn own_relays(&mut self) -> Result<Vec<RelayUrl>> {
-        let hosts = self.active_hosts()?;
-        let nodes = hosts.iter().filter_map(|host| self.endpoint(host).ok());
-        Ok(nodes.filter_map(|node| mailbox::relay_of(&node)).collect())
-    }
-
-    /// Syncs a space, and fails unless at least one host succeeds.
-    pub(super) async fn sync_with_any_host(&mut self, space: ContentId) -> Result<()> {
-        let outcomes = Box::pin(self.sync(space, &[])).await?;
-        let results = outcomes.into_iter().map(|outcome| outcome.result.map(drop));
-        results
-            .reduce(Result::or)
-            .unwrap_or(Err(MemberError::NoHost))
     }
 }
 
@@ -332,7 +322,7 @@ impl Member {
 fn close(replica: &mut Replica, key: &str) -> Result<Option<Version>> {
     let state = replica.gatekeeper().history().current();
     let invite = state.invites.get(&Text::from(key));
-    let invite = invite.ok_or(MemberError::UnknownInvite)?;
+    let invite = invite.ok_or(ClientError::UnknownInvite)?;
     if !invite.open {
         return Ok(None);
     }

@@ -14,9 +14,12 @@ use minca_record::url::RelayUrl;
 use minca_record::version::Version;
 use minca_sync::message::Holds;
 
+use super::addresses::AddressBook;
 use super::registry::record_membership;
-use super::sync::close_after_error;
-use super::{DEFAULT_TIMEOUT, Member, MemberError, Notice, Result, parse_node_url};
+use super::shared::Shared;
+use super::sync::SpaceSync;
+use super::transfers::close_after_error;
+use super::{ClientError, DEFAULT_TIMEOUT, Notice, Result, parse_node_url};
 use crate::client::{Connection, Options, mailbox};
 use crate::folder::entry::{Purpose, SpaceEntry};
 use crate::identity::Account;
@@ -31,7 +34,7 @@ use crate::storage::local_store::LocalStore;
 /// names, from those of `nodes` and from `relays`, and is then checked with the space's host.
 ///
 /// # Errors
-/// [`MemberError::InvalidInvite`], [`MemberError::InvalidNodeUrl`], or an error about the link.
+/// [`ClientError::InvalidInvite`], [`ClientError::InvalidNodeUrl`], or an error about the link.
 pub async fn resolve_invite(
     text: &str,
     nodes: &[String],
@@ -79,9 +82,9 @@ async fn fetch_link(link: &ShortLink, places: Vec<RelayUrl>) -> Result<Invite> {
     }
     link.open(blobs.iter().map(String::as_str))
         .map_err(|error| match error {
-            OpenLinkError::NotFound if is_answered => MemberError::LinkExpired,
-            OpenLinkError::NotFound => MemberError::NoMailbox(failures),
-            error => MemberError::InvalidLink(error),
+            OpenLinkError::NotFound if is_answered => ClientError::LinkExpired,
+            OpenLinkError::NotFound => ClientError::NoMailbox(failures),
+            error => ClientError::InvalidLink(error),
         })
 }
 
@@ -111,16 +114,16 @@ async fn check_link(entry: &SpaceEntry) -> Result<()> {
             Err(error) => is_denied |= error.is_admission_denied(),
             Ok(()) => {
                 return match find_invite(entry, &replica) {
-                    Some((_, false)) => Err(MemberError::LinkExpired),
+                    Some((_, false)) => Err(ClientError::LinkExpired),
                     // A retirement deletes the space's links, but another member may keep the space hosted.
-                    _ if replica.has_named_successor() => Err(MemberError::LinkExpired),
+                    _ if replica.has_named_successor() => Err(ClientError::LinkExpired),
                     _ => Ok(()),
                 };
             }
         }
     }
     if is_denied {
-        Err(MemberError::LinkOutdated)
+        Err(ClientError::LinkOutdated)
     } else {
         Ok(())
     }
@@ -134,43 +137,47 @@ fn find_invite(entry: &SpaceEntry, replica: &Replica) -> Option<(String, bool)> 
     Some((invite.role.as_str()?.to_owned(), invite.open))
 }
 
-impl Member {
-    /// Joins a space with an invite or a short link, and syncs it.
-    ///
-    /// # Errors
-    /// An invalid or expired invite or an unreachable mailbox, which change nothing, a sync error, or
-    /// [`MemberError::NotJoined`]. Unless the invite is closed, a later sync completes the join.
-    pub async fn join(&mut self, invite: &str) -> Result<ContentId> {
-        let entry = resolve_invite(invite, &[], &self.own_relays()?).await?;
+/// Adds spaces to the account.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Joining<'a> {
+    shared: &'a Shared,
+}
+
+impl<'a> Joining<'a> {
+    pub(super) fn new(shared: &'a Shared) -> Joining<'a> {
+        Joining { shared }
+    }
+
+    /// See [`Client::join`](super::Client::join).
+    pub(super) async fn join(self, invite: &str) -> Result<ContentId> {
+        let entry =
+            resolve_invite(invite, &[], &AddressBook::new(self.shared).own_relays()?).await?;
         let space = entry.space.id();
         let has_role = entry.invite_secret.is_some();
         self.add_space(entry)?;
-        self.sync_with_any_host(space).await?;
+        let replica = self.shared.open(&self.shared.user_space(space)?)?;
+        SpaceSync::new(self.shared)
+            .sync_with_any_host(space)
+            .await?;
         if !has_role
-            || self
-                .replica(space)?
+            || replica
+                .lock()
                 .readers()
-                .contains(&self.folder.account().did())
+                .contains(&self.shared.folder().account().did())
         {
             Ok(space)
         } else {
-            Err(MemberError::NotJoined)
+            Err(ClientError::NotJoined)
         }
     }
 
-    /// Adds a space, such as the result of [`resolve_invite`], without using the network. If the
-    /// device has the space, its keys, hosts and invite secret are merged. A new address for a known
-    /// host is left out, with a notice of [`MemberError::KnownHost`]. Returns whether the space is new.
-    ///
-    /// # Errors
-    /// [`MemberError::AccountSpace`], [`MemberError::Folder`] or [`MemberError::Write`].
-    #[doc(hidden)]
-    pub fn add_space(&mut self, mut entry: SpaceEntry) -> Result<bool> {
+    /// See [`Manual::add_space`](super::Manual::add_space).
+    pub(super) fn add_space(self, mut entry: SpaceEntry) -> Result<bool> {
         let id = entry.space.id();
         if entry.purpose != Purpose::Records {
-            return Err(MemberError::AccountSpace);
+            return Err(ClientError::AccountSpace);
         }
-        let known: Vec<SpaceEntry> = self.entry(id)?.into_iter().collect();
+        let known: Vec<SpaceEntry> = self.shared.entry(id)?.into_iter().collect();
         // An invite's address stays in the entry, where a known address for its key takes precedence.
         for node in &entry.invited_nodes {
             if !entry.is_synced_with(node) {
@@ -182,58 +189,30 @@ impl Member {
                 entry.nodes.push(node);
             }
         }
-        let is_new = self.add_or_merge(entry)?;
+        let is_new = self.shared.add_or_merge(entry)?;
         // This supersedes the membership's deletion, if the account left the space earlier.
-        if let Some(mut registry) = self.registry()? {
-            record_membership(&mut registry, &self.folder.space(id)?, None)?;
+        if let Some(registry) = self.shared.registry()? {
+            let mut registry = registry.lock();
+            record_membership(&mut registry, &self.shared.folder().space(id)?, None)?;
         }
         Ok(is_new)
     }
 
-    /// Like [`check_address`](Member::check_address), but a refusal is a notice.
-    fn accepts_address(&mut self, node: &str, spaces: &[SpaceEntry]) -> Result<bool> {
-        match self.check_address(node, spaces) {
-            Err(error @ MemberError::KnownHost { .. }) => {
-                self.notices.push(Notice::Failed(error));
+    /// Like [`check_address`](AddressBook::check_address), but a refusal is a notice.
+    fn accepts_address(self, node: &str, spaces: &[SpaceEntry]) -> Result<bool> {
+        match AddressBook::new(self.shared).check_address(node, spaces) {
+            Err(error @ ClientError::KnownHost { .. }) => {
+                self.shared.notify(Notice::Failed(error));
                 Ok(false)
             }
             checked => checked.map(|()| true),
         }
     }
 
-    pub(super) fn add_or_merge(&self, incoming: SpaceEntry) -> Result<bool> {
-        let Some(mut entry) = self.entry(incoming.space.id())? else {
-            self.folder.add_space(&incoming)?;
-            return Ok(true);
-        };
-        if entry.purpose != Purpose::Records {
-            return Err(MemberError::AccountSpace);
-        }
-        let mut is_changed = incoming.invite_secret.is_some();
-        entry.invite_secret = incoming.invite_secret.or(entry.invite_secret);
-        for key in incoming.space.space_keys() {
-            is_changed |= entry.space.add_key(key.clone());
-        }
-        // The registry keeps a host's first address, even after this device has followed a move.
-        for node in &incoming.nodes {
-            is_changed |= entry.other_address(node).is_none() && entry.add_node(node);
-        }
-        for node in incoming.invited_nodes {
-            if entry.other_address(&node).is_none() && !entry.invited_nodes.contains(&node) {
-                entry.invited_nodes.push(node);
-                is_changed = true;
-            }
-        }
-        if is_changed {
-            self.folder.save_space(&entry)?;
-        }
-        Ok(false)
-    }
-
     /// Joins with the saved invite secret once the invite has synced. Discards the secret
     /// afterwards, or if the invite is closed (03 §7.3).
     pub(super) fn complete_join(
-        &mut self,
+        self,
         entry: &mut SpaceEntry,
         replica: &mut Replica,
     ) -> Result<Option<Version>> {
@@ -241,10 +220,10 @@ impl Member {
             return Ok(None);
         };
         let Some((role, is_open)) = find_invite(entry, replica) else {
-            self.notices.push(Notice::InviteNotSynced);
+            self.shared.notify(Notice::InviteNotSynced);
             return Ok(None);
         };
-        let account = self.folder.account().did();
+        let account = self.shared.folder().account().did();
         let state = replica.gatekeeper().history().current();
         let roles = state.assigned.get(&Text::from(account.to_string()));
         let mut written = None;
@@ -253,18 +232,18 @@ impl Member {
             match replica.write(write, UnixTime::now()) {
                 Ok(version) => {
                     written = Some(version);
-                    self.notices.push(Notice::Joined(role));
+                    self.shared.notify(Notice::Joined(role));
                 }
                 Err(WriteError::Journal(error)) => return Err(error.into()),
                 Err(error) => {
-                    self.notices.push(Notice::JoinFailed(error));
+                    self.shared.notify(Notice::JoinFailed(error));
                     if is_open {
                         return Ok(None);
                     }
                 }
             }
         }
-        self.update_entry(entry, |entry| {
+        self.shared.update_entry(entry, |entry| {
             entry.invite_secret.take_if(|saved| *saved == secret);
         })?;
         Ok(written)

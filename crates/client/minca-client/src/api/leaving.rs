@@ -4,37 +4,46 @@ use clock::UnixTime;
 use minca_record::content_id::ContentId;
 use minca_record::json::Text;
 
+use super::account_sync::AccountSync;
+use super::host_notices::HostWarnings;
+use super::open_spaces::Claim;
 use super::registry::record_membership;
-use super::sync::{PassAge, close_after_error};
-use super::{Member, MemberError, Notice, Result, nodes_to_dial};
+use super::shared::Shared;
+use super::transfers::{PassAge, Transfers, close_after_error};
+use super::{ClientError, Notice, Result, nodes_to_dial};
 use crate::folder::entry::{Purpose, SpaceEntry, is_same_node};
 use crate::hosts::{links, memberships};
 use crate::replica::{Replica, access, cutoff};
 
-impl Member {
-    /// Leaves a space: uploads this device's writes and the account's removal, deletes the local
-    /// copy and keys, and has the account's other devices and hosts drop the space.
-    ///
-    /// With `force`, the space is dropped even if no host confirms the removal or no other account
-    /// can read the space.
-    ///
-    /// # Errors
-    /// [`MemberError::SoleMember`] or [`MemberError::DepartureUnconfirmed`]. The space is kept.
-    pub async fn leave(&mut self, space: ContentId, force: bool) -> Result<()> {
-        self.user_space(space)?;
-        self.sync_account().await?;
-        let Some(mut entry) = self.entry(space)? else {
+/// Removes the account from spaces.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Leaving<'a> {
+    shared: &'a Shared,
+}
+
+impl<'a> Leaving<'a> {
+    pub(super) fn new(shared: &'a Shared) -> Leaving<'a> {
+        Leaving { shared }
+    }
+
+    /// See [`SpaceHandle::leave`](super::SpaceHandle::leave).
+    pub(super) async fn leave(self, space: ContentId, force: bool) -> Result<()> {
+        self.shared.user_space(space)?;
+        let _lock = self.shared.lock_account().await;
+        Box::pin(AccountSync::new(self.shared).update_hosts()).await?;
+        let Some(mut entry) = self.shared.entry(space)? else {
             return Ok(());
         };
-        let mut replica = self.open(&entry)?;
+        let mut replica = self.shared.claim(&entry).await?;
         if let Err(error) = Box::pin(self.resign(&mut entry, &mut replica)).await {
             match error {
                 _ if !force => return Err(error),
-                MemberError::SoleMember => {}
-                error => self.notices.push(Notice::Failed(error)),
+                ClientError::SoleMember => {}
+                error => self.shared.notify(Notice::Failed(error)),
             }
         }
-        if let Some(mut registry) = self.registry()? {
+        if let Some(registry) = self.shared.registry()? {
+            let mut registry = registry.lock();
             let now = UnixTime::now();
             for link in links::list(&registry, space) {
                 link.delete(&mut registry, now)?;
@@ -43,68 +52,71 @@ impl Member {
             record_membership(&mut registry, &entry, None)?;
             memberships::delete(&mut registry, space, now)?;
         }
-        let nodes = nodes_to_dial(&entry, &replica);
-        drop(replica);
-        self.folder.remove_space(space)?;
-        Box::pin(self.report_renewals(space, &nodes)).await;
-        self.sync_account().await.map(drop)
+        let nodes = nodes_to_dial(&entry, &replica.lock());
+        replica.remove_from(self.shared.folder())?;
+        Box::pin(HostWarnings::new(self.shared).report_renewals(space, &nodes)).await;
+        Box::pin(AccountSync::new(self.shared).update_hosts())
+            .await
+            .map(drop)
     }
 
     /// Drops a space whose membership was deleted at `left_at`. Returns `false` if the account has
     /// joined again since.
-    pub(super) async fn follow_departure(
-        &mut self,
-        space: ContentId,
-        left_at: &Text,
-    ) -> Result<bool> {
-        let Some(mut entry) = self.entry(space)? else {
+    pub(super) async fn follow_departure(self, space: ContentId, left_at: &Text) -> Result<bool> {
+        let Some(mut entry) = self.shared.entry(space)? else {
             return Ok(true);
         };
-        if self.watched.defer_departure(space) {
-            return Ok(true);
+        if entry.purpose != Purpose::Records {
+            return Ok(false);
         }
-        let mut replica = self.open(&entry)?;
-        let has_rejoined = entry.invite_secret.is_some() || was_assigned_after(&replica, left_at);
-        if has_rejoined || entry.purpose != Purpose::Records {
+        let mut replica = self.shared.claim(&entry).await?;
+        let has_rejoined =
+            entry.invite_secret.is_some() || was_assigned_after(&replica.lock(), left_at);
+        if has_rejoined {
             return Ok(false);
         }
         // The other device may not have been able to deliver the removal.
         match self.resign(&mut entry, &mut replica).await {
             // The only member leaves only by force.
-            Ok(()) | Err(MemberError::SoleMember) => {}
-            Err(MemberError::DepartureUnconfirmed(cause))
-                if cause.is_admission_denied() || matches!(*cause, MemberError::NoHost) => {}
+            Ok(()) | Err(ClientError::SoleMember) => {}
+            Err(ClientError::DepartureUnconfirmed(cause))
+                if cause.is_admission_denied() || matches!(*cause, ClientError::NoHost) => {}
             Err(error) => return Err(error),
         }
-        drop(replica);
-        self.folder.remove_space(space)?;
-        self.notices.push(Notice::SpaceLeft(space));
+        replica.remove_from(self.shared.folder())?;
+        self.shared.notify(Notice::SpaceLeft(space));
         Ok(true)
     }
 
     /// Writes the account's removal and delivers it, unless the account is not a member.
-    async fn resign(&mut self, entry: &mut SpaceEntry, replica: &mut Replica) -> Result<()> {
-        let account = self.folder.account().did();
-        let unconfirmed = |error| MemberError::DepartureUnconfirmed(Box::new(error));
+    async fn resign(self, entry: &mut SpaceEntry, replica: &mut Claim) -> Result<()> {
+        replica.begin_leaving();
+        let account = self.shared.folder().account().did();
+        let unconfirmed = |error| ClientError::DepartureUnconfirmed(Box::new(error));
         // Sync with every host first: the removal withdraws the account's versions that it has not
         // seen, and the list of members may be outdated.
         let mut reached = Vec::new();
-        let mut failure = MemberError::NoHost;
-        for node in nodes_to_dial(entry, replica) {
-            match self.pull(entry, &node, replica, PassAge::Established).await {
+        let mut failure = ClientError::NoHost;
+        let nodes = nodes_to_dial(entry, &replica.lock());
+        for node in nodes {
+            match Transfers::new(self.shared)
+                .pull(entry, &node, replica, PassAge::Established)
+                .await
+            {
                 Ok(connection) => {
                     // The other members lose access to files that only this device has.
-                    self.push(connection, replica, &[])
+                    Transfers::new(self.shared)
+                        .push(connection, replica)
                         .await
                         .map_err(unconfirmed)?;
                     reached.push(node);
                 }
-                Err(error) if knows_of_removal(&error, replica) => return Ok(()),
+                Err(error) if knows_of_removal(&error, &replica.lock()) => return Ok(()),
                 Err(error) => failure = error,
             }
         }
-        if is_sole_member(replica) {
-            return Err(MemberError::SoleMember);
+        if is_sole_member(&replica.lock()) {
+            return Err(ClientError::SoleMember);
         }
         // The other members may not use this account's own hosts.
         let is_shared = |node: &String| {
@@ -114,19 +126,20 @@ impl Member {
                     .iter()
                     .any(|invited| is_same_node(invited, node))
         };
-        let is_member = replica.readers().contains(&account);
-        let is_viewer = !is_member
-            && !replica.store().is_empty()
-            && !replica.gatekeeper().history().is_former_member(&account);
-        let has_failed = !matches!(failure, MemberError::NoHost);
+        let is_member = replica.lock().readers().contains(&account);
+        let is_viewer = !is_member && was_never_member(&replica.lock());
+        let has_failed = !matches!(failure, ClientError::NoHost);
         if !is_viewer && (reached.is_empty() || (has_failed && !reached.iter().any(is_shared))) {
             return Err(unconfirmed(failure));
         }
         if !is_member {
             return Ok(());
         }
-        let removal = access::remove(&account.to_string(), cutoff::for_account(replica, &account));
-        let removal = replica.write(removal, UnixTime::now())?;
+        let removal = access::remove(
+            &account.to_string(),
+            cutoff::for_account(&replica.lock(), &account),
+        );
+        let removal = replica.lock().write(removal, UnixTime::now())?;
         for node in reached {
             let delivered = self.deliver(entry, &node, replica, removal.id()).await;
             delivered.map_err(unconfirmed)?;
@@ -136,18 +149,23 @@ impl Member {
 
     /// Waits only for the acknowledgement, because a former member never becomes level with a host.
     async fn deliver(
-        &self,
+        self,
         entry: &mut SpaceEntry,
         node: &str,
-        replica: &mut Replica,
+        replica: &mut Claim,
         removal: ContentId,
     ) -> Result<()> {
-        let mut connection = self.connect(entry, node, replica).await?;
+        let mut connection = Transfers::new(self.shared)
+            .connect(entry, node, replica)
+            .await?;
         let node = connection.node();
         let is_stored = |replica: &Replica| replica.store().is_stored_by(&removal, &node);
-        if let Err(error) = connection.drive(replica, self.timeout, is_stored).await {
+        if let Err(error) = connection
+            .drive(replica, self.shared.timeout(), is_stored)
+            .await
+        {
             let error = close_after_error(connection, replica, error).await;
-            return if knows_of_removal(&error, replica) {
+            return if knows_of_removal(&error, &replica.lock()) {
                 Ok(())
             } else {
                 Err(error)
@@ -159,7 +177,7 @@ impl Member {
 }
 
 /// Returns whether a failed sync shows that the host treats the account as a former member.
-fn knows_of_removal(error: &MemberError, replica: &Replica) -> bool {
+fn knows_of_removal(error: &ClientError, replica: &Replica) -> bool {
     let account = replica.device().account().did();
     error.is_former_member()
         || (error.is_admission_denied()
@@ -180,4 +198,10 @@ fn was_assigned_after(replica: &Replica, time: &Text) -> bool {
     let assignments = state.assigned.get(&account).into_iter().flatten();
     let mut versions = assignments.filter_map(|(_, id)| replica.store().get(id));
     versions.any(|version| version.created_at().as_str() > time.as_str())
+}
+
+/// Returns whether a replica that has synced shows no former membership of its account.
+fn was_never_member(replica: &Replica) -> bool {
+    let account = replica.device().account().did();
+    !replica.store().is_empty() && !replica.gatekeeper().history().is_former_member(&account)
 }

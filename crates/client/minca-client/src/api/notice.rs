@@ -1,14 +1,14 @@
-//! Side effects and non-fatal failures of [`Member`](super::Member) calls.
+//! Side effects and non-fatal failures of [`Client`](super::Client) calls.
 
 use std::fmt;
 
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 
-use super::{HostNotice, MemberError};
+use super::{ClientError, HostNotice};
 use crate::replica::{MaintenanceEvent, Replica, WriteError};
 
-/// An event for the user, from [`Member::take_notices`](super::Member::take_notices). Its `Display`
+/// An event for the user, from [`Client::take_notices`](super::Client::take_notices). Its `Display`
 /// form is a sentence that may quote untrusted text.
 #[derive(Debug)]
 pub enum Notice {
@@ -42,7 +42,7 @@ pub enum Notice {
     /// A host warns of a loss of service or data.
     Host(HostNotice),
     /// A step failed without failing the call. Unless the call was forced, the next sync retries it.
-    Failed(MemberError),
+    Failed(ClientError),
 }
 
 impl Notice {

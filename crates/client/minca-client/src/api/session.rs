@@ -11,9 +11,10 @@ use minca_record::content_id::ContentId;
 use minca_record::version::Version;
 use tokio::time::Instant;
 
-use super::host_notices::offline_error;
-use super::sync::HOSTING_TIMEOUT;
-use super::{Member, MemberError, Result, parse_node_url};
+use super::host_notices::{HostWarnings, offline_error};
+use super::shared::Shared;
+use super::transfers::{HOSTING_TIMEOUT, Transfers};
+use super::{Client, ClientError, Result, parse_node_url};
 use crate::client::alarm::Alarm;
 use crate::client::reconnect::{DisconnectReason, ReconnectBackoff, requires_smaller_messages};
 use crate::client::{Connection, ConnectionError, Handshake, Options};
@@ -27,9 +28,6 @@ const HELLO_INTERVAL: Duration = Duration::from_secs(30);
 /// While the records differ, a hello is sent after this long without a message. The delay then doubles.
 const FIRST_HELLO_RETRY: Duration = Duration::from_secs(2);
 
-/// More new versions than this are announced by a hello, so that they are sent in batches.
-const MAX_PUSHED_VERSIONS: usize = 256;
-
 /// The shortest interval between visits to a host.
 const VISIT_INTERVAL: Duration = Duration::from_secs(20);
 
@@ -42,7 +40,7 @@ type Dial = BoxFuture<'static, Result<Handshake>>;
 /// Keeps a replica connected to one of its hosts: it sends hellos, notices a dead connection, and reconnects
 /// with backoff and jitter, to the host that can be tried soonest.
 ///
-/// Most apps want [`Member::watch`], which runs a session for each space. Use a session directly to
+/// Most apps want [`Client::start_syncing`], which runs a session for each space. Use a session directly to
 /// keep the [`Replica`] in your own loop. Pass the same replica to every call.
 pub struct Session {
     hosts: Vec<Host>,
@@ -97,7 +95,7 @@ pub struct Disconnection {
     /// The host's node URL.
     pub url: String,
     /// The cause.
-    pub error: MemberError,
+    pub error: ClientError,
     /// The time until the next attempt, which may be to another host.
     pub retry_in: Duration,
 }
@@ -120,17 +118,18 @@ impl Session {
     /// which is cancel-safe. Without hosts, it never returns.
     ///
     /// # Errors
-    /// [`MemberError`] for a local failure, after which the replica must be opened again.
-    pub async fn next(&mut self, member: &Member, replica: &mut Replica) -> Result<SessionEvent> {
+    /// [`ClientError`] for a local failure, after which the replica must be opened again.
+    pub async fn next(&mut self, client: &Client, replica: &mut Replica) -> Result<SessionEvent> {
         let event = poll_fn(|context| self.poll_event(context, replica)).await?;
         let space = replica.space().id();
         match event {
             SessionEvent::Connected => {
-                self.pin_host(member, space)?;
+                self.pin_host(client.shared(), space)?;
                 Ok(SessionEvent::Connected)
             }
             SessionEvent::Disconnected(mut lost) => {
-                lost.error = member.explain_denial(&lost.url, space, lost.error);
+                lost.error =
+                    HostWarnings::new(client.shared()).explain_denial(&lost.url, space, lost.error);
                 Ok(SessionEvent::Disconnected(lost))
             }
             SessionEvent::Progress => Ok(SessionEvent::Progress),
@@ -181,12 +180,8 @@ impl Session {
 
     /// Queues versions that this device has written. Without a connection, the next one finds them itself.
     pub fn send(&mut self, replica: &mut Replica, versions: &[Version]) {
-        if versions.len() > MAX_PUSHED_VERSIONS || versions.iter().any(Version::is_stub) {
-            self.announce(replica);
-        } else if let Some(connection) = self.connection() {
-            for version in versions {
-                connection.queue_push(replica, version);
-            }
+        if let Some(connection) = self.connection() {
+            connection.queue_versions(replica, versions);
         }
     }
 
@@ -194,8 +189,7 @@ impl Session {
     /// is not [`SyncStatus::Level`] again until the host has answered.
     pub fn announce(&mut self, replica: &mut Replica) {
         if let Some(connection) = self.connection() {
-            replica.sync_mut().await_hello(&connection.node());
-            connection.send_hello(replica);
+            connection.announce(replica);
         }
     }
 
@@ -210,7 +204,7 @@ impl Session {
     /// Drops the connection after `source` has ended it, and schedules the next attempt.
     ///
     /// # Errors
-    /// [`MemberError::Journal`] if `source` is a local failure.
+    /// [`ClientError::Journal`] if `source` is a local failure.
     pub fn fail(
         &mut self,
         replica: &mut Replica,
@@ -220,11 +214,12 @@ impl Session {
         if let ConnectionError::Journal(error) = source {
             return Err(error.into());
         }
+        tracing::debug!(error = %source, "a connection failed");
         let reason = source.disconnect_reason();
         if requires_smaller_messages(reason) {
             replica.sync_mut().reduce_message_size();
         }
-        let error = MemberError::Sync {
+        let error = ClientError::Sync {
             unacknowledged: 0,
             source,
         };
@@ -244,7 +239,7 @@ impl Session {
         self.state = State::Waiting;
     }
 
-    /// Like [`next`](Session::next), without the steps that need the member.
+    /// Like [`next`](Session::next), without the steps that need the client.
     pub(super) fn poll_event(
         &mut self,
         context: &mut Context<'_>,
@@ -270,6 +265,9 @@ impl Session {
                         }
                     }
                 },
+                State::Connected(link) if link.connection.is_key_replaced(replica) => {
+                    self.abort(replica)
+                }
                 State::Connected(link) => {
                     if let Poll::Ready((index, result)) = link.poll_successor(context) {
                         self.finish_move(index, result, replica);
@@ -289,17 +287,22 @@ impl Session {
     }
 
     /// Saves the connected host's DID if the space lists the host without a pin.
-    pub(super) fn pin_host(&self, member: &Member, space: ContentId) -> Result<()> {
+    pub(super) fn pin_host(&self, shared: &Shared, space: ContentId) -> Result<()> {
         if let (State::Connected(link), Some(url)) = (&self.state, self.url()) {
-            member.pin_node(space, url, link.connection.node())?;
+            Transfers::new(shared).pin_node(space, url, link.connection.node())?;
         }
         Ok(())
     }
 
     /// Declares that the hosts have just received the space's pass, and will soon admit this device.
     pub(super) fn expect_admission(&mut self) {
+        self.admission_expected_until = Some(Instant::now() + HOSTING_TIMEOUT);
+        self.retry_now();
+    }
+
+    /// Ends the backoff of every host.
+    pub(super) fn retry_now(&mut self) {
         let now = Instant::now();
-        self.admission_expected_until = Some(now + HOSTING_TIMEOUT);
         for host in &mut self.hosts {
             host.backoff.reset();
             host.retry_at = now;
@@ -407,7 +410,7 @@ impl Session {
     }
 
     /// Returns `None` if the failure was expected, and should not be reported.
-    fn fail_attempt(&mut self, error: MemberError) -> Option<Disconnection> {
+    fn fail_attempt(&mut self, error: ClientError) -> Option<Disconnection> {
         self.state = State::Waiting;
         let is_pass_new = self
             .admission_expected_until
@@ -421,7 +424,7 @@ impl Session {
     }
 
     /// Backs off from the current host, and selects the host that can be tried soonest.
-    fn schedule_retry(&mut self, error: MemberError, reason: DisconnectReason) -> Disconnection {
+    fn schedule_retry(&mut self, error: ClientError, reason: DisconnectReason) -> Disconnection {
         let url = self.url().unwrap_or_default().to_owned();
         if let Some(host) = self.hosts.get_mut(self.current) {
             host.back_off(reason);
@@ -432,6 +435,7 @@ impl Session {
             self.current = index;
             retry_in = host.retry_at.saturating_duration_since(Instant::now());
         }
+        tracing::debug!(?reason, ?retry_in, "scheduled a reconnection");
         Disconnection {
             url,
             error,
@@ -494,6 +498,9 @@ impl Link {
         self.hellos.observe(status, Instant::now());
         while alarm.poll_until(context, self.hellos.due_at()).is_ready() {
             self.connection.send_hello(replica);
+            if status != SyncStatus::Level {
+                self.connection.ping();
+            }
             self.hellos.note_sent(Instant::now());
         }
         let result = ready!(self.connection.poll_step(context, replica));
@@ -547,16 +554,16 @@ impl HelloSchedule {
 fn dial(node: &str, replica: &mut Replica) -> Dial {
     let space = replica.space().id();
     let attempt = parse_node_url(node).and_then(|url| {
-        Connection::dial(url, replica, Options::default()).map_err(MemberError::from)
+        Connection::dial(url, replica, Options::default()).map_err(ClientError::from)
     });
     let node = node.to_owned();
     Box::pin(async move {
         match attempt?.await {
             Err(error) if error.is_admission_denied() => {
                 let stated = offline_error(&node, space).await;
-                Err(stated.unwrap_or(MemberError::Connect(error)))
+                Err(stated.unwrap_or(ClientError::Connect(error)))
             }
-            result => result.map_err(MemberError::Connect),
+            result => result.map_err(ClientError::Connect),
         }
     })
 }
@@ -587,11 +594,11 @@ mod tests {
     fn each_host_keeps_its_own_backoff() {
         let mut session = Session::new(vec!["first".to_owned(), "second".to_owned()]);
         let denied = DisconnectReason::Closed(4003);
-        let lost = session.schedule_retry(MemberError::NoHost, denied);
+        let lost = session.schedule_retry(ClientError::NoHost, denied);
         assert_eq!(lost.url, "first");
         assert_eq!(lost.retry_in, Duration::ZERO);
         // A host that has denied admission is not tried again as early as one that is unreachable.
-        let lost = session.schedule_retry(MemberError::NoHost, DisconnectReason::Lost);
+        let lost = session.schedule_retry(ClientError::NoHost, DisconnectReason::Lost);
         assert_eq!(lost.url, "second");
         assert_eq!(session.url(), Some("second"));
     }

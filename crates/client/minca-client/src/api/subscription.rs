@@ -9,12 +9,17 @@ use minca_hosting::device::{ParsedDescription, origin, peer_address};
 use minca_hosting::status::Status;
 use minca_record::content_id::ContentId;
 use minca_record::derive::identity_key;
+use minca_record::did::Did;
 use minca_record::url::NodeUrl;
 use zeroize::Zeroizing;
 
-use super::host_notices::{offline_error, origin_of};
-use super::sync::PassAge;
-use super::{Member, MemberError, Result, Subscriber, SyncOutcome, parse_node_url};
+use super::account_sync::AccountSync;
+use super::addresses::{AddressBook, origin_of_either};
+use super::host_notices::{HostWarnings, offline_error, origin_of};
+use super::shared::Shared;
+use super::sync::SpaceSync;
+use super::transfers::PassAge;
+use super::{ClientError, Result, SyncOutcome, parse_node_url};
 use crate::client::{Connection, Options};
 use crate::folder::entry::pinned_url;
 use crate::hosts::api::{CallError, HostClient};
@@ -45,14 +50,14 @@ impl HostInfo {
     /// Fetches the description of the host at `url`, such as `https://host.example`.
     ///
     /// # Errors
-    /// [`MemberError::InvalidHostUrl`], [`MemberError::Call`] or [`MemberError::NoSyncEndpoint`].
+    /// [`ClientError::InvalidHostUrl`], [`ClientError::Call`] or [`ClientError::NoSyncEndpoint`].
     pub async fn fetch(url: &str) -> Result<HostInfo> {
         let origin = parse_origin(url)?;
         let description = HostClient::new(&origin).describe().await?;
         let peer = description.peer.as_deref();
         let peer = peer.and_then(|peer| peer_address(&origin, peer));
         Ok(HostInfo {
-            peer: peer.ok_or(MemberError::NoSyncEndpoint)?,
+            peer: peer.ok_or(ClientError::NoSyncEndpoint)?,
             origin,
             description,
         })
@@ -66,7 +71,7 @@ impl HostInfo {
     /// Checks that the host stores an account's registry, without touching the disk.
     ///
     /// # Errors
-    /// [`MemberError::AccountNotFound`], [`MemberError::Offline`] or [`MemberError::Connect`].
+    /// [`ClientError::AccountNotFound`], [`ClientError::Offline`] or [`ClientError::Connect`].
     pub async fn check_account(&self, account: &Account) -> Result<()> {
         let mut registry = Replica::in_memory(&account_spaces::registry(account)?, account)?;
         let url = parse_node_url(&self.node())?;
@@ -74,7 +79,7 @@ impl HostInfo {
             Ok(connection) => connection.close(&mut registry).await,
             Err(error) if error.is_admission_denied() => {
                 let offline = offline_error(&self.node(), registry.space().id()).await;
-                let not_found = || MemberError::AccountNotFound(self.origin.clone());
+                let not_found = || ClientError::AccountNotFound(self.origin.clone());
                 return Err(offline.unwrap_or_else(not_found));
             }
             Err(error) => return Err(error.into()),
@@ -90,7 +95,7 @@ impl HostInfo {
         let subscription = client.subscription(self.description.did, identity_key(&seed));
         match subscription.status().await {
             Ok(_) => Ok(()),
-            Err(CallError::InvalidStatus(_)) => Err(MemberError::UnprovenKey(self.origin.clone())),
+            Err(CallError::InvalidStatus(_)) => Err(ClientError::UnprovenKey(self.origin.clone())),
             Err(error) => Err(error.into()),
         }
     }
@@ -98,149 +103,272 @@ impl HostInfo {
     /// Checks that the host still has its registered key (08 §2.3).
     ///
     /// # Errors
-    /// [`MemberError::HostKeyChanged`].
+    /// [`ClientError::HostKeyChanged`].
     #[doc(hidden)]
     pub fn check_key(&self, registered: &RegisteredHost) -> Result<()> {
         if registered.host == self.description.did {
             Ok(())
         } else {
-            Err(MemberError::HostKeyChanged(registered.url.clone()))
+            Err(ClientError::HostKeyChanged(registered.url.clone()))
         }
     }
 }
 
-impl Member {
+/// The account's subscriptions to hosts, from [`Client::hosts`](crate::Client::hosts).
+#[derive(Clone, Copy, Debug)]
+pub struct Hosts<'a> {
+    pub(super) shared: &'a Shared,
+}
+
+impl<'a> Hosts<'a> {
+    pub(super) fn new(shared: &'a Shared) -> Hosts<'a> {
+        Hosts { shared }
+    }
+
+    /// Returns the hosts in the account registry, with one record for each address.
+    ///
+    /// # Errors
+    /// [`ClientError::Folder`] if the registry cannot be read.
+    pub fn list(self) -> Result<Vec<RegisteredHost>> {
+        AddressBook::new(self.shared).hosts()
+    }
+
+    /// Returns one record for each subscription that carries the account's spaces, by its last known status.
+    ///
+    /// # Errors
+    /// [`ClientError::Folder`] if the registry cannot be read.
+    pub fn active(self) -> Result<Vec<RegisteredHost>> {
+        AddressBook::new(self.shared).active_hosts()
+    }
+
+    /// Returns the registered host at `url`.
+    ///
+    /// # Errors
+    /// [`ClientError::InvalidHostUrl`] or [`ClientError::UnknownHost`].
+    pub fn get(self, url: &str) -> Result<RegisteredHost> {
+        AddressBook::new(self.shared).host(url)
+    }
+
+    /// Fetches a subscription's status and records it in the registry.
+    ///
+    /// # Errors
+    /// [`ClientError::Call`], or [`ClientError::UnknownHost`] if the account has left the host.
+    pub async fn status(self, host: &RegisteredHost) -> Result<Status> {
+        let _lock = self.shared.lock_account().await;
+        AccountSync::new(self.shared)
+            .host_status(&self.get(&host.url)?)
+            .await
+    }
+
+    /// If the subscription at `node` has files that wait for room and is not slowed, returns the size in bytes
+    /// above which no file fits. Returns `None` otherwise, also if the host does not answer.
+    pub async fn remaining_room(self, node: Did) -> Option<u64> {
+        HostWarnings::new(self.shared).remaining_room(node).await
+    }
+
+    /// Declares that the host at `old` has moved to `new`, and syncs every space through the new address.
+    /// Each is a host's URL or a node URL, and `old` need not answer.
+    ///
+    /// Call this only on the user's word, and take `new` only from the host's operator: a stranger who
+    /// forwards requests to the host passes every check, and can then discard writes.
+    ///
+    /// A subscription continues at both addresses. The account's other devices follow once it
+    /// [leaves](Hosts::unsubscribe) the old one.
+    ///
+    /// # Errors
+    /// [`ClientError::UnknownHost`], [`ClientError::DifferentHost`] or [`ClientError::UnprovenKey`], which
+    /// change nothing, or an error of [`subscribe`](Hosts::subscribe).
+    pub async fn move_host(self, old: &str, new: &str) -> Result<Vec<SyncOutcome>> {
+        let old = origin_of_either(old)?;
+        let new_origin = origin_of_either(new)?;
+        let lock = self.shared.lock_account().await;
+        let keys = AddressBook::new(self.shared).keys_at(&old)?;
+        let Some(first_key) = keys.first() else {
+            return Err(ClientError::UnknownHost(old));
+        };
+        let check_key = |key: Did| {
+            if keys.contains(&key) {
+                return Ok(());
+            }
+            let old = old.clone();
+            let new = new_origin.clone();
+            Err(ClientError::DifferentHost { old, new })
+        };
+        // A host without subscriptions has no description, so a node URL must do for it.
+        if let Ok(url) = NodeUrl::parse_user_input(new) {
+            let key = url.pin().unwrap_or(*first_key);
+            check_key(key)?;
+            if !AddressBook::new(self.shared).has_record_for(key)? {
+                AddressBook::new(self.shared).replace_address(&pinned_url(&url, key))?;
+                drop(lock);
+                return SpaceSync::new(self.shared).sync_all().await;
+            }
+        }
+        let info = HostInfo::fetch(&new_origin).await?;
+        check_key(info.description.did)?;
+        Box::pin(info.prove_key()).await?;
+        let node = info.node();
+        AddressBook::new(self.shared).replace_address(&node)?;
+        // Another device may have subscribed to the host, or left it.
+        AccountSync::new(self.shared).fetch_registry(&node).await?;
+        if !AddressBook::new(self.shared).has_record_for(info.description.did)? {
+            drop(lock);
+            return SpaceSync::new(self.shared).sync_all().await;
+        }
+        Box::pin(self.start_subscription(&info)).await?;
+        // The registry may have added spaces that list the old address.
+        AddressBook::new(self.shared).replace_address(&node)?;
+        Box::pin(AccountSync::new(self.shared).close_unused_carry_spaces()).await?;
+        drop(lock);
+        SpaceSync::new(self.shared)
+            .sync_spaces(self.shared.user_spaces()?, &[], PassAge::New)
+            .await
+    }
+
     /// Subscribes to a host, or resumes the account's subscription, and syncs every space.
     ///
     /// # Errors
-    /// [`MemberError::Call`] if the host refuses, for example until it is paid,
-    /// [`MemberError::KnownHost`], [`MemberError::UnprovenKey`], or a sync error.
-    pub async fn subscribe(&mut self, info: &HostInfo) -> Result<Vec<SyncOutcome>> {
+    /// [`ClientError::Call`] if the host refuses, for example until it is paid,
+    /// [`ClientError::KnownHost`], [`ClientError::UnprovenKey`], or a sync error.
+    pub async fn subscribe(self, info: &HostInfo) -> Result<Vec<SyncOutcome>> {
+        let lock = self.shared.lock_account().await;
         self.check_host(info)?;
         // Another device may already have subscribed there, or at another address with that key.
-        let is_fetched = self.fetch_registry(&info.node()).await?;
-        self.check_address(&info.node(), &self.folder.spaces()?)?;
+        let is_fetched = AccountSync::new(self.shared)
+            .fetch_registry(&info.node())
+            .await?;
+        AddressBook::new(self.shared)
+            .check_address(&info.node(), &self.shared.folder().spaces()?)?;
         // A completed handshake proves the host's key, but anyone can deny admission.
         if !is_fetched && self.would_share_subscription(info)? {
             Box::pin(info.prove_key()).await?;
         }
         Box::pin(self.start_subscription(info)).await?;
-        Box::pin(self.close_unused_carry_spaces()).await?;
-        self.sync_spaces(self.user_spaces()?, &[], PassAge::New)
+        Box::pin(AccountSync::new(self.shared).close_unused_carry_spaces()).await?;
+        drop(lock);
+        SpaceSync::new(self.shared)
+            .sync_spaces(self.shared.user_spaces()?, &[], PassAge::New)
             .await
     }
 
     /// Fails if the origin of `info` is known with another key, or its key with another address.
-    fn check_host(&mut self, info: &HostInfo) -> Result<()> {
-        match self.host(&info.origin) {
-            Err(MemberError::UnknownHost(_)) => {}
+    fn check_host(self, info: &HostInfo) -> Result<()> {
+        match AddressBook::new(self.shared).host(&info.origin) {
+            Err(ClientError::UnknownHost(_)) => {}
             known => info.check_key(&known?)?,
         }
-        self.check_address(&info.node(), &self.folder.spaces()?)
+        AddressBook::new(self.shared).check_address(&info.node(), &self.shared.folder().spaces()?)
     }
 
     /// Attaches the carry space, uploads the passes, and adds the host to every space.
-    pub(super) async fn start_subscription(&mut self, info: &HostInfo) -> Result<()> {
+    pub(super) async fn start_subscription(self, info: &HostInfo) -> Result<()> {
         let host = Box::pin(self.attach(info)).await?;
-        Box::pin(self.update_host(&host, PassAge::New)).await?;
+        Box::pin(AccountSync::new(self.shared).update_host(&host, PassAge::New)).await?;
         // The handshakes have shown that this address has the key, whichever key it had earlier.
-        let node = self.endpoint(&host)?;
-        self.edit_entries(|entry| entry.add_or_repin_node(&node))
+        let node = AddressBook::new(self.shared).endpoint(&host)?;
+        self.shared
+            .edit_entries(|entry| entry.add_or_repin_node(&node))
     }
 
     /// Downloads the account's registry from a host that it subscribes to, and then every space that
-    /// the registry lists. Files must be [downloaded](Member::download_file) separately.
+    /// the registry lists. Files must be [downloaded](crate::SpaceHandle::download_file) separately.
     ///
     /// A mistyped code is another account, which only the host can detect. Use a new directory for each attempt,
-    /// because [`open_or_create`](Member::open_or_create) cannot open one with two accounts.
+    /// because [`open_or_create`](crate::Client::open_or_create) cannot open one with two accounts.
     ///
     /// ```no_run
     /// use std::error::Error;
     /// use std::path::Path;
     ///
-    /// use minca_client::{Account, DataFolder, HostInfo, Member};
+    /// use minca_client::{Account, DataFolder, HostInfo, Client};
     ///
-    /// async fn restore(directory: &Path, code: &str, host: &HostInfo) -> Result<Member, Box<dyn Error>> {
+    /// async fn restore(directory: &Path, code: &str, host: &HostInfo) -> Result<Client, Box<dyn Error>> {
     ///     let account = Account::from_recovery_code(code)?;
     ///     // This fails if the directory exists, so the cleanup below cannot delete other data.
     ///     std::fs::create_dir(directory)?;
-    ///     // Later starts open this layout with `Member::open_or_create(directory, None)`.
+    ///     // Later starts open this layout with `Client::open_or_create(directory, None)`.
     ///     let data = DataFolder::new(&directory.join("data"), &directory.join("state"))?;
-    ///     let mut member = Member::new(data.create("Me", account, None)?);
-    ///     if let Err(error) = member.recover(host).await {
-    ///         drop(member);
+    ///     let client = Client::new(data.create("Me", account, None)?);
+    ///     if let Err(error) = client.hosts().recover(host).await {
+    ///         drop(client);
     ///         std::fs::remove_dir_all(directory)?;
     ///         return Err(error.into());
     ///     }
-    ///     Ok(member)
+    ///     Ok(client)
     /// }
     /// ```
     ///
     /// # Errors
-    /// [`MemberError::AccountNotFound`] or a sync error. After [`MemberError::KnownHost`], which means that the
-    /// registry lists the host at another address, [`move_host`](Member::move_host) completes the recovery.
-    pub async fn recover(&mut self, info: &HostInfo) -> Result<Vec<SyncOutcome>> {
+    /// [`ClientError::AccountNotFound`] or a sync error. After [`ClientError::KnownHost`], which means that the
+    /// registry lists the host at another address, [`move_host`](Hosts::move_host) completes the recovery.
+    pub async fn recover(self, info: &HostInfo) -> Result<Vec<SyncOutcome>> {
+        let lock = self.shared.lock_account().await;
         let node = info.node();
         self.check_host(info)?;
-        if !self.fetch_registry(&node).await? {
-            return Err(MemberError::AccountNotFound(info.origin.clone()));
+        if !AccountSync::new(self.shared).fetch_registry(&node).await? {
+            return Err(ClientError::AccountNotFound(info.origin.clone()));
         }
         // Do not rely on the sync for these: it skips a host whose last known status is outdated.
-        self.follow_registry().await?;
+        AccountSync::new(self.shared).follow_registry().await?;
         self.check_host(info)?;
-        self.add_node_to_spaces(&node)?;
-        self.add_carry_space_without_address(info)?;
-        self.sync_all().await
+        AddressBook::new(self.shared).add_node_to_spaces(&node)?;
+        AddressBook::new(self.shared).add_carry_space_without_address(info)?;
+        drop(lock);
+        SpaceSync::new(self.shared).sync_all().await
     }
 
     /// Returns whether `info` is a new address for a subscription that the account already has.
-    fn would_share_subscription(&mut self, info: &HostInfo) -> Result<bool> {
-        let registry = self.open_registry()?;
+    fn would_share_subscription(self, info: &HostInfo) -> Result<bool> {
+        let registry = self.shared.open_registry()?;
+        let registry = registry.lock();
         Ok(find_host(&registry, &info.origin).is_none()
             && continued_host(&registry, info).is_some())
     }
 
     /// Registers the host and attaches a carry space to the subscription.
-    async fn attach(&mut self, info: &HostInfo) -> Result<RegisteredHost> {
-        let mut registry = self.open_registry()?;
-        let mut host = register_host(&mut registry, info)?;
+    async fn attach(self, info: &HostInfo) -> Result<RegisteredHost> {
+        let registry = self.shared.open_registry()?;
+        let mut host = register_host(&mut registry.lock(), info)?;
         let client = HostClient::new(&info.origin);
         let subscription = client.subscription(host.host, host.subscription_key());
         for _ in 0..=MAX_CLOSED_GENERATIONS {
             let now = UnixTime::now();
-            let mut carry = self.open(&self.carry_entry(&host, &info.node())?)?;
-            let id = carry.space().id();
-            let key = carry.space().current_key().cloned();
+            let carry = self
+                .shared
+                .open(&self.shared.carry_entry(&host, &info.node())?)?;
+            let id = carry.lock().space().id();
+            let key = carry.lock().space().current_key().cloned();
             let key = key.ok_or(SpaceError::CurrentKeyMissing)?;
-            let invite = account_spaces::create_invite(&mut carry, &key, now)?;
-            save_carrier(&mut registry, &id, &host, now)?;
+            let invite = account_spaces::create_invite(&mut carry.lock(), &key, now)?;
+            save_carrier(&mut registry.lock(), &id, &host, now)?;
             let attached = subscription
-                .attach(&self.folder.account().did(), &invite)
+                .attach(&self.shared.folder().account().did(), &invite)
                 .await;
-            let attached = attached.map_err(|error| self.call_error(&host, error))?;
+            let attached =
+                attached.map_err(|error| AccountSync::new(self.shared).call_error(&host, error))?;
             if attached.status.is_carrying {
                 host.update_receipt(&attached.receipt, &attached.status);
-                save_host(&mut registry, &host, UnixTime::now())?;
+                save_host(&mut registry.lock(), &host, UnixTime::now())?;
                 return Ok(host);
             }
             // Another device closed this generation, but its registry update has not arrived.
-            remove_carrier(&mut registry, &id, UnixTime::now())?;
+            remove_carrier(&mut registry.lock(), &id, UnixTime::now())?;
             host.generation += 1;
         }
-        Err(MemberError::NotCarried)
+        Err(ClientError::NotCarried)
     }
 
     /// Has a host store one space under the space's own subscription, independent of any account (08
     /// §19). The next sync uploads the space.
     ///
     /// # Errors
-    /// [`MemberError::Call`] if the host refuses, for example until it is paid, or
-    /// [`MemberError::KnownHost`].
-    pub async fn subscribe_space(&mut self, space: ContentId, info: &HostInfo) -> Result<Status> {
-        let mut entry = self.user_space(space)?;
+    /// [`ClientError::Call`] if the host refuses, for example until it is paid, or
+    /// [`ClientError::KnownHost`].
+    pub async fn subscribe_space(self, space: ContentId, info: &HostInfo) -> Result<Status> {
+        let mut entry = self.shared.user_space(space)?;
         let node = info.node();
-        self.check_address(&node, &self.folder.spaces()?)?;
-        let keys = self.open(&entry)?.space().clone();
+        AddressBook::new(self.shared).check_address(&node, &self.shared.folder().spaces()?)?;
+        let keys = self.shared.open(&entry)?.lock().space().clone();
         let client = HostClient::new(&info.origin);
         let subscription = client.space_subscription(info.description.did, space);
         let mut status = subscription.status().await?.status;
@@ -250,7 +378,7 @@ impl Member {
         }
         // A description states the key of its own origin only, but can name any endpoint.
         let may_repin = origin_of(&node).as_ref() == Some(&info.origin);
-        self.update_entry(&mut entry, |entry| {
+        self.shared.update_entry(&mut entry, |entry| {
             if may_repin {
                 entry.add_or_repin_node(&node);
             } else {
@@ -260,7 +388,7 @@ impl Member {
         // List the host even if the account also subscribes there, since that may end.
         let nodes = (&[node][..], &entry.invited_nodes[..]);
         memberships::save(
-            &mut self.open_registry()?,
+            &mut self.shared.open_registry()?.lock(),
             &keys,
             None,
             nodes,
@@ -269,58 +397,29 @@ impl Member {
         Ok(status)
     }
 
-    /// Returns the hosts in the account registry.
+    /// Returns the fewest bytes that any of the account's subscriptions has left of its quota. The result is
+    /// negative if the quota is exceeded, and `None` if no host states a quota. Hosts measure usage about once
+    /// a minute.
     ///
     /// # Errors
-    /// [`MemberError::Folder`] if the registry cannot be read.
-    pub fn hosts(&mut self) -> Result<Vec<RegisteredHost>> {
-        Ok(self
-            .registry()?
-            .as_ref()
-            .map(list_hosts)
-            .unwrap_or_default())
-    }
-
-    /// Returns the registered host at `url`.
-    ///
-    /// # Errors
-    /// [`MemberError::InvalidHostUrl`] or [`MemberError::UnknownHost`].
-    pub fn host(&mut self, url: &str) -> Result<RegisteredHost> {
-        let origin = parse_origin(url)?;
-        let host = self
-            .registry()?
-            .and_then(|registry| find_host(&registry, &origin));
-        host.ok_or(MemberError::UnknownHost(origin))
-    }
-
-    /// Fetches a subscription's status and records it in the registry.
-    ///
-    /// # Errors
-    /// [`MemberError::Call`].
-    pub async fn host_status(&mut self, host: &RegisteredHost) -> Result<Status> {
-        let client = HostClient::new(&host.url);
-        let response = client
-            .subscription(host.host, host.subscription_key())
-            .status()
-            .await;
-        let response = response.map_err(|error| self.call_error(host, error))?;
-        let mut host = host.clone();
-        host.update_receipt(&response.receipt, &response.status);
-        save_host(&mut self.open_registry()?, &host, UnixTime::now())?;
-        Ok(response.status)
-    }
-
-    pub(super) fn call_error(&self, host: &RegisteredHost, source: CallError) -> MemberError {
-        let subscriber = Some(Box::new(Subscriber {
-            account: self.folder.account().did(),
-            subscription: host.subscription_key().did(),
-        }));
-        MemberError::Call { subscriber, source }
+    /// [`ClientError`] if the account's registry cannot be read.
+    pub async fn unused_quota(self) -> Result<Option<i128>> {
+        let mut unused = Vec::new();
+        for host in AddressBook::new(self.shared).active_hosts()? {
+            let client = HostClient::new(&host.url);
+            let subscription = client.subscription(host.host, host.subscription_key());
+            if let Ok(response) = subscription.status().await
+                && let Some((quota, used)) = response.status.quota.zip(response.status.bytes)
+            {
+                unused.push(i128::from(quota) - i128::from(used));
+            }
+        }
+        Ok(unused.into_iter().min())
     }
 }
 
 pub(super) fn parse_origin(url: &str) -> Result<String> {
-    origin(url).map_err(|source| MemberError::InvalidHostUrl {
+    origin(url).map_err(|source| ClientError::InvalidHostUrl {
         url: url.to_owned(),
         source,
     })

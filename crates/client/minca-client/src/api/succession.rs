@@ -9,12 +9,14 @@ use minca_record::derive::SpaceKey;
 use minca_sync::message::Holds;
 
 use super::host_notices::offline_error;
+use super::joining::Joining;
 use super::registry::record_membership;
-use super::sync::close_after_error;
-use super::{Member, MemberError, Result, nodes_to_dial, parse_node_url};
+use super::shared::Shared;
+use super::sync::SpaceSync;
+use super::transfers::close_after_error;
+use super::{ClientError, Result, nodes_to_dial, parse_node_url};
 use crate::client::{Connection, Options};
 use crate::folder::entry::SpaceEntry;
-use crate::hosts::api::HostClient;
 use crate::hosts::{links, retirements};
 use crate::identity::randomness::SystemRandomness;
 use crate::replica::succession::{is_by_founder, successor_key, successor_of};
@@ -57,20 +59,29 @@ enum Probe {
     Unknown,
 }
 
-impl Member {
+/// Replaces a space by its successor. [`Manual::succession`](super::Manual::succession) returns it.
+#[derive(Clone, Copy, Debug)]
+pub struct Succession<'a> {
+    shared: &'a Shared,
+}
+
+impl<'a> Succession<'a> {
+    pub(super) fn new(shared: &'a Shared) -> Succession<'a> {
+        Succession { shared }
+    }
+
     /// Founds the successor of `old` with the same members and roles, or completes an interrupted attempt. This
     /// needs no network. All devices of the founder found the same space.
     ///
     /// # Errors
-    /// [`MemberError::Write`] if the account is not a founder or the old space's key must be changed first, or
+    /// [`ClientError::Write`] if the account is not a founder or the old space's key must be changed first, or
     /// a local failure.
-    #[doc(hidden)]
-    pub fn found_successor(&mut self, old: &Replica) -> Result<Replica> {
+    pub fn found_successor(self, old: &Replica) -> Result<Replica> {
         let entry = self.successor_entry(old, successor_of(old.space())?)?;
         let id = entry.space.id();
-        self.folder.mirror_successor(id);
-        self.add_space(entry)?;
-        let mut replica = self.replica(id)?;
+        self.shared.folder().mirror_successor(id);
+        Joining::new(self.shared).add_space(entry)?;
+        let mut replica = self.shared.open_exclusively(id)?;
         replica.inherit_access(old, UnixTime::now())?;
         Ok(replica)
     }
@@ -80,28 +91,27 @@ impl Member {
     /// founder has signed, because former members can derive its id. Its contents may be incomplete.
     ///
     /// # Errors
-    /// [`MemberError`] for a local failure. An unreachable host is skipped.
-    #[doc(hidden)]
+    /// [`ClientError`] for a local failure. An unreachable host is skipped.
     pub async fn find_successor(
-        &self,
+        self,
         old: &Replica,
         admission: Admission,
     ) -> Result<Option<Successor>> {
         let is_suspected = admission == Admission::Denied
             || old.has_named_successor()
-            || self.folder.is_retired(old.space().id())?;
-        let mirrors = self.folder.mirrors()?;
+            || self.shared.folder().is_retired(old.space().id())?;
+        let mirrors = self.shared.folder().mirrors()?;
         let mut blob_stores: Vec<_> = mirrors
             .iter()
             .map(|path| mirrors::blob_store(path))
             .collect();
         if is_suspected {
-            blob_stores.push(self.folder.blob_store());
+            blob_stores.push(self.shared.folder().blob_store());
         }
         if blob_stores.is_empty() {
             return Ok(None);
         }
-        let mut nodes = nodes_to_dial(&self.folder.space(old.space().id())?, old);
+        let mut nodes = nodes_to_dial(&self.shared.folder().space(old.space().id())?, old);
         nodes.retain(|_| is_suspected);
         let mut space = old.space().clone();
         let mut derived_key = space.current_key().cloned();
@@ -115,7 +125,7 @@ impl Member {
             derived_key = derived_key.as_ref().map(successor_key);
             let id = space.id();
             let mut entry = self.successor_entry(old, space.clone())?;
-            let probe = if self.folder.is_retired(id)? {
+            let probe = if self.shared.folder().is_retired(id)? {
                 Probe::Ended
             } else {
                 Box::pin(self.probe(&space, derived_key.as_ref(), &mut nodes)).await
@@ -164,16 +174,15 @@ impl Member {
     /// lack records or the current key, so the caller must check its contents.
     ///
     /// # Errors
-    /// [`MemberError`] for a local failure.
-    #[doc(hidden)]
-    pub async fn join_successor(&mut self, successor: Successor) -> Result<Replica> {
+    /// [`ClientError`] for a local failure.
+    pub async fn join_successor(self, successor: Successor) -> Result<Replica> {
         let id = successor.entry.space.id();
-        self.folder.mirror_successor(id);
-        self.add_space(successor.entry)?;
-        Box::pin(self.sync(id, &[])).await?;
-        let mut replica = self.replica(id)?;
+        self.shared.folder().mirror_successor(id);
+        Joining::new(self.shared).add_space(successor.entry)?;
+        Box::pin(SpaceSync::new(self.shared).sync(id, &[])).await?;
+        let mut replica = self.shared.open_exclusively(id)?;
         replica.learn_inherited_key(successor.derived_key.as_ref());
-        self.folder.update_space(id, |entry| {
+        self.shared.folder().update_space(id, |entry| {
             for key in replica.space().space_keys() {
                 entry.space.add_key(key.clone());
             }
@@ -182,51 +191,30 @@ impl Member {
     }
 
     /// Ends the hosting of a space for this account, and hides the space from the account's lists. Unlike
-    /// [`leave`](Member::leave), this deletes nothing on any device. The next sync tells the hosts, which then
+    /// [`leave`](crate::SpaceHandle::leave), this deletes nothing on any device. The next sync tells the hosts, which then
     /// retain the space for their usual period (08 §11.2).
     ///
     /// # Errors
-    /// [`MemberError`] for a local failure.
-    #[doc(hidden)]
-    pub fn retire(&mut self, space: ContentId) -> Result<()> {
-        if let Some(mut registry) = self.registry()? {
+    /// [`ClientError`] for a local failure.
+    pub fn retire(self, space: ContentId) -> Result<()> {
+        if let Some(registry) = self.shared.registry()? {
+            let mut registry = registry.lock();
             let now = UnixTime::now();
             for link in links::list(&registry, space) {
                 link.delete(&mut registry, now)?;
             }
             // The other devices learn of the account's spaces only from the registry.
-            for entry in self.user_spaces()? {
+            for entry in self.shared.user_spaces()? {
                 record_membership(&mut registry, &entry, None)?;
             }
             retirements::add(&mut registry, space, now)?;
         }
-        Ok(self.folder.retire_space(space)?)
-    }
-
-    /// Returns the fewest bytes that any of the account's subscriptions has left of its quota. The result is
-    /// negative if the quota is exceeded, and `None` if no host states a quota. Hosts measure usage about once
-    /// a minute.
-    ///
-    /// # Errors
-    /// [`MemberError`] if the account's registry cannot be read.
-    #[doc(hidden)]
-    pub async fn unused_quota(&mut self) -> Result<Option<i128>> {
-        let mut unused = Vec::new();
-        for host in self.active_hosts()? {
-            let client = HostClient::new(&host.url);
-            let subscription = client.subscription(host.host, host.subscription_key());
-            if let Ok(response) = subscription.status().await
-                && let Some((quota, used)) = response.status.quota.zip(response.status.bytes)
-            {
-                unused.push(i128::from(quota) - i128::from(used));
-            }
-        }
-        Ok(unused.into_iter().min())
+        Ok(self.shared.folder().retire_space(space)?)
     }
 
     /// Returns an entry for `successor` with the hosts of `old`.
-    fn successor_entry(&self, old: &Replica, successor: Space) -> Result<SpaceEntry> {
-        let old = self.folder.space(old.space().id())?;
+    fn successor_entry(self, old: &Replica, successor: Space) -> Result<SpaceEntry> {
+        let old = self.shared.folder().space(old.space().id())?;
         Ok(SpaceEntry {
             invited_nodes: old.invited_nodes,
             ..SpaceEntry::new(successor, old.nodes)
@@ -235,7 +223,7 @@ impl Member {
 
     /// Asks `nodes` for the access history of `space`, and removes the nodes that do not answer.
     async fn probe(
-        &self,
+        self,
         space: &Space,
         derived_key: Option<&SpaceKey>,
         nodes: &mut Vec<String>,
@@ -267,22 +255,26 @@ impl Member {
         probe
     }
 
-    async fn fetch_access_history(&self, space: Space, node: &str) -> Result<Box<Replica>> {
-        let device = self.folder.account().new_device(&mut SystemRandomness)?;
+    async fn fetch_access_history(self, space: Space, node: &str) -> Result<Box<Replica>> {
+        let device = self
+            .shared
+            .folder()
+            .account()
+            .new_device(&mut SystemRandomness)?;
         let store = LocalStore::in_memory();
         let randomness = Box::new(SystemRandomness);
         let holds = Holds::Only(BTreeSet::new());
         let mut replica = Box::new(Replica::with_holds(space, device, store, randomness, holds));
         let url = parse_node_url(node)?;
-        let opened = Box::pin(Connection::open(&url, &mut replica, Options::default())).await;
-        let mut connection = opened.map_err(MemberError::from)?;
+        let opened = Box::pin(Connection::open(&url, &mut *replica, Options::default())).await;
+        let mut connection = opened.map_err(ClientError::from)?;
         if let Err(error) = connection
-            .sync_until_level(&mut replica, self.timeout)
+            .sync_until_level(&mut *replica, self.shared.timeout())
             .await
         {
-            return Err(close_after_error(connection, &mut replica, error).await);
+            return Err(close_after_error(connection, &mut *replica, error).await);
         }
-        connection.close(&mut replica).await;
+        connection.close(&mut *replica).await;
         Ok(replica)
     }
 }

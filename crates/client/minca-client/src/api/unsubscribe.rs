@@ -7,7 +7,10 @@ use std::time::Duration;
 use clock::UnixTime;
 use minca_hosting::status::Status;
 
-use super::{Member, MemberError, Notice, Result};
+use super::account_sync::AccountSync;
+use super::addresses::AddressBook;
+use super::host_notices::HostWarnings;
+use super::{ClientError, Hosts, Notice, Result};
 use crate::folder::entry::SpaceEntry;
 use crate::hosts::api::HostClient;
 use crate::hosts::passes::close_carry_space;
@@ -27,7 +30,7 @@ pub enum Addresses {
     All,
 }
 
-/// Options for [`Member::unsubscribe`].
+/// Options for [`Hosts::unsubscribe`].
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Unsubscribe {
     /// Proceed even if the host is unreachable or refuses. Syncs retry notifying it for 30 days.
@@ -38,7 +41,7 @@ pub struct Unsubscribe {
     pub addresses: Addresses,
 }
 
-/// The result of [`Member::unsubscribe`].
+/// The result of [`Hosts::unsubscribe`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Unsubscribed {
     /// The URL at which the host still carries the account's spaces, if only an address was left.
@@ -48,19 +51,20 @@ pub struct Unsubscribed {
     pub is_unconfirmed: bool,
 }
 
-impl Member {
-    /// Leaves the address `url`. Unless [other addresses remain](Member::remaining_addresses), this ends
+impl Hosts<'_> {
+    /// Leaves the address `url`. Unless [other addresses remain](Hosts::remaining_addresses), this ends
     /// the subscription: the host cancels any monthly payment, and deletes the spaces that it carried
     /// only for this account on a date that becomes a notice.
     ///
     /// Sync first, to learn of the addresses that other devices have added.
     ///
     /// # Errors
-    /// [`MemberError::UnknownHost`], [`MemberError::NoOtherAddressAnswers`],
-    /// [`MemberError::PaidTimeRemains`], [`MemberError::PaidTimeUnknown`] or
-    /// [`MemberError::DetachFailed`]. The account keeps its addresses in these cases.
-    pub async fn unsubscribe(&mut self, url: &str, options: Unsubscribe) -> Result<Unsubscribed> {
-        let host = self.host(url)?;
+    /// [`ClientError::UnknownHost`], [`ClientError::NoOtherAddressAnswers`],
+    /// [`ClientError::PaidTimeRemains`], [`ClientError::PaidTimeUnknown`] or
+    /// [`ClientError::DetachFailed`]. The account keeps its addresses in these cases.
+    pub async fn unsubscribe(self, url: &str, options: Unsubscribe) -> Result<Unsubscribed> {
+        let _lock = self.shared.lock_account().await;
+        let host = AddressBook::new(self.shared).host(url)?;
         let remaining = self.remaining_addresses(url, options.addresses)?;
         let answering = Box::pin(self.first_answering(&remaining)).await;
         let successor = answering.or(remaining.first());
@@ -68,16 +72,16 @@ impl Member {
             && answering.is_none()
             && !options.force
         {
-            return Err(MemberError::NoOtherAddressAnswers(successor.url.clone()));
+            return Err(ClientError::NoOtherAddressAnswers(successor.url.clone()));
         }
         let mut leaving = vec![host.clone()];
         if options.addresses == Addresses::All {
-            let others = self.hosts()?.into_iter();
+            let others = AddressBook::new(self.shared).hosts()?.into_iter();
             leaving.extend(others.filter(|other| other.host == host.host && other.url != host.url));
         }
         // Apps and earlier releases create a separate subscription for each address. Such a
         // subscription ends with its address, because nobody could cancel its payment afterwards.
-        let mut ending = self.one_per_subscription(leaving.clone());
+        let mut ending = AddressBook::new(self.shared).one_per_subscription(leaving.clone());
         ending.retain(|left| {
             !remaining
                 .iter()
@@ -92,8 +96,8 @@ impl Member {
         if !options.give_up_paid_time {
             for subscription in &ending {
                 match Box::pin(self.check_no_paid_time(&client, subscription)).await {
-                    Err(error @ MemberError::PaidTimeUnknown(_)) if options.force => {
-                        self.notices.push(Notice::Failed(error));
+                    Err(error @ ClientError::PaidTimeUnknown(_)) if options.force => {
+                        self.shared.notify(Notice::Failed(error));
                     }
                     checked => checked?,
                 }
@@ -104,13 +108,13 @@ impl Member {
             match Box::pin(self.detach(&client, subscription)).await {
                 // The notice about deletion does not apply while another subscription hosts the spaces.
                 Ok(_) if successor.is_some() => {}
-                Ok(status) => self.report_warnings(&host.url, &status),
+                Ok(status) => HostWarnings::new(self.shared).report_warnings(&host.url, &status),
                 Err(error) => {
-                    let error = MemberError::DetachFailed(Box::new(error));
+                    let error = ClientError::DetachFailed(Box::new(error));
                     if !options.force {
                         return Err(error);
                     }
-                    self.notices.push(Notice::Failed(error));
+                    self.shared.notify(Notice::Failed(error));
                     is_unconfirmed = true;
                 }
             }
@@ -122,7 +126,7 @@ impl Member {
                 if !is_unconfirmed {
                     // If two devices subscribed concurrently, the carry space may also be attached to a
                     // second subscription.
-                    Box::pin(self.close_unused_carry_spaces()).await?;
+                    Box::pin(AccountSync::new(self.shared).close_unused_carry_spaces()).await?;
                 }
             }
         }
@@ -133,21 +137,21 @@ impl Member {
     }
 
     /// Returns the addresses at which the host at `url` would still carry the account's spaces after
-    /// [leaving](Member::unsubscribe). An address counts only if its record has a status that the host
+    /// [leaving](Hosts::unsubscribe). An address counts only if its record has a status that the host
     /// signed, because anyone can claim a host's key.
     ///
     /// # Errors
-    /// [`MemberError::InvalidHostUrl`] or [`MemberError::UnknownHost`].
+    /// [`ClientError::InvalidHostUrl`] or [`ClientError::UnknownHost`].
     pub fn remaining_addresses(
-        &mut self,
+        self,
         url: &str,
         addresses: Addresses,
     ) -> Result<Vec<RegisteredHost>> {
-        let host = self.host(url)?;
+        let host = AddressBook::new(self.shared).host(url)?;
         if addresses == Addresses::All {
             return Ok(Vec::new());
         }
-        let mut others = self.hosts()?;
+        let mut others = AddressBook::new(self.shared).hosts()?;
         others.retain(|other| {
             let is_shared = other.has_same_subscription(&host) && other.last_status().is_some();
             other.host == host.host && other.url != host.url && (is_shared || other.is_carrying())
@@ -155,25 +159,25 @@ impl Member {
         Ok(others)
     }
 
-    /// Returns the host's node URL, and the spaces that [leaving](Member::unsubscribe) it would stop
+    /// Returns the host's node URL, and the spaces that [leaving](Hosts::unsubscribe) it would stop
     /// syncing there. A space that has its own subscription at the host is not among them, and there
     /// are none if another address remains.
     ///
     /// # Errors
-    /// [`MemberError::UnknownHost`] or [`MemberError::NoSyncEndpoint`].
-    #[doc(hidden)]
+    /// [`ClientError::UnknownHost`] or [`ClientError::NoSyncEndpoint`].
     pub fn carried_spaces(
-        &mut self,
+        self,
         url: &str,
         addresses: Addresses,
     ) -> Result<(String, Vec<SpaceEntry>)> {
-        let host = self.host(url)?;
-        let node = self.endpoint(&host)?;
+        let host = AddressBook::new(self.shared).host(url)?;
+        let node = AddressBook::new(self.shared).endpoint(&host)?;
         if !self.remaining_addresses(url, addresses)?.is_empty() {
             return Ok((node, Vec::new()));
         }
-        let registry = self.open_registry()?;
-        let mut spaces = self.user_spaces()?;
+        let registry = self.shared.open_registry()?;
+        let registry = registry.lock();
+        let mut spaces = self.shared.user_spaces()?;
         spaces.retain(|entry| {
             let listed = memberships::find(&registry, entry.space.id(), UnixTime::now());
             entry.is_synced_with(&node)
@@ -183,12 +187,13 @@ impl Member {
     }
 
     /// Returns the first of `hosts` whose address answers with a signed status.
-    async fn first_answering<'a>(
-        &mut self,
-        hosts: &'a [RegisteredHost],
-    ) -> Option<&'a RegisteredHost> {
+    async fn first_answering(self, hosts: &[RegisteredHost]) -> Option<&RegisteredHost> {
         for host in hosts {
-            if self.host_status(host).await.is_ok() {
+            if AccountSync::new(self.shared)
+                .host_status(host)
+                .await
+                .is_ok()
+            {
                 return Some(host);
             }
         }
@@ -197,24 +202,22 @@ impl Member {
 
     /// Fails unless the host confirms that the subscription of `host` has no paid time. A host also
     /// signs a status for a subscription that it does not know, and that status has no paid time.
-    async fn check_no_paid_time(
-        &mut self,
-        client: &HostClient,
-        host: &RegisteredHost,
-    ) -> Result<()> {
+    async fn check_no_paid_time(self, client: &HostClient, host: &RegisteredHost) -> Result<()> {
         let subscription = client.subscription(host.host, host.subscription_key());
         let response = subscription.status().await;
         let response = response.map_err(|error| {
-            MemberError::PaidTimeUnknown(Box::new(self.call_error(host, error)))
+            ClientError::PaidTimeUnknown(Box::new(
+                AccountSync::new(self.shared).call_error(host, error),
+            ))
         })?;
         if response.status.paid_until > UnixTime::now().seconds() {
-            return Err(MemberError::PaidTimeRemains(response.status.paid_until));
+            return Err(ClientError::PaidTimeRemains(response.status.paid_until));
         }
         Ok(())
     }
 
     /// Ends the subscription of `host` through `client`, and checks that the host confirms it.
-    async fn detach(&mut self, client: &HostClient, host: &RegisteredHost) -> Result<Status> {
+    async fn detach(self, client: &HostClient, host: &RegisteredHost) -> Result<Status> {
         let subscription = client.subscription(host.host, host.subscription_key());
         let mut response = subscription.detach().await;
         if response
@@ -225,58 +228,57 @@ impl Member {
             response = subscription.detach().await;
         }
         let status = response
-            .map_err(|error| self.call_error(host, error))?
+            .map_err(|error| AccountSync::new(self.shared).call_error(host, error))?
             .status;
         // Whoever forwards requests to the host can answer with a status that it saw earlier.
         let is_outdated = host.last_status().is_some_and(|known| status.at < known.at);
         if status.is_carrying || is_outdated {
-            return Err(MemberError::EndUnconfirmed);
+            return Err(ClientError::EndUnconfirmed);
         }
         Ok(status)
     }
 
     /// Removes the address of `host`, and tells the account's other devices through `successor`.
-    async fn leave_address(
-        &mut self,
-        host: &RegisteredHost,
-        successor: &RegisteredHost,
-    ) -> Result<()> {
+    async fn leave_address(self, host: &RegisteredHost, successor: &RegisteredHost) -> Result<()> {
         // A device that syncs through a third address keeps it.
-        if self.endpoint(host).ok() == host.node() {
-            self.replace_address(&successor.node().ok_or(MemberError::NoSyncEndpoint)?)?;
+        if AddressBook::new(self.shared).endpoint(host).ok() == host.node() {
+            AddressBook::new(self.shared)
+                .replace_address(&successor.node().ok_or(ClientError::NoSyncEndpoint)?)?;
         }
         let now = UnixTime::now();
-        let account = self.folder.account();
+        let account = self.shared.folder().account();
         let carry = account_spaces::carry_space(account, &host.host, host.generation)?.id();
-        let mut registry = self.open_registry()?;
+        let registry = self.shared.open_registry()?;
         // Another device may be removing the successor's record, which has the only other copy of the seed.
-        keep_seed(&mut registry, &carry, successor, now)?;
-        remove_host(&mut registry, &host.url, now)?;
+        keep_seed(&mut registry.lock(), &carry, successor, now)?;
+        remove_host(&mut registry.lock(), &host.url, now)?;
         drop(registry);
-        self.sync_account().await?;
+        Box::pin(AccountSync::new(self.shared).update_hosts()).await?;
         Ok(())
     }
 
     /// Closes the carry space of `host` on this device, and removes the records of its `addresses`. The
     /// next sync cleans up a leftover carry space, at the address of `reached`.
     fn leave_host(
-        &mut self,
+        self,
         host: &RegisteredHost,
         addresses: &[RegisteredHost],
         reached: &RegisteredHost,
     ) -> Result<()> {
         let now = UnixTime::now();
-        let account = self.folder.account();
+        let account = self.shared.folder().account();
         let carry = account_spaces::carry_space(account, &host.host, host.generation)?.id();
-        if let Ok(node) = self.endpoint(host) {
+        if let Ok(node) = AddressBook::new(self.shared).endpoint(host) {
             if addresses.len() > 1 {
-                self.replace_address(reached.node().as_ref().unwrap_or(&node))?;
+                AddressBook::new(self.shared)
+                    .replace_address(reached.node().as_ref().unwrap_or(&node))?;
             }
-            let entry = self.carry_entry(host, &node)?;
-            close_carry_space(&mut self.open(&entry)?, now)?;
-            self.remove_node_from_spaces(&node)?;
+            let entry = self.shared.carry_entry(host, &node)?;
+            close_carry_space(&mut self.shared.open(&entry)?.lock(), now)?;
+            AddressBook::new(self.shared).remove_node_from_spaces(&node)?;
         }
-        let mut registry = self.open_registry()?;
+        let registry = self.shared.open_registry()?;
+        let mut registry = registry.lock();
         keep_seed(&mut registry, &carry, host, now)?;
         remove_carrier(&mut registry, &carry, now)?;
         for address in addresses.iter().rev() {

@@ -156,6 +156,9 @@ pub enum ConnectionError {
     /// The host has neither sent nor accepted a byte for this long, and has not answered a ping.
     #[error("the connection is dead: the host has not answered for {} s", .0.as_secs())]
     Silent(Duration),
+    /// The device has switched to a new key, and must connect again.
+    #[error("the device has a new key: connect again")]
+    KeyReplaced,
     /// The host keeps requesting data without reading it.
     #[error("the host is not reading: more than {MAX_QUEUED_BYTES} bytes are queued")]
     SendQueueFull,

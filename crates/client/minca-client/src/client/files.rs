@@ -8,7 +8,7 @@ use minca_record::files::{FileId, FileRef};
 use thiserror::Error;
 use tokio::time::Instant;
 
-use super::{Connection, ConnectionError};
+use super::{Connection, ConnectionError, ReplicaAccess};
 use crate::replica::Replica;
 use crate::sync::TransferError;
 
@@ -43,14 +43,14 @@ impl Connection {
     /// connection is driven.
     pub async fn fetch_file(
         &mut self,
-        replica: &mut Replica,
+        replica: &mut dyn ReplicaAccess,
         reference: FileRef,
         chunks: Option<Range<u32>>,
         timeout: Duration,
         mut on_progress: impl FnMut(&Replica),
     ) -> Result<(), FetchError> {
         let node = self.node;
-        self.queue_fetch(replica, reference, chunks);
+        self.queue_fetch(&mut replica.replica(), reference, chunks);
         let mut is_finished = |replica: &Replica| {
             on_progress(replica);
             !replica.sync().is_fetching(&node, &reference.id)
@@ -58,7 +58,10 @@ impl Connection {
         loop {
             match self.drive(replica, timeout, &mut is_finished).await {
                 Err(ConnectionError::TimedOut { .. })
-                    if replica.sync().is_fetch_slowed(&node, &reference.id) => {}
+                    if replica
+                        .replica()
+                        .sync()
+                        .is_fetch_slowed(&node, &reference.id) => {}
                 result => break result?,
             }
         }
@@ -98,7 +101,7 @@ impl Connection {
     /// host requests no new chunk for `timeout`.
     pub async fn serve_until_stored(
         &mut self,
-        replica: &mut Replica,
+        replica: &mut dyn ReplicaAccess,
         files: &[FileRef],
         timeout: Duration,
         mut on_progress: impl FnMut(&Replica),
@@ -112,6 +115,10 @@ impl Connection {
         };
         let is_stored =
             |replica: &Replica, file: &FileRef| replica.sync().peer_has_file(&node, &file.id);
+        // The host never fetches the file of a record that was deleted meanwhile.
+        let is_settled = |replica: &Replica, file: &FileRef| {
+            is_stored(replica, file) || !replica.store().references_file(&file.id)
+        };
         let mut intervals = POLL_INTERVALS.build();
         // The largest files are the likeliest not to fit.
         let mut by_size = files.to_vec();
@@ -120,27 +127,29 @@ impl Connection {
             let mut idle = Duration::ZERO;
             loop {
                 for file in window {
-                    if !is_stored(replica, file) {
-                        let effects = replica.probe_file(node, *file);
+                    if !is_stored(&replica.replica(), file) {
+                        let effects = replica.replica().probe_file(node, *file);
                         self.apply_effects(effects);
                     }
                 }
-                let served_before = served(replica);
+                let served_before = served(&replica.replica());
                 let interval = intervals.next().unwrap_or(timeout);
                 let is_done = |replica: &Replica| {
                     on_progress(replica);
-                    window.iter().all(|file| is_stored(replica, file))
+                    window.iter().all(|file| is_settled(replica, file))
                 };
                 let result = self.drive(replica, interval, is_done).await;
                 // One file that the host refuses must not leave the others unconfirmed.
                 let stored: Vec<_> = window
                     .iter()
                     .copied()
-                    .filter(|file| is_stored(replica, file))
+                    .filter(|file| is_stored(&replica.replica(), file))
                     .collect();
-                replica.confirm_files(&stored, node)?;
+                replica.replica().confirm_files(&stored, node)?;
                 match result {
-                    Err(ConnectionError::TimedOut { .. }) if served(replica) > served_before => {
+                    Err(ConnectionError::TimedOut { .. })
+                        if served(&replica.replica()) > served_before =>
+                    {
                         idle = Duration::ZERO;
                     }
                     Err(ConnectionError::TimedOut { status, .. }) => {
@@ -167,34 +176,35 @@ impl Connection {
     /// file within `timeout`.
     pub async fn missing_files(
         &mut self,
-        replica: &mut Replica,
+        replica: &mut dyn ReplicaAccess,
         files: &[FileRef],
         timeout: Duration,
     ) -> Result<Vec<FileRef>, ConnectionError> {
         let node = self.node;
         let mut unknown = files.to_vec();
-        unknown.retain(|file| !replica.sync().peer_has_file(&node, &file.id));
+        unknown.retain(|file| !replica.replica().sync().peer_has_file(&node, &file.id));
         let mut missing = Vec::new();
         for window in unknown.chunks(PROBE_WINDOW) {
             let started = Instant::now();
             for file in window {
-                let effects = replica.probe_file(node, *file);
+                let effects = replica.replica().probe_file(node, *file);
                 self.apply_effects(effects);
             }
             let is_answered = |replica: &Replica| !replica.sync().is_probing(&node);
             self.drive(replica, timeout, is_answered).await?;
             for file in window {
-                if replica.sync().peer_lacks_file(&node, &file.id) {
+                if replica.replica().sync().peer_lacks_file(&node, &file.id) {
                     missing.push(*file);
-                } else if !replica.sync().peer_has_file(&node, &file.id) {
+                } else if !replica.replica().sync().peer_has_file(&node, &file.id) {
                     return Err(ConnectionError::TimedOut {
                         elapsed: started.elapsed(),
-                        status: replica.sync().status(&node),
+                        status: replica.replica().sync().status(&node),
                     });
                 }
             }
         }
         let mut stored = files.to_vec();
+        let mut replica = replica.replica();
         let sync = replica.sync();
         stored.retain(|file| {
             sync.peer_has_file(&node, &file.id) && sync.files().is_complete(&file.id)

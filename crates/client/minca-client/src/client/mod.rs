@@ -1,5 +1,6 @@
 //! The WebSocket client: connects a [`Replica`] to a host and drives its sync (04 §5.2, §8).
 
+mod access;
 pub(crate) mod alarm;
 mod dial;
 mod error;
@@ -34,6 +35,7 @@ use tokio_tungstenite::tungstenite::protocol::CloseFrame;
 use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
 use tokio_tungstenite::tungstenite::{self, Message};
 
+pub use access::{BorrowedReplica, ReplicaAccess};
 pub use dial::DialParams;
 pub use error::{ConnectError, ConnectionError, DialError};
 pub use files::FetchError;
@@ -44,7 +46,7 @@ use crate::sync::{Effect, Event, SyncStatus, TransferError};
 use alarm::Alarm;
 use dial::Socket;
 use error::{MAX_QUEUED_BYTES, message_or_error};
-use polling::Wait;
+use polling::{Ping, Wait};
 use sync_clock::{SyncClock, TICK_INTERVAL};
 
 /// While syncing, the hello is resent after this long without a message from the host.
@@ -54,6 +56,12 @@ const HELLO_RETRY_INTERVAL: Duration = Duration::from_secs(2);
 /// that the client spends waiting counts, so long local work never looks like a dead connection.
 const PING_AFTER: Duration = Duration::from_secs(37);
 const MAX_SILENCE: Duration = Duration::from_secs(55);
+
+/// More new versions than this are announced by a hello, so that they are sent in batches.
+pub(crate) const MAX_PUSHED_VERSIONS: usize = 256;
+
+/// This many bytes of an incomplete message within [`HELLO_RETRY_INTERVAL`] count as progress. Pings have fewer.
+const MIN_PROGRESS_BYTES: u64 = 1024;
 
 /// How long to wait for the host's close frame after sending ours (04 §4).
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -113,6 +121,8 @@ pub struct Connection {
     opened_at: Instant,
     clock: SyncClock,
     last_received_at: Instant,
+    /// When versions last arrived or were acknowledged.
+    progress_at: Instant,
     /// The time spent waiting since the last byte from the host.
     silence: Duration,
     observer: Option<Observer>,
@@ -120,6 +130,7 @@ pub struct Connection {
     fetch_results: HashMap<FileId, Result<(), TransferError>>,
     /// The remaining fields are the state of [`poll_step`](Connection::poll_step).
     wait: Option<Wait>,
+    ping: Option<Ping>,
     next_tick_at: Instant,
     has_message_since_tick: bool,
     alarm: Alarm,
@@ -129,6 +140,7 @@ pub struct Connection {
 pub(crate) struct Handshake {
     socket: Box<Socket>,
     node: Did,
+    session: Did,
     note: Option<Value>,
 }
 
@@ -139,13 +151,24 @@ impl Connection {
     /// [`ConnectError`] if connecting or the handshake fails.
     pub async fn open(
         url: &NodeUrl,
-        replica: &mut Replica,
+        replica: &mut dyn ReplicaAccess,
         mut options: Options,
     ) -> Result<Connection, ConnectError> {
         let observer = options.observer.take();
-        let attempt = Connection::dial(url.clone(), replica, options)?;
-        let handshake = attempt.await?;
-        Ok(Connection::start(handshake, replica, observer))
+        let attempt = Connection::dial(url.clone(), &mut replica.replica(), options)?;
+        let handshake = attempt.await.inspect_err(|error| {
+            tracing::debug!(
+                is_denied = error.is_admission_denied(),
+                "cannot connect to a host"
+            )
+        })?;
+        // The first hello covers these versions.
+        replica.take_unsent();
+        Ok(Connection::start(
+            handshake,
+            &mut replica.replica(),
+            observer,
+        ))
     }
 
     /// Returns a future that connects and performs the handshake. It does not borrow the replica.
@@ -181,6 +204,7 @@ impl Connection {
             Ok::<_, ConnectError>(Handshake {
                 socket: Box::new(socket),
                 node,
+                session: session.did(),
                 note,
             })
         }))
@@ -192,11 +216,17 @@ impl Connection {
         replica: &mut Replica,
         observer: Option<Observer>,
     ) -> Connection {
-        let Handshake { socket, node, note } = handshake;
+        let Handshake {
+            socket,
+            node,
+            session,
+            note,
+        } = handshake;
+        tracing::debug!("connected to a host");
         let mut connection = Connection {
             socket: *socket,
             node,
-            session: replica.device().did(),
+            session,
             queue: VecDeque::new(),
             queued_bytes: 0,
             opened_at: Instant::now(),
@@ -205,7 +235,9 @@ impl Connection {
             silence: Duration::ZERO,
             observer,
             fetch_results: HashMap::new(),
+            progress_at: Instant::now(),
             wait: None,
+            ping: None,
             next_tick_at: Instant::now(),
             has_message_since_tick: false,
             alarm: Alarm::default(),
@@ -229,7 +261,7 @@ impl Connection {
     /// other error ends the connection.
     pub async fn drive(
         &mut self,
-        replica: &mut Replica,
+        replica: &mut dyn ReplicaAccess,
         timeout: Duration,
         mut done: impl FnMut(&Replica) -> bool,
     ) -> Result<(), ConnectionError> {
@@ -237,13 +269,22 @@ impl Connection {
         let mut next_tick = Instant::now();
         // This call counts the silence itself.
         self.wait = None;
-        while !done(replica) {
+        loop {
+            let unsent = replica.take_unsent();
+            {
+                let mut replica = replica.replica();
+                self.check_replica(&replica)?;
+                self.queue_versions(&mut replica, &unsent);
+                if done(&replica) {
+                    return Ok(());
+                }
+            }
             if self.queued_bytes > MAX_QUEUED_BYTES {
                 return Err(ConnectionError::SendQueueFull);
             }
             let now = Instant::now();
             if now >= deadline {
-                let status = replica.sync().status(&self.node);
+                let status = replica.replica().sync().status(&self.node);
                 return Err(ConnectionError::TimedOut {
                     elapsed: timeout,
                     status,
@@ -251,24 +292,38 @@ impl Connection {
             }
             if now >= next_tick {
                 next_tick = now + TICK_INTERVAL;
-                let effects = replica.tick(self.clock.tick(now));
+                let effects = replica.replica().tick(self.clock.tick(now));
                 self.apply_effects(effects);
                 continue;
             }
             let wake_at = deadline.min(next_tick);
             let received = self.socket.get_ref().received;
-            let message = poll_fn(|context| self.poll_message(context, replica));
+            let message = poll_fn(|context| self.poll_message(context, &mut replica.replica()));
             let next = tokio::time::timeout_at(wake_at, message).await;
             if next.is_ok() || self.socket.get_ref().received > received {
                 self.silence = Duration::ZERO;
             } else if let Err(error) = self.add_silence(wake_at - now) {
-                return Err(self.on_disconnect(replica, error));
+                return Err(self.on_disconnect(&mut replica.replica(), error));
             }
             match next {
                 Err(_) => {}
-                Ok(Ok(message)) => self.handle_message(message, replica)?,
-                Ok(Err(error)) => return Err(self.on_disconnect(replica, error)),
+                Ok(Ok(message)) => self.handle_message(message, &mut replica.replica())?,
+                Ok(Err(error)) => return Err(self.on_disconnect(&mut replica.replica(), error)),
             }
+        }
+    }
+
+    /// Returns whether the replica's device key is no longer the one that the host has authenticated.
+    pub(crate) fn is_key_replaced(&self, replica: &Replica) -> bool {
+        replica.device().did() != self.session
+    }
+
+    /// Fails if another user of the replica has ended this connection. After a failed write, the replica has
+    /// versions that are not on disk, and those must not reach a peer.
+    fn check_replica(&self, replica: &Replica) -> Result<(), ConnectionError> {
+        replica.store().check_usable()?;
+        if self.is_key_replaced(replica) {
+            return Err(ConnectionError::KeyReplaced);
         }
         Ok(())
     }
@@ -286,7 +341,7 @@ impl Connection {
     }
 
     /// Drives the connection until the replica is level with the host and everything sent is
-    /// acknowledged.
+    /// acknowledged. `timeout` limits the time without progress, not the whole sync.
     ///
     /// # Errors
     /// The errors of [`drive`](Connection::drive). A timeout with [`SyncStatus::Unacknowledged`]
@@ -294,13 +349,14 @@ impl Connection {
     /// collections that the host does hold are level.
     pub async fn sync_until_level(
         &mut self,
-        replica: &mut Replica,
+        replica: &mut dyn ReplicaAccess,
         timeout: Duration,
     ) -> Result<(), ConnectionError> {
         let node = self.node;
-        let deadline = Instant::now() + timeout;
+        self.progress_at = Instant::now();
         loop {
-            let remaining = deadline.saturating_duration_since(Instant::now());
+            let remaining = timeout.saturating_sub(self.progress_at.elapsed());
+            let received = self.socket.get_ref().received;
             let has_ended = |replica: &Replica| {
                 let status = replica.sync().status(&node);
                 matches!(status, SyncStatus::Level | SyncStatus::NotHeld)
@@ -310,18 +366,22 @@ impl Connection {
                 .await
             {
                 Err(ConnectionError::TimedOut { status, .. }) => {
-                    if Instant::now() >= deadline {
+                    let is_quiet = self.last_received_at.elapsed() >= HELLO_RETRY_INTERVAL;
+                    if is_quiet && self.socket.get_ref().received >= received + MIN_PROGRESS_BYTES {
+                        self.progress_at = Instant::now();
+                    }
+                    if self.progress_at.elapsed() >= timeout {
                         return Err(ConnectionError::TimedOut {
                             elapsed: timeout,
                             status,
                         });
                     }
-                    if self.last_received_at.elapsed() >= HELLO_RETRY_INTERVAL {
-                        self.send_hello(replica);
+                    if is_quiet {
+                        self.send_hello(&mut replica.replica());
                     }
                 }
                 Err(error) => return Err(error),
-                Ok(()) => return self.check_holds(replica),
+                Ok(()) => return self.check_holds(&replica.replica()),
             }
         }
     }
@@ -373,8 +433,8 @@ impl Connection {
     }
 
     /// Closes the connection with code `1000` and waits briefly for the host's close frame.
-    pub async fn close(mut self, replica: &mut Replica) {
-        replica.on_disconnected(self.node);
+    pub async fn close(mut self, replica: &mut dyn ReplicaAccess) {
+        replica.replica().on_disconnected(self.node);
         let frame = CloseFrame {
             code: CloseCode::Normal,
             reason: "".into(),
@@ -492,7 +552,12 @@ impl Connection {
             payload,
         })) = Envelope::parse(Frame::Binary(&bytes))
         {
+            self.check_replica(replica)?;
+            let before = Progress::of(replica, &self.node);
             let effects = replica.on_message(self.node, payload)?;
+            if Progress::of(replica, &self.node).is_ahead_of(&before) {
+                self.progress_at = Instant::now();
+            }
             self.apply_effects(effects);
         }
         Ok(())
@@ -535,6 +600,7 @@ impl Connection {
     }
 
     fn on_disconnect(&mut self, replica: &mut Replica, error: ConnectionError) -> ConnectionError {
+        tracing::debug!(%error, "a connection failed");
         replica.on_disconnected(self.node);
         let (code, reason) = match &error {
             ConnectionError::Closed { code, reason } => (*code, reason.clone()),
@@ -548,6 +614,27 @@ impl Connection {
         if let Some(observer) = &mut self.observer {
             observer(self.opened_at.elapsed(), &event);
         }
+    }
+}
+
+/// The counts whose changes show that a sync advances.
+struct Progress {
+    received: usize,
+    unacknowledged: usize,
+}
+
+impl Progress {
+    fn of(replica: &Replica, node: &Did) -> Progress {
+        Progress {
+            received: replica.store().len() + replica.sync().pending_count(),
+            unacknowledged: replica.sync().unacknowledged_count(node),
+        }
+    }
+
+    fn is_ahead_of(&self, earlier: &Progress) -> bool {
+        // Other members' single writes must not hide that the host refuses this device's.
+        let ignored = usize::from(self.unacknowledged > 0);
+        self.received > earlier.received + ignored || self.unacknowledged < earlier.unacknowledged
     }
 }
 

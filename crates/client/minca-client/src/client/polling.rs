@@ -2,15 +2,29 @@
 //! poll, and an idle connection does not tick.
 
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use minca_record::files::FileRef;
 use minca_record::version::Version;
 use tokio::time::Instant;
+use tokio_tungstenite::tungstenite::Message;
 
 use super::error::MAX_QUEUED_BYTES;
 use super::sync_clock::TICK_INTERVAL;
-use super::{Connection, ConnectionError, MAX_SILENCE, PING_AFTER};
+use super::{Connection, ConnectionError, MAX_PUSHED_VERSIONS, MAX_SILENCE, PING_AFTER};
 use crate::replica::Replica;
+
+const PING_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A socket that accepts this much after a ping is uploading, and the ping may be queued behind that data.
+const MIN_UPLOAD_BYTES: u64 = 64 << 10;
+
+/// A ping, with the socket's counts of bytes when it was queued.
+pub(super) struct Ping {
+    at: Instant,
+    received: u64,
+    sent: u64,
+}
 
 /// A period in which the client waits for the host.
 pub(super) struct Wait {
@@ -67,10 +81,44 @@ impl Connection {
         }
     }
 
-    /// Queues a version that this device wrote (05 §7).
-    pub(crate) fn queue_push(&mut self, replica: &mut Replica, version: &Version) {
-        let effects = replica.push(version);
-        self.apply_effects(effects);
+    /// Queues versions that this device wrote (05 §7).
+    pub(crate) fn queue_versions(&mut self, replica: &mut Replica, versions: &[Version]) {
+        if versions.len() > MAX_PUSHED_VERSIONS || versions.iter().any(Version::is_stub) {
+            return self.announce(replica);
+        }
+        for version in versions {
+            let effects = replica.push(version);
+            self.apply_effects(effects);
+        }
+    }
+
+    /// Queues a hello. The replica is not level again until the host has answered.
+    pub(crate) fn announce(&mut self, replica: &mut Replica) {
+        replica.sync_mut().await_hello(&self.node);
+        self.send_hello(replica);
+    }
+
+    /// Queues a ping, unless one is unanswered.
+    pub(crate) fn ping(&mut self) {
+        if self.unresponsive_at().is_none() {
+            let stream = self.socket.get_ref();
+            self.ping = Some(Ping {
+                at: Instant::now(),
+                received: stream.received,
+                sent: stream.sent,
+            });
+            self.queue.push_front(Message::Ping(Default::default()));
+        }
+    }
+
+    /// Returns when the host counts as unresponsive, if it has shown no sign of life since the last
+    /// [`ping`](Connection::ping). That does not end the connection, because a busy host reads nothing.
+    pub(crate) fn unresponsive_at(&self) -> Option<Instant> {
+        let ping = self.ping.as_ref()?;
+        let stream = self.socket.get_ref();
+        let is_alive =
+            stream.received > ping.received || stream.sent > ping.sent + MIN_UPLOAD_BYTES;
+        (!is_alive).then_some(ping.at + PING_TIMEOUT)
     }
 
     /// Queues the question whether the host has a file.

@@ -30,6 +30,7 @@ use minca_record::derive::{account_key, hkdf};
 use minca_record::did::Did;
 use minca_record::json::Object;
 use minca_record::signing::SigningKey;
+use parking_lot::Mutex;
 use thiserror::Error;
 
 pub use accounts::AccountSummary;
@@ -42,6 +43,7 @@ use crate::replica::Replica;
 use crate::replica::mirrors::{self, MirrorConfig};
 use crate::storage::directory::{Access, Directory};
 use crate::storage::files::FileMirror;
+use crate::storage::open_journals::OpenJournals;
 use crate::storage::registry::{LocalKey, Registry, parse_object};
 use crate::storage::{StorageError, Warnings};
 use data_folder::resolve;
@@ -117,6 +119,9 @@ pub enum FolderError {
     /// The space is not in the folder.
     #[error("this member has not joined the space {0}")]
     NoSpace(ContentId),
+    /// This process has the space open, and a second replica would overwrite the first one's writes.
+    #[error("the space {0} is already open: drop its replica or its handles first")]
+    SpaceInUse(ContentId),
     /// The space is already in the folder.
     #[error("this member has already joined the space {0}")]
     SpaceExists(ContentId),
@@ -131,11 +136,12 @@ pub struct MemberFolder {
     data: DataFolder,
     summary: AccountSummary,
     account: Account,
-    device_key: SigningKey,
+    device_key: Mutex<SigningKey>,
+    journals: OpenJournals,
     registry: Registry,
     state: DeviceState,
     /// See [`mirror_successor`](MemberFolder::mirror_successor).
-    mirrored_successor: Option<ContentId>,
+    mirrored_successor: Mutex<Option<ContentId>>,
 }
 
 impl MemberFolder {
@@ -173,10 +179,11 @@ impl MemberFolder {
             data: data.clone(),
             summary: summary.clone(),
             account,
-            device_key,
+            device_key: Mutex::new(device_key),
+            journals: OpenJournals::default(),
             registry: Registry::new(entries, state.spaces(), key),
             state,
-            mirrored_successor: None,
+            mirrored_successor: Mutex::default(),
         })
     }
 
@@ -188,7 +195,7 @@ impl MemberFolder {
     /// Returns the device.
     #[doc(hidden)]
     pub fn device(&self) -> Device {
-        Device::with_key(self.account.clone(), self.device_key.clone())
+        Device::with_key(self.account.clone(), self.device_key.lock().clone())
     }
 
     /// Returns the DID of this account's device key in another state directory, which may be in
@@ -210,11 +217,9 @@ impl MemberFolder {
 
     /// Replaces the device key, which all spaces share.
     #[doc(hidden)]
-    pub fn rotate_device_key(
-        &mut self,
-        randomness: &mut dyn Randomness,
-    ) -> Result<(), FolderError> {
-        self.device_key = new_device_key(&self.account, &self.state, randomness)?;
+    pub fn rotate_device_key(&self, randomness: &mut dyn Randomness) -> Result<(), FolderError> {
+        let mut key = self.device_key.lock();
+        *key = new_device_key(&self.account, &self.state, randomness)?;
         Ok(())
     }
 
@@ -327,6 +332,11 @@ impl MemberFolder {
         spaces::load(&self.registry, id)?.ok_or(FolderError::NoSpace(id))
     }
 
+    /// Returns `false` only if the space is known not to be in the folder.
+    pub(crate) fn has_space(&self, id: ContentId) -> bool {
+        spaces::may_be_listed(&self.registry, id)
+    }
+
     /// Deletes a space from the folder, for all of its clients, and from this device. Extra mirrors
     /// keep their copies. The call is cheap if nothing is left.
     ///
@@ -334,7 +344,7 @@ impl MemberFolder {
     /// delete their local data.
     #[doc(hidden)]
     pub fn remove_space(&self, id: ContentId) -> Result<(), FolderError> {
-        let device = self.device_key.did();
+        let device = self.device().did();
         if spaces::may_be_listed(&self.registry, id) {
             // The local directory is deleted last, so it marks the removal as unfinished.
             self.state.spaces().join(id).create()?;
@@ -346,8 +356,8 @@ impl MemberFolder {
     }
 
     /// Extends mirrors that are [limited to one space](DataFolder::manage_mirrors) to its successor `id`.
-    pub(crate) fn mirror_successor(&mut self, id: ContentId) {
-        self.mirrored_successor = Some(id);
+    pub(crate) fn mirror_successor(&self, id: ContentId) {
+        *self.mirrored_successor.lock() = Some(id);
     }
 
     /// Hides a space from [`spaces`](MemberFolder::spaces). It can still be opened by its id.
@@ -369,13 +379,13 @@ impl MemberFolder {
     pub fn discard_contents(&self, id: ContentId) -> Result<(), FolderError> {
         self.blob_store().remove_tree(&id.to_string(), 1)?;
         FileMirror::delete_space(&self.blob_store(), id)?;
-        Ok(self.state.remove_space(id, self.device_key.did())?)
+        Ok(self.state.remove_space(id, self.device().did())?)
     }
 
     /// Deletes the leftovers of the spaces whose removal is recorded in the folder.
     fn collect_removed_spaces(&self) -> Result<(), FolderError> {
         let names = self.state.spaces().subdirectories()?;
-        let device = self.device_key.did();
+        let device = self.device().did();
         for id in names.iter().filter_map(|name| ContentId::parse(name).ok()) {
             let Some(removal) = Removal::load(&self.registry, id) else {
                 continue;
@@ -407,15 +417,16 @@ impl MemberFolder {
         if !self.is_listed(entry)? {
             return Err(FolderError::NoSpace(id));
         }
-        let local = self.state.open_space(id, self.device_key.did())?;
+        let lock = self.journals.lock(id).ok_or(FolderError::SpaceInUse(id))?;
+        let local = self.state.open_space(id, self.device().did())?;
         let randomness = Box::new(SystemRandomness);
         let mut replica = Replica::new(entry.space.clone(), self.device(), local.store, randomness);
-        if local.writer.is_retired(self.device_key.did()) {
+        if local.writer.is_retired(self.device().did()) {
             replica.require_key_rotation();
         }
         let (extra, extra_warnings) = match self.data.mirrored_space {
             None => (self.state.mirrors()?, self.data.warnings.clone()),
-            Some(space) if space == id || self.mirrored_successor == Some(id) => {
+            Some(space) if space == id || *self.mirrored_successor.lock() == Some(id) => {
                 (self.state.mirrors()?, Warnings::default())
             }
             Some(_) => (Vec::new(), Warnings::default()),
@@ -424,6 +435,7 @@ impl MemberFolder {
             folder: self.blob_store(),
             extra,
             extra_warnings,
+            _lock: lock,
             local: local.path,
             writer: local.writer,
             registry: self.registry.clone(),
@@ -437,7 +449,7 @@ impl MemberFolder {
     }
 
     /// Starts to monitor the account's data and the extra mirrors for other clients' writes.
-    /// [`Member::watch`](crate::Member::watch) does this itself.
+    /// [`Client::start_syncing`](crate::Client::start_syncing) does this itself.
     ///
     /// # Errors
     /// [`FolderError::Storage`] if the list of mirrors cannot be read.

@@ -71,7 +71,7 @@ impl Replica {
     }
 
     /// Returns whether a founder has named the successor that
-    /// [`Member::found_successor`](crate::Member::found_successor) creates.
+    /// [`found_successor`](crate::api::Succession::found_successor) creates.
     #[doc(hidden)]
     pub fn has_named_successor(&self) -> bool {
         let named = self.gatekeeper().history().current().successors;
@@ -80,7 +80,7 @@ impl Replica {
                 .is_ok_and(|successor| self.is_succeeded_by(successor.constitution()))
     }
 
-    /// Names the successor that [`Member::found_successor`](crate::Member::found_successor) creates, unless it
+    /// Names the successor that [`found_successor`](crate::api::Succession::found_successor) creates, unless it
     /// is already named.
     ///
     /// # Errors

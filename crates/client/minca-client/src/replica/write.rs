@@ -29,7 +29,7 @@ pub enum WriteError {
     #[error(transparent)]
     Key(minca_record::version::VersionError),
     /// A copy of this device wrote with the same key, so another write could reuse a line position.
-    /// Drop the replica and call [`Member::replica`](crate::Member::replica), which replaces the key.
+    /// A [`SpaceHandle`](crate::SpaceHandle) replaces the key itself, and never returns this error.
     #[error("a copy of this device wrote with the same key, so a new key is required")]
     DeviceKeyReused,
     /// The account may not make this access change (03 §4.5).

@@ -5,6 +5,7 @@ pub(crate) mod directory;
 mod error;
 pub mod files;
 pub mod local_store;
+pub(crate) mod open_journals;
 pub(crate) mod registry;
 pub(crate) mod writer;
 

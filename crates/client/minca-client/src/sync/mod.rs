@@ -120,6 +120,11 @@ impl SyncMachine {
         self.peers.remove(&peer);
     }
 
+    /// Removes all peers.
+    pub(crate) fn disconnect_all(&mut self) {
+        self.peers.clear();
+    }
+
     /// Sends a periodic hello to a connected peer (05 §6.2).
     pub fn send_hello(&mut self, peer: Did, store: &LocalStore) -> Vec<Effect> {
         self.with_peer(peer, |_, cx| records::send_hello(false, store, cx));

@@ -10,7 +10,7 @@ use crate::member::args::CommonArgs;
 use crate::member::hints::print_notices;
 use crate::member::output::{Output, SAVED_LOCALLY, print_json};
 use crate::member::program::{Advice, MEMBER};
-use minca_client::Member;
+use minca_client::Client;
 use minca_client::api::{Closing, DEFAULT_LINK_LIFETIME};
 
 /// `holdfast member invite`
@@ -54,32 +54,29 @@ pub(crate) struct CloseArgs {
     common: CommonArgs,
 }
 
-pub(crate) async fn run(
-    mut member: Member,
-    command: &InviteCommand,
-    out: Output<'_>,
-) -> Result<()> {
+pub(crate) async fn run(client: Client, command: &InviteCommand, out: Output<'_>) -> Result<()> {
     match command {
-        InviteCommand::Open { role, args } => create(&mut member, Some(role), args, out).await,
-        InviteCommand::View(args) => create(&mut member, None, args, out).await,
-        InviteCommand::Close(args) => close(&mut member, args, out),
+        InviteCommand::Open { role, args } => create(&client, Some(role), args, out).await,
+        InviteCommand::View(args) => create(&client, None, args, out).await,
+        InviteCommand::Close(args) => close(&client, args, out),
     }
 }
 
 async fn create(
-    member: &mut Member,
+    client: &Client,
     role: Option<&str>,
     args: &CreateArgs,
     out: Output<'_>,
 ) -> Result<()> {
-    let space = args.common.selector.find(member.folder())?.space.id();
+    let space = args.common.selector.find(client.folder())?.space.id();
+    let handle = client.space(space)?;
     let lifetime = args.expires.unwrap_or(DEFAULT_LINK_LIFETIME);
     let invite = if args.link {
-        Box::pin(member.invite_link(space, role, lifetime)).await
+        Box::pin(handle.members().invite_link(role, lifetime)).await
     } else {
-        member.invite(space, role)
+        handle.members().invite(role)
     };
-    print_notices(member, args.common.json, out)?;
+    print_notices(client, args.common.json, out)?;
     let invite = invite?;
     if args.common.json {
         let mut summary = Object::from([("invite", invite.text)]);
@@ -110,14 +107,18 @@ async fn create(
     Ok(writeln!(out, "{}", invite.text)?)
 }
 
-fn close(member: &mut Member, args: &CloseArgs, out: Output<'_>) -> Result<()> {
-    let space = args.common.selector.find(member.folder())?.space;
+fn close(client: &Client, args: &CloseArgs, out: Output<'_>) -> Result<()> {
+    let space = args.common.selector.find(client.folder())?.space;
     let still_readable = Advice(if space.is_private() {
         "\nIts holders can still read the space until you run `holdfast member key change`."
     } else {
         ""
     });
-    let (outcome, message) = match member.close_invite(space.id(), &args.invite)? {
+    let (outcome, message) = match client
+        .space(space.id())?
+        .members()
+        .close_invite(&args.invite)?
+    {
         Closing::Closed(key) => (
             "closed",
             format!("Closed the invite {key}{still_readable}\n{SAVED_LOCALLY}"),

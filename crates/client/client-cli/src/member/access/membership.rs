@@ -1,6 +1,6 @@
 //! Membership commands: `remove`, `leave`, `step-down`, `succeed` and `profile`.
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use clap::Args;
 use clock::UnixTime;
 use minca_record::json::Object;
@@ -10,9 +10,10 @@ use super::warnings;
 use crate::member::args::{CommonArgs, parse_account, parse_space_id};
 use crate::member::hints::print_notices;
 use crate::member::output::{Output, display_name, print_json};
-use minca_client::Member;
+use minca_client::Client;
 use minca_client::folder::MemberFolder;
 use minca_client::replica::{access, cutoff};
+use minca_client::{ClientError, Removal};
 
 /// `holdfast member remove`
 #[derive(Clone, Debug, Args)]
@@ -22,6 +23,9 @@ pub(crate) struct RemoveArgs {
     /// Also withdraw everything that the account wrote before seeing this change.
     #[arg(long)]
     without_cutoff: bool,
+    /// Do not sync first. The account's writes that this device lacks are withdrawn.
+    #[arg(long)]
+    no_sync: bool,
     #[command(flatten)]
     common: CommonArgs,
 }
@@ -54,33 +58,47 @@ pub(crate) struct ProfileArgs {
     common: CommonArgs,
 }
 
-pub(crate) fn remove(folder: &MemberFolder, args: &RemoveArgs, out: Output<'_>) -> Result<()> {
-    let mut editor = SpaceEditor::open(folder, &args.common)?;
+pub(crate) async fn remove(client: &Client, args: &RemoveArgs, out: Output<'_>) -> Result<()> {
+    let folder = client.folder();
+    let space = client.space(args.common.selector.find(folder)?.space.id())?;
     let account = parse_account(folder, &args.account)?;
     ensure!(
         account != folder.account().did(),
         "cannot remove your own account: use `holdfast member leave`"
     );
-    let cutoff = if args.without_cutoff {
-        Object::new()
-    } else {
-        cutoff::for_account(&editor.replica, &account)
+    let options = Removal {
+        skip_sync: args.no_sync,
+        withdraw_all_writes: args.without_cutoff,
     };
-    let result = editor
-        .replica
-        .remove_member(&account, cutoff, UnixTime::now());
+    let removed = space.members().remove(&account, options).await;
+    drop(space);
+    print_notices(client, args.common.json, out)?;
+    let mut editor = SpaceEditor::open(folder, &args.common)?;
+    let result = match removed {
+        Ok(removed) => {
+            if !removed.was_synced && !args.no_sync {
+                editor.warn(["This device could not sync first, so the account's writes that it lacks are withdrawn".to_owned()]);
+            }
+            Ok(removed.written)
+        }
+        Err(ClientError::Write(error)) => Err(error),
+        Err(error) => {
+            return Err(error).context("the account was not removed: try again, or pass --no-sync");
+        }
+    };
     let written = result.as_deref().unwrap_or_default();
     editor.warn(warnings::for_removal(&editor.state(), written));
     editor.report(&Action::new("Removed", "removing", account), result, out)
 }
 
-pub(crate) async fn leave(mut member: Member, args: &LeaveArgs, out: Output<'_>) -> Result<()> {
-    let entry = args.common.selector.find(member.folder())?;
+pub(crate) async fn leave(client: Client, args: &LeaveArgs, out: Output<'_>) -> Result<()> {
+    let entry = args.common.selector.find(client.folder())?;
     let space = entry.space.id();
-    let account = member.folder().account().did();
-    let state = member.replica(space)?.gatekeeper().history().current();
-    let left = Box::pin(member.leave(space, args.force)).await;
-    print_notices(&mut member, args.common.json, out)?;
+    let account = client.folder().account().did();
+    let handle = client.space(space)?;
+    let state = handle.inspect(|replica| replica.gatekeeper().history().current())?;
+    let left = handle.leave(args.force).await;
+    print_notices(&client, args.common.json, out)?;
     left?;
     if args.common.json {
         return print_json(out, &Object::from([("space", space.to_string())]));

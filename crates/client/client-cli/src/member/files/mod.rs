@@ -18,7 +18,7 @@ use minca_record::json::{Object, Value};
 
 use crate::member::args::{CommonArgs, find_key};
 use crate::member::output::{NOT_IN_FOLDER, Output, display_error, escape_control, print_json};
-use minca_client::Member;
+use minca_client::Client;
 use minca_client::api::nodes_to_dial;
 use minca_client::folder::entry::SpaceEntry;
 use minca_client::replica::Replica;
@@ -77,16 +77,16 @@ pub(super) struct ByteRange {
     last: Option<u64>,
 }
 
-pub(super) async fn run(member: &Member, command: &FileCommand, out: Output<'_>) -> Result<()> {
+pub(super) async fn run(client: &Client, command: &FileCommand, out: Output<'_>) -> Result<()> {
     match command {
-        FileCommand::Put(args) => put(member, args, out).await,
-        FileCommand::Get(args) => get(member, args, out).await,
+        FileCommand::Put(args) => put(client, args, out).await,
+        FileCommand::Get(args) => get(client, args, out).await,
     }
 }
 
-async fn put(member: &Member, args: &PutArgs, out: Output<'_>) -> Result<()> {
-    let entry = args.common.selector.find(member.folder())?;
-    let mut replica = member.folder().replica(&entry)?;
+async fn put(client: &Client, args: &PutArgs, out: Output<'_>) -> Result<()> {
+    let entry = args.common.selector.find(client.folder())?;
+    let mut replica = client.folder().replica(&entry)?;
     let nodes = nodes_to_dial(&entry, &replica);
     let content = File::open(&args.path).with_context(|| args.path.display().to_string())?;
     if sealed_size(content.metadata()?.len()) > MAX_FILE_SIZE {
@@ -111,7 +111,7 @@ async fn put(member: &Member, args: &PutArgs, out: Output<'_>) -> Result<()> {
     for node in &nodes {
         let mut progress = FileProgress::new(file.reference.size, args.common.json, &mut *out);
         let target = TransferTarget {
-            member,
+            client,
             nodes: std::slice::from_ref(node),
         };
         let upload = Transfer::Upload.run(target, &mut replica, &file, timeout, &mut progress);
@@ -146,12 +146,12 @@ async fn put(member: &Member, args: &PutArgs, out: Output<'_>) -> Result<()> {
     )
 }
 
-async fn get(member: &Member, args: &GetArgs, out: Output<'_>) -> Result<()> {
+async fn get(client: &Client, args: &GetArgs, out: Output<'_>) -> Result<()> {
     if fs::exists(&args.out)? {
         bail!("{} already exists", args.out.display());
     }
-    let entry = args.common.selector.find(member.folder())?;
-    let mut replica = member.folder().replica(&entry)?;
+    let entry = args.common.selector.find(client.folder())?;
+    let mut replica = client.folder().replica(&entry)?;
     let file = find_file(&replica, &args.key, args.file.as_deref())?;
     let content = match args.range {
         None => 0..content_length(file.reference.size),
@@ -169,7 +169,7 @@ async fn get(member: &Member, args: &GetArgs, out: Output<'_>) -> Result<()> {
             FileProgress::new(size.min(file.reference.size), args.common.json, &mut *out);
         let nodes = host_urls(&entry, &replica)?;
         let target = TransferTarget {
-            member,
+            client,
             nodes: &nodes,
         };
         let transfer = Transfer::Download(chunks);

@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Error, Result, anyhow};
 
 use super::progress::FileProgress;
-use minca_client::Member;
+use minca_client::Client;
 use minca_client::api::{Disconnection, Session, SessionEvent};
 use minca_client::client::reconnect::DisconnectReason;
 use minca_client::client::{Connection, ConnectionError, FetchError};
@@ -27,7 +27,7 @@ pub(super) enum Transfer {
 
 /// The hosts of a transfer, of which one must complete it.
 pub(super) struct TransferTarget<'a> {
-    pub(super) member: &'a Member,
+    pub(super) client: &'a Client,
     pub(super) nodes: &'a [String],
 }
 
@@ -53,7 +53,7 @@ impl Transfer {
         let mut session = Session::new(remaining.clone());
         let mut failures = Vec::new();
         while let Some(url) = session.url().map(str::to_owned) {
-            let event = session.next(target.member, replica).await?;
+            let event = session.next(target.client, replica).await?;
             let failure = if let SessionEvent::Disconnected(lost) = event {
                 give_up_or_wait(lost, timeout, progress)?
             } else {

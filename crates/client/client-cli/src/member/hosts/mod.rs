@@ -12,7 +12,7 @@ use minca_hosting::billing::Money;
 
 use crate::member::args::SpaceSelector;
 use crate::member::output::Output;
-use minca_client::Member;
+use minca_client::Client;
 use minca_client::api::Addresses;
 
 /// `holdfast member host`
@@ -175,14 +175,14 @@ pub(super) struct RemindArgs {
     email: String,
 }
 
-pub(super) async fn run(mut member: Member, command: &HostCommand, out: Output<'_>) -> Result<()> {
+pub(super) async fn run(client: Client, command: &HostCommand, out: Output<'_>) -> Result<()> {
     match command {
-        HostCommand::Use(args) => subscribe::use_host(member, args, out).await,
-        HostCommand::Move(args) => subscribe::move_host(member, args, out).await,
-        HostCommand::Status(args) => status::status(&mut member, args, out).await,
-        HostCommand::Leave(args) => subscribe::leave(member, args, out).await,
-        HostCommand::KeepSpace(args) => subscribe::keep_space(&mut member, args, out).await,
-        HostCommand::Pay(args) => payment::pay(&mut member, args, out).await,
-        HostCommand::Remind(args) => payment::remind(&mut member, args, out).await,
+        HostCommand::Use(args) => subscribe::use_host(client, args, out).await,
+        HostCommand::Move(args) => subscribe::move_host(client, args, out).await,
+        HostCommand::Status(args) => status::status(&client, args, out).await,
+        HostCommand::Leave(args) => subscribe::leave(client, args, out).await,
+        HostCommand::KeepSpace(args) => subscribe::keep_space(&client, args, out).await,
+        HostCommand::Pay(args) => payment::pay(&client, args, out).await,
+        HostCommand::Remind(args) => payment::remind(&client, args, out).await,
     }
 }

@@ -10,11 +10,11 @@ use crate::member::output::{Output, escape_control};
 use crate::member::program::MEMBER;
 use minca_client::api::HostInfo;
 use minca_client::hosts::api::{HostClient, SubscriptionClient};
-use minca_client::{Member, MemberError};
+use minca_client::{Client, ClientError};
 
-pub(super) async fn pay(member: &mut Member, args: &PayArgs, out: Output<'_>) -> Result<()> {
+pub(super) async fn pay(client: &Client, args: &PayArgs, out: Output<'_>) -> Result<()> {
     let info = HostInfo::fetch(&args.subscription.url).await?;
-    let client = HostClient::new(&info.origin);
+    let api = HostClient::new(&info.origin);
     let fund = info
         .description
         .fund
@@ -30,14 +30,14 @@ pub(super) async fn pay(member: &mut Member, args: &PayArgs, out: Output<'_>) ->
         fund.is_recurring || !args.monthly,
         "this host takes no monthly payments: omit `--monthly`"
     );
-    let subscription = select(member, &client, &info, &args.subscription)?;
+    let subscription = select(client, &api, &info, &args.subscription)?;
     let is_renewing = args.monthly
         && subscription
             .status()
             .await
             .is_ok_and(|known| known.status.renews);
     let checkout = subscription.pay(args.dollars, args.monthly).await;
-    let checkout = checkout.map_err(MemberError::from)?;
+    let checkout = checkout.map_err(ClientError::from)?;
     let period = if args.monthly { " a month" } else { "" };
     writeln!(out, "Open this page to pay ${}{period}:", args.dollars)?;
     writeln!(out, "  {}", escape_control(&checkout))?;
@@ -61,16 +61,16 @@ pub(super) async fn pay(member: &mut Member, args: &PayArgs, out: Output<'_>) ->
     Ok(())
 }
 
-pub(super) async fn remind(member: &mut Member, args: &RemindArgs, out: Output<'_>) -> Result<()> {
+pub(super) async fn remind(client: &Client, args: &RemindArgs, out: Output<'_>) -> Result<()> {
     let info = HostInfo::fetch(&args.subscription.url).await?;
-    let client = HostClient::new(&info.origin);
+    let api = HostClient::new(&info.origin);
     ensure!(
         info.description.sends_reminders,
         "this host sends no reminders"
     );
-    let subscription = select(member, &client, &info, &args.subscription)?;
+    let subscription = select(client, &api, &info, &args.subscription)?;
     let requested = subscription.remind(&args.email).await;
-    requested.map_err(MemberError::from)?;
+    requested.map_err(ClientError::from)?;
     writeln!(
         out,
         "The host will email a link. Open it to confirm the address."
@@ -80,8 +80,8 @@ pub(super) async fn remind(member: &mut Member, args: &RemindArgs, out: Output<'
 
 /// The subscription of the selected space, or else the account's.
 fn select<'a>(
-    member: &mut Member,
-    client: &'a HostClient,
+    client: &Client,
+    api: &'a HostClient,
     info: &HostInfo,
     args: &SubscriptionArgs,
 ) -> Result<SubscriptionClient<'a>> {
@@ -90,13 +90,13 @@ fn select<'a>(
         let space = match ContentId::parse(space) {
             Ok(id) => id,
             Err(_) => SpaceSelector::with_prefix(space)
-                .find(member.folder())?
+                .find(client.folder())?
                 .space
                 .id(),
         };
-        return Ok(client.space_subscription(info.description.did, space));
+        return Ok(api.space_subscription(info.description.did, space));
     }
-    let host = member.host(&info.origin)?;
+    let host = client.hosts().get(&info.origin)?;
     info.check_key(&host)?;
-    Ok(client.subscription(host.host, host.subscription_key()))
+    Ok(api.subscription(host.host, host.subscription_key()))
 }

@@ -12,7 +12,7 @@ use super::StatusArgs;
 use crate::member::hints::{explain, explain_warning};
 use crate::member::output::{Output, escape_control, print_json};
 use crate::member::program::MEMBER;
-use minca_client::Member;
+use minca_client::Client;
 use minca_client::api::{Addresses, HostNotice};
 use minca_client::hosts::registry::RegisteredHost;
 use minca_hosting::allowances::Traffic;
@@ -27,10 +27,10 @@ pub(super) enum StatusOutcome {
     Stale(Option<Status>, String),
 }
 
-pub(super) async fn status(member: &mut Member, args: &StatusArgs, out: Output<'_>) -> Result<()> {
+pub(super) async fn status(client: &Client, args: &StatusArgs, out: Output<'_>) -> Result<()> {
     let hosts = match &args.url {
-        Some(url) => vec![member.host(url)?],
-        None => member.hosts()?,
+        Some(url) => vec![client.hosts().get(url)?],
+        None => client.hosts().list()?,
     };
     if hosts.is_empty() && !args.json {
         writeln!(
@@ -40,7 +40,7 @@ pub(super) async fn status(member: &mut Member, args: &StatusArgs, out: Output<'
     }
     let mut failed = 0;
     for host in &hosts {
-        let outcome = match member.host_status(host).await {
+        let outcome = match client.hosts().status(host).await {
             Ok(status) => StatusOutcome::Fresh(status),
             Err(error) => {
                 failed += 1;
@@ -49,7 +49,7 @@ pub(super) async fn status(member: &mut Member, args: &StatusArgs, out: Output<'
         };
         print_outcome(host, &outcome, args.json, out)?;
         if !args.json {
-            print_other_addresses(member, host, out)?;
+            print_other_addresses(client, host, out)?;
         }
     }
     ensure!(
@@ -62,11 +62,14 @@ pub(super) async fn status(member: &mut Member, args: &StatusArgs, out: Output<'
 
 /// Prints the account's other addresses for the same host.
 pub(super) fn print_other_addresses(
-    member: &mut Member,
+    client: &Client,
     host: &RegisteredHost,
     out: Output<'_>,
 ) -> Result<()> {
-    for other in member.remaining_addresses(&host.url, Addresses::Named)? {
+    for other in client
+        .hosts()
+        .remaining_addresses(&host.url, Addresses::Named)?
+    {
         let subscription = if other.has_same_subscription(host) {
             "the same"
         } else {

@@ -17,49 +17,49 @@ use crate::member::program::MEMBER;
 use crate::member::sync::print_space_summaries;
 use minca_client::api::{HostInfo, Unsubscribe};
 use minca_client::hosts::api::CallError;
-use minca_client::{Member, MemberError};
+use minca_client::{Client, ClientError};
 
 /// Maximum printed length of each field of a host's description.
 const MAX_FIELD_CHARS: usize = 200;
 
-pub(super) async fn use_host(member: Member, args: &UseArgs, out: Output<'_>) -> Result<()> {
-    let mut member = member.with_timeout(args.timeout);
+pub(super) async fn use_host(client: Client, args: &UseArgs, out: Output<'_>) -> Result<()> {
+    client.set_timeout(args.timeout);
     let info = HostInfo::fetch(&args.url).await?;
     if !args.json {
         print_description(&info, out)?;
     }
-    let outcomes = Box::pin(member.subscribe(&info)).await;
-    print_notices(&mut member, args.json, out)?;
-    let synced = print_space_summaries(&member, &outcomes?, args.json, out);
-    let host = member.host(&info.origin)?;
-    let status = member.host_status(&host).await?;
+    let outcomes = Box::pin(client.hosts().subscribe(&info)).await;
+    print_notices(&client, args.json, out)?;
+    let synced = print_space_summaries(&client, &outcomes?, args.json, out);
+    let host = client.hosts().get(&info.origin)?;
+    let status = client.hosts().status(&host).await?;
     if args.json {
         print_outcome(&host, &StatusOutcome::Fresh(status), true, out)?
     } else {
         print_status(&host, &status, UnixTime::now().seconds(), out)?;
-        print_other_addresses(&mut member, &host, out)?;
+        print_other_addresses(&client, &host, out)?;
     }
     synced
 }
 
-pub(super) async fn move_host(member: Member, args: &MoveArgs, out: Output<'_>) -> Result<()> {
-    let mut member = member.with_timeout(args.timeout);
-    let outcomes = Box::pin(member.move_host(&args.old, &args.new)).await;
-    print_notices(&mut member, false, out)?;
+pub(super) async fn move_host(client: Client, args: &MoveArgs, out: Output<'_>) -> Result<()> {
+    client.set_timeout(args.timeout);
+    let outcomes = Box::pin(client.hosts().move_host(&args.old, &args.new)).await;
+    print_notices(&client, false, out)?;
     let outcomes = outcomes?;
     writeln!(
         out,
         "This device now reaches the host at {}. Existing invites still name the old address.",
         escape_control(&args.new)
     )?;
-    let synced = print_space_summaries(&member, &outcomes, false, out);
+    let synced = print_space_summaries(&client, &outcomes, false, out);
     // The registry has origins, and the argument may be a node URL.
     let new_url = match args.new.strip_prefix("ws") {
         Some(rest) => format!("http{rest}"),
         None => args.new.clone(),
     };
-    if let Ok(host) = member.host(&new_url) {
-        print_other_addresses(&mut member, &host, out)?;
+    if let Ok(host) = client.hosts().get(&new_url) {
+        print_other_addresses(&client, &host, out)?;
     }
     synced
 }
@@ -91,16 +91,16 @@ fn print_description(info: &HostInfo, out: Output<'_>) -> Result<()> {
 }
 
 pub(super) async fn keep_space(
-    member: &mut Member,
+    client: &Client,
     args: &KeepSpaceArgs,
     out: Output<'_>,
 ) -> Result<()> {
-    let entry = args.selector.find(member.folder())?;
+    let entry = args.selector.find(client.folder())?;
     let id = entry.space.id();
     let info = HostInfo::fetch(&args.url).await?;
-    let status = member.subscribe_space(id, &info).await;
+    let status = client.hosts().subscribe_space(id, &info).await;
     let status = status.map_err(|error| match error {
-        MemberError::Call {
+        ClientError::Call {
             source: CallError::Rejected { status: 402, .. },
             ..
         } => anyhow!(
@@ -120,17 +120,17 @@ pub(super) async fn keep_space(
     Ok(writeln!(out, "Run `{MEMBER} sync` to upload it.")?)
 }
 
-pub(super) async fn leave(member: Member, args: &LeaveArgs, out: Output<'_>) -> Result<()> {
+pub(super) async fn leave(client: Client, args: &LeaveArgs, out: Output<'_>) -> Result<()> {
     // A later sync retries notifying the host.
-    let mut member = member.with_timeout(Duration::from_secs(10));
+    client.set_timeout(Duration::from_secs(10));
     let options = Unsubscribe {
         force: args.force,
         give_up_paid_time: args.give_up_paid_time,
         addresses: args.addresses(),
     };
     // An unknown host fails here, before any transfer.
-    member.host(&args.url)?;
-    match Box::pin(print_exclusive_files(&mut member, args, out)).await {
+    client.hosts().get(&args.url)?;
+    match Box::pin(print_exclusive_files(&client, args, out)).await {
         Ok(true) if !args.force => bail!(
             "the host was not left, because it may have the only copy of some files. Download them \
              with `{MEMBER} file get`, or give them up with --force. For a hub folder, `hub member \
@@ -143,18 +143,20 @@ pub(super) async fn leave(member: Member, args: &LeaveArgs, out: Output<'_>) -> 
         }
         result => _ = result?,
     }
-    let host = member.host(&args.url)?;
-    let remaining = member.remaining_addresses(&args.url, options.addresses)?;
+    let host = client.hosts().get(&args.url)?;
+    let remaining = client
+        .hosts()
+        .remaining_addresses(&args.url, options.addresses)?;
     let fresh = if remaining.is_empty() {
-        member.host_status(&host).await.ok()
+        client.hosts().status(&host).await.ok()
     } else {
         None
     };
     let renews = fresh
         .or(host.last_status())
         .is_some_and(|status| status.renews);
-    let left = Box::pin(member.unsubscribe(&args.url, options)).await;
-    print_notices(&mut member, false, out)?;
+    let left = Box::pin(client.hosts().unsubscribe(&args.url, options)).await;
+    print_notices(&client, false, out)?;
     let left = left?;
     let url = escape_control(&host.url);
     match left.continues_at.as_deref().map(escape_control) {
@@ -186,12 +188,11 @@ pub(super) async fn leave(member: Member, args: &LeaveArgs, out: Output<'_>) -> 
 }
 
 /// Prints the files that only the host has. Returns whether leaving it would give any up.
-async fn print_exclusive_files(
-    member: &mut Member,
-    args: &LeaveArgs,
-    out: Output<'_>,
-) -> Result<bool> {
-    let spaces = member.exclusive_files(&args.url, args.addresses()).await?;
+async fn print_exclusive_files(client: &Client, args: &LeaveArgs, out: Output<'_>) -> Result<bool> {
+    let spaces = client
+        .hosts()
+        .exclusive_files(&args.url, args.addresses())
+        .await?;
     for space in &spaces {
         writeln!(
             out,

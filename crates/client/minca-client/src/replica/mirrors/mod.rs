@@ -20,6 +20,7 @@ use crate::space::Space;
 use crate::storage::directory::{Access, Directory};
 use crate::storage::files::{DiskFileStore, FileMirror, MirroredFileStore};
 use crate::storage::local_store::LocalStore;
+use crate::storage::open_journals::JournalLock;
 use crate::storage::registry::Registry;
 use crate::storage::writer::WriterState;
 use crate::storage::{StorageError, Warnings};
@@ -142,6 +143,7 @@ pub(crate) struct MirrorConfig {
     pub(crate) warnings: Warnings,
     /// Receives the failures of the extra mirrors.
     pub(crate) extra_warnings: Warnings,
+    pub(crate) _lock: JournalLock,
 }
 
 /// A replica's mirrors.
@@ -443,6 +445,15 @@ impl Replica {
         Ok(())
     }
 
+    /// Ends all use of the disk, so that the space can be opened again. Later writes fail.
+    pub(crate) fn close(&mut self) {
+        if !std::thread::panicking() {
+            self.close_mirrors();
+        }
+        self.mirrors = None;
+        self.store.close();
+    }
+
     /// Syncs the mirrors a last time and detaches them.
     pub(super) fn close_mirrors(&mut self) {
         let Some(mut mirrors) = self.mirrors.take() else {
@@ -459,8 +470,6 @@ impl Replica {
 
 impl Drop for Replica {
     fn drop(&mut self) {
-        if !std::thread::panicking() {
-            self.close_mirrors();
-        }
+        self.close();
     }
 }

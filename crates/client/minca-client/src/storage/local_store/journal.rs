@@ -141,6 +141,11 @@ impl Journal {
         synced.map_err(|error| io_error(&self.path, error))
     }
 
+    /// Refuses all later writes.
+    pub(super) fn close(&mut self) {
+        self.poisoned = true;
+    }
+
     /// Fails if an earlier append failed.
     pub(super) fn check_not_poisoned(&self) -> Result<(), JournalError> {
         if self.poisoned {

@@ -151,6 +151,20 @@ impl LocalStore {
         journal.append(&std::mem::take(&mut self.staged))
     }
 
+    /// Fails if the store is closed, or a commit has failed.
+    pub(crate) fn check_usable(&self) -> Result<(), JournalError> {
+        self.journal
+            .as_ref()
+            .map_or(Ok(()), Journal::check_not_poisoned)
+    }
+
+    /// Makes every later commit fail, so that another store may open the journal.
+    pub(crate) fn close(&mut self) {
+        if let Some(journal) = &mut self.journal {
+            journal.close();
+        }
+    }
+
     /// Records and commits that the peer `by` acknowledged these versions or files. Unknown ids are
     /// ignored.
     ///

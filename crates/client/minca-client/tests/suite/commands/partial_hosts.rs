@@ -1,6 +1,6 @@
 //! A host that syncs a space's access history, but does not hold its records.
 
-use minca_client::{Member, WatchEvent};
+use minca_client::{Client, Event};
 
 use crate::support::cli::{open_folder, run_with_output};
 use crate::support::group::TestGroup;
@@ -41,13 +41,13 @@ async fn sync_and_leave_fail_and_only_a_forced_leave_drops_the_unsent_write() {
 #[tokio::test]
 async fn a_watch_reports_the_host_and_never_says_synced() {
     let group = group_with_an_unsent_write().await;
-    let mut watch = Member::new(open_folder(&group.folders[EDITOR]))
-        .watch()
-        .unwrap();
+    let client = Client::new(open_folder(&group.folders[EDITOR]));
+    let mut events = client.events();
+    client.start_syncing().unwrap();
     loop {
-        match watch.next().await.unwrap() {
-            WatchEvent::Synced { .. } => panic!("the host lacks a record"),
-            WatchEvent::Disconnected { error, .. } => {
+        match events.next().await.unwrap() {
+            Event::Synced { .. } => panic!("the host lacks a record"),
+            Event::Disconnected { error, .. } => {
                 assert!(error.is_not_served(), "{error}");
                 break;
             }

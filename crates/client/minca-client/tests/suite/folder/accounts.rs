@@ -6,7 +6,7 @@ use std::path::Path;
 
 use minca_client::folder::{DataFolder, FolderError, MemberFolder};
 use minca_client::identity::Account;
-use minca_client::{Member, MemberError};
+use minca_client::{Client, ClientError};
 use minca_record::{base64url, hex};
 use serde_json::{Value, json};
 
@@ -292,12 +292,12 @@ fn no_secret_is_stored_in_the_clear() {
 #[test]
 fn open_or_create_keeps_one_account_and_treats_an_empty_passphrase_as_none() {
     let directory = tempfile::tempdir().unwrap();
-    let open = |passphrase| Member::open_or_create(directory.path(), passphrase);
+    let open = |passphrase| Client::open_or_create(directory.path(), passphrase);
     let member = open(Some("")).unwrap();
     let did = member.folder().account().did();
     assert!(matches!(
         open(None),
-        Err(MemberError::Folder(FolderError::InUse(_)))
+        Err(ClientError::Folder(FolderError::InUse(_)))
     ));
     drop(member);
     assert_eq!(open(None).unwrap().folder().account().did(), did);

@@ -140,7 +140,7 @@ fn added_and_removed_spaces_are_followed() {
 fn device_that_deleted_its_versions_needs_a_new_key_to_write_there_again() {
     let shared = SharedFolder::new();
     write_note(&mut shared.replica("a"), "may be on a host");
-    let mut folder = shared.open("a");
+    let folder = shared.open("a");
     folder.remove_space(shared.entry.space.id()).unwrap();
     folder.add_space(&shared.entry).unwrap();
     let written =

@@ -1,25 +1,26 @@
-//! The events of a [`Watch`](super::Watch), and the queue that bounds them.
+//! The events of a [`Client`](super::Client), and the queue that bounds them.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::mem::discriminant;
+use std::sync::Arc;
 use std::time::Duration;
 
 use minca_record::content_id::ContentId;
 
-use crate::api::{MemberError, Notice};
+use crate::api::{ClientError, Notice};
 
 /// The number of distinct unread notices that are kept. The oldest is dropped first.
-const MAX_NOTICES: usize = 256;
+pub(super) const MAX_NOTICES: usize = 256;
 
-/// A change or a connection state, from [`Watch::next`](super::Watch::next). A `url` is a host's node URL.
+/// A change or a connection state, from [`Events::next`](super::Events::next). A `url` is a host's node URL.
 ///
 /// A slow reader loses no change. The unread `Changed` events of a space merge into one. Of each other kind,
-/// only a space's latest event is kept.
-#[derive(Debug)]
+/// only a space's latest event is kept. Only spaces that sync in the background have events other than `Changed`.
+#[derive(Clone, Debug)]
 #[non_exhaustive]
-pub enum WatchEvent {
-    /// Records may have been created, edited or deleted, by anyone including this app. This is always the
-    /// first event of a space that could be opened, with all of its keys.
+pub enum Event {
+    /// Records may have been created, edited or deleted, by anyone including this app. When a space starts
+    /// to sync in the background, this is its first event, with all of its keys.
     #[non_exhaustive]
     Changed {
         /// The space.
@@ -57,6 +58,15 @@ pub enum WatchEvent {
         /// The number of files that the host is known to lack.
         files: usize,
     },
+    /// The host has not answered for 10 s, so the device is probably offline. `Connected` or `Disconnected`
+    /// follows within a minute. [`Client::reconnect`](super::Client::reconnect) ends the wait.
+    #[non_exhaustive]
+    Unresponsive {
+        /// The space.
+        space: ContentId,
+        /// The host.
+        url: String,
+    },
     /// A connection or an attempt to connect failed.
     #[non_exhaustive]
     Disconnected {
@@ -65,12 +75,12 @@ pub enum WatchEvent {
         /// The host.
         url: String,
         /// The cause.
-        error: MemberError,
+        error: Arc<ClientError>,
         /// The time until the next attempt, which may be to another host.
         retry_in: Duration,
     },
     /// Follows the first `Disconnected` by which a host denies access: the account was removed from the space,
-    /// or the host does not serve the space. The records stay readable, and the watch keeps trying. Writes may
+    /// or the host does not serve the space. The records stay readable, and the client keeps trying. Writes may
     /// still succeed locally, but this host does not get them, so an app should disable its input.
     #[non_exhaustive]
     AccessDenied {
@@ -85,7 +95,7 @@ pub enum WatchEvent {
         /// The space.
         space: ContentId,
     },
-    /// The account has left the space, on this device or another. The space is no longer watched.
+    /// The account has left the space, on this device or another. Calls on its handles fail.
     #[non_exhaustive]
     Left {
         /// The space.
@@ -98,26 +108,27 @@ pub enum WatchEvent {
         /// The space.
         space: ContentId,
         /// The cause.
-        error: MemberError,
+        error: Arc<ClientError>,
     },
     /// A message for the user, such as a host's warning about the quota, or a key change.
-    Notice(Notice),
+    Notice(Arc<Notice>),
 }
 
-impl WatchEvent {
+impl Event {
     /// Returns the event's space. A `Notice` has none.
     pub fn space(&self) -> Option<ContentId> {
         match self {
-            WatchEvent::Changed { space, .. }
-            | WatchEvent::Connected { space, .. }
-            | WatchEvent::Synced { space, .. }
-            | WatchEvent::Stalled { space, .. }
-            | WatchEvent::Disconnected { space, .. }
-            | WatchEvent::AccessDenied { space, .. }
-            | WatchEvent::NoHost { space }
-            | WatchEvent::Left { space }
-            | WatchEvent::Failed { space, .. } => Some(*space),
-            WatchEvent::Notice(_) => None,
+            Event::Changed { space, .. }
+            | Event::Connected { space, .. }
+            | Event::Synced { space, .. }
+            | Event::Stalled { space, .. }
+            | Event::Unresponsive { space, .. }
+            | Event::Disconnected { space, .. }
+            | Event::AccessDenied { space, .. }
+            | Event::NoHost { space }
+            | Event::Left { space }
+            | Event::Failed { space, .. } => Some(*space),
+            Event::Notice(_) => None,
         }
     }
 }
@@ -125,28 +136,21 @@ impl WatchEvent {
 /// The unread events: at most one of each kind for each space, and [`MAX_NOTICES`] notices.
 #[derive(Debug, Default)]
 pub(super) struct EventQueue {
-    events: VecDeque<WatchEvent>,
-    has_news: bool,
+    events: VecDeque<Event>,
 }
 
 impl EventQueue {
-    pub(super) fn pop(&mut self) -> Option<WatchEvent> {
+    pub(super) fn pop(&mut self) -> Option<Event> {
         self.events.pop_front()
     }
 
-    /// Returns whether an event was pushed since the last call.
-    pub(super) fn take_news(&mut self) -> bool {
-        std::mem::take(&mut self.has_news)
-    }
-
-    pub(super) fn push(&mut self, event: WatchEvent) {
-        self.has_news = true;
+    pub(super) fn push(&mut self, event: Event) {
         let space = event.space();
         match event {
-            WatchEvent::Notice(notice) => self.push_notice(notice),
-            WatchEvent::Changed { space, keys } => self.push_changes(space, keys),
+            Event::Notice(notice) => self.push_notice(notice),
+            Event::Changed { space, keys } => self.push_changes(space, keys),
             // The app could no longer read the records that earlier events name.
-            WatchEvent::Left { .. } | WatchEvent::Failed { .. } => {
+            Event::Left { .. } | Event::Failed { .. } => {
                 self.events.retain(|old| old.space() != space);
                 self.events.push_back(event);
             }
@@ -162,32 +166,32 @@ impl EventQueue {
     fn push_changes(&mut self, changed: ContentId, new_keys: BTreeSet<String>) {
         // An unread `Synced` would seem to cover the new changes.
         self.events
-            .retain(|old| !matches!(old, WatchEvent::Synced { space, .. } if *space == changed));
+            .retain(|old| !matches!(old, Event::Synced { space, .. } if *space == changed));
         for old in &mut self.events {
-            if let WatchEvent::Changed { space, keys } = old
+            if let Event::Changed { space, keys } = old
                 && *space == changed
             {
                 keys.extend(new_keys);
                 return;
             }
         }
-        self.events.push_back(WatchEvent::Changed {
+        self.events.push_back(Event::Changed {
             space: changed,
             keys: new_keys,
         });
     }
 
-    fn push_notice(&mut self, notice: Notice) {
+    fn push_notice(&mut self, notice: Arc<Notice>) {
         let text = notice.to_string();
         self.events
-            .retain(|old| !matches!(old, WatchEvent::Notice(old) if old.to_string() == text));
-        let is_notice = |event: &WatchEvent| matches!(event, WatchEvent::Notice(_));
+            .retain(|old| !matches!(old, Event::Notice(old) if old.to_string() == text));
+        let is_notice = |event: &Event| matches!(event, Event::Notice(_));
         if self.events.iter().filter(|old| is_notice(old)).count() >= MAX_NOTICES
             && let Some(oldest) = self.events.iter().position(is_notice)
         {
             self.events.remove(oldest);
         }
-        self.events.push_back(WatchEvent::Notice(notice));
+        self.events.push_back(Event::Notice(notice));
     }
 }
 
@@ -201,17 +205,15 @@ mod tests {
         let mut queue = EventQueue::default();
         for round in 0..1000 {
             let keys = BTreeSet::from([round.to_string()]);
-            queue.push(WatchEvent::Changed { space, keys });
+            queue.push(Event::Changed { space, keys });
             let url = round.to_string();
-            queue.push(WatchEvent::Connected { space, url });
-            queue.push(WatchEvent::Notice(Notice::FilesMissing(space, round)));
+            queue.push(Event::Connected { space, url });
+            queue.push(Event::Notice(Arc::new(Notice::FilesMissing(space, round))));
         }
         assert_eq!(queue.events.len(), 2 + MAX_NOTICES);
-        assert!(
-            matches!(queue.pop(), Some(WatchEvent::Changed { keys, .. }) if keys.len() == 1000)
-        );
+        assert!(matches!(queue.pop(), Some(Event::Changed { keys, .. }) if keys.len() == 1000));
         let is_latest =
-            |event: &WatchEvent| matches!(event, WatchEvent::Connected { url, .. } if url == "999");
+            |event: &Event| matches!(event, Event::Connected { url, .. } if url == "999");
         assert!(queue.events.iter().any(is_latest));
     }
 
@@ -220,10 +222,10 @@ mod tests {
         let space = ContentId::from_digest([1; 32]);
         let mut queue = EventQueue::default();
         let url = String::new();
-        queue.push(WatchEvent::Synced { space, url });
+        queue.push(Event::Synced { space, url });
         let keys = BTreeSet::new();
-        queue.push(WatchEvent::Changed { space, keys });
-        assert!(matches!(queue.pop(), Some(WatchEvent::Changed { .. })));
+        queue.push(Event::Changed { space, keys });
+        assert!(matches!(queue.pop(), Some(Event::Changed { .. })));
         assert!(queue.pop().is_none());
     }
 }

@@ -1,4 +1,4 @@
-//! The files that the app has asked a watch to download. They share the connection that syncs their space.
+//! The files that the app has asked for. They share the connection that syncs their space.
 
 use std::collections::BTreeMap;
 use std::task::Context;
@@ -8,7 +8,7 @@ use minca_record::files::FileRef;
 use tokio::sync::oneshot::Sender;
 use tokio::time::Instant;
 
-use crate::api::{MemberError, Result, Session};
+use crate::api::{ClientError, Result, Session};
 use crate::replica::Replica;
 use crate::sync::TransferError;
 
@@ -119,13 +119,13 @@ impl Downloads {
             // Sending fails only if the app has just stopped waiting.
             match step {
                 Step::Ended(result) => {
-                    let _ = request.reply.send(result.map_err(MemberError::from));
+                    let _ = request.reply.send(result.map_err(ClientError::from));
                 }
                 Step::Idle if self.deadline(&request).is_some_and(|time| time <= now) => {
                     request.cancel(session, replica);
                     let failures = request.failures.into_iter();
-                    let failures = failures.map(|(url, error)| (url, MemberError::from(error)));
-                    let error = MemberError::FileUnavailable(failures.collect());
+                    let failures = failures.map(|(url, error)| (url, ClientError::from(error)));
+                    let error = ClientError::FileUnavailable(failures.collect());
                     let _ = request.reply.send(Err(error));
                 }
                 Step::Idle => self.requests.push(request),

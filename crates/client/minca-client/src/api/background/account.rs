@@ -1,17 +1,19 @@
-//! The account's part of a watch: its list of spaces, its passes and its hosts' notices.
+//! The account's part of the background task: its list of spaces, its passes and its hosts' notices.
 
-use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use minca_record::content_id::ContentId;
-use tokio::sync::OwnedMutexGuard;
 use tokio::time::Instant;
 
-use crate::api::sync::PassAge;
-use crate::api::{Member, Notice, Result, Session};
+use crate::api::account_sync::AccountSync;
+use crate::api::host_notices::HostWarnings;
+use crate::api::shared::Shared;
+use crate::api::transfers::PassAge;
+use crate::api::{Notice, Result, Session};
 use crate::folder::entry::SpaceEntry;
 use crate::replica::Replica;
 use crate::sync::SyncStatus;
@@ -22,24 +24,22 @@ const SYNC_INTERVAL: Duration = Duration::from_secs(3600);
 /// The delay after a failed sync. It doubles with each failure.
 const FIRST_RETRY_DELAY: Duration = Duration::from_secs(30);
 
-/// Schedules and runs the syncs of the account. A running sync has the member to itself.
-pub(super) struct AccountSync {
+/// Schedules and runs the syncs of the account.
+pub(super) struct AccountSchedule {
     running: Option<BoxFuture<'static, AccountOutcome>>,
     due_at: Instant,
     /// The delay that followed the last sync, if that failed.
     retry_delay: Option<Duration>,
 }
 
-pub(super) struct AccountOutcome {
-    pub(super) pass_age: PassAge,
-    /// The open spaces that the account has left. The next sync drops them, if they are closed by then.
-    pub(super) departed: BTreeSet<ContentId>,
+struct AccountOutcome {
+    pass_age: PassAge,
     has_failed: bool,
 }
 
-impl AccountSync {
-    pub(super) fn new() -> AccountSync {
-        AccountSync {
+impl AccountSchedule {
+    pub(super) fn new() -> AccountSchedule {
+        AccountSchedule {
             running: None,
             due_at: Instant::now(),
             retry_delay: None,
@@ -58,8 +58,8 @@ impl AccountSync {
         }
     }
 
-    /// Cancels a running sync, which releases the member, and makes another due.
-    pub(super) fn cancel(&mut self) {
+    /// Cancels a running sync, and makes another due.
+    pub(super) fn restart(&mut self) {
         self.running = None;
         self.request();
     }
@@ -70,31 +70,26 @@ impl AccountSync {
     }
 
     /// Starts a sync. `open` lists each open space with its hosts.
-    pub(super) fn start(
-        &mut self,
-        mut member: OwnedMutexGuard<Member>,
-        open: Vec<(ContentId, Vec<String>)>,
-    ) {
+    pub(super) fn start(&mut self, shared: Arc<Shared>, open: Vec<(ContentId, Vec<String>)>) {
         self.due_at = Instant::now() + SYNC_INTERVAL;
-        member.watched.open = open.iter().map(|(space, _)| *space).collect();
+        let earlier_failures = shared.subscribers().failure_count();
         self.running = Some(Box::pin(async move {
-            let pass_age = match Box::pin(sync(&mut member, open)).await {
+            let pass_age = match Box::pin(sync(&shared, open)).await {
                 Ok(pass_age) => pass_age,
                 Err(error) => {
-                    member.notices.push(Notice::Failed(error));
+                    shared.notify(Notice::Failed(error));
                     PassAge::Established
                 }
             };
             AccountOutcome {
                 pass_age,
-                departed: std::mem::take(&mut member.watched).departed,
-                has_failed: member.notices.iter().any(Notice::is_failure),
+                has_failed: shared.subscribers().failure_count() > earlier_failures,
             }
         }));
     }
 
     /// Is ready when a running sync ends.
-    pub(super) fn poll_finished(&mut self, context: &mut Context<'_>) -> Poll<AccountOutcome> {
+    pub(super) fn poll_finished(&mut self, context: &mut Context<'_>) -> Poll<PassAge> {
         let Some(running) = &mut self.running else {
             return Poll::Pending;
         };
@@ -107,25 +102,25 @@ impl AccountSync {
         if outcome.has_failed {
             self.due_at = self.due_at.min(Instant::now() + delay);
         }
-        Poll::Ready(outcome)
+        Poll::Ready(outcome.pass_age)
     }
 }
 
-async fn sync(member: &mut Member, open: Vec<(ContentId, Vec<String>)>) -> Result<PassAge> {
-    let pass_age = Box::pin(member.sync_account()).await?;
+async fn sync(shared: &Shared, open: Vec<(ContentId, Vec<String>)>) -> Result<PassAge> {
+    let pass_age = Box::pin(AccountSync::new(shared).sync_account()).await?;
     for (space, nodes) in open {
-        let Some(entry) = member.entry(space)? else {
+        let Some(entry) = shared.entry(space)? else {
             continue;
         };
         for node in nodes {
-            Box::pin(member.check_space(&entry, &node)).await?;
+            Box::pin(HostWarnings::new(shared).check_space(&entry, &node)).await?;
         }
     }
     Ok(pass_age)
 }
 
 /// Notices at once when another device changes the account registry, for example by joining a space. It
-/// follows the registry in a copy in memory, because the member's calls open the one on disk.
+/// follows the registry in a copy in memory, because the account's sync connects the one on disk.
 pub(super) struct RegistryListener {
     replica: Replica,
     session: Session,
@@ -133,9 +128,9 @@ pub(super) struct RegistryListener {
 }
 
 impl RegistryListener {
-    pub(super) fn new(member: &Member, registry: SpaceEntry) -> Result<RegistryListener> {
+    pub(super) fn new(shared: &Shared, registry: SpaceEntry) -> Result<RegistryListener> {
         Ok(RegistryListener {
-            replica: Replica::in_memory(&registry.space, member.folder.account())?,
+            replica: Replica::in_memory(&registry.space, shared.folder().account())?,
             session: Session::new(registry.nodes),
             compared_revision: 0,
         })
@@ -153,14 +148,15 @@ impl RegistryListener {
     }
 
     /// Returns whether versions have arrived since the last call that the registry on disk lacks.
-    pub(super) fn has_news(&mut self, member: &mut Member) -> Result<bool> {
+    pub(super) fn has_news(&mut self, shared: &Shared) -> Result<bool> {
         let revision = self.replica.store().revision();
         let is_level = self.session.status(&self.replica) == Some(SyncStatus::Level);
         if !is_level || revision == self.compared_revision {
             return Ok(false);
         }
         self.compared_revision = revision;
-        let registry = member.open_registry()?;
+        let registry = shared.open_registry()?;
+        let registry = registry.lock();
         let mut versions = self.replica.store().versions();
         Ok(versions.any(|version| !registry.store().contains(&version.id())))
     }

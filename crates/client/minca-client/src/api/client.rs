@@ -1,0 +1,238 @@
+//! [`Client`], one device of an account.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use clock::UnixTime;
+use minca_record::content_id::ContentId;
+use tokio::sync::watch::Receiver;
+
+use super::background::{Background, Selection};
+use super::joining::Joining;
+use super::shared::Shared;
+use super::sync::SpaceSync;
+use super::{Events, Hosts, Manual, Notice, Result, SpaceHandle, SyncOutcome};
+use crate::folder::entry::SpaceEntry;
+use crate::folder::{DataFolder, FolderError, MemberFolder};
+use crate::identity::Account;
+use crate::identity::randomness::SystemRandomness;
+use crate::space::{Space, Visibility};
+
+const ACCOUNT_NAME: &str = "Me";
+
+/// One device of an account. The [crate's documentation](crate#where-to-start) lists its calls by task.
+///
+/// Clones share all state, and any task or thread may use them at the same time. Every call can be
+/// cancelled, and repeated after a failure or a crash.
+///
+/// Dropping the last clone and the last [`SpaceHandle`] closes the connections and unlocks the directory.
+/// Unsent writes stay on disk for the next sync.
+///
+/// ```no_run
+/// use minca_client::{Client, ClientError, Event};
+///
+/// async fn print_notes(client: Client) -> Result<(), ClientError> {
+///     let mut events = client.events();
+///     client.start_syncing()?;
+///     while let Some(event) = events.next().await {
+///         match event {
+///             Event::Changed { space, .. } => println!("{:?}", client.space(space)?.records("app.note")?),
+///             Event::Disconnected { error, .. } => eprintln!("Offline: {error}"),
+///             Event::Notice(notice) => eprintln!("{notice}"),
+///             _ => {}
+///         }
+///     }
+///     Ok(())
+/// }
+/// ```
+#[derive(Clone, Debug)]
+pub struct Client {
+    background: Arc<Background>,
+    shared: Arc<Shared>,
+}
+
+impl Client {
+    /// Opens the account in `directory`, or creates an account there if it has none. This needs no network.
+    ///
+    /// The data folder is `directory/data`, and this device's state is in `directory/state`. The directory may
+    /// be backed up, restored and copied. [`DataFolder`] supports other layouts, several accounts and recovery.
+    ///
+    /// A new account is encrypted with `passphrase`, which every later call then needs. If `passphrase` is `None`
+    /// or empty, **anyone who can read `directory` controls the account**. This call does not change an existing
+    /// account's passphrase; [`MemberFolder::set_passphrase`] does.
+    ///
+    /// # Errors
+    /// [`ClientError::Folder`](super::ClientError::Folder) if the passphrase is missing or wrong, another client
+    /// has opened the account, the folder has several accounts, or reading or writing fails.
+    pub fn open_or_create(directory: impl AsRef<Path>, passphrase: Option<&str>) -> Result<Client> {
+        let directory = directory.as_ref();
+        let passphrase = passphrase.filter(|passphrase| !passphrase.is_empty());
+        let data = DataFolder::new(&directory.join("data"), &directory.join("state"))?;
+        let folder = match data.select(None) {
+            Ok(summary) => data.open(&summary, data.unlock(&summary, passphrase)?)?,
+            Err(FolderError::NoAccount(_)) => {
+                let account = Account::new(&mut SystemRandomness).map_err(FolderError::from)?;
+                data.create(ACCOUNT_NAME, account, passphrase)?
+            }
+            Err(error) => return Err(error.into()),
+        };
+        Ok(Client::new(folder))
+    }
+
+    /// Creates a client for an account that [`DataFolder`] has created or opened.
+    pub fn new(folder: MemberFolder) -> Client {
+        Client {
+            background: Arc::default(),
+            shared: Arc::new(Shared::new(folder)),
+        }
+    }
+
+    /// Returns the account, which has the user's DID and recovery code.
+    pub fn account(&self) -> &Account {
+        self.folder().account()
+    }
+
+    /// Returns the account's folder, which has its passphrase and mirrors.
+    pub fn folder(&self) -> &MemberFolder {
+        self.shared.folder()
+    }
+
+    /// Returns the calls that subscribe to hosts, leave them, and recover the account from one.
+    pub fn hosts(&self) -> Hosts<'_> {
+        Hosts::new(&self.shared)
+    }
+
+    /// Returns the calls for [advanced use](crate::advanced).
+    pub fn manual(&self) -> Manual<'_> {
+        Manual::new(&self.shared)
+    }
+
+    /// Sets how long a sync or a download may make no progress before it fails. The default is 60 s.
+    pub fn set_timeout(&self, timeout: Duration) {
+        self.shared.set_timeout(timeout);
+    }
+
+    /// Founds a space with one role, `editor`, which can also edit and delete other members' records. The next
+    /// sync uploads it to the account's hosts.
+    ///
+    /// # Errors
+    /// [`ClientError::Space`](super::ClientError::Space) for a name over 100 code points, or a local failure.
+    pub fn found(&self, name: &str, visibility: Visibility) -> Result<SpaceHandle> {
+        let founder = self.account().did().to_string();
+        let now = UnixTime::now();
+        let space = Space::found(name, visibility, &founder, now, &mut SystemRandomness)?;
+        let id = space.id();
+        self.folder()
+            .add_space(&SpaceEntry::new(space, Vec::new()))?;
+        let handle = self.space(id)?;
+        self.background.refresh();
+        Ok(handle)
+    }
+
+    /// Joins a space with an invite or a short link, and syncs that space.
+    ///
+    /// # Errors
+    /// An invalid or expired invite or an unreachable mailbox, which change nothing, a sync error, or
+    /// [`ClientError::NotJoined`](super::ClientError::NotJoined). Unless the invite is closed, a later sync
+    /// completes the join.
+    pub async fn join(&self, invite: &str) -> Result<SpaceHandle> {
+        let joined = Box::pin(Joining::new(&self.shared).join(invite)).await;
+        self.background.refresh();
+        self.space(joined?)
+    }
+
+    /// Lists the spaces that the account has founded or joined, without opening them. A sync adds those
+    /// from its other devices.
+    ///
+    /// # Errors
+    /// [`ClientError::Folder`](super::ClientError::Folder) if the list cannot be read.
+    pub fn spaces(&self) -> Result<Vec<Space>> {
+        let entries = self.shared.user_spaces()?;
+        Ok(entries.into_iter().map(|entry| entry.space).collect())
+    }
+
+    /// Returns a handle to a space. The first handle loads the space, so keep one while the space is in use.
+    ///
+    /// # Errors
+    /// [`ClientError::Folder`](super::ClientError::Folder) if the space is unknown or cannot be read.
+    pub fn space(&self, id: ContentId) -> Result<SpaceHandle> {
+        SpaceHandle::open(id, Arc::clone(&self.shared), Arc::clone(&self.background))
+    }
+
+    /// Syncs every space once, as [`SpaceHandle::sync`] does. That includes the spaces that the account's
+    /// other devices added.
+    ///
+    /// # Errors
+    /// [`ClientError`](super::ClientError) for a local failure. **Each space's results are in its outcomes.**
+    pub async fn sync(&self) -> Result<Vec<SyncOutcome>> {
+        Box::pin(SpaceSync::new(&self.shared).sync_all()).await
+    }
+
+    /// Keeps all spaces in sync in the background, including those that are added later. This needs no
+    /// network to succeed. All other calls keep working.
+    ///
+    /// Each space is connected to one host. After a failure the client reconnects with backoff, to the space's
+    /// next host if there is one. The other hosts get new changes about every 20 s. The client also picks up other
+    /// processes' writes to the data folder, and does a member's upkeep, such as key changes. It uploads attached
+    /// files, and downloads them [on request](SpaceHandle::download_file).
+    ///
+    /// # Errors
+    /// [`ClientError::Folder`](super::ClientError::Folder) if the spaces cannot be listed.
+    ///
+    /// # Panics
+    /// Outside a Tokio runtime.
+    pub fn start_syncing(&self) -> Result<()> {
+        self.background.start(&self.shared, Selection::All)
+    }
+
+    /// Like [`start_syncing`](Client::start_syncing), for these spaces only. It stops syncing the others.
+    ///
+    /// # Errors
+    /// [`ClientError::Folder`](super::ClientError::Folder) if one of the spaces is unknown.
+    ///
+    /// # Panics
+    /// Outside a Tokio runtime.
+    pub fn start_syncing_only(&self, spaces: &[ContentId]) -> Result<()> {
+        for space in spaces {
+            self.shared.user_space(*space)?;
+        }
+        let selection = Selection::Only(spaces.iter().copied().collect());
+        self.background.start(&self.shared, selection)
+    }
+
+    /// Closes the background connections. Reading, writing and syncing once keep working.
+    pub fn stop_syncing(&self) {
+        self.background.stop();
+    }
+
+    /// Replaces the background connections at once, without backoff. Call this after a suspend, or when the
+    /// network has changed. Without it, a dead connection is replaced within a minute.
+    pub fn reconnect(&self) {
+        self.background.reconnect();
+    }
+
+    /// Returns a new stream of the events from now on.
+    pub fn events(&self) -> Events {
+        self.shared.subscribers().subscribe()
+    }
+
+    /// Takes the messages for the user that arose while no [`Events`] stream existed. At most 256 are kept.
+    pub fn take_notices(&self) -> Vec<Notice> {
+        self.shared.subscribers().take_notices()
+    }
+
+    /// Returns whether [`take_notices`](Client::take_notices) would return a [failure](Notice::is_failure).
+    pub fn has_failure_notice(&self) -> bool {
+        self.shared.subscribers().has_unread_failure()
+    }
+
+    /// Returns the sent and the total bytes of the files that a single sync is uploading to one host.
+    pub fn upload_progress(&self) -> Receiver<(u64, u64)> {
+        self.shared.uploaded().subscribe()
+    }
+
+    pub(super) fn shared(&self) -> &Shared {
+        &self.shared
+    }
+}

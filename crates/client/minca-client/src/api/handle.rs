@@ -1,0 +1,369 @@
+//! [`SpaceHandle`], through which an app reads, writes and syncs one space.
+
+use std::fmt;
+use std::io;
+use std::ops::Range;
+use std::sync::Arc;
+
+use clock::UnixTime;
+use minca_record::content_id::ContentId;
+use minca_record::files::{FileRef, RECORD_CONTENT_SIZE};
+use minca_record::json::{Object, Value};
+use minca_record::version::Version;
+use parking_lot::Mutex;
+
+use super::background::Background;
+use super::download::{Downloader, needs_download};
+use super::invites::Invites;
+use super::leaving::Leaving;
+use super::open_spaces::SharedReplica;
+use super::shared::Shared;
+use super::sync::SpaceSync;
+use super::{ClientError, Members, Notice, Result, SyncOutcome, SyncState};
+use crate::folder::FolderError;
+use crate::replica::{MaintenanceEvent, Record, Replica, Write, WriteError, access};
+use crate::space::Space;
+use crate::storage::files::{OpenError, SealedFile, chunks_for_range};
+
+/// One space of a [`Client`](crate::Client). All handles of a space share one state, and keep the client open.
+///
+/// Reads and writes use only the disk, and never wait for a host. A write is on disk when it returns, and is
+/// sent at once if the space is connected.
+///
+/// Every call can fail with a *local failure*: [`ClientError::Folder`] if the account has left the space or the
+/// space cannot be read, or an error of the journal if the disk is full. The next call tries again.
+#[derive(Clone)]
+pub struct SpaceHandle {
+    id: ContentId,
+    /// Fields are dropped in order, so the replica closes before the directory is unlocked.
+    replica: Arc<Mutex<Arc<SharedReplica>>>,
+    background: Arc<Background>,
+    shared: Arc<Shared>,
+}
+
+impl SpaceHandle {
+    pub(super) fn open(
+        id: ContentId,
+        shared: Arc<Shared>,
+        background: Arc<Background>,
+    ) -> Result<SpaceHandle> {
+        let replica = Arc::new(shared.open(&shared.user_space(id)?)?);
+        Ok(SpaceHandle {
+            id,
+            replica: Arc::new(Mutex::new(replica)),
+            background,
+            shared,
+        })
+    }
+
+    /// Returns the id by which [`Client::space`](crate::Client::space) and events name the space.
+    pub fn id(&self) -> ContentId {
+        self.id
+    }
+
+    /// Returns the space's name, visibility and constitution.
+    ///
+    /// # Errors
+    /// A local failure.
+    pub fn description(&self) -> Result<Space> {
+        self.inspect(|replica| replica.space().clone())
+    }
+
+    /// Returns the calls that list, invite and remove members.
+    pub fn members(&self) -> Members<'_> {
+        Members::new(self, &self.shared)
+    }
+
+    /// Returns a collection's records, ordered by key. Deleted records are omitted. Generated keys do not
+    /// follow the order of writing; sort by [`Record::created_at`] for that.
+    ///
+    /// # Errors
+    /// A local failure.
+    pub fn records(&self, collection: &str) -> Result<Vec<Record>> {
+        self.inspect(|replica| replica.records(Some(collection)))
+    }
+
+    /// Returns the record at `key`, or `None` if it is unknown or deleted.
+    ///
+    /// # Errors
+    /// A local failure.
+    pub fn record(&self, key: &str) -> Result<Option<Record>> {
+        self.inspect(|replica| replica.record(key))
+    }
+
+    /// Creates a record. [`Version::key`] is its generated key.
+    ///
+    /// # Errors
+    /// The errors of [`write`](SpaceHandle::write).
+    pub fn create(&self, collection: &str, body: Value) -> Result<Version> {
+        self.change(|replica, now| replica.create(collection, body.clone(), now))
+    }
+
+    /// Replaces the body of a record.
+    ///
+    /// # Errors
+    /// [`WriteError::NoRecord`], or the errors of [`write`](SpaceHandle::write).
+    pub fn edit(&self, key: &str, edit: Value) -> Result<Version> {
+        self.change(|replica, now| replica.edit(key, edit.clone(), now))
+    }
+
+    /// Deletes a record and its files, on every device.
+    ///
+    /// # Errors
+    /// [`WriteError::NoRecord`], or the errors of [`write`](SpaceHandle::write).
+    pub fn delete(&self, key: &str) -> Result<Version> {
+        self.change(|replica, now| replica.delete(key, now))
+    }
+
+    /// Defines a collection's schema and rules, as [`access::define_collection`] describes.
+    ///
+    /// # Errors
+    /// The errors of [`write`](SpaceHandle::write).
+    pub fn define_collection(&self, definition: Object) -> Result<Version> {
+        self.write(access::define_collection(definition))
+    }
+
+    /// Writes a whole version, such as a record with links and files, or a change from [`access`]. To change
+    /// part of a record, use [`edit`](SpaceHandle::edit).
+    ///
+    /// # Errors
+    /// [`ClientError::Write`] if the version is invalid or the account may not write it,
+    /// [`ClientError::Leaving`], or a local failure.
+    pub fn write(&self, write: Write) -> Result<Version> {
+        self.change(|replica, now| replica.write(write.clone(), now))
+    }
+
+    /// Encrypts and stores a file, for a version to reference. A file that no version references is deleted
+    /// when the space is next loaded. Other calls on the space wait until `content` has been read.
+    ///
+    /// # Errors
+    /// [`ClientError::AddFile`], or a local failure.
+    pub fn add_file(&self, content: &mut dyn io::Read) -> Result<SealedFile> {
+        let added = self.replica()?.lock().add_file(content);
+        added.map_err(ClientError::AddFile)
+    }
+
+    /// Creates a record with an attached file. The body has the fields `name` and `file`, and the latter
+    /// contains the decryption key.
+    ///
+    /// # Errors
+    /// The errors of [`add_file`](SpaceHandle::add_file) and [`write`](SpaceHandle::write).
+    pub fn write_file(
+        &self,
+        collection: &str,
+        name: &str,
+        content: &mut dyn io::Read,
+    ) -> Result<(Version, SealedFile)> {
+        let shared = self.replica()?;
+        let file = shared
+            .lock()
+            .add_file(content)
+            .map_err(ClientError::AddFile)?;
+        let body = Object::from([("name", Value::from(name)), ("file", file.to_body_json())]);
+        let write = Write {
+            files: vec![file.to_files_entry()],
+            ..Write::new(collection, None, Some(body.into()))
+        };
+        match self.change_in(&shared, |replica, now| replica.write(write.clone(), now)) {
+            Ok(version) => Ok((version, file)),
+            Err(error) => {
+                if !shared.is_closed() {
+                    // If this fails, the file is removed when the space is next loaded.
+                    let _ = shared
+                        .lock()
+                        .sync_mut()
+                        .files_mut()
+                        .remove(&file.reference.id);
+                }
+                Err(error)
+            }
+        }
+    }
+
+    /// Returns the files that this version of a record references and has keys for.
+    ///
+    /// # Errors
+    /// A local failure.
+    pub fn attached_files(&self, record: &Record) -> Result<Vec<SealedFile>> {
+        self.inspect(|replica| replica.attached_files(&record.id))
+    }
+
+    /// Returns the attached files that this device has not downloaded.
+    ///
+    /// # Errors
+    /// A local failure.
+    pub fn absent_files(&self) -> Result<Vec<FileRef>> {
+        self.inspect(|replica| replica.absent_files())
+    }
+
+    /// Downloads and verifies an attached file, unless this device has it. After a failure or a cancellation,
+    /// the next call resumes the download. The [`files`](crate::files) module has an example.
+    ///
+    /// A record can arrive before its file has reached a host. A client that syncs in the background therefore
+    /// keeps asking the space's hosts until its [timeout](crate::Client::set_timeout). Any other client asks each
+    /// host once.
+    ///
+    /// # Errors
+    /// [`ClientError::FileUnavailable`], [`ClientError::NoHost`], [`ClientError::Transfer`] if no record
+    /// references the file or it cannot be stored, or a local failure.
+    pub async fn download_file(&self, file: FileRef) -> Result<()> {
+        if !needs_download(&mut self.replica()?.lock(), file)? {
+            return Ok(());
+        }
+        if let Some(result) = self.background.download(self.id, file).await {
+            return result;
+        }
+        Box::pin(Downloader::new(&self.shared).download_file(self.id, file)).await
+    }
+
+    /// Decrypts a byte range of a [downloaded](SpaceHandle::download_file) file into `out`. Other calls on the
+    /// space wait only for one chunk at a time, and never for `out`.
+    ///
+    /// # Errors
+    /// [`ClientError::ReadFile`], possibly after part of the range was written, or a local failure.
+    pub fn read_file(
+        &self,
+        file: &SealedFile,
+        content: &Range<u64>,
+        out: &mut dyn io::Write,
+    ) -> Result<()> {
+        let chunk_length = RECORD_CONTENT_SIZE as u64;
+        let mut buffer: Vec<u8> = Vec::new();
+        for index in chunks_for_range(file.reference.size, content) {
+            let start = u64::from(index) * chunk_length;
+            let part = content.start.max(start)..content.end.min(start + chunk_length);
+            buffer.clear();
+            self.replica()?.lock().read_file(file, &part, &mut buffer)?;
+            out.write_all(&buffer).map_err(OpenError::from)?;
+        }
+        Ok(())
+    }
+
+    /// Syncs the account's list of spaces, and then this space with each of its hosts.
+    ///
+    /// A sync succeeds once the host has all of this device's versions and files. It also completes a pending
+    /// join, changes the space key when that is due, shares it with new members, proves forks and closes
+    /// expired links.
+    ///
+    /// # Errors
+    /// A local failure. **Each host's result is in its outcome.** For a single result, use
+    /// [`until_synced`](SpaceHandle::until_synced).
+    pub async fn sync(&self) -> Result<Vec<SyncOutcome>> {
+        Box::pin(SpaceSync::new(&self.shared).sync(self.id, &[])).await
+    }
+
+    /// Returns once a host has all of the space's writes and files.
+    ///
+    /// If the space syncs in the background, this waits for as long as the device is offline or the host
+    /// refuses, so give it a timeout. Otherwise it [syncs](SpaceHandle::sync) once.
+    ///
+    /// # Errors
+    /// A host's error if that single sync reaches none, or a local failure.
+    pub async fn until_synced(&self) -> Result<()> {
+        if self.background.until_synced(self.id).await {
+            return Ok(());
+        }
+        Box::pin(SpaceSync::new(&self.shared).sync_with_any_host(self.id)).await
+    }
+
+    /// Returns the state of the space's background connection. Read it again after each [`Event`](crate::Event).
+    pub fn sync_state(&self) -> SyncState {
+        self.background.state(self.id)
+    }
+
+    /// Returns the ids of this device's versions that too few hosts have confirmed.
+    ///
+    /// # Errors
+    /// A local failure.
+    pub fn unconfirmed_writes(&self) -> Result<Vec<ContentId>> {
+        self.inspect(|replica| replica.unconfirmed_writes())
+    }
+
+    /// Exchanges versions with the data folder and the mirrors, without the network. Every sync does this, and
+    /// so does dropping the space's last handle.
+    ///
+    /// # Errors
+    /// [`ClientError::Folder`]. The writes stay in the state directory for the next attempt.
+    pub fn sync_folder(&self) -> Result<()> {
+        let pulled = self
+            .replica()?
+            .lock()
+            .sync_mirrors()
+            .map_err(FolderError::from)?;
+        if !pulled.is_empty() {
+            self.background.announce(self.id);
+        }
+        Ok(())
+    }
+
+    /// Leaves the space: uploads this device's writes and the account's removal, deletes the local copy and
+    /// keys, and has the account's other devices and hosts drop the space.
+    ///
+    /// With `force`, the space is dropped even if no host confirms the removal or no other account can read it.
+    ///
+    /// # Errors
+    /// [`ClientError::SoleMember`] or [`ClientError::DepartureUnconfirmed`]. The space is kept.
+    pub async fn leave(&self, force: bool) -> Result<()> {
+        Box::pin(Leaving::new(&self.shared).leave(self.id, force)).await
+    }
+
+    /// Calls `read` with the space's replica, for [advanced use](crate::advanced). Other calls on the space wait
+    /// meanwhile, so `read` must not use the client or its handles.
+    ///
+    /// # Errors
+    /// A local failure.
+    pub fn inspect<T>(&self, read: impl FnOnce(&Replica) -> T) -> Result<T> {
+        Ok(read(&self.replica()?.lock()))
+    }
+
+    /// Calls `write` with a usable device key. If a key change is due, makes it and calls `write` again.
+    pub(super) fn change<T>(
+        &self,
+        write: impl FnMut(&mut Replica, UnixTime) -> Result<T, WriteError>,
+    ) -> Result<T> {
+        let shared = self.replica()?;
+        self.change_in(&shared, write)
+    }
+
+    fn change_in<T>(
+        &self,
+        shared: &SharedReplica,
+        mut write: impl FnMut(&mut Replica, UnixTime) -> Result<T, WriteError>,
+    ) -> Result<T> {
+        let mut replica = shared.lock();
+        replica.check_writable()?;
+        // Another process may have left the space, whose local copy is then deleted.
+        if !self.shared.folder().has_space(self.id) {
+            return Err(FolderError::NoSpace(self.id).into());
+        }
+        self.shared.follow_device_key(&mut replica);
+        self.shared.replace_reused_key(&mut replica)?;
+        match write(&mut replica, UnixTime::now()) {
+            Err(WriteError::KeyChangeDue) => {}
+            result => return Ok(result?),
+        }
+        replica.change_key(UnixTime::now())?;
+        self.shared
+            .notify(Notice::Maintenance(MaintenanceEvent::KeyChanged));
+        let entry = self.shared.user_space(self.id)?;
+        Invites::new(&self.shared).end_links(&entry, &mut replica)?;
+        Ok(write(&mut replica, UnixTime::now())?)
+    }
+
+    /// Returns the space's replica, which is opened again if a failure has closed it.
+    fn replica(&self) -> Result<Arc<SharedReplica>> {
+        let mut replica = self.replica.lock();
+        if replica.is_closed() {
+            *replica = Arc::new(self.shared.open(&self.shared.user_space(self.id)?)?);
+        }
+        Ok(Arc::clone(&replica))
+    }
+}
+
+impl fmt::Debug for SpaceHandle {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("SpaceHandle")
+            .field("id", &self.id)
+            .finish_non_exhaustive()
+    }
+}

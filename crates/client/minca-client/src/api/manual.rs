@@ -1,0 +1,125 @@
+//! [`Manual`], the single steps of a client, for a program that owns a replica and drives its connection.
+
+use std::collections::HashSet;
+
+use minca_record::content_id::ContentId;
+use minca_record::files::{FileId, FileRef};
+use minca_record::version::Version;
+
+use super::joining::Joining;
+use super::shared::Shared;
+use super::sync::SpaceSync;
+use super::transfers::Transfers;
+use super::{Result, Succession, SyncOutcome};
+use crate::client::{Connection, ConnectionError};
+use crate::folder::entry::SpaceEntry;
+use crate::replica::Replica;
+
+/// The single steps of a client, from [`Client::manual`](crate::Client::manual).
+#[derive(Clone, Copy, Debug)]
+pub struct Manual<'a> {
+    shared: &'a Shared,
+}
+
+impl<'a> Manual<'a> {
+    pub(super) fn new(shared: &'a Shared) -> Manual<'a> {
+        Manual { shared }
+    }
+
+    /// Opens a space for the caller alone. Until the replica is dropped, the client's calls on that space fail.
+    ///
+    /// # Errors
+    /// [`FolderError::SpaceInUse`](crate::error::FolderError::SpaceInUse) if the space has a handle, a replica or
+    /// a background connection, or another error if it is unknown or cannot be read.
+    pub fn replica(self, space: ContentId) -> Result<Replica> {
+        self.shared.open_exclusively(space)
+    }
+
+    /// Adds a space, such as the result of [`resolve_invite`](super::resolve_invite), without using the network. If the
+    /// device has the space, its keys, hosts and invite secret are merged. A new address for a known
+    /// host is left out, with a notice. Returns whether the space is new.
+    ///
+    /// # Errors
+    /// [`ClientError::AccountSpace`](super::ClientError::AccountSpace), or a local failure.
+    pub fn add_space(self, entry: SpaceEntry) -> Result<bool> {
+        Joining::new(self.shared).add_space(entry)
+    }
+
+    /// Like [`SpaceHandle::sync`](crate::SpaceHandle::sync), and also with `new_nodes`. Those are remembered once
+    /// they have been reached, and must not have the key of a host that the space reaches at another address.
+    ///
+    /// # Errors
+    /// An invalid URL or a local failure. Each host's result is in its outcome.
+    pub async fn sync(self, space: ContentId, new_nodes: &[String]) -> Result<Vec<SyncOutcome>> {
+        Box::pin(SpaceSync::new(self.shared).sync(space, new_nodes)).await
+    }
+
+    /// Declares that the caller knows which files it needs. A sync then does not look for files that this
+    /// device lacks, and does not wait for the host to store the `unawaited` ones. It still serves them.
+    pub fn manage_files(self, unawaited: HashSet<FileId>) {
+        *self.shared.unawaited_files() = Some(unawaited);
+    }
+
+    /// Connects to a node. If the entry lists it without a pin, its DID is pinned (trust on first use).
+    ///
+    /// # Errors
+    /// An invalid URL, a failed or refused connection, or a local failure.
+    pub async fn connect(
+        self,
+        entry: &mut SpaceEntry,
+        node: &str,
+        replica: &mut Replica,
+    ) -> Result<Connection> {
+        Transfers::new(self.shared)
+            .connect(entry, node, replica)
+            .await
+    }
+
+    /// Makes the writes that a replica's new versions call for, and returns them. Call this whenever the replica
+    /// has become level with a host.
+    ///
+    /// # Errors
+    /// A local failure. Refused writes become notices.
+    pub fn maintain(self, entry: &mut SpaceEntry, replica: &mut Replica) -> Result<Vec<Version>> {
+        SpaceSync::new(self.shared).maintain(entry, replica)
+    }
+
+    /// Serves `files` until the host has them.
+    ///
+    /// # Errors
+    /// [`ConnectionError::TimedOut`] if the host has no room or requests nothing for the timeout, or
+    /// another error of the connection.
+    pub async fn upload_files(
+        self,
+        connection: &mut Connection,
+        replica: &mut Replica,
+        files: &[FileRef],
+    ) -> Result<(), ConnectionError> {
+        Transfers::new(self.shared)
+            .upload_files(connection, replica, files)
+            .await
+    }
+
+    /// Switches to a new device key if a copy of this device, such as a restored backup, may have signed
+    /// with the current one. The switch ends the replica's connection.
+    ///
+    /// # Errors
+    /// A local failure.
+    pub fn replace_reused_key(self, replica: &mut Replica) -> Result<()> {
+        self.shared.replace_reused_key(replica)
+    }
+
+    /// Switches to a new device key, for example because the current one was revoked. The switch ends the
+    /// replica's connection.
+    ///
+    /// # Errors
+    /// A local failure.
+    pub fn replace_device_key(self, replica: &mut Replica) -> Result<()> {
+        self.shared.replace_device_key(replica)
+    }
+
+    /// Returns the calls that replace a space by its successor.
+    pub fn succession(self) -> Succession<'a> {
+        Succession::new(self.shared)
+    }
+}
