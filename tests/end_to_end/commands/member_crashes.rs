@@ -112,7 +112,6 @@ impl Device {
     ) {
         let folder = open_folder(&self.folder());
         let code = folder.account().recovery_code();
-        let key = folder.device().did();
         let mut kept = contents(&folder);
         assert!(!is_done(&kept));
         kept.retain(|item| !removed.contains(&item.as_str()));
@@ -123,9 +122,8 @@ impl Device {
             assert!(found.is_superset(&kept), "{found:?}");
             assert!(is_done(&found) || !is_acknowledged, "{found:?}");
 
-            // The device continues with its key, and publishes any write in its journal.
+            // The device continues without a fork, and publishes any write in its journal.
             let folder = device.open("folder.state", &code);
-            assert_eq!(folder.device().did(), key);
             for mut replica in replicas(&folder) {
                 replica.create("app.note", "after".into(), now()).unwrap();
                 replica.maintain(now()).unwrap();
@@ -146,16 +144,12 @@ impl Device {
         data.open(&summary, account).unwrap()
     }
 
-    /// Returns the DIDs of the account and of the device key, if the folder has an account.
-    fn identity(&self) -> Option<(Did, Did)> {
+    /// Returns the DID of the account, if the folder has an account.
+    fn identity(&self) -> Option<Did> {
         let folder = self.folder();
         match MemberFolder::open(&folder, &state_dir(&folder), None) {
             Err(FolderError::NoAccount(_)) => None,
-            opened => Some(
-                opened
-                    .map(|folder| (folder.account().did(), folder.device().did()))
-                    .unwrap(),
-            ),
+            opened => Some(opened.unwrap().account().did()),
         }
     }
 
@@ -226,10 +220,8 @@ async fn kill_at_changes(
     );
 }
 
-/// Kills a command, repeats it, and calls `finish`. The device must keep its account and its key, and
+/// Kills a command, repeats it, and calls `finish`. The device must keep its account, and
 /// end with the same [`sync_state`] as after one complete run.
-///
-/// `prepare` must create a new device key each time, because copies would fork it on the host.
 async fn assert_resumes(
     prepare: impl AsyncFn() -> Device,
     arguments: &[&str],
@@ -265,13 +257,12 @@ fn kill_limit(quick: usize) -> usize {
 /// Describes each space, including the account's own: its hosts, and the collections of the versions
 /// that this device wrote. No join may be pending.
 fn sync_state(folder: &MemberFolder) -> Vec<String> {
-    let device = folder.device().did().to_string();
     let describe = |entry: SpaceEntry| {
         let replica = folder.replica(&entry).unwrap();
         assert_no_fork(&replica);
         assert!(entry.invite_secret.is_none());
         let own = replica.store().versions();
-        let own = own.filter(|version| version.author().as_str() == Some(&device));
+        let own = own.filter(|version| replica.store().is_own(&version.id()));
         let mut written: Vec<_> = own.map(|version| version.collection()).collect();
         written.sort_unstable();
         let name = entry.space.constitution().name().to_string_lossy();

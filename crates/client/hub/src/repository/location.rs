@@ -360,6 +360,8 @@ impl Login {
     pub(super) fn client(&self) -> Result<Client> {
         let console = self.console.clone();
         let mut data = DataFolder::new(&self.config.folder, &self.location.state_path("state"))?
+            // `recover_withdrawn` rescues these records.
+            .exclude_from_rescue("hub.")
             .on_warning(move |message| console.warn(message));
         // The space is unknown while `hub init` or `hub clone` creates the working directory.
         if let Ok(space) = self.space() {

@@ -137,11 +137,12 @@ impl Batch {
         &self.author
     }
 
-    /// Returns whether the current device key of `replica` signed the batch.
+    /// Returns whether the device of `replica` wrote the batch, or its current key signed it.
     pub fn is_from_device(&self, replica: &Replica) -> bool {
         let version = replica.store().get(&self.id.version());
         let signer = version.and_then(|version| version.author().as_str());
-        signer == Some(replica.device().did().to_string().as_str())
+        replica.store().is_own(&self.id.version())
+            || signer == Some(replica.device().did().to_string().as_str())
     }
 
     /// Returns when the batch was written, according to the author's clock and in whole seconds.

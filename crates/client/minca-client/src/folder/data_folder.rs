@@ -23,6 +23,8 @@ pub struct DataFolder {
     pub(super) warnings: Warnings,
     /// See [`manage_mirrors`](DataFolder::manage_mirrors).
     pub(super) mirrored_space: Option<ContentId>,
+    /// See [`exclude_from_rescue`](DataFolder::exclude_from_rescue).
+    pub(super) unrescued_prefix: Option<&'static str>,
 }
 
 impl DataFolder {
@@ -43,6 +45,7 @@ impl DataFolder {
             state,
             warnings: Warnings::default(),
             mirrored_space: None,
+            unrescued_prefix: None,
         })
     }
 
@@ -78,6 +81,13 @@ impl DataFolder {
     #[doc(hidden)]
     pub fn manage_mirrors(mut self, space: ContentId) -> DataFolder {
         self.mirrored_space = Some(space);
+        self
+    }
+
+    /// Leaves the collections whose names start with `prefix` out of the [rescue](crate::MaintenanceEvent::Rescued).
+    /// An app whose records refer to version ids needs its own rescue, because a repeated version has a new id.
+    pub fn exclude_from_rescue(mut self, prefix: &'static str) -> DataFolder {
+        self.unrescued_prefix = Some(prefix);
         self
     }
 

@@ -41,6 +41,7 @@ use crate::identity::randomness::{Randomness, RandomnessError, SystemRandomness}
 use crate::identity::{Account, Device};
 use crate::replica::Replica;
 use crate::replica::mirrors::{self, MirrorConfig};
+use crate::replica::rescue::RescueScope;
 use crate::storage::directory::{Access, Directory};
 use crate::storage::files::FileMirror;
 use crate::storage::open_journals::OpenJournals;
@@ -421,7 +422,8 @@ impl MemberFolder {
         let local = self.state.open_space(id, self.device().did())?;
         let randomness = Box::new(SystemRandomness);
         let mut replica = Replica::new(entry.space.clone(), self.device(), local.store, randomness);
-        if local.writer.is_retired(self.device().did()) {
+        *replica.rescue_scope = RescueScope::excluding(self.data.unrescued_prefix);
+        if local.writer.is_retired(replica.device().did()) {
             replica.require_key_rotation();
         }
         let (extra, extra_warnings) = match self.data.mirrored_space {

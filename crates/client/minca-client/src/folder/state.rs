@@ -7,15 +7,19 @@
 //! wrap.key                          opens this device's wrap of the seed; absent with a passphrase
 //! folder                            the paths of this directory and of its data folder
 //! mirrors.json                      the extra mirror directories
+//! journals                          one byte for each journal that was created
 //! spaces/<space id>/versions.jsonl  the journal
+//! spaces/<space id>/versions.rescue the displaced bodies that await a rescue
 //! spaces/<space id>/spacekey%3A…    a copy of the space's sealed key ring
 //! spaces/<space id>/files/          the file cache
 //! spaces/<space id>/*.index         the segments read and the files verified in each mirror
+//! stamps/                           the change stamps of each journal and of `journals`
 //! writers/<space id>                the store writer id and the retired key; outlives the journal
 //! ```
 
 use std::ffi::OsStr;
 use std::fs::{self, File, OpenOptions, Permissions, TryLockError};
+use std::io::{self, Write};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -26,18 +30,20 @@ use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::json::{Object, Value};
 use minca_record::signing::SigningKey;
+use parking_lot::Mutex;
 
 use super::FolderError;
 use super::entry::string_list;
 use super::vault::WrapKey;
 use crate::identity::randomness::{SystemRandomness, random_bytes};
 use crate::storage::StorageError;
+use crate::storage::change_stamp::ChangeStamp;
 use crate::storage::directory::Directory;
 use crate::storage::files::DiskFileStore;
 use crate::storage::local_store::{JournalError, LocalStore};
 use crate::storage::registry::{LocalKey, parse_object};
 use crate::storage::writer::WriterState;
-use durable_fs::{create_folder_if_missing, ignore_not_found, write_atomic};
+use durable_fs::{create_folder_if_missing, ignore_not_found, sync_parent, write_atomic};
 
 const LOCK: &str = "lock";
 const DEVICE_KEY: &str = "device.key";
@@ -46,6 +52,9 @@ const FOLDER: &str = "folder";
 const SPACES: &str = "spaces";
 const MIRRORS: &str = "mirrors.json";
 const JOURNAL: &str = "versions.jsonl";
+/// Its stamp reveals a restored backup that lacks a whole space, and so has no journal to compare.
+const JOURNAL_COUNT: &str = "journals";
+const STAMPS: &str = "stamps";
 /// The entry name that the sealed device key is bound to.
 const DEVICE_KEY_ENTRY: &str = "holdfast:device-key";
 
@@ -54,6 +63,7 @@ const DEVICE_KEY_ENTRY: &str = "holdfast:device-key";
 pub(super) struct DeviceState {
     path: PathBuf,
     key: LocalKey,
+    journal_count_stamp: Mutex<ChangeStamp>,
     _lock: File,
 }
 
@@ -66,7 +76,7 @@ pub(super) struct SpaceState {
 }
 
 impl DeviceState {
-    /// Locks the directory, creating it if necessary.
+    /// Locks the directory, creating it if necessary. A copied or restored directory loses its device key.
     pub(super) fn open(path: PathBuf, key: LocalKey) -> Result<DeviceState, FolderError> {
         let open = || {
             create_folder_if_missing(&path)?;
@@ -79,15 +89,87 @@ impl DeviceState {
                 .open(path.join(LOCK))
         };
         let lock = open().map_err(StorageError::at(&path))?;
-        match lock.try_lock() {
+        let state = match lock.try_lock() {
             Ok(()) => Ok(DeviceState {
+                journal_count_stamp: Mutex::new(ChangeStamp::load(
+                    path.join(STAMPS).join(JOURNAL_COUNT),
+                )),
                 path,
                 key,
                 _lock: lock,
             }),
             Err(TryLockError::WouldBlock) => Err(FolderError::InUse(path)),
             Err(TryLockError::Error(error)) => Err(StorageError::at(&path)(error).into()),
+        }?;
+        state.discard_key_unless_stamps_match()?;
+        Ok(state)
+    }
+
+    /// Deletes the device key unless every journal is the file that this device last wrote. Any other journal
+    /// may lack versions that the key has signed, so the next write could fork its line (02 §4.10).
+    fn discard_key_unless_stamps_match(&self) -> Result<(), StorageError> {
+        let names = self.spaces().subdirectories()?;
+        let ids = names.iter().filter_map(|name| ContentId::parse(name).ok());
+        let changed: Vec<ContentId> = ids.filter(|id| self.is_journal_changed(*id)).collect();
+        let mut count_stamp = self.journal_count_stamp.lock();
+        let is_count_changed = self.is_journal_count_changed(&count_stamp);
+        if changed.is_empty() && !is_count_changed {
+            return Ok(());
         }
+        if let Some(key) = self.device_key()? {
+            // A copy needs its own store writer ids. After an upgrade or a crash the device keeps
+            // them, because only a segment's writer compacts it.
+            if is_count_changed && count_stamp.exists() {
+                for id in &changed {
+                    self.writer(*id, key.did())?.retire(key.did())?;
+                }
+            }
+            let path = self.path.join(DEVICE_KEY);
+            let removed = fs::remove_file(&path).and_then(|()| sync_parent(&path));
+            removed.map_err(StorageError::at(&path))?;
+        }
+        // The next key has signed nothing, so every journal is complete for it.
+        let mut save_stamps = || {
+            create_folder_if_missing(&self.path.join(STAMPS))?;
+            for id in &changed {
+                let metadata = fs::metadata(self.space_path(*id).join(JOURNAL))?;
+                self.journal_stamp(*id).save(&metadata)?;
+            }
+            count_stamp.save(&self.open_journal_count()?.metadata()?)
+        };
+        save_stamps().map_err(StorageError::at(&self.path))
+    }
+
+    /// Returns whether a space has a journal that does not match its stamp.
+    fn is_journal_changed(&self, id: ContentId) -> bool {
+        let metadata = fs::metadata(self.space_path(id).join(JOURNAL));
+        metadata.is_ok_and(|metadata| !self.journal_stamp(id).matches(&metadata))
+    }
+
+    fn is_journal_count_changed(&self, stamp: &ChangeStamp) -> bool {
+        let metadata = fs::metadata(self.path.join(JOURNAL_COUNT));
+        !metadata.is_ok_and(|metadata| stamp.matches(&metadata))
+    }
+
+    fn journal_stamp(&self, id: ContentId) -> ChangeStamp {
+        ChangeStamp::load(self.path.join(STAMPS).join(id.to_string()))
+    }
+
+    fn open_journal_count(&self) -> io::Result<File> {
+        let path = self.path.join(JOURNAL_COUNT);
+        OpenOptions::new().append(true).create(true).open(path)
+    }
+
+    fn increment_journal_count(&self) -> io::Result<()> {
+        let mut stamp = self.journal_count_stamp.lock();
+        // The next start must still see a change by another program.
+        if self.is_journal_count_changed(&stamp) {
+            return Ok(());
+        }
+        let mut file = self.open_journal_count()?;
+        file.write_all(b"\n")?;
+        file.sync_all()?;
+        stamp.save(&file.metadata()?)
     }
 
     pub(super) fn path(&self) -> &Path {
@@ -197,7 +279,15 @@ impl DeviceState {
         if writer.has_id() && !journal.exists() {
             writer.release(Some(device))?;
         }
-        let store = LocalStore::open(&journal).map_err(|error| match error {
+        if !journal.exists() {
+            self.increment_journal_count()
+                .map_err(StorageError::at(&self.path))?;
+        } else if self.is_journal_changed(id) {
+            // The journal was replaced while the account was open.
+            writer.retire(device)?;
+        }
+        let stamp = Some(self.journal_stamp(id));
+        let store = LocalStore::open_with_stamp(&journal, stamp).map_err(|error| match error {
             JournalError::InvalidLine { path, .. } => StorageError::Damaged {
                 path,
                 remedy: "delete it, and its versions will be read from the data folder and the hosts. \
@@ -227,7 +317,9 @@ impl DeviceState {
         let journal = path.join(JOURNAL);
         let mut writer = self.writer(id, device)?;
         let is_retired = if journal.exists() {
-            LocalStore::open(&journal).map_or(true, has_written)
+            self.is_journal_changed(id)
+                || LocalStore::open_with_stamp(&journal, Some(self.journal_stamp(id)))
+                    .map_or(true, has_written)
         } else {
             writer.has_id()
         };

@@ -9,7 +9,7 @@ use super::Replica;
 const DEFAULT_COPIES: u8 = 2;
 
 impl Replica {
-    /// Returns the versions signed with this device's key that have too few confirmations, sorted.
+    /// Returns the versions that this device wrote, with any of its keys, and that have too few confirmations, sorted.
     ///
     /// If the space names keepers, only they count, and a write needs `copies` of them (2 by
     /// default) or all if there are fewer. Otherwise one confirmation by any peer is enough.
@@ -26,7 +26,7 @@ impl Replica {
         let mut ids: Vec<ContentId> = self
             .store
             .versions()
-            .filter(|version| *version.author() == *author)
+            .filter(|version| self.store.is_own(&version.id()) || *version.author() == *author)
             .map(|version| version.id())
             .filter(|id| self.store.stored_by(id).filter(counts).count() < required)
             .collect();

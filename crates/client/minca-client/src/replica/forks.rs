@@ -1,6 +1,6 @@
 //! Detects forked and broken lines among the stored versions and builds proofs for them (03 §6.5).
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 use minca_record::did::{Did, DidCache};
 use minca_record::fork::judge_pair;
@@ -20,6 +20,55 @@ pub(super) struct DetectedFork {
     pub(super) from: u64,
     /// The access change that proves the fork.
     pub(super) proof: Write,
+}
+
+/// The proven forks of the keys that this device has or had. Revoked keys are left out, because a thief may have them.
+pub(super) struct OwnForks {
+    /// The key, collection and first withdrawn position of each fork.
+    lines: Vec<(Text, Text, u64)>,
+}
+
+impl OwnForks {
+    pub(super) fn new(replica: &Replica) -> OwnForks {
+        let store = replica.store();
+        let forks = replica.gatekeeper().history().forks();
+        let mut lines = Vec::new();
+        if forks.is_empty() {
+            return OwnForks { lines };
+        }
+        let own = store
+            .versions()
+            .filter(|version| store.is_own(&version.id()));
+        let used_keys: HashSet<&Text> = own.map(|version| version.author()).collect();
+        for (writer, collection, from, _) in forks {
+            if let Some(key) = writer.as_str().and_then(|did| Did::parse(did).ok())
+                && (key == replica.device.did() || used_keys.contains(&writer))
+                && !replica.is_revoked(&key)
+            {
+                lines.push((writer, collection, from));
+            }
+        }
+        OwnForks { lines }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.lines.is_empty()
+    }
+
+    pub(super) fn has_key(&self, key: &Did) -> bool {
+        self.lines
+            .iter()
+            .any(|(writer, _, _)| *writer == *key.to_string())
+    }
+
+    /// Returns whether a version is in a forked line, at or after the fork.
+    pub(super) fn reaches(&self, version: &Version) -> bool {
+        self.lines.iter().any(|(writer, collection, from)| {
+            writer == version.author()
+                && *collection == *version.collection()
+                && *from <= version.log().n
+        })
+    }
 }
 
 /// Returns the earliest fork or break of each line, unless an applied proof already covers it.

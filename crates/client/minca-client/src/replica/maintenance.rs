@@ -5,8 +5,9 @@ use std::fmt;
 use clock::UnixTime;
 use minca_record::did::Did;
 use minca_record::version::Version;
+use units::plural;
 
-use super::{Replica, WriteError, forks};
+use super::{Replica, WriteError, forks, rescue};
 use crate::storage::local_store::JournalError;
 
 /// The result of [`Replica::maintain`].
@@ -38,6 +39,32 @@ pub enum MaintenanceEvent {
     },
     /// A fork was found, but its proof could not be written.
     ForkNotProven(WriteError),
+    /// This device wrote the contents of these records again, so its account is now their author. A fork of
+    /// its key had withdrawn them, or a version that this device cut off had displaced them.
+    Rescued {
+        /// The record keys, sorted.
+        keys: Vec<String>,
+    },
+    /// A record's content could not be written again, for example because the record is `final`. The device keeps
+    /// the content, and tries again after an access change. This is reported once.
+    NotRescued {
+        /// The record key.
+        key: String,
+        /// Why the write failed.
+        error: WriteError,
+    },
+    /// These records need a rescue, but this device has no readable copy of their contents. This is reported once.
+    ContentMissing {
+        /// The record keys, sorted.
+        keys: Vec<String>,
+    },
+    /// A fork of this device's key withdrew an access change, which only the user can repeat. This is reported once.
+    AccessChangeWithdrawn {
+        /// The change's collection, such as `sys.remove`.
+        collection: Box<str>,
+        /// The change's record key.
+        key: String,
+    },
 }
 
 impl fmt::Display for MaintenanceEvent {
@@ -58,6 +85,24 @@ impl fmt::Display for MaintenanceEvent {
                  position {from} no longer count"
             ),
             MaintenanceEvent::ForkNotProven(error) => write!(f, "Could not prove a fork: {error}"),
+            MaintenanceEvent::Rescued { keys } => write!(
+                f,
+                "Restored {} that a fork or a removal had hidden",
+                plural(keys.len(), "record")
+            ),
+            MaintenanceEvent::NotRescued { key, error } => {
+                write!(f, "Could not restore the record {key}: {error}")
+            }
+            MaintenanceEvent::ContentMissing { keys } => write!(
+                f,
+                "A fork or a removal left {} without content: {}",
+                plural(keys.len(), "record"),
+                keys.join(", ")
+            ),
+            MaintenanceEvent::AccessChangeWithdrawn { collection, key } => write!(
+                f,
+                "A fork withdrew the access change {key} in {collection}: repeat it if necessary"
+            ),
         }
     }
 }
@@ -82,7 +127,11 @@ impl Maintenance {
 impl Replica {
     /// Does a member's upkeep, as far as the account is allowed to: publishes the member key, proves
     /// forks (03 §6.5), changes an [exposed](Replica::is_key_exposed) or malformed space key (03
-    /// §9.3), and shares the key with readers that lack it. Call this after every sync.
+    /// §9.3), shares the key with readers that lack it, and [rescues](MaintenanceEvent::Rescued) records.
+    /// Call this whenever the replica is level with a host.
+    ///
+    /// The call stops early if the device key has forked. [`needs_key_rotation`](Replica::needs_key_rotation)
+    /// is then true: replace the key, and call this again.
     ///
     /// # Errors
     /// [`JournalError`]. Other failures are reported as events, since a later call retries them.
@@ -105,6 +154,11 @@ impl Replica {
                 });
             }
         }
+        let own_forks = forks::OwnForks::new(self);
+        if own_forks.has_key(&self.device.did()) {
+            self.require_key_rotation();
+            return Ok(outcome);
+        }
         if outcome.add(
             self.change_key_if_needed(now),
             MaintenanceEvent::KeyNotChanged,
@@ -112,6 +166,8 @@ impl Replica {
             outcome.events.push(MaintenanceEvent::KeyChanged);
         }
         outcome.add(self.share_key(now), MaintenanceEvent::KeyNotShared)?;
+        // The rescue comes last, so that it encrypts with the new space key.
+        rescue::run(self, &own_forks, now, &mut outcome)?;
         Ok(outcome)
     }
 }

@@ -14,6 +14,7 @@ pub mod mirrors;
 mod prepare;
 mod profiles;
 mod records;
+pub(crate) mod rescue;
 mod rotation;
 mod rules;
 pub(crate) mod succession;
@@ -56,6 +57,7 @@ pub struct Replica {
     key_to_retire: Option<Did>,
     /// `None` unless the replica was opened from a data folder.
     mirrors: Option<Box<mirrors::Mirrors>>,
+    pub(crate) rescue_scope: Box<rescue::RescueScope>,
 }
 
 impl Replica {
@@ -101,6 +103,7 @@ impl Replica {
             key_exposed: OnceLock::new(),
             key_to_retire: None,
             mirrors: None,
+            rescue_scope: Box::default(),
         };
         replica.learn_keys();
         replica

@@ -30,6 +30,11 @@ impl Replica {
     /// The account's versions that `cutoff` covers stay, and its others are withdrawn. To keep all that this device
     /// has, pass [`cutoff::for_account(replica, account)`](crate::cutoff::for_account).
     ///
+    /// Sync first, because a withdrawn edit or delete still erases the body that it replaces. If such a version arrives
+    /// later, this device keeps the replaced body and its files, and [writes them again](super::MaintenanceEvent::Rescued).
+    /// **This account then becomes the record's author.** A body that this device no longer has, or never had, is
+    /// [reported](super::MaintenanceEvent::ContentMissing).
+    ///
     /// # Errors
     /// [`WriteError`]. If only the key change failed, the next sync retries it.
     pub fn remove_member(

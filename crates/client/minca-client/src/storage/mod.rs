@@ -1,6 +1,7 @@
 //! Persistent data: a space's versions and files on this device, and access to the directories that
 //! other clients share.
 
+pub(crate) mod change_stamp;
 pub(crate) mod directory;
 mod error;
 pub mod files;

@@ -1,16 +1,18 @@
 //! Validates, stores and acknowledges versions received from peers (05 §8).
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
 
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::json::Value;
-use minca_record::version::VerifiedVersion;
+use minca_record::version::{VerifiedVersion, Version};
 use minca_sync::message::{Holds, MAX_STORED_IDS, prepare_batch, write_stored};
 
 use super::context::Outbox;
 use super::event::Event;
 use super::gatekeeper::{Decision, Dependency, Gatekeeper, Refusal, claimed_id};
+use super::own_reductions::OwnReductions;
 use super::pending::{PendingBuffer, PendingVersion};
 use super::records::Wanted;
 use crate::storage::local_store::{JournalError, LocalStore, to_stub};
@@ -42,6 +44,8 @@ pub(super) struct Ingest<'a> {
     unblocked: VecDeque<PendingVersion>,
     /// Whether an access change was added since the versions that wait for any were last judged.
     has_new_change: bool,
+    /// Computed on demand, and again after an access change.
+    own_reductions: Option<OwnReductions<'a>>,
     outcome: IngestOutcome,
 }
 
@@ -63,6 +67,7 @@ impl<'a> Ingest<'a> {
             new: BTreeMap::new(),
             unblocked: VecDeque::new(),
             has_new_change: false,
+            own_reductions: None,
             outcome: IngestOutcome::default(),
         }
     }
@@ -166,13 +171,31 @@ impl<'a> Ingest<'a> {
         if !self.store.contains(&id) {
             self.unblock(Dependency::Version(id));
         }
-        self.has_new_change |= self.gatekeeper.add_to_history(&verified);
+        if self.gatekeeper.add_to_history(&verified) {
+            self.has_new_change = true;
+            self.own_reductions = None;
+        }
+        self.keep_displaced_body(&verified.version);
         let is_new = self.store.stage(verified.version);
         for sender in senders {
             self.accepted.entry(sender).or_default().push(id);
             if is_new {
                 self.new.entry(sender).or_default().push(id);
             }
+        }
+    }
+
+    /// Keeps the body that staging `incoming` would drop, if this device has withdrawn the version that displaces it.
+    fn keep_displaced_body(&mut self, incoming: &Version) {
+        let Some((displaced, by)) = self.store.displacement(incoming) else {
+            return;
+        };
+        let reductions = self
+            .own_reductions
+            .get_or_insert_with(|| OwnReductions::new(self.gatekeeper, self.store));
+        if reductions.withdraws(by, self.store) && !reductions.withdraws(displaced, self.store) {
+            let displaced = Arc::new(displaced.clone());
+            self.store.rescue_log_mut().keep(displaced);
         }
     }
 

@@ -14,6 +14,7 @@ mod event;
 mod files;
 pub mod gatekeeper;
 mod ingest;
+pub(crate) mod own_reductions;
 mod pending;
 mod records;
 

@@ -420,6 +420,13 @@ pub fn copy_directory(from: &Path, to: &Path) {
     output(Command::new("cp").arg("-a").arg(from).arg(to));
 }
 
+/// Makes a copied device keep its key, like a snapshot. The key is set aside while hub detects the copy.
+pub fn conceal_copy(device: &Device) {
+    device.shell(
+        "key=$(echo .hub/state/*/device.key) && mv $key $key.old && hub reid --dry-run && mv $key.old $key",
+    );
+}
+
 #[track_caller]
 pub fn text(value: &Value) -> String {
     value.as_str().unwrap().to_owned()

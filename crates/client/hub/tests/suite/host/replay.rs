@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use super::fixture::{
-    Device, Host, Tree, copy_directory, failure, hub_binary, noise, output, text,
+    Device, Host, Tree, conceal_copy, copy_directory, failure, hub_binary, noise, output, text,
 };
 
 /// The files that the project starts with.
@@ -187,6 +187,7 @@ fn write_on_a_copied_device(device: &Device, observer: &Device) {
     let mut rescued = 0;
     let mut sync = || rescued += device.run(&["sync"])["rescued"].as_u64().unwrap();
     for name in names {
+        conceal_copy(device);
         device.write(&note(name), noise(name, 100_000));
         // A sync alone would receive the other copy's records first, and so avoid the fork.
         device.run(&["record"]);

@@ -5,7 +5,9 @@ use std::path::Path;
 
 use testkit::{eventually, eventually_eq};
 
-use super::fixture::{Device, Host, copy_directory, failure, noise, numbered_path, output, packs};
+use super::fixture::{
+    Device, Host, conceal_copy, copy_directory, failure, noise, numbered_path, output, packs,
+};
 
 #[tokio::test]
 #[ignore = "slow"]
@@ -152,7 +154,7 @@ fn a_working_directory_copied_on_one_machine_keeps_the_edits_of_both() {
 
 #[test]
 #[ignore = "slow"]
-fn a_device_restored_from_a_backup_keeps_what_it_had_synced_since() {
+fn a_device_restored_from_a_snapshot_keeps_what_it_had_synced_since() {
     let host = Host::start(&[]);
     let alice = host.init("alice");
     let bob = host.join("bob", &alice);
@@ -163,6 +165,7 @@ fn a_device_restored_from_a_backup_keeps_what_it_had_synced_since() {
 
     fs::remove_dir_all(&alice.home).unwrap();
     fs::rename(&backup, &alice.home).unwrap();
+    conceal_copy(&alice);
     alice.write("later", "later");
     // Recording before the first sync forks the device key.
     alice.run(&["record"]);

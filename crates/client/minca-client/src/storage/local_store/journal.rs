@@ -15,6 +15,7 @@ use minca_record::json::{MAX_MESSAGE_DEPTH, Object, Value, from_slice};
 use minca_record::version::Version;
 use thiserror::Error;
 
+use crate::storage::change_stamp::ChangeStamp;
 use durable_fs::{sync_parent, write_atomic};
 
 /// An error reading or appending to the journal.
@@ -53,6 +54,8 @@ pub(super) enum Entry {
     },
     /// A peer acknowledged these versions.
     Stored { by: Did, ids: Vec<ContentId> },
+    /// The user was told that this version was not rescued. Only the rescue log has such entries.
+    Reported(ContentId),
 }
 
 impl Entry {
@@ -78,6 +81,9 @@ impl Entry {
                 ]);
                 Object::from([("stored", stored)]).write_canonical(out);
             }
+            Entry::Reported(id) => {
+                Object::from([("reported", id.to_string())]).write_canonical(out)
+            }
         }
         out.push(b'\n');
     }
@@ -89,6 +95,9 @@ impl Entry {
                 version: Arc::new(Version::from_json(version).ok()?),
                 is_own: object.contains("own"),
             });
+        }
+        if let Some(id) = object.str_member("reported") {
+            return ContentId::parse(id).ok().map(Entry::Reported);
         }
         let stored = object.get("stored")?.as_object()?;
         let by = Did::from_str(stored.get("by")?.as_str()?).ok()?;
@@ -107,11 +116,17 @@ pub(super) struct Journal {
     path: PathBuf,
     file: File,
     poisoned: bool,
+    stamp: Option<ChangeStamp>,
+    /// The file's length in bytes at the last update of `stamp`.
+    stamped_len: u64,
 }
 
 impl Journal {
-    /// Opens or creates the file and reads all entries.
-    pub(super) fn open(path: &Path) -> Result<(Journal, Vec<Entry>), JournalError> {
+    /// Opens or creates the file and reads all entries. The journal updates `stamp` now and after every change.
+    pub(super) fn open(
+        path: &Path,
+        stamp: Option<ChangeStamp>,
+    ) -> Result<(Journal, Vec<Entry>), JournalError> {
         let (file, bytes) = recover(path).map_err(|error| io_error(path, error))?;
         let mut entries = Vec::new();
         for (index, line) in bytes.split(|byte| *byte == b'\n').enumerate() {
@@ -124,26 +139,46 @@ impl Journal {
             };
             entries.push(Entry::parse(line).ok_or(bad_line)?);
         }
-        let journal = Journal {
+        let mut journal = Journal {
             path: path.to_owned(),
             file,
             poisoned: false,
+            stamp,
+            stamped_len: 0,
         };
+        journal.update_stamp();
         Ok((journal, entries))
     }
 
     /// Appends entries and syncs them to disk.
     pub(super) fn append(&mut self, entries: &[Entry]) -> Result<(), JournalError> {
         self.check_not_poisoned()?;
+        // A file that was restored while it was open must not get a matching stamp.
+        if !self
+            .file
+            .metadata()
+            .is_ok_and(|metadata| metadata.len() == self.stamped_len)
+        {
+            self.stamp = None;
+        }
         let written = self.file.write_all(&encode_entries(entries));
+        // A process that is killed during an append is most likely waiting for the sync.
+        self.update_stamp();
         let synced = written.and_then(|()| self.file.sync_data());
+        // A network file system sets the change time when the data arrives.
+        self.update_stamp();
         self.poisoned = synced.is_err();
         synced.map_err(|error| io_error(&self.path, error))
     }
 
-    /// Refuses all later writes.
-    pub(super) fn close(&mut self) {
-        self.poisoned = true;
+    fn update_stamp(&mut self) {
+        if let Some(stamp) = &mut self.stamp
+            && let Ok(metadata) = self.file.metadata()
+        {
+            self.stamped_len = metadata.len();
+            // If this fails, the device takes a new key at its next start.
+            let _ = stamp.save(&metadata);
+        }
     }
 
     /// Fails if an earlier append failed.
@@ -154,8 +189,7 @@ impl Journal {
         Ok(())
     }
 
-    /// Simulates a failed append.
-    #[cfg(test)]
+    /// Makes all later appends fail.
     pub(super) fn poison(&mut self) {
         self.poisoned = true;
     }
@@ -164,7 +198,10 @@ impl Journal {
     pub(super) fn rewrite(&mut self, entries: &[Entry]) -> Result<(), JournalError> {
         let reopened = write_atomic(&self.path, &encode_entries(entries), 0o666)
             .and_then(|()| open_for_append(&self.path));
+        // After a failure, `file` may refer to the replaced file.
+        self.poisoned |= reopened.is_err();
         self.file = reopened.map_err(|error| io_error(&self.path, error))?;
+        self.update_stamp();
         Ok(())
     }
 }

@@ -2,6 +2,7 @@
 //! indexes versions by collection for sync, and tracks which peers acknowledged them.
 
 mod journal;
+mod rescue_log;
 
 #[cfg(test)]
 mod tests;
@@ -21,8 +22,10 @@ use minca_sync::item::Item;
 use minca_sync::negentropy::SortedItems;
 use minca_sync::sum::Sum;
 
+use super::change_stamp::ChangeStamp;
 pub use journal::JournalError;
 use journal::{Entry, Journal};
+use rescue_log::RescueLog;
 
 /// The versions of one space, kept in memory and journaled to disk if created with
 /// [`open`](LocalStore::open).
@@ -48,6 +51,7 @@ pub struct LocalStore {
     journal: Option<Journal>,
     /// Entries not yet written to the journal.
     staged: Vec<Entry>,
+    rescue_log: RescueLog,
 }
 
 /// The versions at one record key.
@@ -81,7 +85,15 @@ impl LocalStore {
     /// # Errors
     /// [`JournalError`] if the file cannot be read or contains an invalid line.
     pub fn open(path: &Path) -> Result<LocalStore, JournalError> {
-        let (journal, entries) = Journal::open(path)?;
+        LocalStore::open_with_stamp(path, None)
+    }
+
+    /// Like [`open`](LocalStore::open), and keeps `stamp` up to date with the journal.
+    pub(crate) fn open_with_stamp(
+        path: &Path,
+        stamp: Option<ChangeStamp>,
+    ) -> Result<LocalStore, JournalError> {
+        let (journal, entries) = Journal::open(path, stamp)?;
         let lines = entries.len();
         let mut store = LocalStore::default();
         let mut body_was_dropped = false;
@@ -97,9 +109,11 @@ impl LocalStore {
                     store.apply(Arc::unwrap_or_clone(version));
                 }
                 Entry::Stored { by, ids } => store.mark_stored(&ids, by),
+                Entry::Reported(_) => {}
             }
         }
         store.journal = Some(journal);
+        store.rescue_log = RescueLog::open(path.with_extension("rescue"))?;
         // Dropped bodies must also be removed from disk (02 §4.9).
         if body_was_dropped || lines > 2 * store.versions.len() + 64 {
             store.compact()?;
@@ -142,6 +156,8 @@ impl LocalStore {
     /// [`JournalError`]. Memory is then ahead of the disk and every later commit fails, so the
     /// store must be reopened.
     pub fn commit(&mut self) -> Result<(), JournalError> {
+        // A kept body must be durable before the version that displaces it.
+        self.rescue_log.commit().inspect_err(|_| self.poison())?;
         let Some(journal) = &mut self.journal else {
             return Ok(());
         };
@@ -161,7 +177,7 @@ impl LocalStore {
     /// Makes every later commit fail, so that another store may open the journal.
     pub(crate) fn close(&mut self) {
         if let Some(journal) = &mut self.journal {
-            journal.close();
+            journal.poison();
         }
     }
 
@@ -251,9 +267,9 @@ impl LocalStore {
         self.versions.is_empty()
     }
 
-    /// Returns whether a whole version references this file.
+    /// Returns whether a whole version, or one that is kept for a rescue, references this file.
     pub(crate) fn references_file(&self, file: &FileId) -> bool {
-        self.files.contains_key(file)
+        self.files.contains_key(file) || self.rescue_log.references_file(file)
     }
 
     /// Returns the files that whole versions reference, in arbitrary order.
@@ -282,6 +298,40 @@ impl LocalStore {
     /// Returns whether staging `version` would change the store.
     pub(crate) fn lacks(&self, version: &Version) -> bool {
         self.placement(version).store_as.is_some()
+    }
+
+    /// Returns the version that would lose its body if `incoming` were staged, and the version that displaces it.
+    /// One of the two is `incoming`.
+    pub(crate) fn displacement<'a>(
+        &'a self,
+        incoming: &'a Version,
+    ) -> Option<(&'a Version, &'a Version)> {
+        let latest = self.get(&self.records.get(incoming.key())?.latest_whole?)?;
+        let placement = self.placement(incoming);
+        if placement.drop_body.is_some() {
+            Some((latest, incoming))
+        } else if placement.store_as == Some(VersionForm::Stub) && !incoming.is_stub() {
+            Some((incoming, latest))
+        } else {
+            None
+        }
+    }
+
+    pub(crate) fn rescue_log(&self) -> &RescueLog {
+        &self.rescue_log
+    }
+
+    pub(crate) fn rescue_log_mut(&mut self) -> &mut RescueLog {
+        &mut self.rescue_log
+    }
+
+    /// Erases these versions from the rescue log, and frees their files.
+    pub(crate) fn erase_kept(&mut self, ids: &[ContentId]) -> Result<(), JournalError> {
+        if !ids.is_empty() {
+            self.commit()?;
+            self.freed_files.extend(self.rescue_log.erase(ids)?);
+        }
+        Ok(())
     }
 
     /// Takes the files referenced by bodies dropped since the last call. Other versions may still
@@ -358,8 +408,7 @@ impl LocalStore {
         }
     }
 
-    /// Simulates a failed disk write.
-    #[cfg(test)]
+    /// Makes all later commits fail.
     pub(crate) fn poison(&mut self) {
         if let Some(journal) = &mut self.journal {
             journal.poison();
@@ -402,6 +451,7 @@ impl LocalStore {
         if let Some(changes) = &mut self.changes {
             changes.push(id);
         }
+        let freed_before = self.freed_files.len();
         if let Some(dropped) = placement.drop_body
             && let Some(existing) = self.versions.get_mut(&dropped)
         {
@@ -433,6 +483,13 @@ impl LocalStore {
             version
         };
         self.versions.insert(id, Arc::new(stored));
+        // Peers delete an unreferenced file, so they must confirm it again if a later version references it.
+        for file in &self.freed_files[freed_before..] {
+            let id = ContentId::from_digest(*file.as_bytes());
+            if !self.files.contains_key(file) && !self.versions.contains_key(&id) {
+                self.stored_by.remove(&id);
+            }
+        }
         true
     }
 

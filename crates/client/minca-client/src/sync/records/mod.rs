@@ -328,9 +328,10 @@ fn confirm_own(
 ) -> Result<Vec<ContentId>, JournalError> {
     let author = cx.local.to_string();
     ids.retain(|id| {
-        let is_own = store
-            .get(id)
-            .is_some_and(|version| *version.author() == *author);
+        let is_own = store.is_own(id)
+            || store
+                .get(id)
+                .is_some_and(|version| *version.author() == *author);
         is_own && !store.is_stored_by(id, &cx.peer)
     });
     store.confirm(&ids, cx.peer)?;

@@ -348,24 +348,32 @@ async fn revoking_a_lost_device_withdraws_its_later_writes() {
 }
 
 #[tokio::test]
-async fn sync_proves_a_fork_and_withdraws_the_line_from_that_position() {
+async fn sync_proves_a_fork_and_rescues_both_branches() {
     let mut group = TestGroup::found(&["--public"]).await;
     let member = group.add_member("editor").await;
     group.write_note(member, "whole").await;
     // A copy of the folder writes at the same line position.
     let copy = group.temp_dir.path().join("copy");
     copy_folder(&group.folders[member], &copy);
+    // Undo the detection of the copy, which a snapshot would escape.
+    let [original, copied] =
+        [&group.folders[member], &copy].map(|folder| open_folder(folder).state_path().to_owned());
+    std::fs::copy(original.join("device.key"), copied.join("device.key")).unwrap();
+    std::fs::remove_dir_all(copied.join("writers")).unwrap();
     group.write_note(member, "one").await;
     run_ok(&copy, &["write", "app.note", "\"other\""]).await;
     group.sync(&[member]).await;
     let output = run_ok(&copy, &["sync"]).await;
     assert!(output.contains("app.note from position 1"), "{output}");
     group.sync(&[0]).await;
-    assert_eq!(group.notes(0).await, readable(&["whole"]));
+    assert_eq!(group.notes(0).await, readable(&["one", "other", "whole"]));
     assert_eq!(array_field(&group.access(0).await, "forks").len(), 1);
     assert!(group.run(0, &["access"]).await.contains("Forked lines"));
     group.sync(&[0, member]).await;
-    assert_eq!(group.notes(member).await, readable(&["whole"]));
+    assert_eq!(
+        group.notes(member).await,
+        readable(&["one", "other", "whole"])
+    );
     group.write_note(member, "under a fresh key").await;
 }
 

@@ -182,13 +182,14 @@ async fn remedy_for_each_damaged_file_works() {
         let mut paths = snapshot(temp_dir.path()).into_keys();
         let path = paths.find(|path| path.ends_with(name)).unwrap();
         fs::write(&path, "{\"torn\n").unwrap();
-        let before = snapshot(temp_dir.path());
+        let before = snapshot(&folder);
         let error = run_err(&folder, &["list"]).await;
         assert!(
             error.contains(&format!("{name} is damaged")) && error.contains("delete it"),
             "{error}"
         );
-        assert!(snapshot(temp_dir.path()) == before);
+        assert!(snapshot(&folder) == before);
+        assert_eq!(fs::read(&path).unwrap(), b"{\"torn\n");
         fs::remove_file(&path).unwrap();
         let listed = run_as(&folder, "first.state", &code, &["list"])
             .await

@@ -5,4 +5,5 @@ mod format;
 mod hostile;
 mod mirrors;
 mod recovery;
+mod rescue;
 mod sharing;

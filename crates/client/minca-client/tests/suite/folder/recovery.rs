@@ -13,8 +13,10 @@ use minca_client::storage::local_store::LocalStore;
 use minca_record::derive::SpaceKey;
 
 use crate::support::folders::{
-    SharedFolder, film, notes, plant, plant_segment, read_file, snapshot, write_film, write_note,
+    SharedFolder, film, new_space, notes, plant, plant_segment, read_file, snapshot, write_film,
+    write_note,
 };
+use crate::support::replicas::sync_pair;
 
 fn restore(directory: &Path, backup: &BTreeMap<PathBuf, Vec<u8>>) {
     fs::remove_dir_all(directory).unwrap();
@@ -73,14 +75,115 @@ fn cloned_state_takes_a_new_store_writer_id() {
     shared.replica("a");
     copy(&shared.path("a"), &shared.path("clone"));
     write_note(&mut shared.replica("a"), "original");
-    assert!(shared.replica("clone").needs_key_rotation());
-    let rotated = shared
-        .open("clone")
-        .rotate_device_key(&mut SystemRandomness);
-    rotated.unwrap();
     write_note(&mut shared.replica("clone"), "clone");
     let segments = shared.segments();
     assert_ne!(segments[0].parent(), segments[1].parent());
+}
+
+/// Restores like `rsync --inplace --delete`, which leaves equal files untouched.
+fn restore_in_place(directory: &Path, backup: &BTreeMap<PathBuf, Vec<u8>>) {
+    for (path, bytes) in snapshot(directory) {
+        match backup.get(&path) {
+            Some(old) if *old == bytes => {}
+            Some(old) => plant(&path, old),
+            None => fs::remove_file(path).unwrap(),
+        }
+    }
+}
+
+#[test]
+fn restored_device_can_write_before_it_syncs() {
+    for restore_with in [restore, restore_in_place] {
+        for is_whole in [true, false] {
+            let shared = SharedFolder::new();
+            let mut host = Replica::in_memory(&shared.entry.space, &shared.account).unwrap();
+            let first = write_note(&mut shared.replica("a"), "one");
+            let state = if is_whole {
+                shared.path("a")
+            } else {
+                space_state(&shared, "a")
+            };
+            let backups = [state, shared.path("folder")].map(|path| (snapshot(&path), path));
+            write_note(&mut shared.replica("a"), "two");
+            sync_pair(&mut shared.replica("a"), &mut host);
+            for (backup, path) in &backups {
+                restore_with(path, backup);
+            }
+
+            let mut replica = shared.replica("a");
+            assert_eq!(replica.unconfirmed_writes(), [first.id()]);
+            assert_ne!(write_note(&mut replica, "three").author(), first.author());
+            sync_pair(&mut replica, &mut host);
+            assert_eq!(replica.unconfirmed_writes(), []);
+            host.maintain(UnixTime::now()).unwrap();
+            assert_eq!(notes(&host), ["one", "three", "two"]);
+            assert_eq!(shared.open("a").device().did(), replica.device().did());
+        }
+    }
+}
+
+#[test]
+fn backup_from_before_a_space_was_opened_gets_a_new_key() {
+    let shared = SharedFolder::new();
+    let key = shared.open("a").device().did();
+    let backup = snapshot(&shared.path("a"));
+    write_note(&mut shared.replica("a"), "may be on a host");
+    restore_in_place(&shared.path("a"), &backup);
+    assert_ne!(shared.open("a").device().did(), key);
+}
+
+#[test]
+fn journal_that_is_restored_while_in_use_retires_the_key() {
+    let shared = SharedFolder::new();
+    let journal = space_state(&shared, "a").join("versions.jsonl");
+    let folder = shared.open("a");
+    let mut replica = folder.replica(&shared.entry).unwrap();
+    write_note(&mut replica, "may be on a host");
+    fs::write(journal, "").unwrap();
+    write_film(&mut replica);
+    std::mem::forget(replica);
+    assert!(folder.replica(&shared.entry).unwrap().needs_key_rotation());
+}
+
+#[test]
+fn restarts_kills_compactions_and_moves_keep_the_key() {
+    let shared = SharedFolder::new();
+    let note = write_note(&mut shared.replica("a"), "one");
+    let mut killed = shared.replica("a");
+    killed.delete(note.key(), UnixTime::now()).unwrap();
+    std::mem::forget(killed);
+    shared.replica("a");
+    fs::rename(shared.path("a"), shared.path("moved")).unwrap();
+    assert_eq!(
+        write_note(&mut shared.replica("moved"), "two").author(),
+        note.author()
+    );
+}
+
+#[test]
+fn state_without_stamps_takes_one_new_key_even_if_that_is_interrupted() {
+    for is_interrupted in [false, true] {
+        let shared = SharedFolder::new();
+        let entries = [shared.entry.clone(), new_space(&shared.account)];
+        shared.open("a").add_space(&entries[1]).unwrap();
+        let write_in_each = || {
+            entries.each_ref().map(|entry| {
+                let mut replica = shared.open("a").replica(entry).unwrap();
+                write_note(&mut replica, "note").author().clone()
+            })
+        };
+        let old = write_in_each();
+        let state = shared.open("a").state_path().to_owned();
+        fs::remove_dir_all(state.join("stamps")).unwrap();
+        fs::remove_file(state.join("journals")).unwrap();
+        if is_interrupted {
+            fs::remove_file(state.join("device.key")).unwrap();
+        }
+        let new = write_in_each();
+        assert!(new[0] != old[0] && new[0] == new[1]);
+        let segments = shared.segments();
+        assert_eq!(segments[0].parent(), segments[1].parent());
+    }
 }
 
 #[test]
@@ -170,20 +273,18 @@ fn interrupted_removal_is_completed_only_by_its_device() {
     write_film(&mut shared.replica("a"));
     shared.replica("b");
     let states = ["a", "b"].map(|client| space_state(&shared, client));
-    let before = [shared.stored("spaces"), states[0].clone()].map(|path| snapshot(&path));
-    let modified = |state: &Path| fs::metadata(state.join("versions.jsonl"))?.modified();
-    let journal_time = modified(&states[0]).unwrap();
+    let before = snapshot(&shared.stored("spaces"));
+    fs::rename(&states[0], shared.path("aside")).unwrap();
     let id = shared.entry.space.id();
     shared.open("a").remove_space(id).unwrap();
     // This is the state after a crash that follows the removal of the registry entries.
-    for (path, bytes) in before.iter().flatten() {
+    for (path, bytes) in &before {
         plant(path, bytes);
     }
-    let journal = fs::File::open(states[0].join("versions.jsonl")).unwrap();
-    journal.set_modified(journal_time).unwrap();
+    fs::rename(shared.path("aside"), &states[0]).unwrap();
 
     shared.open("b");
-    assert!(!states[1].exists() && snapshot(&shared.stored("spaces")) == before[0]);
+    assert!(!states[1].exists() && snapshot(&shared.stored("spaces")) == before);
     let folder = shared.open("a");
     assert!(!states[0].exists() && snapshot(&shared.stored("spaces")).is_empty());
     let done = snapshot(&shared.path(""));

@@ -158,11 +158,12 @@ fn state_restored_from_a_backup_notices_its_later_versions() {
     let shared = SharedFolder::new();
     write_note(&mut shared.replica("a"), "one");
     let backup = snapshot(&shared.path("a"));
+    let key = shared.open("a").device().did();
     write_note(&mut shared.replica("a"), "two");
     for (path, bytes) in backup {
         fs::write(path, bytes).unwrap();
     }
     let replica = shared.replica("a");
     assert_eq!(notes(&replica), ["one", "two"]);
-    assert!(replica.needs_key_rotation());
+    assert_ne!(replica.device().did(), key);
 }

@@ -379,8 +379,11 @@ fn forked_line_is_detected_proven_and_withdrawn() {
     }
     let error = editor.create(NOTES, "x".into(), at(31)).unwrap_err();
     assert!(matches!(error, WriteError::Withdrawn));
-    editor.rotate_device_key().unwrap();
     assert_eq!(prove_forks(&mut editor), []);
+    assert!(editor.needs_key_rotation());
+    editor.rotate_device_key().unwrap();
+    editor.maintain(at(32)).unwrap();
+    assert_eq!(notes(&editor), ["a", "b", "c", "d", "whole"]);
     write_note(&mut editor, "under another key");
 }
 

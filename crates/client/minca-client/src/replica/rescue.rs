@@ -1,0 +1,216 @@
+//! The rescue: writes a record's content again after a withdrawal has hidden it (decision 0046).
+//!
+//! A record's *source* is its latest version that stands, or that only a fork of this device's key withdraws.
+//! The rescue repeats a source that readers cannot see. The new version is then the source, so a rescue
+//! that was interrupted or completed can always run again.
+
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+
+use clock::UnixTime;
+use minca_access::history::Verdict;
+use minca_access::{BOXES, MEMBER_KEYS};
+use minca_record::content_id::ContentId;
+use minca_record::did::Did;
+use minca_record::json::Value;
+use minca_record::requirement::ACCESS_COLLECTIONS;
+use minca_record::version::Version;
+
+use super::forks::OwnForks;
+use super::{Maintenance, MaintenanceEvent, Replica, Write, WriteError};
+use crate::space::{OpenedBody, Space};
+use crate::storage::local_store::{JournalError, LocalStore};
+use crate::sync::gatekeeper::{author_account, is_access_change};
+use crate::sync::own_reductions::OwnReductions;
+
+/// Selects the records that the rescue examines.
+#[derive(Default)]
+pub(crate) struct RescueScope {
+    /// The prefix of the collections that the app rescues itself.
+    excluded: Option<&'static str>,
+    /// The [`record_revision`] at which each record was last examined, by record key.
+    examined: HashMap<String, RecordRevision>,
+    /// The length of the access history, the number of space keys and the device key that `examined` is valid for.
+    conditions: Option<(usize, usize, Did)>,
+}
+
+impl RescueScope {
+    pub(crate) fn excluding(prefix: Option<&'static str>) -> RescueScope {
+        RescueScope {
+            excluded: prefix,
+            ..RescueScope::default()
+        }
+    }
+
+    fn includes(&self, version: &Version) -> bool {
+        let collection = version.collection();
+        let is_excluded = self
+            .excluded
+            .is_some_and(|prefix| collection.starts_with(prefix));
+        // Other maintenance tasks write key boxes and member keys again.
+        !is_excluded && !is_access_change(version) && ![BOXES, MEMBER_KEYS].contains(&collection)
+    }
+}
+
+/// Rescues the records that need it, and adds the results to `outcome`. The replica must be level.
+pub(super) fn run(
+    replica: &mut Replica,
+    forks: &OwnForks,
+    now: UnixTime,
+    outcome: &mut Maintenance,
+) -> Result<(), JournalError> {
+    let history_len = replica.gatekeeper().history().len();
+    let key_count = replica.space().space_keys().count();
+    let conditions = Some((history_len, key_count, replica.device.did()));
+    if replica.rescue_scope.conditions != conditions {
+        replica.rescue_scope.conditions = conditions;
+        replica.rescue_scope.examined.clear();
+    }
+
+    let mut rescued = Vec::new();
+    let mut lost = Vec::new();
+    let mut refused = Vec::new();
+    let mut obsolete = Vec::new();
+    for key in records_to_examine(replica, forks) {
+        let mut unrescued = None;
+        if let Some(source) = hidden_source(replica, forks, &key) {
+            let write = repetition(replica.space(), &source);
+            match write.map(|write| replica.write(write, now)) {
+                Some(Ok(version)) => {
+                    outcome.written.push(version);
+                    rescued.push(key.clone());
+                }
+                Some(Err(WriteError::Journal(error))) => return Err(error),
+                Some(Err(error)) => {
+                    unrescued = Some(source.id());
+                    refused.push((source, error));
+                }
+                None => {
+                    unrescued = Some(source.id());
+                    lost.push(source);
+                }
+            }
+        }
+        let store = &replica.store;
+        let ids = store.versions_at(&key).map(|version| version.id());
+        let kept = ids.filter(|id| store.rescue_log().get(id).is_some());
+        obsolete.extend(kept.filter(|id| Some(*id) != unrescued));
+        let revision = record_revision(store, &key);
+        replica.rescue_scope.examined.insert(key, revision);
+    }
+    replica.store.erase_kept(&obsolete)?;
+    replica.sync.remove_freed_files(&mut replica.store);
+
+    if !rescued.is_empty() {
+        outcome
+            .events
+            .push(MaintenanceEvent::Rescued { keys: rescued });
+    }
+    report_failures(replica, forks, lost, refused, &mut outcome.events)
+}
+
+/// Adds events for the versions that were not rescued, unless an earlier run has reported them.
+fn report_failures(
+    replica: &mut Replica,
+    forks: &OwnForks,
+    mut lost: Vec<Arc<Version>>,
+    refused: Vec<(Arc<Version>, WriteError)>,
+    events: &mut Vec<MaintenanceEvent>,
+) -> Result<(), JournalError> {
+    let changes: Vec<Arc<Version>> = ACCESS_COLLECTIONS
+        .iter()
+        .flat_map(|collection| replica.store.versions_in(collection))
+        .filter(|change| forks.reaches(change) && !replica.stands(change))
+        .cloned()
+        .collect();
+    let log = replica.store.rescue_log_mut();
+    lost.retain(|source| log.mark_reported(source.id()));
+    if !lost.is_empty() {
+        let keys = lost.iter().map(|source| source.key().to_owned()).collect();
+        events.push(MaintenanceEvent::ContentMissing { keys });
+    }
+    for (source, error) in refused {
+        if log.mark_reported(source.id()) {
+            let key = source.key().to_owned();
+            events.push(MaintenanceEvent::NotRescued { key, error });
+        }
+    }
+    for change in changes {
+        if log.mark_reported(change.id()) {
+            events.push(MaintenanceEvent::AccessChangeWithdrawn {
+                collection: change.collection().into(),
+                key: change.key().to_owned(),
+            });
+        }
+    }
+    replica.store.commit()
+}
+
+/// Returns the keys of the records that may have a hidden source, and have changed since their last examination.
+fn records_to_examine(replica: &Replica, forks: &OwnForks) -> BTreeSet<String> {
+    let store = &replica.store;
+    let mut versions: Vec<&Arc<Version>> = store.rescue_log().kept().collect();
+    if !forks.is_empty() {
+        versions.extend(store.versions().filter(|version| forks.reaches(version)));
+    }
+    let reductions = OwnReductions::new(replica.gatekeeper(), store);
+    if !reductions.is_empty() {
+        let current = store.current_versions();
+        versions.extend(current.filter(|version| reductions.withdraws(version, store)));
+    }
+    let examined = &replica.rescue_scope.examined;
+    let keys: BTreeSet<&str> = versions.iter().map(|version| version.key()).collect();
+    keys.into_iter()
+        .filter(|key| examined.get(*key) != Some(&record_revision(store, key)))
+        .map(str::to_owned)
+        .collect()
+}
+
+/// Returns a record's source if readers cannot see it. The result has its body if this device does.
+fn hidden_source(replica: &Replica, forks: &OwnForks, key: &str) -> Option<Arc<Version>> {
+    let store = &replica.store;
+    let account = replica.device.account().did();
+    for stored in store.versions_at(key) {
+        let version = store.rescue_log().get(&stored.id()).unwrap_or(stored);
+        let is_hidden = match replica.gatekeeper().verdict(version, store) {
+            Verdict::Stands => stored.is_stub(),
+            Verdict::Withdrawn
+                if forks.reaches(version) && author_account(version) == Some(account) =>
+            {
+                true
+            }
+            _ => continue,
+        };
+        return (is_hidden && replica.rescue_scope.includes(version)).then(|| Arc::clone(version));
+    }
+    None
+}
+
+/// Returns the write that repeats a version, or `None` if its body is missing or cannot be decrypted.
+fn repetition(space: &Space, source: &Version) -> Option<Write> {
+    let (opened, links) = space.open_with_links(source);
+    let body = match opened {
+        OpenedBody::Body(body) => Some(body),
+        OpenedBody::Deleted => None,
+        OpenedBody::Stub | OpenedBody::Unreadable => return None,
+    };
+    let items = |list: Option<&Value>| list.and_then(Value::as_array).unwrap_or_default().to_vec();
+    Some(Write {
+        links: items(links.as_ref()),
+        files: items(source.member("files")),
+        retain: source.retain(),
+        ..Write::new(source.collection(), Some(source.key().to_owned()), body)
+    })
+}
+
+/// A record's number of versions, and its latest whole version.
+type RecordRevision = (usize, Option<ContentId>);
+
+/// Returns a value that changes when a record gains a version or a body.
+fn record_revision(store: &LocalStore, key: &str) -> RecordRevision {
+    let whole = store.versions_at(key).find(|version| !version.is_stub());
+    (
+        store.versions_at(key).count(),
+        whole.map(|version| version.id()),
+    )
+}

@@ -1,0 +1,322 @@
+//! Tests of the rescue of records after a fork or a reduction.
+
+use std::fs;
+use std::path::PathBuf;
+
+use minca_client::identity::randomness::SystemRandomness;
+use minca_client::replica::{Maintenance, MaintenanceEvent, Replica, Write, access, cutoff};
+use minca_client::space::Visibility;
+use minca_client::storage::local_store::LocalStore;
+use minca_record::content_id::ContentId;
+use minca_record::json::{Object, Value};
+use minca_record::version::Version;
+
+use crate::support::folders::{SharedFolder, film, read_file, write_film};
+use crate::support::replicas::{
+    NOTES, account, account_did, account_id, apply_change, at, definition, device,
+    founder_and_editor, notes, sync_pair, write_note,
+};
+
+/// Returns a copy of a replica with the same device key.
+fn snapshot_of(replica: &Replica) -> Replica {
+    let mut store = LocalStore::in_memory();
+    for version in replica.store().versions() {
+        if replica.store().is_own(&version.id()) {
+            store.stage_own((**version).clone());
+        } else {
+            store.stage((**version).clone());
+        }
+    }
+    Replica::new(
+        replica.space().clone(),
+        replica.device().clone(),
+        store,
+        Box::new(SystemRandomness),
+    )
+}
+
+fn maintain(replica: &mut Replica) -> Maintenance {
+    if replica.needs_key_rotation() {
+        replica.rotate_device_key().unwrap();
+    }
+    replica.maintain(at(40)).unwrap()
+}
+
+#[track_caller]
+fn assert_idle(replica: &mut Replica) {
+    let outcome = maintain(replica);
+    assert!(
+        outcome.written.is_empty() && outcome.events.is_empty(),
+        "{outcome:?}"
+    );
+}
+
+fn edit(replica: &mut Replica, record: &Version, text: &str) {
+    replica
+        .edit(record.key(), Value::from(text), at(21))
+        .unwrap();
+}
+
+fn add_editor(founder: &mut Replica, number: u8) -> Replica {
+    let mut editor = device(founder.space(), number, u64::from(number));
+    apply_change(founder, access::assign(&account_id(&editor), "editor"));
+    sync_pair(founder, &mut editor);
+    editor
+}
+
+fn remove(founder: &mut Replica, member: &Replica) {
+    let account = account_did(member);
+    let cutoff = cutoff::for_account(founder, &account);
+    founder.remove_member(&account, cutoff, at(30)).unwrap();
+}
+
+fn state_file(shared: &SharedFolder, name: &str) -> PathBuf {
+    let id = shared.entry.space.id();
+    shared
+        .open("a")
+        .state_path()
+        .join(format!("spaces/{id}/{name}"))
+}
+
+/// Maintains the client `a`, and repeats that from the state after a crash in or after each of its writes.
+fn crash_at_each_write(shared: &SharedFolder, check: impl Fn(&mut Replica)) {
+    let journal = state_file(shared, "versions.jsonl");
+    let log = state_file(shared, "versions.rescue");
+    let mut replica = shared.replica("a");
+    let start = fs::read(&journal).unwrap().len();
+    let kept = fs::read(&log).unwrap_or_default();
+    assert!(maintain(&mut replica).written.len() > 1);
+    let count = replica.store().len();
+    std::mem::forget(replica);
+    let bytes = fs::read(&journal).unwrap();
+    let line_ends = (start..bytes.len()).filter(|index| bytes[*index] == b'\n');
+    for length in line_ends.flat_map(|end| [end - 10, end + 1]) {
+        fs::remove_dir_all(shared.stored("spaces")).unwrap();
+        fs::write(&journal, &bytes[..length]).unwrap();
+        fs::write(&log, &kept).unwrap();
+        let mut replica = shared.replica("a");
+        maintain(&mut replica);
+        check(&mut replica);
+        assert_eq!(replica.store().len(), count);
+        assert_eq!(fs::read(&log).unwrap(), b"");
+    }
+}
+
+#[test]
+fn both_branches_are_rescued_whoever_proves_the_fork() {
+    for founder_proves in [false, true] {
+        let [mut founder, mut original] = founder_and_editor(Visibility::Public);
+        let edited = write_note(&mut original, "old");
+        let deleted = write_note(&mut original, "deleted");
+        let mut copy = snapshot_of(&original);
+        edit(&mut original, &edited, "edited");
+        original.delete(deleted.key(), at(21)).unwrap();
+        let replaced = write_note(&mut original, "replaced");
+        sync_pair(&mut original, &mut founder);
+        edit(&mut founder, &replaced, "later");
+        let file = copy.add_file(&mut &film()[..]).unwrap();
+        let write = Write {
+            links: vec![Object::from([("rel", "about"), ("to", edited.key())]).into()],
+            files: vec![file.to_files_entry()],
+            ..Write::new(NOTES, None, Some("copy".into()))
+        };
+        let linked = copy.write(write, at(22)).unwrap();
+        sync_pair(&mut copy, &mut founder);
+        if founder_proves {
+            assert_eq!(maintain(&mut founder).written.len(), 1);
+            sync_pair(&mut copy, &mut founder);
+        }
+
+        maintain(&mut copy);
+        sync_pair(&mut copy, &mut founder);
+        assert_eq!(notes(&founder), ["copy", "edited", "later"]);
+        assert_eq!(founder.record(deleted.key()), None);
+        let rescued = founder.store().current(linked.key()).unwrap();
+        for member in ["links", "files"] {
+            assert_eq!(rescued.member(member), linked.member(member));
+        }
+        assert_eq!(read_file(&mut copy, &file).unwrap(), film());
+        sync_pair(&mut original, &mut founder);
+        assert_idle(&mut copy);
+        assert_idle(&mut original);
+    }
+}
+
+/// Forks the line of notes, and returns a peer of the same account. Both replicas have both branches.
+fn fork_notes(replica: &mut Replica) -> Replica {
+    let mut peer = Replica::in_memory(replica.space(), replica.device().account()).unwrap();
+    let mut copy = snapshot_of(replica);
+    write_note(&mut copy, "copy");
+    write_note(replica, "original");
+    sync_pair(&mut copy, &mut peer);
+    sync_pair(replica, &mut peer);
+    peer
+}
+
+#[test]
+fn fork_of_a_revoked_key_is_not_rescued() {
+    let [mut stolen, _] = founder_and_editor(Visibility::Public);
+    let mut peer = fork_notes(&mut stolen);
+    let revocation = access::revoke(&stolen.device().did(), &account_did(&peer), Object::new());
+    apply_change(&mut peer, revocation);
+    sync_pair(&mut stolen, &mut peer);
+    assert_eq!(maintain(&mut stolen).written.len(), 1);
+    assert!(notes(&stolen).is_empty());
+}
+
+#[test]
+fn rescue_after_a_fork_survives_crashes() {
+    let shared = SharedFolder::new();
+    fork_notes(&mut shared.replica("a"));
+    crash_at_each_write(&shared, |replica| {
+        assert_eq!(notes(replica), ["copy", "original"])
+    });
+}
+
+#[test]
+fn excluded_collections_are_not_rescued() {
+    let shared = SharedFolder::new();
+    let data = shared.data("a").exclude_from_rescue("app.");
+    let folder = data.open(&data.select(None).unwrap(), shared.account.clone());
+    let mut replica = folder.unwrap().replica(&shared.entry).unwrap();
+    fork_notes(&mut replica);
+    maintain(&mut replica);
+    assert!(notes(&replica).is_empty());
+}
+
+#[test]
+fn final_records_and_access_changes_are_reported_once() {
+    let shared = SharedFolder::new();
+    let mut replica = shared.replica("a");
+    let rules = Object::from([("rules", Object::from([("final", true)]))]);
+    apply_change(
+        &mut replica,
+        access::define_collection(definition("app.vote", rules)),
+    );
+    let mut peer = add_editor(&mut replica, 2);
+    let mut copy = snapshot_of(&replica);
+    let mut expected = Vec::new();
+    for (branch, number) in [(&mut copy, 3), (&mut replica, 4)] {
+        let vote = branch.create("app.vote", Object::new().into(), at(20));
+        let assignment = access::assign(&account(number).did().to_string(), "editor");
+        expected.push(vote.unwrap().key().to_owned());
+        expected.push(apply_change(branch, assignment).key().to_owned());
+        sync_pair(branch, &mut peer);
+    }
+    let events = maintain(&mut replica).events.into_iter();
+    let mut reported: Vec<String> = events
+        .filter_map(|event| match event {
+            MaintenanceEvent::NotRescued { key, .. }
+            | MaintenanceEvent::AccessChangeWithdrawn { key, .. } => Some(key),
+            _ => None,
+        })
+        .collect();
+    reported.sort();
+    expected.sort();
+    assert_eq!(reported, expected);
+    drop(replica);
+    assert_idle(&mut shared.replica("a"));
+}
+
+#[test]
+fn remover_keeps_bodies_and_files_across_restarts_and_crashes() {
+    let shared = SharedFolder::new();
+    let mut alice = shared.replica("a");
+    let note = write_note(&mut alice, "by Alice");
+    let (record, file) = write_film(&mut alice);
+    let mut bob = add_editor(&mut alice, 2);
+    edit(&mut bob, &note, "by Bob");
+    bob.delete(record.key(), at(21)).unwrap();
+    remove(&mut alice, &bob);
+    let host = account(9).did();
+    let file_id = ContentId::from_digest(*file.reference.id.as_bytes());
+    alice.into_store().confirm(&[file_id], host).unwrap();
+    assert_eq!(shared.replica("a").unconfirmed_files(&host), []);
+
+    // The first crash comes after the bodies are kept, and before Bob's versions are stored.
+    let journal = state_file(&shared, "versions.jsonl");
+    let before = fs::read(&journal).unwrap();
+    let mut alice = shared.replica("a");
+    sync_pair(&mut alice, &mut bob);
+    std::mem::forget(alice);
+    fs::write(&journal, before).unwrap();
+    maintain(&mut shared.replica("a"));
+    assert_eq!(
+        shared.replica("a").record(note.key()).unwrap().id,
+        note.id()
+    );
+
+    sync_pair(&mut shared.replica("a"), &mut bob);
+    assert!(notes(&shared.replica("a")).is_empty());
+    crash_at_each_write(&shared, |alice| {
+        assert_eq!(notes(alice), ["by Alice"]);
+        let files = alice.attached_files(&alice.record(record.key()).unwrap().id);
+        assert_eq!(read_file(alice, &files[0]).unwrap(), film());
+        // The host deleted the file together with the record.
+        assert_eq!(alice.unconfirmed_files(&host), [file.reference]);
+    });
+}
+
+#[test]
+fn only_the_remover_rescues_and_only_the_latest_standing_version() {
+    let [mut alice, mut bob] = founder_and_editor(Visibility::Public);
+    let mut carol = add_editor(&mut alice, 3);
+    let [rescued, replaced, lost] =
+        ["rescued", "replaced", "lost"].map(|text| write_note(&mut carol, text));
+    sync_pair(&mut alice, &mut carol);
+    edit(&mut carol, &lost, "unknown to Alice");
+    sync_pair(&mut bob, &mut carol);
+    for record in [&rescued, &replaced, &lost] {
+        edit(&mut bob, record, "by Bob");
+    }
+    remove(&mut alice, &bob);
+    sync_pair(&mut alice, &mut bob);
+    sync_pair(&mut alice, &mut carol);
+    assert_idle(&mut carol);
+    edit(&mut carol, &replaced, "later");
+    sync_pair(&mut alice, &mut carol);
+
+    let events = maintain(&mut alice).events;
+    let [
+        MaintenanceEvent::Rescued { keys },
+        MaintenanceEvent::ContentMissing { keys: missing },
+    ] = &events[..]
+    else {
+        panic!("{events:?}");
+    };
+    assert_eq!(keys, &[rescued.key()]);
+    assert_eq!(missing, &[lost.key()]);
+    assert_idle(&mut alice);
+    sync_pair(&mut alice, &mut carol);
+    assert_eq!(notes(&carol), ["later", "rescued"]);
+    assert_eq!(
+        carol.record(rescued.key()).unwrap().author,
+        account_did(&alice)
+    );
+}
+
+#[test]
+fn unassignment_revocation_and_struck_assignment_lead_to_a_rescue() {
+    let [mut alice, mut bob] = founder_and_editor(Visibility::Public);
+    let note = write_note(&mut alice, "kept");
+    let mut stolen = device(alice.space(), 1, 21);
+    sync_pair(&mut alice, &mut bob);
+    sync_pair(&mut alice, &mut stolen);
+    let mut accomplice = add_editor(&mut stolen, 3);
+    let revocation = access::revoke(&stolen.device().did(), &account_did(&alice), Object::new());
+    apply_change(&mut alice, revocation);
+    apply_change(
+        &mut alice,
+        access::unassign(&account_id(&bob), "editor", Object::new()),
+    );
+    // Each writer needs more edits than the last one to displace the rescued version.
+    for (writer, edits) in [(&mut bob, 1), (&mut stolen, 3), (&mut accomplice, 5)] {
+        for _ in 0..edits {
+            edit(writer, &note, "withdrawn");
+        }
+        sync_pair(&mut alice, writer);
+        assert!(notes(&alice).is_empty());
+        maintain(&mut alice);
+        assert_eq!(notes(&alice), ["kept"]);
+    }
+}
