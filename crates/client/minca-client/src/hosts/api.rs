@@ -1,6 +1,7 @@
 //! HTTP client for a host's subscription API, for accounts (08 §3, §6.1) and for single spaces (08
 //! §6.2).
 
+use std::io;
 use std::time::Duration;
 
 use clock::UnixTime;
@@ -21,6 +22,8 @@ use minca_record::signing::SigningKey;
 use reqwest::{Response, header};
 use rustls::pki_types::CertificateDer;
 use thiserror::Error;
+
+use super::proxy;
 
 /// Default timeout for a whole request.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -164,16 +167,15 @@ impl HostClient {
             cause if error.is_connect() => CallError::Connect(cause),
             cause => CallError::Transport(cause),
         };
-        // Bypass any proxy, because the WebSocket connection to the same host does not use one.
-        let client = outbound::client_builder(&self.extra_roots)
+        let method = request.method.parse().map_err(|_| CallError::InvalidUrl)?;
+        let url = reqwest::Url::parse(&self.origin).and_then(|url| url.join(request.target));
+        let url = url.map_err(|_| CallError::InvalidUrl)?;
+        let client = client_builder(&url, &self.extra_roots)
             .map_err(|error| CallError::Connect(error.to_string()))?
-            .no_proxy()
             .timeout(self.timeout)
             .build()
             .map_err(map_error)?;
-        let method = request.method.parse().map_err(|_| CallError::InvalidUrl)?;
-        let url = reqwest::Url::parse(&self.origin).and_then(|url| url.join(request.target));
-        let mut builder = client.request(method, url.map_err(|_| CallError::InvalidUrl)?);
+        let mut builder = client.request(method, url);
         if let Some(authorization) = authorization {
             builder = builder.header(header::AUTHORIZATION, authorization);
         }
@@ -187,6 +189,23 @@ impl HostClient {
         let body = body.map_err(map_error)?;
         check_response(&response, body.ok_or(CallError::ResponseTooLarge)?)
     }
+}
+
+/// Returns a builder for a client that reaches `url` directly or through its proxy.
+fn client_builder(
+    url: &reqwest::Url,
+    extra_roots: &[CertificateDer<'static>],
+) -> io::Result<reqwest::ClientBuilder> {
+    let builder = outbound::client_builder(extra_roots)?.no_proxy();
+    let url = url.as_str().parse().map_err(io::Error::other)?;
+    let Some(selected) = proxy::for_url(&url)? else {
+        return Ok(builder);
+    };
+    let mut proxy = reqwest::Proxy::all(selected.uri().to_string()).map_err(io::Error::other)?;
+    if let Some(credentials) = selected.basic_auth() {
+        proxy = proxy.custom_http_auth(credentials.clone());
+    }
+    Ok(builder.proxy(proxy))
 }
 
 impl SubscriptionClient<'_> {

@@ -2,5 +2,6 @@
 
 mod file_priority;
 mod host_api;
+mod proxy;
 mod tls;
 mod websocket;
