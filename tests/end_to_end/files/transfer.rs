@@ -3,7 +3,7 @@
 use std::io::{Cursor, Read, Write};
 use std::time::Duration;
 
-use minca_client::replica::Replica;
+use minca_client::replica::{Edit, Replica};
 use minca_client::storage::files::DiskFileStore;
 use minca_record::constitution::Visibility;
 use minca_record::files::MAX_FILE_SIZE;
@@ -199,7 +199,11 @@ async fn an_unreferenced_file_is_deleted_from_the_bucket() {
     let key = record.unwrap().key.clone();
     let edit = fixture
         .device
-        .edit(&key, body("without a file"), now())
+        .edit(
+            &key,
+            Edit::from(body("without a file")).detach(file.reference),
+            now(),
+        )
         .unwrap();
     fixture
         .connection

@@ -6,7 +6,7 @@ use minca_client::replica::access;
 use minca_client::replica::{Replica, Write};
 use minca_client::space::Space;
 use minca_record::constitution::Visibility;
-use minca_record::json::Object;
+use minca_record::json::{Object, Value};
 
 use super::devices::{Initiator, body, new_account_with_space, now, texts};
 use super::kit::Kit;
@@ -29,7 +29,11 @@ pub async fn populate(mut kit: Kit, visibility: Visibility, notes: usize) -> Pop
     let mut device = kit.device(&account, &space, Initiator::Device);
     let mut guest = kit.device(&bob, &space, Initiator::Host);
 
-    let define = Object::from([("name", "app.note")]);
+    let define = Object::from([
+        ("name", Value::from("app.note")),
+        ("version", 1_u32.into()),
+        ("schema", Object::new().into()),
+    ]);
     device
         .write(access::define_collection(define), now())
         .unwrap();
@@ -44,6 +48,7 @@ pub async fn populate(mut kit: Kit, visibility: Visibility, notes: usize) -> Pop
             body: Some(body(&text)),
             links: Vec::new(),
             files: Vec::new(),
+            tags: Vec::new(),
             retain: number % 5 == 0,
             seen: None,
         };

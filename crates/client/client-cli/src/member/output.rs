@@ -59,6 +59,13 @@ pub(super) fn with_hint<T>(result: Result<T, WriteError>) -> Result<T> {
 pub(super) fn write_hint(error: &WriteError) -> Option<&'static str> {
     Some(match error {
         WriteError::DeviceKeyReused => "Run `holdfast member sync` to give this device a new key",
+        WriteError::FileKeyMissing(_) => {
+            "Nothing was written. Keep the file's object, which `holdfast member list` shows. To discard the \
+             file, delete the record first"
+        }
+        WriteError::ContentUnavailable | WriteError::DefinitionUnreadable => {
+            "Nothing was written. Run `holdfast member sync` to fetch missing keys"
+        }
         WriteError::NotMember => {
             "Nothing was written. If you have just joined, run `holdfast member sync` first"
         }

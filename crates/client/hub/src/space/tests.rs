@@ -772,7 +772,9 @@ fn editing_or_deleting_a_record_has_no_effect() {
     let edited = a.record(&[("a", &noise(1, 40_000))]).remove(0);
     let deleted = a.record(&[("b", b"b")]).remove(0);
     let before = a.summary();
-    a.replica.edit(edited.key(), "x".into(), now()).unwrap();
+    a.replica
+        .edit(edited.key(), Value::from("x"), now())
+        .unwrap();
     a.replica.delete(deleted.key(), now()).unwrap();
     a.reopen();
     b.pull(&mut a);

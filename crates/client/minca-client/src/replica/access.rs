@@ -140,6 +140,10 @@ pub fn define_role(
 }
 
 /// Defines the collection named by the `name` field of `definition` (02 §6.1).
+///
+/// `name`, `version` and `schema` are required, as in
+/// `{"name": "app.note", "version": 1, "schema": {"type": "object"}, "rules": {"final": true}}`.
+/// Writing an invalid definition fails with [`WriteError::InvalidDefinition`] or [`WriteError::InvalidSchema`].
 pub fn define_collection(definition: Object) -> Write {
     let name = definition
         .get("name")

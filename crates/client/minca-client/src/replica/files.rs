@@ -13,7 +13,7 @@ use minca_record::json::{Object, Value};
 use minca_record::version::Version;
 use thiserror::Error;
 
-use super::{Replica, Write, WriteError};
+use super::{Edit, Replica, WriteError};
 use crate::space::OpenedBody;
 use crate::storage::files::{
     FileError, OpenError, SealedFile, chunks_for_range, open_range, seal_into,
@@ -56,13 +56,9 @@ impl Replica {
     ) -> Result<(Version, SealedFile), WriteFileError> {
         let file = self.add_file(content)?;
         let body = Object::from([("name", Value::from(name)), ("file", file.to_body_json())]);
-        let write = Write {
-            collection: collection.to_owned(),
-            body: Some(body.into()),
-            files: vec![file.to_files_entry()],
-            ..Write::default()
-        };
-        match self.write(write, now) {
+        let edit = Edit::new().body(body).attach(file);
+        let write = edit.into_write(self, collection, None);
+        match write.and_then(|write| self.write(write, now)) {
             Ok(version) => Ok((version, file)),
             Err(error) => {
                 // If this fails, the file is removed when the space is next opened.

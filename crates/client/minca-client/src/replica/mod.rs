@@ -5,6 +5,7 @@
 pub mod access;
 mod confirmations;
 pub mod cutoff;
+mod edit;
 mod files;
 mod forks;
 mod invitation;
@@ -17,13 +18,18 @@ mod records;
 pub(crate) mod rescue;
 mod rotation;
 mod rules;
+mod schema;
 pub(crate) mod succession;
+mod validation;
 mod write;
 
+pub use edit::Edit;
 pub use files::WriteFileError;
 pub use maintenance::{Maintenance, MaintenanceEvent};
 pub use profiles::Profile;
 pub use records::Record;
+pub use schema::SchemaViolation;
+pub use validation::BodyError;
 pub use write::{Write, WriteError};
 
 use std::sync::OnceLock;

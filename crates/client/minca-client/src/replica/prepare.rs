@@ -12,7 +12,7 @@ use minca_record::requirement::is_access_collection;
 use minca_record::rules::has_rules;
 use minca_record::version::{MAX_SEEN, VerifiedVersion, Version, check_owner};
 
-use super::{Replica, Write, WriteError, rules};
+use super::{Replica, Write, WriteError, rules, validation};
 use crate::identity::randomness::random_bytes;
 use crate::space::OpenedBody;
 use crate::space::draft::{Draft, Position, new_record_key};
@@ -73,6 +73,7 @@ impl Replica {
     /// [`WriteError`] if the version is invalid or the account may not write it.
     #[doc(hidden)]
     pub fn prepare(&mut self, write: Write, now: UnixTime) -> Result<Version, WriteError> {
+        validation::check_write(self, &write)?;
         let encrypts = write.body.is_some() && self.space().seals(&write.collection);
         if encrypts && self.is_key_exposed() && self.can_change_key() {
             return Err(WriteError::KeyChangeDue);
@@ -96,7 +97,7 @@ impl Replica {
         let seen = write.seen.as_ref().unwrap_or(&heads);
         let status = gatekeeper.definition(&write.collection, seen, &self.store);
         let mut derived_key = None;
-        let mut tags = Vec::new();
+        let mut tags = write.tags.clone();
         if let Some(definition) = status.definition() {
             derived_key = rules::one_per_key(gatekeeper.space(), definition, &write, &root)?;
             tags = rules::required_tags(gatekeeper.space(), definition, &write)?;

@@ -6,7 +6,7 @@ use minca_record::did::Did;
 use minca_record::json::Text;
 use minca_record::version::Version;
 
-use super::Replica;
+use super::{Replica, validation};
 use crate::space::OpenedBody;
 use crate::sync::gatekeeper::author_account;
 
@@ -29,6 +29,9 @@ pub struct Record {
     pub created_at: Text,
     /// The content.
     pub body: OpenedBody,
+    /// Whether the version was written under a contract, which this library cannot evaluate, or under
+    /// a definition that this device cannot read. Other apps may not count such a record (02 §6.1).
+    pub is_unchecked: bool,
 }
 
 impl Replica {
@@ -49,13 +52,7 @@ impl Replica {
     }
 
     fn resolve_record(&self, current: &Version) -> Option<Record> {
-        let latest = |skip_stubs: bool| {
-            self.latest_version(current.collection(), current.key(), |version| {
-                !(skip_stubs && version.is_stub()) && self.stands(version)
-            })
-        };
-        // A current stub has a successor that is missing or was refused. Show the last known body.
-        let version = latest(current.is_stub()).or_else(|| latest(false))?;
+        let version = visible_version(self, current.collection(), current.key())?;
         if version.deleted() {
             return None;
         }
@@ -67,6 +64,7 @@ impl Replica {
             author: author_account(version)?,
             created_at: version.created_at().clone(),
             body: self.space().open(version),
+            is_unchecked: validation::is_unchecked(self, version),
         })
     }
 
@@ -84,4 +82,19 @@ impl Replica {
         let mut versions = self.store.versions_at(key).map(|version| &**version);
         versions.find(|version| version.collection() == collection && filter(version))
     }
+}
+
+/// Returns the version that readers see at `key` in `collection`. It may be a delete or a stub.
+pub(super) fn visible_version<'a>(
+    replica: &'a Replica,
+    collection: &str,
+    key: &str,
+) -> Option<&'a Version> {
+    let latest = |skip_stubs: bool| {
+        replica.latest_version(collection, key, |version| {
+            !(skip_stubs && version.is_stub()) && replica.stands(version)
+        })
+    };
+    // A current stub has a successor that is missing or was refused. Show the last known body.
+    latest(replica.store.current(key)?.is_stub()).or_else(|| latest(false))
 }

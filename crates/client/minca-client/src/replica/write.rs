@@ -4,12 +4,14 @@ use clock::UnixTime;
 use minca_access::history;
 use minca_access::{BOXES, ChangeKeyError, EventError};
 use minca_record::content_id::ContentId;
+use minca_record::definition::DefinitionError;
+use minca_record::files::{FileRef, MAX_FILES};
 use minca_record::json::{Object, Value};
 use minca_record::rules::RuleError;
 use minca_record::version::{ShapeError, Version};
 use thiserror::Error;
 
-use super::Replica;
+use super::{BodyError, Edit, Replica, SchemaViolation};
 use crate::identity::randomness::RandomnessError;
 use crate::space::{OpenedBody, SpaceError};
 use crate::storage::local_store::JournalError;
@@ -25,6 +27,47 @@ pub enum WriteError {
     /// The version would have an invalid collection, key, links or size.
     #[error(transparent)]
     Shape(#[from] ShapeError),
+    /// Readers would not get the body back as it was written.
+    #[error(transparent)]
+    Body(#[from] BodyError),
+    /// The body breaks the schema of its collection (02 §6.2).
+    #[error(transparent)]
+    Schema(#[from] SchemaViolation),
+    /// The definition has a missing or invalid member, so it would impose no rules (02 §6.1).
+    #[error("invalid collection definition: {0}")]
+    InvalidDefinition(DefinitionError),
+    /// The definition's schema is outside the protocol's subset of JSON Schema (02 §6.2).
+    #[error("invalid collection definition: `schema{path}` is malformed or unsupported")]
+    InvalidSchema {
+        /// A JSON Pointer into the schema, such as `/properties/name/pattern`.
+        path: String,
+    },
+    /// The collection has a contract, so other apps might not count the version (02 §6.1).
+    #[error("the collection has a contract, which this client cannot evaluate")]
+    Contract,
+    /// The collection's rules are unknown, so readers might refuse the version. Sync to obtain the
+    /// definition's key, or define the collection again.
+    #[error("this device cannot read the collection's definition")]
+    DefinitionUnreadable,
+    /// The edit would have to keep a body or links that this device cannot read. Sync to obtain them, or
+    /// name both the body and the links.
+    #[error("this device cannot read the record, so the edit would lose a part of it")]
+    ContentUnavailable,
+    /// The body lacks the key of this attached file. Put the key in the body, or use [`Edit::detach`].
+    #[error("the content lacks the key of an attached file, which would become unreadable")]
+    FileKeyMissing(FileRef),
+    /// The file to attach was erased, or belongs to another space. Add it again.
+    #[error("the file to attach is not in this space")]
+    NoFile(FileRef),
+    /// The version lists more than 16 files. Peers would keep only the first 16 (02 §12).
+    #[error("a record can have at most {MAX_FILES} files")]
+    TooManyFiles,
+    /// A record in another collection has this key. Keys are unique in a space (02 §4.1).
+    #[error("the key belongs to a record in {collection:?}")]
+    KeyInUse {
+        /// The other collection.
+        collection: String,
+    },
     /// The account may not create a record at this key (02 §4.1).
     #[error(transparent)]
     Key(minca_record::version::VersionError),
@@ -93,7 +136,8 @@ pub enum WriteError {
     Journal(#[from] JournalError),
 }
 
-/// The input to [`Replica::write`].
+/// The input to [`Replica::write`]: a complete version, which inherits nothing from the previous one.
+/// Use an [`Edit`] to change a part of a record.
 #[derive(Clone, Debug, Default)]
 pub struct Write {
     /// The collection.
@@ -106,6 +150,8 @@ pub struct Write {
     pub links: Vec<Value>,
     /// The entries of the `files` field, which is omitted if empty.
     pub files: Vec<Value>,
+    /// The tags, if the collection has no definition. Otherwise its topics determine them (02 §8).
+    pub tags: Vec<Value>,
     /// Keeps the version whole after it is superseded, even if no rule requires that.
     pub retain: bool,
     /// The access history heads to list as `seen`. Defaults to those that this device knows.
@@ -125,7 +171,8 @@ impl Write {
 }
 
 impl Replica {
-    /// Creates a record with a generated key.
+    /// Creates a record with a generated key, and attaches the files whose keys are in `body`. If the
+    /// collection's `onePer` rule yields the key of an existing record, this edits that record.
     ///
     /// # Errors
     /// [`WriteError`] if the record is invalid, the account may not write it, or it cannot be
@@ -136,30 +183,44 @@ impl Replica {
         body: Value,
         now: UnixTime,
     ) -> Result<Version, WriteError> {
-        self.write(Write::new(collection, None, Some(body)), now)
+        let write = Edit::from(body).into_write(self, collection, None)?;
+        self.write(write, now)
     }
 
-    /// Replaces the body of a record, even if the record is currently deleted.
+    /// Changes the parts of a record that `edit` names. The other parts come from the version that
+    /// [`record`](Replica::record) returns. An edit with a body also recreates a deleted record.
     ///
     /// # Errors
-    /// [`WriteError::NoRecord`] if `key` is unknown, or the errors of [`write`](Replica::write).
-    pub fn edit(&mut self, key: &str, body: Value, now: UnixTime) -> Result<Version, WriteError> {
-        self.replace(key, Some(body), now)
+    /// [`WriteError::NoRecord`] if `key` is unknown, [`WriteError::FileKeyMissing`] or
+    /// [`WriteError::ContentUnavailable`] if a part would be lost, or the errors of [`write`](Replica::write).
+    pub fn edit(
+        &mut self,
+        key: &str,
+        edit: impl Into<Edit>,
+        now: UnixTime,
+    ) -> Result<Version, WriteError> {
+        let current = self.store.current(key).ok_or(WriteError::NoRecord)?;
+        let write = edit
+            .into()
+            .into_write(self, current.collection(), Some(key))?;
+        self.write(write, now)
     }
 
     /// Deletes a record.
     ///
     /// # Errors
-    /// The errors of [`edit`](Replica::edit).
+    /// [`WriteError::NoRecord`] if `key` is unknown, or the errors of [`write`](Replica::write).
     pub fn delete(&mut self, key: &str, now: UnixTime) -> Result<Version, WriteError> {
-        self.replace(key, None, now)
+        let current = self.store.current(key).ok_or(WriteError::NoRecord)?;
+        let write = Write::new(current.collection(), Some(key.to_owned()), None);
+        self.write(write, now)
     }
 
     /// Sets the record at `key` to `body`, or deletes it for `None`. Writes nothing if the record
-    /// already matches.
+    /// already matches. A new body keeps the record's other parts, as an [`Edit`] does.
     ///
     /// # Errors
-    /// The errors of [`write`](Replica::write).
+    /// The errors of [`edit`](Replica::edit), except that the record need not exist.
     pub fn write_if_changed(
         &mut self,
         collection: &str,
@@ -167,7 +228,10 @@ impl Replica {
         body: Option<Value>,
         now: UnixTime,
     ) -> Result<Option<Version>, WriteError> {
-        let current = self.record(key).map(|record| record.body);
+        let current = self
+            .record(key)
+            .filter(|record| record.collection == collection);
+        let current = current.map(|record| record.body);
         let is_unchanged = match (&current, &body) {
             (None, None) => true,
             (Some(OpenedBody::Body(current)), Some(body)) => current == body,
@@ -176,19 +240,11 @@ impl Replica {
         if is_unchanged {
             return Ok(None);
         }
-        let write = Write::new(collection, Some(key.to_owned()), body);
+        let write = match body {
+            Some(body) => Edit::from(body).into_write(self, collection, Some(key))?,
+            None => Write::new(collection, Some(key.to_owned()), None),
+        };
         self.write(write, now).map(Some)
-    }
-
-    fn replace(
-        &mut self,
-        key: &str,
-        body: Option<Value>,
-        now: UnixTime,
-    ) -> Result<Version, WriteError> {
-        let current = self.store.current(key).ok_or(WriteError::NoRecord)?;
-        let write = Write::new(current.collection(), Some(key.to_owned()), body);
-        self.write(write, now)
     }
 
     /// Writes a version. On return, the version and its line position are on disk. Peers receive it

@@ -4,6 +4,9 @@ use minca_record::base64url;
 use minca_record::files::{FileId, FileKey, FileRef};
 use minca_record::json::{Object, Value};
 
+/// Returns the size of the file that an object in a body describes, or `None` to skip that file.
+type SizeLookup<'a> = &'a dyn Fn(FileId, &Object) -> Option<u64>;
+
 /// A reference to an encrypted file, together with its key.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct SealedFile {
@@ -34,19 +37,31 @@ impl SealedFile {
     /// Finds the keys for `references` at any depth in `body`.
     pub(crate) fn find_in_body(body: &Value, references: &[FileRef]) -> Vec<SealedFile> {
         let mut found = Vec::new();
-        collect_files(body, references, &mut found);
+        // Use the size from the version rather than the body, as peers do.
+        let size_of = |id: FileId, _: &Object| {
+            let reference = references.iter().find(|reference| reference.id == id)?;
+            Some(reference.size)
+        };
+        collect_files(body, &size_of, &mut found);
         found
     }
 
-    fn from_json(object: &Object, references: &[FileRef]) -> Option<SealedFile> {
+    /// Finds every file that `body` describes, whether or not a version references it.
+    pub(crate) fn all_in_body(body: &Value) -> Vec<SealedFile> {
+        let mut found = Vec::new();
+        collect_files(body, &|_, object| object.get("size")?.as_u64(), &mut found);
+        found
+    }
+
+    fn from_json(object: &Object, size_of: SizeLookup<'_>) -> Option<SealedFile> {
         let text = |name| object.get(name).and_then(Value::as_str);
         let id = FileId::parse(text("hash")?)?;
         let key = FileKey {
             key: base64url::decode_exact(text("key")?).ok()?,
             salt: base64url::decode_exact(text("salt")?).ok()?,
         };
-        // Use the size from the version rather than the body, as peers do.
-        let reference = *references.iter().find(|reference| reference.id == id)?;
+        let size = size_of(id, object)?;
+        let reference = FileRef { id, size };
         Some(SealedFile { reference, key })
     }
 }
@@ -68,14 +83,14 @@ pub fn files_entry(reference: &FileRef) -> Value {
     .into()
 }
 
-fn collect_files(value: &Value, references: &[FileRef], found: &mut Vec<SealedFile>) {
+fn collect_files(value: &Value, size_of: SizeLookup<'_>, found: &mut Vec<SealedFile>) {
     if let Some(object) = value.as_object() {
-        found.extend(SealedFile::from_json(object, references));
+        found.extend(SealedFile::from_json(object, size_of));
         for (_, value) in object.iter() {
-            collect_files(value, references, found);
+            collect_files(value, size_of, found);
         }
     }
     for value in value.as_array().unwrap_or_default() {
-        collect_files(value, references, found);
+        collect_files(value, size_of, found);
     }
 }

@@ -289,7 +289,7 @@ fn file_is_removed_with_its_last_reference() {
     for (key, is_kept) in [("k", true), ("other", false)] {
         let key = &own_key(&pair[0], key);
         let edit = pair[0]
-            .edit(key, text("references no file"), at(2))
+            .edit(key, crate::replica::Edit::new().detach(reference), at(2))
             .unwrap();
         let effects = pair[0].push(&edit);
         link.apply_effects(0, effects);

@@ -74,6 +74,23 @@ impl Devices {
 }
 
 #[tokio::test]
+async fn edit_keeps_the_file() {
+    let (devices, _host) = Devices::with_host(Behavior::Normal).await;
+    let key = devices.put().await;
+    let error = run_err(&devices.first, &["edit", &key, r#"{"name":"new"}"#]).await;
+    assert!(error.contains("Keep the file's object"), "{error}");
+
+    let listed = json_lines(&run_ok(&devices.first, &["list", "--json"]).await);
+    let body = String::from_utf8(listed[0].get("body").unwrap().canonical()).unwrap();
+    run_ok(
+        &devices.first,
+        &["edit", &key, &body.replace("film.mp4", "new")],
+    )
+    .await;
+    assert!(devices.get(&devices.first, &key, &[]).await.0 == devices.content);
+}
+
+#[tokio::test]
 async fn file_round_trips_and_ranges_fetch_only_their_chunks() {
     let (devices, host) = Devices::with_host(Behavior::Normal).await;
     let key = devices.put().await;

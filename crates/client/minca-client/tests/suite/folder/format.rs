@@ -157,7 +157,11 @@ fn handmade_folder_opens_with_the_example_passphrase() {
     let mut source = Replica::in_memory(&entry.space, &foreign.account).unwrap();
     let first = write_note(&mut source, "one");
     let edit = source
-        .edit(first.key(), "two".into(), UnixTime::now())
+        .edit(
+            first.key(),
+            minca_record::json::Value::from("two"),
+            UnixTime::now(),
+        )
         .unwrap();
     let (attachment, file) = write_film(&mut source);
     let spaces = foreign.root().join(STORES).join("spaces");

@@ -11,6 +11,7 @@ use minca_client::identity::randomness::SystemRandomness;
 use minca_client::replica::Replica;
 use minca_client::storage::local_store::LocalStore;
 use minca_record::derive::SpaceKey;
+use minca_record::json::Value;
 
 use crate::support::folders::{
     SharedFolder, film, new_space, notes, plant, plant_segment, read_file, snapshot, write_film,
@@ -213,7 +214,7 @@ fn pending_version_by_the_device_key_retires_it() {
     let randomness = Box::new(SystemRandomness);
     let mut clone = Replica::new(space, device, store, randomness);
     let first = write_note(&mut clone, "late");
-    let edit = clone.edit(first.key(), "pending".into(), UnixTime::now());
+    let edit = clone.edit(first.key(), Value::from("pending"), UnixTime::now());
     let writer = shared.stored("spaces/{id}/other");
     let segment = plant_segment(&writer, 1, &[edit.unwrap().canonical()]);
     assert!(shared.replica("a").needs_key_rotation());

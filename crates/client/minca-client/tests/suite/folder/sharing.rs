@@ -9,6 +9,7 @@ use minca_client::identity::randomness::SystemRandomness;
 use minca_client::replica::WriteError;
 use minca_client::storage::StorageError;
 use minca_record::derive::SpaceKey;
+use minca_record::json::Value;
 
 use crate::support::folders::{
     SharedFolder, film, new_space, notes, read_file, snapshot, write_film, write_note,
@@ -28,7 +29,7 @@ fn concurrent_clients_converge_without_a_host() {
             // Each edit compacts a segment while the other client may be reading it.
             let text = format!("{client} {number}");
             replica
-                .edit(draft.key(), text.into(), UnixTime::now())
+                .edit(draft.key(), Value::from(text), UnixTime::now())
                 .unwrap();
         }
         file

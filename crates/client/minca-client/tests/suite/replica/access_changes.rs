@@ -104,7 +104,7 @@ fn withdrawn_edit_falls_back_to_the_previous_version() {
     let cutoff = cutoff::for_account(&founder, &account_did(&editor));
     apply_change(&mut founder, access::remove(&account_id(&editor), cutoff));
     editor
-        .edit(first.key(), "vandalized".into(), at(25))
+        .edit(first.key(), Value::from("vandalized"), at(25))
         .unwrap();
     sync_pair(&mut founder, &mut editor);
     assert_eq!(notes(&founder), ["first"]);

@@ -56,7 +56,7 @@ fn a_records_author_is_the_account_that_wrote_its_current_version() {
     sync_pair(&mut founder, &mut editor);
     assert_eq!(editor.record(key).unwrap().author, account_did(&founder));
 
-    editor.edit(key, "second".into(), at(21)).unwrap();
+    editor.edit(key, Value::from("second"), at(21)).unwrap();
     sync_pair(&mut founder, &mut editor);
     assert_eq!(founder.record(key).unwrap().author, account_did(&editor));
 }

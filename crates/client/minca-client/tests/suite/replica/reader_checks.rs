@@ -17,15 +17,11 @@ use minca_record::version::{Version, VersionError};
 
 use crate::support::replicas::{
     NOTES, account, account_did, account_id, apply_change, at, connect_and_sync, definition,
-    deliver, device, forge, found_space, founder_and_editor, sync_pair, write_note,
+    deliver, device, forge, found_space, founder_and_editor, json, sync_pair, write_note,
 };
 
 const POLLS: &str = "app.poll";
 const VOTES: &str = "app.vote";
-
-fn json(text: &str) -> Value {
-    from_slice(text.as_bytes(), MAX_MESSAGE_DEPTH).unwrap()
-}
 
 /// Returns a reader and a writer of a private space that defines polls and votes.
 fn reader_and_writer() -> [Replica; 2] {

@@ -93,6 +93,16 @@ pub(crate) fn definition(name: &str, fields: Object) -> Object {
     definition
 }
 
+/// Defines the collection of notes with the extra fields in this JSON object.
+pub(crate) fn define_notes(replica: &mut Replica, fields: &str) {
+    let defined = definition(NOTES, json(fields).into_object().unwrap());
+    apply_change(replica, access::define_collection(defined));
+}
+
+pub(crate) fn json(text: &str) -> Value {
+    from_slice(text.as_bytes(), MAX_MESSAGE_DEPTH).unwrap()
+}
+
 /// The simulated clock, in milliseconds.
 static CLOCK_MS: AtomicU64 = AtomicU64::new(10_000);
 
