@@ -13,7 +13,7 @@ use std::time::Duration;
 use minca_client::files::content_length;
 use minca_client::json::Object;
 use minca_client::{
-    Client, ContentId, DataFolder, HostInfo, Record, Removal, SpaceHandle, Visibility,
+    Client, ContentId, DataFolder, Edit, HostInfo, Record, Removal, SpaceHandle, Visibility,
 };
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
@@ -217,7 +217,7 @@ impl World {
         } else {
             let mut body = record.body.as_object().unwrap().clone();
             body.insert("name", self.writes.len().to_string());
-            (Kind::Body, space.edit(&record.key, body.into()))
+            (Kind::Body, space.edit(&record.key, Edit::new().body(body)))
         };
         match result {
             Ok(_) => self.record(device, &record.key, kind, shown_write(record)),

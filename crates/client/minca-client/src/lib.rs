@@ -6,25 +6,24 @@
 //!
 //! | Task | Call |
 //! | --- | --- |
-//! | Create or open an account | [`Member::open_or_create`] |
-//! | Keep several accounts, or choose the folders | [`DataFolder::create`], [`MemberFolder::open`], then [`Member::new`] |
-//! | Create and list spaces | [`Member::found`], [`Member::spaces`] |
-//! | Read records | [`Member::replica`], then [`Replica::records`] |
-//! | Write records | [`Replica::create`], [`Replica::edit`], [`Replica::delete`], with a body from [`json`] |
-//! | Use a host | [`HostInfo::fetch`], [`Member::subscribe`], [`Member::unsubscribe`] |
-//! | Sync once | [`Member::sync`], [`Member::sync_all`] |
-//! | Stay in sync, and see changes as they arrive | [`Member::watch`] |
-//! | Attach and download [`files`] | [`Watch::write_file`], [`Watch::download_file`], or [`Replica::write_file`], [`Member::download_file`] |
-//! | Share a space | [`Member::invite_link`], [`Member::join`], [`Member::close_invite`] |
-//! | Show members and their names | [`Replica::readers`], [`Replica::set_profile`], [`Replica::profiles`], [`Record::author`] |
-//! | End a membership | [`Member::leave`], [`Replica::remove_member`] |
-//! | Define roles and collections | [`Replica::write`], with a change from [`access`] |
-//! | Restore an account on a new device | [`Account::recovery_code`], [`Account::from_recovery_code`], [`Member::recover`] |
+//! | Create or open an account | [`Client::open_or_create`] |
+//! | Keep several accounts, or choose the folders | [`DataFolder::create`], [`MemberFolder::open`], then [`Client::new`] |
+//! | Create, list and open spaces | [`Client::found`], [`Client::spaces`], [`Client::space`] |
+//! | Read records | [`SpaceHandle::records`], [`SpaceHandle::record`] |
+//! | Write records | [`SpaceHandle::create`], [`SpaceHandle::edit`], [`SpaceHandle::delete`], with a body from [`json`] |
+//! | Use a host | [`HostInfo::fetch`], [`Hosts::subscribe`], [`Hosts::unsubscribe`] |
+//! | Sync once | [`SpaceHandle::until_synced`], [`Client::sync`] |
+//! | Stay in sync, and see changes as they arrive | [`Client::start_syncing`], [`Client::events`] |
+//! | Show the connection's state, and reconnect | [`SpaceHandle::sync_state`], [`Client::reconnect`] |
+//! | Attach and download [`files`] | [`SpaceHandle::write_file`], [`Edit::attach`], [`SpaceHandle::download_file`] |
+//! | Share a space | [`Members::invite_link`], [`Client::join`], [`Members::close_invite`] |
+//! | Show members and their names | [`Members::list`], [`Members::set_profile`], [`Members::profiles`], [`Record::author`] |
+//! | End a membership | [`SpaceHandle::leave`], [`Members::remove`] |
+//! | Define collections and roles | [`SpaceHandle::define_collection`], or [`SpaceHandle::write`] with a change from [`access`] |
+//! | Restore an account on a new device | [`Account::recovery_code`], [`Account::from_recovery_code`], [`Hosts::recover`] |
 //!
-//! While a [`Watch`] runs, [`Watch::read`] and [`Watch::write`] lend a [`Replica`], and [`Watch::pause`] lends the [`Member`].
-//!
-//! The library's API is what this documentation shows. The source has further public items for
-//! Holdfast's own programs. They are hidden, and may change in any release.
+//! The library logs through `tracing`, and uses the proxy in `HTTPS_PROXY`, `HTTP_PROXY` or `ALL_PROXY`.
+//! The module [`advanced`] has its lower layers.
 
 #![warn(
     missing_docs,
@@ -42,7 +41,7 @@
 //   folder    The data folder with an account and its spaces, and the device's state
 //   client    The WebSocket connection between a replica and a host
 //   hosts     Subscriptions to hosts
-//   api       `Member`: subscribing, syncing, inviting, joining, leaving and recovery
+//   api       `Client`: subscribing, syncing, inviting, joining, leaving and recovery
 //
 // The documentation lints skip hidden modules, so the modules stay visible to clippy.
 #[cfg_attr(not(clippy), doc(hidden))]
@@ -76,7 +75,7 @@ pub use {
     identity::Account,
     identity::randomness::{Randomness, SystemRandomness},
     minca_record::{content_id::ContentId, did::Did, json, version::Version},
-    replica::{MaintenanceEvent, Profile, Record, Replica, Write, access, cutoff},
+    replica::{Edit, MaintenanceEvent, Profile, Record, Replica, Write, access, cutoff},
     space::{OpenedBody, Space, Visibility},
 };
 
@@ -90,7 +89,7 @@ pub mod error {
         hosts::api::CallError,
         identity::RecoveryCodeError,
         identity::randomness::RandomnessError,
-        replica::WriteError,
+        replica::{BodyError, SchemaViolation, WriteError},
         space::SpaceError,
         storage::StorageError,
         storage::local_store::JournalError,
@@ -98,36 +97,28 @@ pub mod error {
     };
 }
 
-/// Files that are attached to records. See [`Replica::write_file`] and [`Replica::read_file`].
+/// Files that are attached to records. See [`SpaceHandle::write_file`] and [`SpaceHandle::read_file`].
 ///
-/// A sync uploads files, but downloads only records. [`Replica::absent_files`] lists the files that this device
-/// lacks, and [`Member::download_file`] or [`Watch::download_file`] downloads one.
+/// A sync uploads files, but downloads only records. [`SpaceHandle::absent_files`] lists the files that this device
+/// lacks, and [`SpaceHandle::download_file`] downloads one.
 ///
 /// ```no_run
 /// use std::error::Error;
 /// use std::fs::File;
 ///
 /// use minca_client::files::content_length;
-/// use minca_client::{ContentId, Member, Record, Watch};
+/// use minca_client::{Record, SpaceHandle};
 ///
-/// fn attach(watch: &mut Watch, space: ContentId) -> Result<(), Box<dyn Error>> {
-///     watch.write_file(space, "app.photo", "cat.jpg", &mut File::open("cat.jpg")?)?;
+/// fn attach(album: &SpaceHandle) -> Result<(), Box<dyn Error>> {
+///     album.write_file("app.photo", "cat.jpg", &mut File::open("cat.jpg")?)?;
 ///     Ok(())
 /// }
 ///
-/// async fn download_all(member: &mut Member, space: ContentId) -> Result<(), Box<dyn Error>> {
-///     let absent = member.replica(space)?.absent_files();
-///     for file in absent {
-///         member.download_file(space, file).await?;
-///     }
-///     Ok(())
-/// }
-///
-/// async fn save(watch: &mut Watch, space: ContentId, photo: &Record) -> Result<(), Box<dyn Error>> {
-///     for file in watch.read(space, |replica| replica.attached_files(&photo.id))? {
-///         watch.download_file(space, file.reference).await?;
+/// async fn save(album: &SpaceHandle, photo: &Record) -> Result<(), Box<dyn Error>> {
+///     for file in album.attached_files(photo)? {
+///         album.download_file(file.reference).await?;
 ///         let mut out = File::create(format!("{}.jpg", file.reference.id))?;
-///         watch.read_file(space, &file, &(0..content_length(file.reference.size)), &mut out)?;
+///         album.read_file(&file, &(0..content_length(file.reference.size)), &mut out)?;
 ///     }
 ///     Ok(())
 /// }
@@ -141,7 +132,7 @@ pub mod files {
     };
 }
 
-/// An account's subscriptions to hosts. See [`Member::hosts`] and [`Member::unsubscribe`].
+/// An account's subscriptions to hosts. See [`Hosts`].
 pub mod subscription {
     #[doc(inline)]
     pub use {

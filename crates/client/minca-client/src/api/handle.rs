@@ -21,7 +21,7 @@ use super::shared::Shared;
 use super::sync::SpaceSync;
 use super::{ClientError, Members, Notice, Result, SyncOutcome, SyncState};
 use crate::folder::FolderError;
-use crate::replica::{MaintenanceEvent, Record, Replica, Write, WriteError, access};
+use crate::replica::{Edit, MaintenanceEvent, Record, Replica, Write, WriteError, access};
 use crate::space::Space;
 use crate::storage::files::{OpenError, SealedFile, chunks_for_range};
 
@@ -91,7 +91,8 @@ impl SpaceHandle {
         self.inspect(|replica| replica.record(key))
     }
 
-    /// Creates a record. [`Version::key`] is its generated key.
+    /// Creates a record, and attaches the [added](SpaceHandle::add_file) files whose keys are in `body`.
+    /// [`Version::key`] is the record's generated key.
     ///
     /// # Errors
     /// The errors of [`write`](SpaceHandle::write).
@@ -99,11 +100,13 @@ impl SpaceHandle {
         self.change(|replica, now| replica.create(collection, body.clone(), now))
     }
 
-    /// Replaces the body of a record.
+    /// Changes the parts of a record that `edit` names. A [`Value`] replaces only the body, and keeps the record's
+    /// files, links and tags.
     ///
     /// # Errors
     /// [`WriteError::NoRecord`], or the errors of [`write`](SpaceHandle::write).
-    pub fn edit(&self, key: &str, edit: Value) -> Result<Version> {
+    pub fn edit(&self, key: &str, edit: impl Into<Edit>) -> Result<Version> {
+        let edit: Edit = edit.into();
         self.change(|replica, now| replica.edit(key, edit.clone(), now))
     }
 
@@ -160,11 +163,10 @@ impl SpaceHandle {
             .add_file(content)
             .map_err(ClientError::AddFile)?;
         let body = Object::from([("name", Value::from(name)), ("file", file.to_body_json())]);
-        let write = Write {
-            files: vec![file.to_files_entry()],
-            ..Write::new(collection, None, Some(body.into()))
-        };
-        match self.change_in(&shared, |replica, now| replica.write(write.clone(), now)) {
+        let body = Value::from(body);
+        match self.change_in(&shared, |replica, now| {
+            replica.create(collection, body.clone(), now)
+        }) {
             Ok(version) => Ok((version, file)),
             Err(error) => {
                 if !shared.is_closed() {

@@ -86,7 +86,7 @@ pub(super) async fn run(client: &Client, command: &FileCommand, out: Output<'_>)
 
 async fn put(client: &Client, args: &PutArgs, out: Output<'_>) -> Result<()> {
     let entry = args.common.selector.find(client.folder())?;
-    let mut replica = client.folder().replica(&entry)?;
+    let mut replica = client.manual().replica(entry.space.id())?;
     let nodes = nodes_to_dial(&entry, &replica);
     let content = File::open(&args.path).with_context(|| args.path.display().to_string())?;
     if sealed_size(content.metadata()?.len()) > MAX_FILE_SIZE {
@@ -151,7 +151,7 @@ async fn get(client: &Client, args: &GetArgs, out: Output<'_>) -> Result<()> {
         bail!("{} already exists", args.out.display());
     }
     let entry = args.common.selector.find(client.folder())?;
-    let mut replica = client.folder().replica(&entry)?;
+    let mut replica = client.manual().replica(entry.space.id())?;
     let file = find_file(&replica, &args.key, args.file.as_deref())?;
     let content = match args.range {
         None => 0..content_length(file.reference.size),
