@@ -48,7 +48,7 @@ async fn run_command(list: &SpaceHandle, line: &str) -> Result<()> {
         let is_match = |record: &Record| parse_item(record) == Some((text, false));
         let item = records.into_iter().find(is_match).context("no such item")?;
         let body = Object::from([("text", Value::from(text)), ("done", Value::Bool(true))]);
-        list.edit(&item.key, body.into())?;
+        list.edit(&item.key, Value::from(body))?;
     } else if line == "invite" {
         let link = list.members().invite_link(Some("editor"), DAY).await?;
         println!("Link: {}", link.text);

@@ -198,6 +198,7 @@ fn repetition(space: &Space, source: &Version) -> Option<Write> {
     Some(Write {
         links: items(links.as_ref()),
         files: items(source.member("files")),
+        tags: items(source.member("tags")),
         retain: source.retain(),
         ..Write::new(source.collection(), Some(source.key().to_owned()), body)
     })
