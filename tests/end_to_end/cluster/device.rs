@@ -6,14 +6,12 @@ use std::time::Duration;
 
 use client_cli::load::dialer::redial_delay;
 use futures::future::join_all;
-use minca_client::client::{
+use minca_client::advanced::connection::{
     ConnectError, Connection, ConnectionError, ConnectionEvent, FetchError, Options,
 };
-use minca_client::identity::Account;
-use minca_client::identity::randomness::SystemRandomness;
-use minca_client::replica::Replica;
-use minca_client::space::Space;
-use minca_client::storage::files::{SealedFile, content_length};
+use minca_client::advanced::replica::Replica;
+use minca_client::files::{SealedFile, content_length};
+use minca_client::{Account, Space, SystemRandomness};
 use minca_record::content_id::ContentId;
 use minca_record::json::Value;
 use minca_record::url::NodeUrl;
@@ -284,7 +282,10 @@ impl Device {
         self.connection = Some(connection);
         let range = 0..content_length(file.reference.size);
         let mut content = Vec::new();
-        self.replica.read_file(file, &range, &mut content).unwrap();
+        self.replica
+            .files_mut()
+            .read_file(file, &range, &mut content)
+            .unwrap();
         Some(content)
     }
 

@@ -2,9 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use minca_client::identity::Account;
-use minca_client::identity::randomness::SystemRandomness;
-use minca_client::replica::{access, cutoff};
+use minca_client::advanced::replica::cutoff;
+use minca_client::{Account, SystemRandomness, access};
 use minca_record::content_id::ContentId;
 use minca_record::url::NodeUrl;
 
@@ -21,7 +20,12 @@ pub async fn add_member(founder: &mut Device, urls: &[NodeUrl]) -> Device {
 
     let mut member = Device::new(&account, founder.replica.space(), urls, 0);
     Box::pin(member.sync(&[], &founder.versions())).await;
-    let member_key = member.replica.publish_member_key(now()).unwrap().unwrap();
+    let member_key = member
+        .replica
+        .key_writer()
+        .publish_member_key(now())
+        .unwrap()
+        .unwrap();
     Box::pin(member.sync(&[member_key], &BTreeSet::new())).await;
     Box::pin(founder.sync(&[], &member.versions())).await;
     member
@@ -44,7 +48,7 @@ pub async fn remove_member(founder: &mut Device, member: &Device) -> ContentId {
 
 /// Changes the key, then writes a note with the new key and returns its id.
 pub async fn change_key(founder: &mut Device) -> ContentId {
-    let key_change = founder.replica.change_key(now()).unwrap();
+    let key_change = founder.replica.key_writer().change_key(now()).unwrap();
     Box::pin(founder.sync(&key_change, &BTreeSet::new())).await;
 
     let note = founder

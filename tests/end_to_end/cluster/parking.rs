@@ -3,9 +3,8 @@
 use std::collections::BTreeSet;
 
 use holdfast::admin_client::AdminClient;
-use minca_client::client::{Connection, ConnectionError, Options};
-use minca_client::identity::Account;
-use minca_client::space::Space;
+use minca_client::advanced::connection::{Connection, ConnectionError, Options};
+use minca_client::{Account, Space};
 use minca_record::constitution::Visibility;
 use serde_json::Value;
 use server::roles::LinkKind;
@@ -215,7 +214,12 @@ async fn parked_sockets_count_in_limits_metrics_and_the_console() {
     let open_sockets = r#"minca_host_sockets{state="open"}"#;
     assert_eq!(metric(&kit, open_sockets).await, 2);
     let mut third = Box::new(new_device(&account, &space));
-    let refused = Box::pin(Connection::open(&kit.url(), &mut third, Options::default())).await;
+    let refused = Box::pin(Connection::open(
+        &kit.url(),
+        &mut *third,
+        Options::default(),
+    ))
+    .await;
     let refusal = refused.err().unwrap().to_string();
     assert!(refusal.contains("429"), "{refusal}");
 

@@ -3,13 +3,11 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
 
-use minca_client::hosts::api::HostClient;
-use minca_client::hosts::trial::Trial;
-use minca_client::identity::Account;
-use minca_client::identity::randomness::SystemRandomness;
-use minca_client::replica::{access, cutoff};
-use minca_client::space::Space;
-use minca_client::storage::files::SealedFile;
+use minca_client::advanced::hosts::api::HostClient;
+use minca_client::advanced::hosts::trial::Trial;
+use minca_client::advanced::replica::cutoff;
+use minca_client::files::SealedFile;
+use minca_client::{Account, Space, SystemRandomness, access};
 use minca_record::constitution::Visibility;
 use minca_record::content_id::ContentId;
 use minca_record::url::NodeUrl;
@@ -125,10 +123,12 @@ impl Team {
         history.write_note(&mut guest).await;
         history.write_note(phone).await;
 
-        let written =
-            laptop
-                .replica
-                .write_file("app.file", "file", &mut &content(FILE_BYTES)[..], now());
+        let written = laptop.replica.files_mut().write_file(
+            "app.file",
+            "file",
+            &mut &content(FILE_BYTES)[..],
+            now(),
+        );
         let (version, file) = written.unwrap();
         history.commit(laptop, &[version]).await;
         laptop.offer(&file).await;
@@ -150,7 +150,7 @@ impl Team {
             "a removed member was served"
         );
 
-        let key_change = laptop.replica.change_key(now()).unwrap();
+        let key_change = laptop.replica.key_writer().change_key(now()).unwrap();
         history.commit(laptop, &key_change).await;
         guest.assert_rejected().await;
         self.removed.push(guest);

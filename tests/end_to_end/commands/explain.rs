@@ -2,12 +2,9 @@
 
 use std::process::Output;
 
-use minca_client::client::Connection;
-use minca_client::identity::Account;
-use minca_client::identity::randomness::SystemRandomness;
-use minca_client::replica::access;
-use minca_client::replica::{Replica, Write};
-use minca_client::space::Space;
+use minca_client::advanced::connection::Connection;
+use minca_client::advanced::replica::Replica;
+use minca_client::{Account, Space, SystemRandomness, Write, access};
 use minca_record::constitution::Visibility;
 use minca_record::files::ChunkList;
 use minca_record::json::{MAX_MESSAGE_DEPTH, Object, Value, from_slice};

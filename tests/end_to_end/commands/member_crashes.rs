@@ -19,11 +19,11 @@ use std::process::Command;
 
 use holdfast::admin_client::AdminClient;
 use hyper::Method;
-use minca_client::folder::entry::{Purpose, SpaceEntry};
-use minca_client::folder::{DataFolder, FolderError, MemberFolder};
-use minca_client::replica::Replica;
-use minca_client::space::OpenedBody;
-use minca_client::storage::files::content_length;
+use minca_client::advanced::folder::entry::{Purpose, SpaceEntry};
+use minca_client::advanced::replica::Replica;
+use minca_client::error::FolderError;
+use minca_client::files::content_length;
+use minca_client::{DataFolder, MemberFolder, OpenedBody};
 use minca_record::did::Did;
 use tempfile::TempDir;
 use testkit::strace::{Threads, Trace};
@@ -301,10 +301,13 @@ fn contents(folder: &MemberFolder) -> BTreeSet<String> {
                 panic!("unreadable record in {}", record.collection);
             };
             found.extend(body.as_str().map(|text| format!("note {text}")));
-            for file in replica.attached_files(&record.id) {
+            for file in replica.files().attached_files(&record.id) {
                 let range = 0..content_length(file.reference.size);
                 let mut bytes = Vec::new();
-                replica.read_file(&file, &range, &mut bytes).unwrap();
+                replica
+                    .files_mut()
+                    .read_file(&file, &range, &mut bytes)
+                    .unwrap();
                 found.insert(format!("file of {} bytes", bytes.len()));
             }
         }
@@ -523,6 +526,7 @@ async fn assert_join_resumes(invite: InviteForm, killed: KilledCommand) {
         replicas(&open_folder(&owner.folder()))
             .next()
             .unwrap()
+            .keys()
             .readers()
     };
     let prepare = async || {
@@ -538,7 +542,7 @@ async fn assert_join_resumes(invite: InviteForm, killed: KilledCommand) {
         }
         assert_eq!(guest.download().await, expected);
         let mut members = readers();
-        assert!(members.insert(guest.identity().unwrap().0));
+        assert!(members.insert(guest.identity().unwrap()));
         owner.run(&["sync"]).await;
         assert_eq!(readers(), members);
     };

@@ -3,9 +3,9 @@
 use std::process::Command;
 
 use holdfast::commands::verify::Report;
-use minca_client::client::{Connection, Options};
-use minca_client::identity::randomness::SystemRandomness;
-use minca_client::replica::Replica;
+use minca_client::SystemRandomness;
+use minca_client::advanced::connection::{Connection, Options};
+use minca_client::advanced::replica::Replica;
 use minca_record::constitution::Visibility;
 use minca_record::json;
 use minca_record::url::NodeUrl;

@@ -83,7 +83,7 @@ async fn a_full_disk_makes_the_host_unready_and_it_recovers_without_traffic_as_r
     let url = kit.url();
     let mut device = kit.device(&account, &space, Initiator::Device);
     tokio::select! {
-        _ = minca_client::client::Connection::open(&url, &mut device, Default::default()) => {}
+        _ = minca_client::advanced::connection::Connection::open(&url, &mut device, Default::default()) => {}
         () = async { eventually!(captured_logs().contains("a database operation failed")) } => {}
     }
     server.run_sql("ALTER TABLE spaces RENAME misplaced TO read_key");

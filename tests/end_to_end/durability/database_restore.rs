@@ -1,8 +1,7 @@
 //! Restoring a lost database from the bucket.
 
-use minca_client::identity::Account;
-use minca_client::replica::Replica;
-use minca_client::space::Space;
+use minca_client::advanced::replica::Replica;
+use minca_client::{Account, Space};
 use minca_record::constitution::Visibility;
 use server::roles::{Host, HostError, LinkKind};
 use server::storage::{OwnershipError, StorageError, recovery};

@@ -4,11 +4,9 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
-use minca_client::client::{Connection, Options};
-use minca_client::identity::Account;
-use minca_client::identity::randomness::SystemRandomness;
-use minca_client::replica::Replica;
-use minca_client::space::Space;
+use minca_client::advanced::connection::{Connection, Options};
+use minca_client::advanced::replica::Replica;
+use minca_client::{Account, Space, SystemRandomness};
 use minca_record::constitution::Visibility;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
@@ -51,7 +49,7 @@ async fn write_until_killed(
         if is_due && let Some(host) = host.take() {
             host.kill();
         }
-        let is_disconnected = matches!(driven, Err(error) if !matches!(error, minca_client::client::ConnectionError::TimedOut { .. }));
+        let is_disconnected = matches!(driven, Err(error) if !matches!(error, minca_client::advanced::connection::ConnectionError::TimedOut { .. }));
         if is_disconnected || pushed.is_err() {
             break;
         }
@@ -117,7 +115,8 @@ async fn kill_repeatedly(should_kill: impl Fn(usize, &Replica, Did) -> bool) {
 async fn acknowledged_versions_survive_kills_at_random_points() {
     let random: Vec<u8> = (0..kill_count())
         .map(|_| {
-            minca_client::identity::randomness::random_bytes::<1>(&mut SystemRandomness).unwrap()[0]
+            minca_client::advanced::identity::randomness::random_bytes::<1>(&mut SystemRandomness)
+                .unwrap()[0]
         })
         .collect();
     kill_repeatedly(|kill, device, _| device.store().len() > 2 + usize::from(random[kill]) / 2)
@@ -143,7 +142,9 @@ async fn a_kill_during_an_upload_refetches_only_the_parts_in_flight() {
     add_space(holdfast(folder.path(), "carry add"), &space);
     let mut device = new_device(&account, &space);
     let film = content(100 * MEBIBYTE);
-    let film = device.write_file("app.file", "a film", &mut &film[..], now());
+    let film = device
+        .files_mut()
+        .write_file("app.file", "a film", &mut &film[..], now());
     let (_, film) = film.unwrap();
     let chunks = film.reference.size.div_ceil(CHUNK_SIZE) as usize;
     let mut served = 0;

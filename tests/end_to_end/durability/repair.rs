@@ -3,8 +3,8 @@
 use std::path::Path;
 use std::process::Command;
 
-use minca_client::replica::Replica;
-use minca_client::space::Space;
+use minca_client::Space;
+use minca_client::advanced::replica::Replica;
 use minca_record::constitution::Visibility;
 use server::roles::{Host, LinkKind};
 use testkit::postgres_server::Server;
@@ -19,7 +19,7 @@ use crate::support::{
 const REPAIRED: &str = r#"minca_host_scrubs_total{result="repaired"} 1"#;
 
 /// The texts that a new device of the account receives in one connection.
-async fn read(kit: &Kit, account: &minca_client::identity::Account, space: &Space) -> Vec<String> {
+async fn read(kit: &Kit, account: &minca_client::Account, space: &Space) -> Vec<String> {
     let mut device = new_device(account, space);
     eventually!(try_sync(&kit.url(), &mut device).await);
     texts(&device)

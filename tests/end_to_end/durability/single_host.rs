@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use minca_client::client::{Connection, Options};
+use minca_client::advanced::connection::{Connection, Options};
 use minca_hosting::constants::SPACES_PATH;
 use minca_record::constitution::Visibility;
 use minca_record::content_id::ContentId;

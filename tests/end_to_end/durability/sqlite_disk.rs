@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::Command;
 
 use clock::UnixTime;
-use minca_client::replica::Replica;
+use minca_client::advanced::replica::Replica;
 use minca_record::constitution::Visibility;
 use minca_record::url::NodeUrl;
 use testkit::eventually;

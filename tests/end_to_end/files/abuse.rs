@@ -3,14 +3,13 @@
 use std::io::Cursor;
 use std::time::Duration;
 
-use minca_client::client::push_only::{self, Pusher, ResponseReader};
-use minca_client::client::{Connection, ConnectionError, DialParams};
-use minca_client::identity::Account;
-use minca_client::identity::randomness::{SystemRandomness, random_bytes};
-use minca_client::replica::{Replica, Write};
-use minca_client::replica::{access, cutoff};
-use minca_client::storage::files::SealedFile;
-use minca_client::sync::ServeMode;
+use minca_client::advanced::connection::push_only::{self, Pusher, ResponseReader};
+use minca_client::advanced::connection::{Connection, ConnectionError, DialParams};
+use minca_client::advanced::identity::randomness::random_bytes;
+use minca_client::advanced::replica::{Replica, cutoff};
+use minca_client::advanced::sync::ServeMode;
+use minca_client::files::SealedFile;
+use minca_client::{Account, SystemRandomness, Write, access};
 use minca_record::derive::invite_key;
 use minca_record::files::{FileRef, chunk_count};
 use minca_sync::envelope::write_sync;
@@ -76,7 +75,10 @@ async fn devices_that_serve_files_badly_do_not_block_others() {
         let mut connection = fixture.kit.connect(&mut device).await;
         for _ in 0..3 {
             let bytes = content(700_000);
-            let written = device.write_file("app.file", "bad", &mut Cursor::new(bytes), now());
+            let written =
+                device
+                    .files_mut()
+                    .write_file("app.file", "bad", &mut Cursor::new(bytes), now());
             let (version, file) = written.unwrap();
             if behavior == ServeMode::Corrupt {
                 copy_file(&file.reference, &mut device, &mut fixture.device);

@@ -3,8 +3,9 @@
 use std::io::{Cursor, Read, Write};
 use std::time::Duration;
 
-use minca_client::replica::{Edit, Replica};
-use minca_client::storage::files::DiskFileStore;
+use minca_client::Edit;
+use minca_client::advanced::replica::Replica;
+use minca_client::advanced::storage::files::DiskFileStore;
 use minca_record::constitution::Visibility;
 use minca_record::files::MAX_FILE_SIZE;
 use server::storage::recovery;
@@ -103,9 +104,12 @@ async fn a_file_survives_database_loss_and_corruption_is_repaired() {
 
 async fn assert_upload_resumes(mut fixture: FileFixture) {
     let bytes = content(16 << 20);
-    let written = fixture
-        .device
-        .write_file("app.file", "a film", &mut Cursor::new(&bytes), now());
+    let written = fixture.device.files_mut().write_file(
+        "app.file",
+        "a film",
+        &mut Cursor::new(&bytes),
+        now(),
+    );
     let (version, file) = written.unwrap();
     fixture
         .connection
@@ -145,7 +149,7 @@ async fn a_file_is_not_served_through_another_space() {
     let mut stranger = fixture.kit.device(&account, &space, Initiator::Device);
     let mut connection = fixture.kit.connect(&mut stranger).await;
     // The stranger references the same file, which it cannot upload, and then requests it.
-    let write = minca_client::replica::Write {
+    let write = minca_client::Write {
         collection: "app.file".to_owned(),
         body: Some(body("mine")),
         files: vec![file.to_files_entry()],
@@ -193,9 +197,13 @@ async fn an_unreferenced_file_is_deleted_from_the_bucket() {
     fixture.upload(&content(6 << 20)).await;
     assert_eq!(fixture.bucket_files().len(), 2);
     let records = fixture.device.records(None);
-    let record = records
-        .iter()
-        .find(|record| fixture.device.attached_files(&record.id).contains(&file));
+    let record = records.iter().find(|record| {
+        fixture
+            .device
+            .files()
+            .attached_files(&record.id)
+            .contains(&file)
+    });
     let key = record.unwrap().key.clone();
     let edit = fixture
         .device
@@ -233,10 +241,11 @@ async fn the_largest_file_round_trips() {
         device.sync_mut().set_file_store(Box::new(files));
     };
     store_files_in(&mut fixture.device, "one");
-    let length = minca_client::storage::files::content_length(MAX_FILE_SIZE);
+    let length = minca_client::files::content_length(MAX_FILE_SIZE);
     let mut zeros = std::io::repeat(0).take(length);
     let written = fixture
         .device
+        .files_mut()
         .write_file("app.file", "a film", &mut zeros, now());
     let (version, file) = written.unwrap();
     assert_eq!(file.reference.size, MAX_FILE_SIZE);
@@ -254,7 +263,10 @@ async fn the_largest_file_round_trips() {
     let fetched = connection.fetch_file(&mut other, file.reference, None, long_timeout, |_| {});
     fetched.await.unwrap();
     let mut zeros = ZeroCounter(0);
-    other.read_file(&file, &(0..length), &mut zeros).unwrap();
+    other
+        .files_mut()
+        .read_file(&file, &(0..length), &mut zeros)
+        .unwrap();
     assert_eq!(zeros.0, length);
     fixture.kit.finish().await;
 }

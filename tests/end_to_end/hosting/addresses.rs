@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 
 use axum::Router;
 use axum::routing::{any, get};
-use minca_client::Client;
-use minca_client::api::{Notice, Unsubscribe};
-use minca_client::hosts::account_spaces;
-use minca_client::hosts::api::HostClient;
-use minca_client::hosts::registry::{RegisteredHost, save_host};
+use minca_client::advanced::hosts::account_spaces;
+use minca_client::advanced::hosts::api::HostClient;
+use minca_client::advanced::hosts::registry::{RegisteredHost, save_host};
+use minca_client::subscription::Unsubscribe;
+use minca_client::{Client, Notice};
 use minca_hosting::constants::{DESCRIPTION_PATH, HOST_FORMAT};
 use minca_hosting::device::hosting_key;
 use serde_json::{Value, json};

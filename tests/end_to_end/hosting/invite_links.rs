@@ -113,7 +113,7 @@ async fn expired_link_is_rejected_and_its_invite_closed() {
     let fixture = Box::pin(Fixture::start(&[])).await;
     let link = create_link(&fixture.owner, &["open", "editor", "--expires", "1s"]).await;
     eventually!(
-        minca_client::api::resolve_invite(&link, &[], &[])
+        minca_client::advanced::resolve_invite(&link, &[], &[])
             .await
             .is_err()
     );

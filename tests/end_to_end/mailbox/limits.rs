@@ -42,7 +42,7 @@ async fn fill(kit: &Kit, address: u8) -> (u32, String) {
 }
 
 /// Writes a record in a new space, and reads it on a second device.
-async fn assert_sync_works(kit: &Kit, devices: &mut [minca_client::replica::Replica; 2]) {
+async fn assert_sync_works(kit: &Kit, devices: &mut [minca_client::advanced::replica::Replica; 2]) {
     let [writer, reader] = devices;
     writer.create("app.note", body("written"), now()).unwrap();
     kit.sync(writer).await;
@@ -50,7 +50,7 @@ async fn assert_sync_works(kit: &Kit, devices: &mut [minca_client::replica::Repl
     assert_eq!(texts(reader), ["written"]);
 }
 
-async fn host_with_devices(flags: &[&str]) -> (Kit, [minca_client::replica::Replica; 2]) {
+async fn host_with_devices(flags: &[&str]) -> (Kit, [minca_client::advanced::replica::Replica; 2]) {
     let mut kit = Kit::start_with(flags).await;
     let (account, space) = new_account_with_space(Visibility::Private);
     kit.host_space(&space).await;

@@ -1,6 +1,6 @@
 //! Short links that an account keeps in its carry space (06 §4.2).
 
-use minca_client::replica::Replica;
+use minca_client::advanced::replica::Replica;
 use minca_hosting::constants::LINKS;
 use minca_record::derive::invite_topic;
 use minca_record::hash::sha256;

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
-use minca_client::space::Space;
+use minca_client::Space;
 
 pub const BINARY: &str = env!("CARGO_BIN_EXE_holdfast");
 

@@ -1,12 +1,11 @@
 //! Accounts, spaces and in-memory devices.
 
 use clock::UnixTime;
-use minca_client::client::{Connection, ConnectionError, Options};
-use minca_client::identity::randomness::SystemRandomness;
-use minca_client::identity::{Account, Device};
-use minca_client::replica::{Replica, Write};
-use minca_client::space::Space;
-use minca_client::storage::local_store::LocalStore;
+use minca_client::advanced::connection::{Connection, ConnectionError, Options};
+use minca_client::advanced::identity::Device;
+use minca_client::advanced::replica::Replica;
+use minca_client::advanced::storage::local_store::LocalStore;
+use minca_client::{Account, Space, SystemRandomness, Write};
 use minca_record::constitution::Visibility;
 use minca_record::json::{Object, Value};
 use minca_record::url::NodeUrl;
@@ -52,7 +51,11 @@ pub fn body(text: &str) -> Value {
 /// Writes a note without tags, skipping the checks of `Replica::write`, as another client might.
 pub fn write_unchecked_note(replica: &mut Replica, text: &str) -> Version {
     let write = Write::new("app.note", None, Some(body(text)));
-    let draft = replica.draft(write, now()).unwrap().without("tags");
+    let draft = replica
+        .drafter()
+        .draft(write, now())
+        .unwrap()
+        .without("tags");
     let version = Version::from_json(draft.sign(replica.device().key()).into()).unwrap();
     replica.insert_own(version.clone()).unwrap();
     version
@@ -64,7 +67,7 @@ pub fn texts(replica: &Replica) -> Vec<String> {
         .records(None)
         .into_iter()
         .filter_map(|record| match record.body {
-            minca_client::space::OpenedBody::Body(body) => {
+            minca_client::OpenedBody::Body(body) => {
                 Some(body.as_object()?.get("text")?.as_str()?.to_owned())
             }
             _ => None,

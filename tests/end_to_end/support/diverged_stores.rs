@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use clock::UnixTime;
-use minca_client::client::{Connection, Options};
-use minca_client::replica::Replica;
+use minca_client::advanced::connection::{Connection, Options};
+use minca_client::advanced::replica::Replica;
 use minca_record::json::{Object, Value};
 use minca_record::url::NodeUrl;
 use minca_record::version::Version;

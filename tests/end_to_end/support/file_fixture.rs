@@ -2,11 +2,10 @@
 
 use std::path::PathBuf;
 
-use minca_client::client::Connection;
-use minca_client::identity::Account;
-use minca_client::replica::Replica;
-use minca_client::space::Space;
-use minca_client::storage::files::SealedFile;
+use minca_client::advanced::connection::Connection;
+use minca_client::advanced::replica::Replica;
+use minca_client::files::SealedFile;
+use minca_client::{Account, Space};
 use minca_record::constitution::Visibility;
 use minca_record::version::Version;
 
@@ -52,6 +51,7 @@ impl FileFixture {
     pub async fn upload(&mut self, mut bytes: &[u8]) -> SealedFile {
         let written = self
             .device
+            .files_mut()
             .write_file("app.file", "a file", &mut bytes, now());
         let (version, file) = written.unwrap();
         self.push(&version, &file).await;
@@ -89,8 +89,11 @@ impl FileFixture {
         let fetched = connection.fetch_file(&mut other, file.reference, None, WAIT, |_| {});
         fetched.await.unwrap();
         let mut out = Vec::new();
-        let length = minca_client::storage::files::content_length(file.reference.size);
-        other.read_file(file, &(0..length), &mut out).unwrap();
+        let length = minca_client::files::content_length(file.reference.size);
+        other
+            .files_mut()
+            .read_file(file, &(0..length), &mut out)
+            .unwrap();
         connection.close(&mut other).await;
         out
     }

@@ -6,11 +6,9 @@
 use std::io::Write;
 
 use control_plane::space_file;
-use minca_client::client::{Connection, Options};
-use minca_client::identity::Account;
-use minca_client::identity::randomness::SystemRandomness;
-use minca_client::replica::Replica;
-use minca_client::space::Space;
+use minca_client::advanced::connection::{Connection, Options};
+use minca_client::advanced::replica::Replica;
+use minca_client::{Account, Space, SystemRandomness};
 use minca_record::constitution::Visibility;
 use minca_record::url::NodeUrl;
 use server::config::Config;

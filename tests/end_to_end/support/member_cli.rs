@@ -4,10 +4,10 @@ use std::path::{Path, PathBuf};
 
 use clap::Parser;
 use client_cli::member::{MemberArgs, run};
-use minca_client::client::{Connection, Options};
-use minca_client::folder::MemberFolder;
-use minca_client::hosts::account_spaces;
-use minca_client::replica::Replica;
+use minca_client::MemberFolder;
+use minca_client::advanced::connection::{Connection, Options};
+use minca_client::advanced::hosts::account_spaces;
+use minca_client::advanced::replica::Replica;
 use minca_record::content_id::ContentId;
 
 use super::BINARY;

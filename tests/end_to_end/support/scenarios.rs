@@ -1,10 +1,7 @@
 //! Workloads that tests in several modules run on a [`Kit`].
 
-use minca_client::identity::Account;
-use minca_client::identity::randomness::SystemRandomness;
-use minca_client::replica::access;
-use minca_client::replica::{Replica, Write};
-use minca_client::space::Space;
+use minca_client::advanced::replica::Replica;
+use minca_client::{Account, Space, SystemRandomness, Write, access};
 use minca_record::constitution::Visibility;
 use minca_record::json::{Object, Value};
 

@@ -2,10 +2,9 @@
 
 use std::process::Command;
 
-use minca_client::client::{Connection, Options};
-use minca_client::identity::Account;
-use minca_client::replica::Replica;
-use minca_client::space::Space;
+use minca_client::advanced::connection::{Connection, Options};
+use minca_client::advanced::replica::Replica;
+use minca_client::{Account, Space};
 use minca_record::constitution::Visibility;
 use minca_record::url::NodeUrl;
 use testkit::eventually;

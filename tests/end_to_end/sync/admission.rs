@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use minca_client::client::{Connection, ConnectionEvent, Options};
-use minca_client::identity::randomness::SystemRandomness;
+use minca_client::SystemRandomness;
+use minca_client::advanced::connection::{Connection, ConnectionEvent, Options};
 use minca_record::base64url;
 use minca_record::constitution::Visibility;
 use minca_sync::handshake::Nonce;

@@ -39,10 +39,10 @@ async fn share_file(pair: &mut Pair) -> SealedFile {
 
 /// Attaches a file on Alice's device without syncing. Bob then sends the hosts a record that references it.
 async fn share_record_only(pair: &mut Pair) -> SealedFile {
-    let mut source = pair.alice.space(pair.space).unwrap();
+    let source = pair.alice.space(pair.space).unwrap();
     let file = attach(&source);
     drop(source);
-    let mut handle = pair.bob.space(pair.space).unwrap();
+    let handle = pair.bob.space(pair.space).unwrap();
     let record = minca_client::Write {
         collection: "app.file".to_owned(),
         body: Some(file.to_body_json()),
@@ -115,7 +115,7 @@ async fn a_member_downloads_from_the_next_host_and_then_needs_none() {
         .unwrap();
     let mut read = Vec::new();
     let whole = 0..content_length(file.reference.size);
-    let mut handle = bob.space(space).unwrap();
+    let handle = bob.space(space).unwrap();
     handle.read_file(&file, &whole, &mut read).unwrap();
     assert!(read == content());
 }
@@ -125,7 +125,7 @@ async fn a_file_that_a_watch_attaches_reaches_another_watch() {
     let kit = Kit::start_with(FREE_HOSTING).await;
     let pair = Box::pin(Pair::new(&[kit.http_url()])).await;
     let space = pair.space;
-    let mut alice = Watch::start(pair.alice);
+    let alice = Watch::start(pair.alice);
     let mut bob = Watch::start(pair.bob);
 
     let written = alice

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use minca_client::identity::randomness::SystemRandomness;
+use minca_client::SystemRandomness;
 use minca_record::constitution::Visibility;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;

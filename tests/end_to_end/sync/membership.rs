@@ -1,10 +1,9 @@
 //! The host enforces access changes as members join and are removed.
 
-use minca_client::client::{Connection, Options};
-use minca_client::identity::Account;
-use minca_client::identity::randomness::{SystemRandomness, random_bytes};
-use minca_client::replica::{Replica, Write};
-use minca_client::replica::{access, cutoff};
+use minca_client::advanced::connection::{Connection, Options};
+use minca_client::advanced::identity::randomness::random_bytes;
+use minca_client::advanced::replica::{Replica, cutoff};
+use minca_client::{Account, SystemRandomness, Write, access};
 use minca_record::constitution::Visibility;
 use minca_record::derive::invite_key;
 use minca_record::json::{Object, Value};
@@ -64,7 +63,11 @@ async fn join_and_remove(link: LinkKind) {
             .unwrap();
         let join = access::join(space.id(), &account.did(), "editor", &secret);
         write_access_change(&mut connection, &mut member, join).await;
-        let key = member.publish_member_key(now()).unwrap().unwrap();
+        let key = member
+            .key_writer()
+            .publish_member_key(now())
+            .unwrap()
+            .unwrap();
         push_all(&mut connection, &mut member, &[key]).await;
         members.push((member, connection));
     }
@@ -92,7 +95,7 @@ async fn join_and_remove(link: LinkKind) {
     assert!(closed.contains("code 1000"), "{closed}");
     let early = Connection::open(&kit.url(), &mut leaver, Options::default()).await;
     assert!(early.is_err_and(|error| error.is_admission_denied()));
-    let changed = founder.change_key(now()).unwrap();
+    let changed = founder.key_writer().change_key(now()).unwrap();
     push_all(&mut to_founder, &mut founder, &changed).await;
     let again = Connection::open(&kit.url(), &mut leaver, Options::default()).await;
     let refused = again.err().unwrap().to_string();
@@ -142,7 +145,7 @@ async fn a_host_many_key_changes_behind_admits_a_member() {
     // In the second round the host's key is neither the oldest nor among the newest.
     for changes in [1, 7] {
         for _ in 0..changes {
-            founder.change_key(now()).unwrap();
+            founder.key_writer().change_key(now()).unwrap();
         }
         let mut connection = kit.connect(&mut founder).await;
         push_all(&mut connection, &mut founder, &[]).await;
@@ -159,7 +162,7 @@ async fn add_member(kit: &mut Kit, founder: &mut Replica) -> Replica {
     kit.sync(founder).await;
     let mut member = kit.device(&account, founder.space(), Initiator::Device);
     kit.sync(&mut member).await;
-    member.publish_member_key(now()).unwrap();
+    member.key_writer().publish_member_key(now()).unwrap();
     kit.sync(&mut member).await;
     kit.sync(founder).await;
     member
@@ -180,7 +183,7 @@ async fn a_member_that_missed_two_key_changes_syncs_and_a_removed_one_gets_nothi
         let removal = access::remove(&did.to_string(), cutoff::for_account(&founder, &did));
         founder.write(removal, now()).unwrap();
         for text in ["first", "second"] {
-            founder.change_key(now()).unwrap();
+            founder.key_writer().change_key(now()).unwrap();
             founder.create("app.note", body(text), now()).unwrap();
         }
         kit.sync(&mut founder).await;
@@ -235,10 +238,10 @@ async fn any_of_fifty_earlier_keys_is_admitted_after_a_restore() {
         if change % 25 == 0 {
             devices.push(kit.device(&account, founder.space(), Initiator::Host));
         }
-        founder.change_key(now()).unwrap();
+        founder.key_writer().change_key(now()).unwrap();
     }
     // This device's newest key is unknown to the host.
-    devices[0].change_key(now()).unwrap();
+    devices[0].key_writer().change_key(now()).unwrap();
     founder.create("app.note", body("latest"), now()).unwrap();
     kit.sync(&mut founder).await;
     kit.stop().await;

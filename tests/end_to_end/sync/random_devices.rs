@@ -339,7 +339,6 @@ fn seeds() -> Range<u64> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[expect(clippy::print_stderr, reason = "a failure shows its seed")]
 async fn every_successful_write_reaches_all_devices() {
     for seed in seeds() {
         eprintln!("seed {seed}");

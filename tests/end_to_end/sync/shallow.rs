@@ -1,6 +1,6 @@
 //! A running host serves shallow sets (05 §5.1).
 
-use minca_client::identity::randomness::SystemRandomness;
+use minca_client::SystemRandomness;
 use minca_record::constitution::Visibility;
 use minca_record::{base64url, hex};
 use minca_sync::handshake::Nonce;

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use minca_client::client::{Connection, Options};
+use minca_client::advanced::connection::{Connection, Options};
 use minca_record::constitution::Visibility;
 use minca_sync::envelope::{Envelope, write_sync};
 use minca_sync::frame::Frame;

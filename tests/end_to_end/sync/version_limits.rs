@@ -1,6 +1,7 @@
 //! The largest, deepest and most unusual valid versions are stored, served, flushed and restored.
 
-use minca_client::replica::{Replica, Write};
+use minca_client::Write;
+use minca_client::advanced::replica::Replica;
 use minca_record::constitution::Visibility;
 use minca_record::content_id::ContentId;
 use minca_record::json::{Object, Value};
@@ -75,6 +76,7 @@ fn with_lenient_members(writer: &mut Replica) -> Version {
     };
     let log = Object::from([("n", Value::from(1u32)), ("prev", "not an id".into())]);
     let draft = writer
+        .drafter()
         .draft(write, now())
         .unwrap()
         .set("tags", 7u32)

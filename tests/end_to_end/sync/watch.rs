@@ -5,12 +5,10 @@ use std::time::Duration;
 
 use holdfast::admin_client::AdminClient;
 use hyper::Method;
-use minca_client::api::{HostInfo, Notice};
-use minca_client::folder::{DataFolder, MemberFolder};
-use minca_client::identity::Account;
-use minca_client::identity::randomness::SystemRandomness;
-use minca_client::space::Visibility;
-use minca_client::{Client, Event, Events, Removal, SpaceHandle, SyncState};
+use minca_client::{
+    Account, Client, DataFolder, Event, Events, HostInfo, MemberFolder, Notice, Removal,
+    SpaceHandle, SyncState, SystemRandomness, Visibility,
+};
 use minca_record::content_id::ContentId;
 use tempfile::TempDir;
 use testkit::eventually;
@@ -35,8 +33,8 @@ pub(super) struct Pair {
 impl Pair {
     pub(super) async fn new(hosts: &[String]) -> Box<Pair> {
         let directory = tempfile::tempdir().unwrap();
-        let mut alice = new_device(&directory.path().join("alice"), new_account());
-        let mut bob = new_device(&directory.path().join("bob"), new_account());
+        let alice = new_device(&directory.path().join("alice"), new_account());
+        let bob = new_device(&directory.path().join("bob"), new_account());
         let space = alice.found("Notes", Visibility::Private).unwrap().id();
         for url in hosts {
             let host = HostInfo::fetch(url).await.unwrap();
@@ -194,7 +192,7 @@ async fn a_write_also_reaches_the_host_that_is_not_connected() {
     let second = Kit::start_with(FREE_HOSTING).await;
     let pair = Box::pin(Pair::new(&[first.http_url(), second.http_url()])).await;
     let space = pair.space;
-    let mut alice = Watch::start(pair.alice);
+    let alice = Watch::start(pair.alice);
     until_synced(&alice, space).await;
     let id = alice
         .space(space)
@@ -238,7 +236,7 @@ async fn dropping_a_watch_disconnects_and_unlocks_the_folder() {
     let kit = Kit::start_with(FREE_HOSTING).await;
     let pair = Box::pin(Pair::new(&[kit.http_url()])).await;
     let space = pair.space;
-    let mut bob = Watch::start(pair.bob);
+    let bob = Watch::start(pair.bob);
     until_synced(&bob, space).await;
     let has_sockets = async |count: usize| {
         let series = format!("minca_host_sockets{{state=\"open\"}} {count}\n");
@@ -248,7 +246,7 @@ async fn dropping_a_watch_disconnects_and_unlocks_the_folder() {
 
     let key = write(&bob, space, "last");
     drop(bob);
-    let mut bob = Client::new(open_folder(&pair.directory.path().join("bob")));
+    let bob = Client::new(open_folder(&pair.directory.path().join("bob")));
     assert!(bob.space(space).unwrap().record(&key).unwrap().is_some());
     eventually!(has_sockets(0).await);
 }
@@ -258,7 +256,7 @@ async fn the_accounts_other_device_follows_a_space_that_is_founded_and_left() {
     let kit = Kit::start_with(FREE_HOSTING).await;
     let pair = Box::pin(Pair::new(&[kit.http_url()])).await;
     let account = pair.alice.folder().account().clone();
-    let mut laptop = new_device(&pair.directory.path().join("laptop"), account);
+    let laptop = new_device(&pair.directory.path().join("laptop"), account);
     let host = HostInfo::fetch(&kit.http_url()).await.unwrap();
     Box::pin(laptop.hosts().recover(&host)).await.unwrap();
     let mut laptop = Watch::start(laptop);
@@ -293,8 +291,8 @@ async fn another_client_of_the_folder_is_synced_through_the_watch() {
 
     let folder = pair.directory.path().join("alice");
     let state = pair.directory.path().join("other-state");
-    let mut other = Client::new(MemberFolder::open(&folder, &state, Some(&code)).unwrap());
-    let mut handle = other.space(space).unwrap();
+    let other = Client::new(MemberFolder::open(&folder, &state, Some(&code)).unwrap());
+    let handle = other.space(space).unwrap();
     let version = handle.create(NOTES, "beside".into());
     let key = version.unwrap().key().to_owned();
     drop(handle);
@@ -308,7 +306,7 @@ async fn a_removed_member_is_told_and_the_others_continue() {
     let pair = Box::pin(Pair::new(&[kit.http_url()])).await;
     let space = pair.space;
     let guest = pair.bob.folder().account().did();
-    let mut alice = Watch::start(pair.alice);
+    let alice = Watch::start(pair.alice);
     let mut bob = Watch::start(pair.bob);
     until_synced(&alice, space).await;
     until_synced(&bob, space).await;
@@ -349,9 +347,9 @@ async fn a_file_over_the_quota_stalls_with_a_notice_until_there_is_room() {
     };
     set_quota(200_000).await;
 
-    let mut alice = Client::new(open_folder(&folder));
+    let alice = Client::new(open_folder(&folder));
     let content = vec![7_u8; 1_000_000];
-    let mut handle = alice.space(space).unwrap();
+    let handle = alice.space(space).unwrap();
     let written = handle.write_file("app.file", "film", &mut content.as_slice());
     written.unwrap();
     drop(handle);

@@ -9,7 +9,7 @@ use client_cli::member::{add_hint, escape_control, format_error};
 use hub_core::Frontier;
 use indicatif::{ProgressBar, ProgressStyle};
 use minca_client::ClientError;
-use minca_client::replica::WriteError;
+use minca_client::error::WriteError;
 use serde::Serialize;
 
 use crate::space::SpaceError;

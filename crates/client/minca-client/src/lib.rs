@@ -33,35 +33,26 @@
 
 // The implementation. Each module depends only on those above it:
 //
-//   identity  Accounts, devices and random bytes
-//   space     A space's constitution and keys, body encryption and version signing
-//   storage   Versions, files and the sealed registry on disk
-//   sync      The sync state machine and its gatekeeper
-//   replica   Reading and writing records, access changes and key management
-//   folder    The data folder with an account and its spaces, and the device's state
-//   client    The WebSocket connection between a replica and a host
-//   hosts     Subscriptions to hosts
-//   api       `Client`: subscribing, syncing, inviting, joining, leaving and recovery
-//
-// The documentation lints skip hidden modules, so the modules stay visible to clippy.
-#[cfg_attr(not(clippy), doc(hidden))]
-pub mod api;
-#[cfg_attr(not(clippy), doc(hidden))]
-pub mod client;
-#[cfg_attr(not(clippy), doc(hidden))]
-pub mod folder;
-#[cfg_attr(not(clippy), doc(hidden))]
-pub mod hosts;
-#[cfg_attr(not(clippy), doc(hidden))]
-pub mod identity;
-#[cfg_attr(not(clippy), doc(hidden))]
-pub mod replica;
-#[cfg_attr(not(clippy), doc(hidden))]
-pub mod space;
-#[cfg_attr(not(clippy), doc(hidden))]
-pub mod storage;
-#[cfg_attr(not(clippy), doc(hidden))]
-pub mod sync;
+//   identity    Accounts, devices and random bytes
+//   space       A space's constitution and keys, body encryption and version signing
+//   storage     Versions, files and the sealed registry on disk
+//   sync        The sync state machine and its gatekeeper
+//   replica     Reading and writing records, access changes and key management
+//   folder      The data folder with an account and its spaces, and the device's state
+//   connection  The WebSocket connection between a replica and a host
+//   hosts       Subscriptions to hosts
+//   api         `Client`: subscribing, syncing, inviting, joining, leaving and recovery
+mod api;
+mod connection;
+mod folder;
+mod hosts;
+mod identity;
+mod replica;
+mod space;
+mod storage;
+mod sync;
+
+pub mod advanced;
 
 #[doc(inline)]
 pub use {
@@ -75,16 +66,19 @@ pub use {
     identity::Account,
     identity::randomness::{Randomness, SystemRandomness},
     minca_record::{content_id::ContentId, did::Did, json, version::Version},
-    replica::{Edit, MaintenanceEvent, Profile, Record, Replica, Write, access, cutoff},
+    replica::{Edit, MaintenanceEvent, Profile, Record, Write, access},
     space::{OpenedBody, Space, Visibility},
 };
 
 /// The causes of a [`ClientError`], and the errors of the other types.
 pub mod error {
     #[doc(inline)]
+    pub use minca_record::definition::DefinitionError;
+
+    #[doc(inline)]
     pub use crate::{
-        client::mailbox::MailboxError,
-        client::{ConnectError, ConnectionError, DialError},
+        connection::mailbox::MailboxError,
+        connection::{ConnectError, ConnectionError, DialError},
         folder::FolderError,
         hosts::api::CallError,
         identity::RecoveryCodeError,
@@ -126,7 +120,6 @@ pub mod error {
 pub mod files {
     #[doc(inline)]
     pub use {
-        crate::replica::WriteFileError,
         crate::storage::files::{FileError, OpenError, SealedFile, content_length},
         minca_record::files::FileRef,
     };

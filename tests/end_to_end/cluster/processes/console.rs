@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use futures::TryStreamExt;
-use minca_client::client::{Connection, Options};
-use minca_client::replica::access;
+use minca_client::access;
+use minca_client::advanced::connection::{Connection, Options};
 use minca_record::content_id::ContentId;
 use minca_record::hex;
 use sqlx::{AssertSqlSafe, Connection as _, PgConnection};

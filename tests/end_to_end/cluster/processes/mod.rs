@@ -18,8 +18,8 @@ mod upgrade;
 use std::collections::BTreeSet;
 
 use futures::future::join_all;
-use minca_client::client::{Connection, ConnectionError, Options};
-use minca_client::replica::Replica;
+use minca_client::advanced::connection::{Connection, ConnectionError, Options};
+use minca_client::advanced::replica::Replica;
 use minca_record::hex;
 use sqlx::AssertSqlSafe;
 use testkit::cluster::{Cluster, NodeId, Role, SHARDS, intruder};

@@ -2,14 +2,12 @@
 
 use std::time::Duration;
 
-use minca_client::client::{Connection, Options};
-use minca_client::hosts::account_spaces;
-use minca_client::hosts::api::HostClient;
-use minca_client::hosts::passes::update_passes;
-use minca_client::identity::Account;
-use minca_client::identity::randomness::SystemRandomness;
-use minca_client::replica::Replica;
-use minca_client::space::Space;
+use minca_client::advanced::connection::{Connection, Options};
+use minca_client::advanced::hosts::account_spaces;
+use minca_client::advanced::hosts::api::HostClient;
+use minca_client::advanced::hosts::passes::update_passes;
+use minca_client::advanced::replica::Replica;
+use minca_client::{Account, Space, SystemRandomness};
 use minca_record::constitution::Visibility;
 use store::Store;
 use store::postgres::PostgresOptions;
@@ -113,6 +111,7 @@ async fn scenario() {
     let bytes = content(270_000);
     let (version, file) = writer
         .replica
+        .files_mut()
         .write_file("app.file", "file", &mut &bytes[..], now())
         .unwrap();
     until("the host stores the file", async || {
@@ -121,7 +120,7 @@ async fn scenario() {
     .await;
     reader.sync(&[], &[version.id()].into()).await;
     assert!(reader.download(&file).await == Some(bytes));
-    let key_change = writer.replica.change_key(now()).unwrap();
+    let key_change = writer.replica.key_writer().change_key(now()).unwrap();
     writer.sync(&key_change, &[].into()).await;
     let stranger = Account::new(&mut SystemRandomness).unwrap();
     assert_not_a_reader(&cluster[b].url(), &mut new_device(&stranger, &shared)).await;
@@ -160,6 +159,7 @@ async fn scenario() {
     let mut uploader = Box::new(Device::new(&account, &other, &[cluster[b].url()], 0));
     let (_, file) = uploader
         .replica
+        .files_mut()
         .write_file("app.file", "file", &mut &b"small"[..], now())
         .unwrap();
     assert!(!uploader.offer(&file).await);

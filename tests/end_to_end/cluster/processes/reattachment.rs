@@ -3,9 +3,8 @@
 use std::time::Duration;
 
 use futures::future::join_all;
-use minca_client::client::ConnectionError;
-use minca_client::identity::Account;
-use minca_client::space::Space;
+use minca_client::advanced::connection::ConnectionError;
+use minca_client::{Account, Space};
 use minca_record::constitution::Visibility;
 use minca_record::content_id::ContentId;
 use minca_record::files::FileId;

@@ -1,6 +1,6 @@
 //! Checks the admin API's responses against its OpenAPI document.
 
-use minca_client::space::Space;
+use minca_client::Space;
 use minca_record::constitution::Visibility;
 use serde_json::{Value, json};
 use store::NewSpace;

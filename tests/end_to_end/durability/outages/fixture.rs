@@ -3,10 +3,9 @@
 use std::str::FromStr;
 use std::time::{Duration, Instant};
 
-use minca_client::client::Connection;
-use minca_client::identity::Account;
-use minca_client::replica::Replica;
-use minca_client::space::Space;
+use minca_client::advanced::connection::Connection;
+use minca_client::advanced::replica::Replica;
+use minca_client::{Account, Space};
 use minca_record::constitution::Visibility;
 use minca_record::content_id::ContentId;
 use sqlx::postgres::PgConnectOptions;

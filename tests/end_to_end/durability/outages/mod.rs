@@ -8,9 +8,10 @@ use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
 use link::INBOUND_WINDOW;
-use minca_client::client::DialParams;
-use minca_client::client::push_only::{self, live_push};
-use minca_client::identity::randomness::{SystemRandomness, random_bytes};
+use minca_client::SystemRandomness;
+use minca_client::advanced::connection::DialParams;
+use minca_client::advanced::connection::push_only::{self, live_push};
+use minca_client::advanced::identity::randomness::random_bytes;
 use minca_sync::handshake::Nonce;
 use sqlx::{AssertSqlSafe, Connection, PgConnection};
 use testkit::postgres_server::Server;

@@ -2,8 +2,8 @@
 
 use admin::CarriedView;
 use holdfast::admin_client::AdminClient;
-use minca_client::client::{Connection, Options};
-use minca_client::replica::Replica;
+use minca_client::advanced::connection::{Connection, Options};
+use minca_client::advanced::replica::Replica;
 use minca_record::constitution::Visibility;
 use tempfile::TempDir;
 use testkit::postgres_server::Server;

@@ -1,8 +1,7 @@
 //! A SQLite backup is put back while the host is stopped.
 
-use minca_client::identity::Account;
-use minca_client::identity::randomness::SystemRandomness;
-use minca_client::replica::{access, cutoff};
+use minca_client::advanced::replica::cutoff;
+use minca_client::{Account, SystemRandomness, access};
 use minca_record::constitution::Visibility;
 use server::roles::{Host, HostError, LinkKind};
 use server::storage::{StorageError, recovery};
@@ -176,7 +175,7 @@ async fn removed_members_and_removed_spaces_stay_removed() {
 
     let cutoff = cutoff::for_account(&founder, &guest.did());
     founder.write(access::remove(&did, cutoff), now()).unwrap();
-    founder.change_key(now()).unwrap();
+    founder.key_writer().change_key(now()).unwrap();
     founder.create("app.note", body("later"), now()).unwrap();
     kit.sync(&mut founder).await;
     assert!(

@@ -6,12 +6,11 @@ mod subscriber;
 use std::cell::Cell;
 use std::time::Duration;
 
-use minca_client::client::{Connection, Options};
-use minca_client::hosts::account_spaces;
-use minca_client::identity::Account;
-use minca_client::identity::randomness::{SystemRandomness, random_bytes};
-use minca_client::replica::Replica;
-use minca_client::space::Space;
+use minca_client::advanced::connection::{Connection, Options};
+use minca_client::advanced::hosts::account_spaces;
+use minca_client::advanced::identity::randomness::random_bytes;
+use minca_client::advanced::replica::Replica;
+use minca_client::{Account, Space, SystemRandomness};
 use minca_hosting::document::{decode, document_name};
 use minca_hosting::subscription::{Subscription, SubscriptionId};
 use minca_record::constitution::Visibility;

@@ -1,7 +1,7 @@
 //! Two processes serve subscriptions like a single host, and either can continue alone.
 
-use minca_client::client::{Connection, Options};
-use minca_client::replica::Replica;
+use minca_client::advanced::connection::{Connection, Options};
+use minca_client::advanced::replica::Replica;
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::derive::identity_key;
 

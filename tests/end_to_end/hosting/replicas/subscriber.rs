@@ -1,10 +1,9 @@
 //! A subscriber that builds raw HTTP requests, so that tests can replay them at any process.
 
-use minca_client::hosts::account_spaces;
-use minca_client::hosts::passes::update_passes;
-use minca_client::identity::Account;
-use minca_client::replica::Replica;
-use minca_client::space::Space;
+use minca_client::advanced::hosts::account_spaces;
+use minca_client::advanced::hosts::passes::update_passes;
+use minca_client::advanced::replica::Replica;
+use minca_client::{Account, Space};
 use minca_hosting::constants::SUBSCRIPTIONS_PATH;
 use minca_hosting::request::Request;
 use minca_hosting::status::{SignedStatus, Status};

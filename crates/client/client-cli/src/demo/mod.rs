@@ -13,11 +13,9 @@ use minca_record::did::Did;
 use minca_record::json::{Object, Value};
 use minca_record::url::NodeUrl;
 
-use minca_client::client::{Connection, Options};
-use minca_client::identity::Account;
-use minca_client::identity::randomness::SystemRandomness;
-use minca_client::replica::Replica;
-use minca_client::space::{OpenedBody, Space, Visibility};
+use minca_client::advanced::connection::{Connection, Options};
+use minca_client::advanced::replica::Replica;
+use minca_client::{Account, OpenedBody, Space, SystemRandomness, Visibility};
 
 const COLLECTION: &str = "app.note";
 

@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clock::UnixTime;
-use minca_client::client::push_only::{self, Pusher, ResponseReader};
-use minca_client::client::{ConnectError, DialParams};
-use minca_client::identity::Device;
-use minca_client::identity::randomness::{SystemRandomness, random_bytes};
-use minca_client::space::Space;
+use minca_client::advanced::connection::push_only::{self, Pusher, ResponseReader};
+use minca_client::advanced::connection::{ConnectError, DialParams};
+use minca_client::advanced::identity::Device;
+use minca_client::advanced::identity::randomness::random_bytes;
+use minca_client::{Space, SystemRandomness};
 use minca_record::did::Did;
 use minca_record::url::NodeUrl;
 use minca_sync::handshake::Nonce;

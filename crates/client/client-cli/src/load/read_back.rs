@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use futures::{StreamExt, stream};
-use minca_client::client::push_only::want;
+use minca_client::advanced::connection::push_only::want;
 use minca_record::content_id::ContentId;
 use minca_record::json::Value;
 use minca_record::version::{Version, check_body, check_id};

@@ -4,11 +4,10 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use clock::UnixTime;
-use minca_client::client::push_only::{batch, live_push};
-use minca_client::identity::Device;
-use minca_client::identity::randomness::Randomness;
-use minca_client::space::Space;
-use minca_client::space::draft::{Draft, Position, new_record_key};
+use minca_client::advanced::connection::push_only::{batch, live_push};
+use minca_client::advanced::identity::Device;
+use minca_client::advanced::space::draft::{Draft, Position, new_record_key};
+use minca_client::{Randomness, Space};
 use minca_record::base64url;
 use minca_record::content_id::ContentId;
 use minca_record::json::Object;
@@ -167,8 +166,8 @@ fn random_text(length: usize, randomness: &mut dyn Randomness) -> Result<String>
 #[cfg(test)]
 mod tests {
     use super::*;
-    use minca_client::identity::Account;
-    use minca_client::identity::randomness::SeededRandomness;
+    use minca_client::Account;
+    use minca_client::advanced::identity::randomness::SeededRandomness;
     use minca_record::constitution::Visibility;
 
     fn plan(visibility: Visibility, randomness: &mut SeededRandomness) -> ScriptPlan {
@@ -209,7 +208,7 @@ mod tests {
             let second = &envelope["payload"]["versions"][1];
             assert_eq!(second["log"]["prev"], first["id"], "a line has no gaps");
             let read = minca_record::json::from_slice(first.to_string().as_bytes(), 64).unwrap();
-            let minca_client::space::OpenedBody::Body(body) =
+            let minca_client::OpenedBody::Body(body) =
                 space.open(&Version::from_json(read).unwrap())
             else {
                 panic!("expected a body");

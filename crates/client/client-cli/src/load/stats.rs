@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use minca_client::client::{ConnectError, ConnectionError, DialError};
+use minca_client::advanced::connection::{ConnectError, ConnectionError, DialError};
 
 use super::report::{ConnectionStats, IntervalReport, RunReport, Summary};
 use super::signing::PushKind;

@@ -6,8 +6,8 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use minca_client::client::push_only::{Feedback, Pusher, ResponseReader};
-use minca_client::client::{ConnectError, ConnectionError};
+use minca_client::advanced::connection::push_only::{Feedback, Pusher, ResponseReader};
+use minca_client::advanced::connection::{ConnectError, ConnectionError};
 use minca_record::content_id::ContentId;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};

@@ -9,9 +9,9 @@ use minca_record::did::Did;
 use minca_record::json::{MAX_MESSAGE_DEPTH, Value, from_slice};
 
 use super::program::default_space;
-use minca_client::folder::MemberFolder;
-use minca_client::folder::entry::{Purpose, SpaceEntry};
-use minca_client::replica::Replica;
+use minca_client::MemberFolder;
+use minca_client::advanced::folder::entry::{Purpose, SpaceEntry};
+use minca_client::advanced::replica::Replica;
 
 /// Selects the space that a command applies to.
 #[derive(Clone, Debug, Args)]

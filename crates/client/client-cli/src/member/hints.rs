@@ -4,10 +4,10 @@ use anyhow::{Result, anyhow};
 
 use super::output::{Output, escape_control, format_error, write_hint};
 use super::program::Advice;
-use minca_client::api::{HostNotice, Notice, Subscriber, Warning};
-use minca_client::client::{ConnectError, DialError};
-use minca_client::hosts::api::CallError;
-use minca_client::{Client, ClientError};
+use minca_client::advanced::connection::{ConnectError, DialError};
+use minca_client::advanced::hosts::api::CallError;
+use minca_client::subscription::{HostNotice, Subscriber, Warning};
+use minca_client::{Client, ClientError, Notice};
 use minca_hosting::retention::Cause;
 
 const CHECK_URL: &str = "Check that the URL is that of a host that accepts subscriptions";

@@ -14,12 +14,11 @@ use super::program::Advice;
 use super::sync::print_space_summaries;
 use super::unlock::FolderArgs;
 use crate::member::program::MEMBER;
-use minca_client::api::{HostInfo, parse_node_url, resolve_invite};
-use minca_client::folder::entry::SpaceEntry;
-use minca_client::folder::read_object;
-use minca_client::identity::Account;
-use minca_client::space::SpaceError;
-use minca_client::{Client, ClientError};
+use minca_client::advanced::folder::entry::SpaceEntry;
+use minca_client::advanced::folder::read_object;
+use minca_client::advanced::space::SpaceError;
+use minca_client::advanced::{parse_node_url, resolve_invite};
+use minca_client::{Account, Client, ClientError, HostInfo};
 
 /// `holdfast member join`
 #[derive(Clone, Debug, Args)]

@@ -6,8 +6,8 @@ use anyhow::{Result, bail};
 use clap::Subcommand;
 
 use super::output::Output;
-use minca_client::folder::MemberFolder;
-use minca_client::replica::mirrors::is_available;
+use minca_client::MemberFolder;
+use minca_client::advanced::replica::mirrors::is_available;
 
 /// `holdfast member mirror …`
 #[derive(Clone, Debug, Subcommand)]

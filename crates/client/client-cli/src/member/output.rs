@@ -4,10 +4,11 @@ use crate::member::program::Advice;
 use anyhow::{Result, anyhow};
 use minca_record::json::Object;
 
-use minca_client::api::Notice;
-use minca_client::folder::entry::SpaceEntry;
-use minca_client::replica::{Record, Replica, WriteError};
-use minca_client::space::SpaceError;
+use minca_client::advanced::folder::entry::SpaceEntry;
+use minca_client::advanced::replica::Replica;
+use minca_client::advanced::space::SpaceError;
+use minca_client::error::WriteError;
+use minca_client::{Notice, Record};
 
 /// The destination of a command's output.
 pub(super) type Output<'a> = &'a mut (dyn std::io::Write + Send + 'a);

@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result};
 use clap::Args;
-use minca_client::{Client, ClientError};
+use minca_client::{Client, ClientError, MemberFolder, OpenedBody, Record};
 use minca_record::json::{Object, Value};
 use minca_record::version::Version;
 
@@ -11,9 +11,6 @@ use super::hints::print_notices;
 use super::output::{
     NOT_IN_FOLDER, Output, SAVED_LOCALLY, app_records, escape_control, print_json, with_hint,
 };
-use minca_client::folder::MemberFolder;
-use minca_client::replica::Record;
-use minca_client::space::OpenedBody;
 
 /// `holdfast member write`
 #[derive(Clone, Debug, Args)]

@@ -13,12 +13,10 @@ use super::output::{
     Output, app_records, display_name, escape_control, print_json, visibility_label,
 };
 use crate::member::program::MEMBER;
-use minca_client::Client;
-use minca_client::api::parse_node_url;
-use minca_client::folder::entry::{Purpose, SpaceEntry};
-use minca_client::folder::{MemberFolder, write_secret};
-use minca_client::identity::randomness::SystemRandomness;
-use minca_client::space::{Space, Visibility};
+use minca_client::advanced::folder::entry::{Purpose, SpaceEntry};
+use minca_client::advanced::folder::write_secret;
+use minca_client::advanced::parse_node_url;
+use minca_client::{Client, MemberFolder, Space, SystemRandomness, Visibility};
 
 /// `holdfast member found`
 #[derive(Clone, Debug, Args)]

@@ -12,9 +12,7 @@ use super::args::SpaceSelector;
 use super::hints::{describe_notice, explain, print_notices, take_messages};
 use super::output::{Output, app_records, display_name, escape_control, print_json};
 use super::program::Advice;
-use minca_client::Space;
-use minca_client::api::SyncOutcome;
-use minca_client::{Client, ClientError, Event, Events};
+use minca_client::{Client, ClientError, Event, Events, Space, SyncOutcome};
 
 /// `holdfast member sync`
 #[derive(Clone, Debug, Args)]

@@ -12,9 +12,8 @@ use zeroize::Zeroizing;
 
 use super::output::{Output, escape_control, print_json};
 use crate::member::program::{Advice, MEMBER};
-use minca_client::folder::{AccountSummary, DataFolder, FolderError, MemberFolder};
-use minca_client::identity::Account;
-use minca_client::identity::randomness::SystemRandomness;
+use minca_client::error::FolderError;
+use minca_client::{Account, AccountSummary, DataFolder, MemberFolder, SystemRandomness};
 
 const PASSPHRASE_VARIABLE: &str = "HOLDFAST_PASSPHRASE";
 const DEFAULT_NAME: &str = "My data";

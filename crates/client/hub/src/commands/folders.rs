@@ -6,7 +6,7 @@ use std::fmt;
 use anyhow::Result;
 use client_cli::member::{FolderArgs, escape_control, take_messages};
 use minca_client::Client;
-use minca_client::folder::entry::SpaceEntry;
+use minca_client::advanced::folder::entry::SpaceEntry;
 use serde::Serialize;
 
 use super::Session;
@@ -75,7 +75,11 @@ pub(super) fn is_folder(entry: &SpaceEntry) -> bool {
 pub(super) async fn sync_records(client: &Client, session: &Session<'_>) -> Result<()> {
     let mut files = HashSet::new();
     for entry in client.folder().spaces()? {
-        let complete = client.manual().replica(entry.space.id())?.complete_files();
+        let complete = client
+            .manual()
+            .replica(entry.space.id())?
+            .files()
+            .complete_files();
         files.extend(complete.iter().map(|file| file.id));
     }
     client.manual().manage_files(files);

@@ -6,7 +6,7 @@ use std::io::{stderr, stdout};
 use anyhow::{Result, bail};
 use client_cli::member::{self, MemberArgs};
 use minca_client::Client;
-use minca_client::api::Addresses;
+use minca_client::subscription::Addresses;
 
 use super::folders::{is_folder, sync_records};
 use super::{Session, fail_for};

@@ -5,10 +5,9 @@ use std::{fmt, fs};
 
 use anyhow::{Context, Result, bail, ensure};
 use client_cli::member::escape_control;
-use minca_client::ClientError;
-use minca_client::api::resolve_invite;
-use minca_client::replica::mirrors::has_space;
-use minca_client::space::Visibility;
+use minca_client::advanced::replica::mirrors::has_space;
+use minca_client::advanced::resolve_invite;
+use minca_client::{ClientError, Visibility};
 use minca_record::content_id::ContentId;
 use serde::Serialize;
 use units::plural;

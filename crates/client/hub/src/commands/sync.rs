@@ -7,9 +7,8 @@ use std::time::Duration;
 use anyhow::{Result, bail, ensure};
 use client_cli::member::escape_control;
 use hub_core::Frontier;
-use minca_client::api::{DEFAULT_LINK_LIFETIME, HostInfo};
-use minca_client::replica::WriteError;
-use minca_client::{Client, ClientError};
+use minca_client::error::WriteError;
+use minca_client::{Client, ClientError, DEFAULT_LINK_LIFETIME, HostInfo};
 use serde::Serialize;
 use units::plural;
 

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 use anyhow::Result;
 use hub_core::BlobId;
-use minca_client::replica::Replica;
+use minca_client::advanced::replica::Replica;
 
 use crate::merge::MAX_TEXT_BYTES;
 use crate::merge::text::{self, Merged};

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use anyhow::{Result, ensure};
 use clock::UnixTime;
 use hub_core::{BlobId, Draft, Frontier, NodeId, OpId, Payload, Tree};
-use minca_client::replica::Replica;
+use minca_client::advanced::replica::Replica;
 
 use super::contents::{NewContents, OldContents};
 use super::correspondence::Correspondence;
@@ -90,6 +90,7 @@ impl<'a> Source<'a> {
             return Ok(());
         }
         new.replica
+            .inheritance()
             .inherit_revocations(&self.repository.replica, UnixTime::now())?;
         self.transfer_names(new)?;
         let working_files = scan_working_files(self.repository)?;
@@ -260,7 +261,7 @@ impl<'a> Source<'a> {
         role: Role,
     ) -> Result<Versions> {
         let history = self.repository.store.history();
-        let members = new.replica.readers();
+        let members = new.replica.keys().readers();
         let members: HashSet<String> = members.iter().map(ToString::to_string).collect();
         let is_included = |batch: &Batch| {
             ledger.contains(&LedgerEntry::Batch(ShortId::of_batch(batch.replica())))

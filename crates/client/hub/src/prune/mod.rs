@@ -25,8 +25,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Error, Result, anyhow, bail, ensure};
 use clock::UnixTime;
 use hub_core::BlobId;
-use minca_client::api::Admission;
-use minca_client::replica::mirrors::MirrorFailure;
+use minca_client::advanced::Admission;
+use minca_client::advanced::replica::mirrors::MirrorFailure;
 use minca_client::{Client, ClientError};
 
 use crate::merge::Merger;
@@ -313,6 +313,7 @@ impl<'a> Pruner<'a> {
     ) -> Result<()> {
         if account_is_founder(self.repository) {
             new.replica
+                .inheritance()
                 .inherit_removals(&self.repository.replica, UnixTime::now())?;
         }
         Box::pin(Source::new(self.repository).transfer(new, role, announced)).await?;
@@ -367,7 +368,7 @@ impl<'a> Pruner<'a> {
     /// Returns whether the account's quota has room for this device's uploads beside the old space.
     async fn has_room(&mut self) -> Result<bool> {
         let unsent = self.repository.store.unsent_packs(&self.repository.replica);
-        let packs = self.repository.replica.complete_files().into_iter();
+        let packs = self.repository.replica.files().complete_files().into_iter();
         let packs = packs.filter(|pack| unsent.contains(&pack.id));
         let needed: u64 = packs.map(|pack| pack.size).sum();
         let unused = Box::pin(self.repository.client.hosts().unused_quota()).await?;
@@ -427,7 +428,10 @@ pub(crate) async fn begin_prune(mut repository: Repository, plan: PrunePlan) -> 
         drop(new);
         if !repository.replica.has_named_successor() {
             // Members who pay for the old space themselves are still served there, and see only this record.
-            repository.replica.name_successor(UnixTime::now())?;
+            repository
+                .replica
+                .inheritance()
+                .name_successor(UnixTime::now())?;
         }
         let failure;
         (repository, failure) = Box::pin(exchange_with_old_space(repository)).await?;

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Result, bail, ensure};
-use minca_client::replica::mirrors::{self, MirrorFailure};
+use minca_client::advanced::replica::mirrors::{self, MirrorFailure};
 use minca_record::content_id::ContentId;
 use units::describe_size;
 

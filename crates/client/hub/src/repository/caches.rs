@@ -1,7 +1,7 @@
 //! Updates the cache files in `.hub`, from which `hub status` reports without taking the lock.
 
 use anyhow::Result;
-use minca_client::replica::mirrors::{MirrorFailure, MirrorStatus};
+use minca_client::advanced::replica::mirrors::{MirrorFailure, MirrorStatus};
 
 use super::completeness::{UnsentReport, describe_unchecked_hosts, unsent_report};
 use super::conflicts::{describe_many_siblings, describe_ref, describe_tree};

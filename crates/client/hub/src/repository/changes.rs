@@ -259,7 +259,7 @@ impl Repository {
         drop((scan, tree, progress));
         for skipped in &recorded.skipped {
             if ops.is_empty() && skipped.reason == SkipReason::Unstable {
-                self.replica.remove_unreferenced_files()?;
+                self.replica.files_mut().remove_unreferenced_files()?;
                 return Err(UnstablePathError(skipped.path.clone()).into());
             }
             if let SkipReason::Unreadable(_) | SkipReason::Unstable | SkipReason::NoSpace =

@@ -7,9 +7,7 @@ use std::{env, fs, io};
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use clap::Args;
 use client_cli::member::FolderArgs;
-use minca_client::Client;
-use minca_client::folder::DataFolder;
-use minca_client::identity::Account;
+use minca_client::{Account, Client, DataFolder};
 use minca_record::content_id::ContentId;
 use serde::{Deserialize, Serialize};
 

@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 
 use anyhow::Result;
-use minca_client::replica::mirrors::{MirrorFailure, MirrorStatus, is_absent};
+use minca_client::advanced::replica::mirrors::{MirrorFailure, MirrorStatus, is_absent};
 use serde::{Deserialize, Serialize};
 use units::plural;
 

@@ -10,8 +10,8 @@ use client_cli::member::take_messages;
 use clock::UnixTime;
 use hub_core::{BlobId, Fold, Frontier, Op, OpId, Tree};
 use minca_client::Client;
-use minca_client::api::nodes_to_dial;
-use minca_client::replica::Replica;
+use minca_client::advanced::nodes_to_dial;
+use minca_client::advanced::replica::Replica;
 use minca_record::content_id::ContentId;
 use minca_record::version::Version;
 

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use anyhow::Result;
-use minca_client::folder::entry::is_same_node;
-use minca_client::replica::Replica;
+use minca_client::advanced::folder::entry::is_same_node;
+use minca_client::advanced::replica::Replica;
 use minca_record::files::FileId;
 use serde::{Deserialize, Serialize};
 

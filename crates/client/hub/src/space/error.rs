@@ -4,10 +4,10 @@
 use std::{fmt, io};
 
 use hub_core::{BlobId, LabelError, MissingOp};
-use minca_client::client::FetchError;
-use minca_client::identity::randomness::RandomnessError;
-use minca_client::replica::WriteError;
-use minca_client::storage::files::FileError;
+use minca_client::advanced::connection::FetchError;
+use minca_client::advanced::identity::randomness::RandomnessError;
+use minca_client::advanced::storage::files::FileError;
+use minca_client::error::WriteError;
 use minca_record::files::FileId;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;

@@ -8,9 +8,9 @@ use std::ops::Range;
 use std::time::Duration;
 
 use hub_core::BlobId;
-use minca_client::client::{Connection, ConnectionError, FetchError};
-use minca_client::replica::Replica;
-use minca_client::sync::TransferError;
+use minca_client::advanced::connection::{Connection, ConnectionError, FetchError};
+use minca_client::advanced::replica::Replica;
+use minca_client::advanced::sync::TransferError;
 use minca_record::files::{CHUNK_SIZE, FileRef};
 
 use super::pack::Block;

@@ -10,8 +10,8 @@ use std::fmt;
 use hub_core::{
     BlobId, Checkpoint, Frontier, Kind, Op, OpId, Payload, RefMove, Rejection, ReplicaId,
 };
-use minca_client::replica::Replica;
-use minca_client::space::OpenedBody;
+use minca_client::OpenedBody;
+use minca_client::advanced::replica::Replica;
 use minca_record::base64url;
 use minca_record::content_id::ContentId;
 use minca_record::json::Value;

@@ -9,8 +9,9 @@ use std::collections::{BTreeMap, HashSet};
 
 use clock::UnixTime;
 use hub_core::{BlobId, NodeId, ReplicaId};
-use minca_client::replica::{Replica, Write};
-use minca_client::sync::gatekeeper::author_account;
+use minca_client::Write;
+use minca_client::advanced::replica::Replica;
+use minca_client::advanced::sync::gatekeeper::author_account;
 use minca_record::base64url;
 use minca_record::did::Did;
 use minca_record::version::Version;

@@ -30,7 +30,8 @@ use std::path::PathBuf;
 
 use clock::UnixTime;
 use hub_core::{BlobId, Frontier, History, Labels, OpId, ReplicaId};
-use minca_client::replica::{Replica, Write};
+use minca_client::Write;
+use minca_client::advanced::replica::Replica;
 use serde::{Deserialize, Serialize};
 
 pub use error::{Defect, MissingInput, SpaceError, WaitingBatch, Warning};
@@ -190,7 +191,10 @@ impl Batch {
 /// [`SpaceError::ReadOnly`] or [`SpaceError::Write`].
 pub fn check_writable(replica: &mut Replica) -> Result<(), SpaceError> {
     let write = Write::new(format::COLLECTION, None, Some("".into()));
-    Ok(replica.prepare(write, UnixTime::now()).map(drop)?)
+    Ok(replica
+        .drafter()
+        .prepare(write, UnixTime::now())
+        .map(drop)?)
 }
 
 /// The effect of a [`refresh`](Store::refresh) on the folder's latest version (*head*).

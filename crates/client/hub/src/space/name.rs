@@ -2,8 +2,8 @@
 //! itself.
 
 use clock::UnixTime;
-use minca_client::replica::{Replica, Write};
-use minca_client::space::OpenedBody;
+use minca_client::advanced::replica::Replica;
+use minca_client::{OpenedBody, Write};
 
 use super::SpaceError;
 use super::receive::is_standing;

@@ -11,8 +11,9 @@ use std::io::{self, Write};
 use std::ops::Range;
 
 use hub_core::BlobId;
-use minca_client::replica::Replica;
-use minca_client::storage::files::{OpenError, SealedFile, chunks_for_range, content_length};
+use minca_client::advanced::replica::Replica;
+use minca_client::advanced::storage::files::{OpenError, chunks_for_range};
+use minca_client::files::{SealedFile, content_length};
 use minca_record::content_id::ContentId;
 use minca_record::files::{FileId, FileKey, FileRef, RECORD_CONTENT_SIZE, file_refs};
 use miniz_oxide::inflate::decompress_to_vec_with_limit;
@@ -98,7 +99,7 @@ impl PackFile {
         let range = start..start + RECORD_CONTENT_SIZE as u64;
         let id = file.reference.id;
         let mut plaintext = Vec::new();
-        match replica.read_file(&file, &range, &mut plaintext) {
+        match replica.files_mut().read_file(&file, &range, &mut plaintext) {
             Ok(()) => Ok(plaintext),
             Err(OpenError::Io(error)) => Err(error.into()),
             Err(OpenError::Missing(_)) => Err(self.discard_damaged(replica)?),

@@ -10,7 +10,7 @@ use std::io::{self, Read};
 
 use fastcdc::v2020::{Normalization, StreamCDC};
 use hub_core::BlobId;
-use minca_client::replica::Replica;
+use minca_client::advanced::replica::Replica;
 use minca_record::files::FileId;
 use miniz_oxide::deflate::compress_to_vec;
 use sha2::{Digest, Sha256};
@@ -315,7 +315,7 @@ fn flush(
     open: &mut OpenPack,
 ) -> Result<(), SpaceError> {
     if let Some(number) = open.number {
-        let file = replica.add_file(&mut open.bytes.as_slice())?;
+        let file = replica.files_mut().add_file(&mut open.bytes.as_slice())?;
         packs[number as usize] = Some(PackFile::new(&file));
         open.number = None;
         open.bytes.clear();

@@ -9,8 +9,8 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use hub_core::{History, Labels, Op, OpId, ReplicaId};
 use minca_access::history::Verdict;
-use minca_client::replica::Replica;
-use minca_client::sync::gatekeeper::author_account;
+use minca_client::advanced::replica::Replica;
+use minca_client::advanced::sync::gatekeeper::author_account;
 use minca_record::did::Did;
 use minca_record::files::file_refs;
 use minca_record::version::Version;

@@ -6,7 +6,8 @@ use std::collections::HashSet;
 
 use clock::UnixTime;
 use hub_core::Frontier;
-use minca_client::replica::{Replica, WriteError};
+use minca_client::advanced::replica::Replica;
+use minca_client::error::WriteError;
 use minca_record::did::Did;
 use minca_record::version::Version;
 

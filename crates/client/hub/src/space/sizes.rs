@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 
 use hub_core::{BlobId, Tree};
-use minca_client::replica::Replica;
+use minca_client::advanced::replica::Replica;
 use serde::{Deserialize, Serialize};
 
 use super::Store;

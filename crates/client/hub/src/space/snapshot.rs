@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::path::PathBuf;
 
 use hub_core::{Frontier, History, Labels, Op, OpId};
-use minca_client::replica::Replica;
+use minca_client::advanced::replica::Replica;
 
 use super::write::Limits;
 use super::{SpaceError, State, Store};

@@ -6,13 +6,11 @@ use std::fs;
 use std::io::{self, Read};
 
 use hub_core::{Checkpoint, Draft, Kind, MAX_COUNTER_GAP, ROOT, RefMove};
-use minca_client::identity::Account;
-use minca_client::identity::randomness::SystemRandomness;
-use minca_client::replica::{Write, access, cutoff};
-use minca_client::space::{Space, Visibility};
-use minca_client::storage::files::DiskFileStore;
-use minca_client::storage::local_store::LocalStore;
-use minca_client::sync::Effect;
+use minca_client::advanced::replica::cutoff;
+use minca_client::advanced::storage::files::DiskFileStore;
+use minca_client::advanced::storage::local_store::LocalStore;
+use minca_client::advanced::sync::Effect;
+use minca_client::{Account, Space, SystemRandomness, Visibility, Write, access};
 use minca_record::base64url;
 use minca_record::content_id::ContentId;
 use minca_record::files::{FileRef, file_refs};
@@ -126,7 +124,7 @@ impl Peer {
 
     /// Copies the packs that `from` would upload to a host.
     fn pull_packs(&mut self, from: &mut Peer) {
-        for pack in from.replica.unconfirmed_files(&account(99).did()) {
+        for pack in from.replica.files().unconfirmed_files(&account(99).did()) {
             self.copy_pack(from, &pack);
         }
     }
@@ -226,7 +224,7 @@ impl Peer {
     }
 
     fn add_pack(&mut self, mut content: &[u8]) -> PackFile {
-        PackFile::new(&self.replica.add_file(&mut content).unwrap())
+        PackFile::new(&self.replica.files_mut().add_file(&mut content).unwrap())
     }
 
     /// Returns everything that must not depend on the order of arrival or on the snapshot.
@@ -655,11 +653,15 @@ fn an_edit_of_a_large_content_stores_only_the_blocks_around_it() {
 #[test]
 fn a_record_waits_for_its_key() {
     let [mut founder, mut editor] = Peer::group();
-    editor.replica.publish_member_key(now()).unwrap();
+    editor
+        .replica
+        .key_writer()
+        .publish_member_key(now())
+        .unwrap();
     founder.pull(&mut editor);
-    founder.replica.change_key(now()).unwrap();
+    founder.replica.key_writer().change_key(now()).unwrap();
     founder.record(&[("a", b"a")]);
-    founder.replica.share_key(now()).unwrap();
+    founder.replica.key_writer().share_key(now()).unwrap();
     for version in founder.replica.store().versions() {
         if version.collection() != minca_access::BOXES {
             editor.receive(version);

@@ -9,8 +9,9 @@ use std::collections::{HashMap, HashSet};
 
 use clock::UnixTime;
 use hub_core::{BlobId, NodeId, Op, OpId, Payload, ReplicaId};
-use minca_client::replica::{Replica, Write, WriteError};
-use minca_client::space::OpenedBody;
+use minca_client::advanced::replica::Replica;
+use minca_client::error::WriteError;
+use minca_client::{OpenedBody, Write};
 use minca_record::base64url;
 use minca_record::version::Version;
 use serde::{Deserialize, Serialize};

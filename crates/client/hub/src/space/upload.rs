@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use clock::UnixTime;
 use hub_core::{BlobId, Frontier};
-use minca_client::replica::Replica;
+use minca_client::advanced::replica::Replica;
 use minca_record::files::{FileId, FileRef};
 use minca_record::version::Version;
 use sha2::{Digest, Sha256};

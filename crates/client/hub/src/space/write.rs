@@ -5,9 +5,11 @@ use std::io::Read;
 
 use clock::UnixTime;
 use hub_core::{BlobId, Checkpoint, Frontier, MissingOp, NodeId, Op, OpId, ReplicaId};
-use minca_client::identity::randomness::random_bytes;
-use minca_client::replica::{Replica, Write, WriteError};
-use minca_client::storage::files::files_entry;
+use minca_client::Write;
+use minca_client::advanced::identity::randomness::random_bytes;
+use minca_client::advanced::replica::Replica;
+use minca_client::advanced::storage::files::files_entry;
+use minca_client::error::WriteError;
 use minca_record::did::Did;
 use minca_record::files::MAX_FILES;
 use minca_record::version::Version;

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use anyhow::{Error, Result, ensure};
 use hub_core::{BlobId, Frontier, Kind};
-use minca_client::api::nodes_to_dial;
-use minca_client::client::Connection;
-use minca_client::replica::Replica;
+use minca_client::advanced::connection::Connection;
+use minca_client::advanced::nodes_to_dial;
+use minca_client::advanced::replica::Replica;
 use minca_client::{Client, ClientError};
 
 use super::options::SyncOptions;

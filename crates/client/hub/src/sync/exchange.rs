@@ -4,8 +4,8 @@ use std::collections::HashSet;
 
 use anyhow::{Error, Result, anyhow};
 use client_cli::member::take_messages;
-use minca_client::api::{Admission, SyncOutcome};
-use minca_client::{Client, ClientError};
+use minca_client::advanced::Admission;
+use minca_client::{Client, ClientError, SyncOutcome};
 use minca_record::files::FileId;
 
 use super::hosts::with_upload_progress;

@@ -7,8 +7,8 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use hub_core::{BlobId, Tree};
 use minca_client::Client;
-use minca_client::api::is_guest_at;
-use minca_client::folder::entry::SpaceEntry;
+use minca_client::advanced::folder::entry::SpaceEntry;
+use minca_client::advanced::is_guest_at;
 use minca_record::files::{FileId, FileRef};
 use units::{describe_size, plural};
 
@@ -147,8 +147,8 @@ impl HostUploader<'_> {
     /// Finds the file contents that the host `leaving` has and no other host has. If the space has no other
     /// host, finds the contents that `leaving` has and this device lacks.
     async fn exclusive(&mut self, leaving: &str, tree: &Tree) -> Result<ExclusiveContents> {
-        let mut packs = self.replica.complete_files();
-        packs.extend(self.replica.absent_files());
+        let mut packs = self.replica.files().complete_files();
+        packs.extend(self.replica.files().absent_files());
         // If the old host does not answer, assume that it has lost no pack.
         let lost = self.missing(leaving, &packs).await.unwrap_or_default();
         let mut only_there: HashSet<FileId> = ids(&packs);

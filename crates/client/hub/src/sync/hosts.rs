@@ -12,11 +12,11 @@ use std::time::Duration;
 
 use anyhow::{Error, Result};
 use hub_core::BlobId;
-use minca_client::api::{nodes_to_dial, parse_node_url};
-use minca_client::client::{Connection, ConnectionError, FetchError};
-use minca_client::folder::entry::is_same_node;
-use minca_client::replica::Replica;
-use minca_client::sync::TransferError;
+use minca_client::advanced::connection::{Connection, ConnectionError, FetchError};
+use minca_client::advanced::folder::entry::is_same_node;
+use minca_client::advanced::replica::Replica;
+use minca_client::advanced::sync::TransferError;
+use minca_client::advanced::{nodes_to_dial, parse_node_url};
 use minca_client::{Client, ClientError};
 use minca_record::files::{FileId, FileRef};
 

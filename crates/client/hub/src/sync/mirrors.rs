@@ -6,8 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use minca_client::Client;
-use minca_client::api::Notice;
+use minca_client::{Client, Notice};
 
 use super::options::{Repair, SyncOptions};
 use super::uploads::host_uploader_with_files;

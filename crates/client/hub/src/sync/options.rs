@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use minca_client::api::HostInfo;
+use minca_client::HostInfo;
 
 /// The options of an exchange with the hosts.
 #[derive(Clone)]

@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use clock::UnixTime;
-use minca_client::api::Notice;
+use minca_client::Notice;
 use minca_record::version::Version;
 use units::plural;
 

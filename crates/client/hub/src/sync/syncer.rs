@@ -110,7 +110,7 @@ impl Syncer {
         }
         let mut exchanged = ExchangeOutcome::Nothing;
         for round in 0..MAX_ROUNDS {
-            let awaited = &ids(&self.repository.replica.complete_files()) - &unawaited;
+            let awaited = &ids(&self.repository.replica.files().complete_files()) - &unawaited;
             // Sync with the hosts before recording, to receive any new space key. Otherwise new changes
             // could be encrypted with a key that a removed member has.
             (self.repository, failure) =

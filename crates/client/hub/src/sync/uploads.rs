@@ -7,9 +7,9 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use hub_core::BlobId;
 use minca_client::ClientError;
-use minca_client::api::is_guest_at;
-use minca_client::client::Connection;
-use minca_client::folder::entry::is_same_node;
+use minca_client::advanced::connection::Connection;
+use minca_client::advanced::folder::entry::is_same_node;
+use minca_client::advanced::is_guest_at;
 use minca_record::files::{FileId, FileRef};
 use minca_record::version::Version;
 
@@ -152,7 +152,7 @@ impl<'a> Uploads<'a> {
         if missing.is_empty() {
             return Vec::new();
         }
-        let mut packs = self.repository.replica.complete_files();
+        let mut packs = self.repository.replica.files().complete_files();
         packs.retain(|pack| missing.contains(&pack.id));
         packs
     }
@@ -226,7 +226,7 @@ impl<'a> Uploads<'a> {
             };
             largest_quota = largest_quota.max(Some(quota));
         }
-        let packs = self.repository.replica.complete_files().into_iter();
+        let packs = self.repository.replica.files().complete_files().into_iter();
         let oversized = packs.filter(|pack| largest_quota.is_some_and(|quota| pack.size > quota));
         Ok(oversized.map(|pack| pack.id).collect())
     }

@@ -24,10 +24,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use minca_client::ClientError;
-use minca_client::api::{Disconnection, Session, SessionEvent};
-use minca_client::client::{ConnectionError, FetchError};
-use minca_client::folder::FolderMonitor;
-use minca_client::sync::SyncStatus;
+use minca_client::advanced::connection::{ConnectionError, FetchError};
+use minca_client::advanced::folder::FolderMonitor;
+use minca_client::advanced::sync::SyncStatus;
+use minca_client::advanced::{Disconnection, Session, SessionEvent};
 use minca_record::content_id::ContentId;
 use minca_record::version::Version;
 use tokio::signal::unix::{SignalKind, signal};

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use hub_core::BlobId;
-use minca_client::client::Connection;
+use minca_client::advanced::connection::Connection;
 use minca_record::version::Version;
 
 use super::backoff::Backoff;

@@ -4,7 +4,7 @@ use std::mem::replace;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
-use minca_client::api::Session;
+use minca_client::advanced::Session;
 
 use super::backoff::Backoff;
 use super::exchanges::Exchanges;
@@ -118,7 +118,7 @@ impl Uploader {
         };
         let node = connection.node();
         let dispensable = Uploads::new(repository).dispensable_packs()?;
-        let mut packs = repository.replica.unconfirmed_files(&node);
+        let mut packs = repository.replica.files().unconfirmed_files(&node);
         packs.extend(Uploads::new(repository).resendable_packs(&url));
         packs.retain(|pack| !dispensable.contains(&pack.id));
         let replica = &mut repository.replica;

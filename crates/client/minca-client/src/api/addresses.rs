@@ -15,7 +15,7 @@ use super::host_notices::origin_of;
 use super::shared::Shared;
 use super::subscription::parse_origin;
 use super::{ClientError, HostInfo, Result, parse_node_url};
-use crate::client::mailbox;
+use crate::connection::mailbox;
 use crate::folder::entry::{SpaceEntry, has_same_pin, other_address};
 use crate::hosts::registry::{
     RegisteredHost, carry_generation, find_host, has_left, host_from_carrier, list_hosts,

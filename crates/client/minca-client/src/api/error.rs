@@ -9,9 +9,9 @@ use minca_sync::close::Close;
 use thiserror::Error;
 
 use super::host_notices::describe;
-use crate::client::mailbox::MailboxError;
-use crate::client::reconnect::DisconnectReason;
-use crate::client::{ConnectError, ConnectionError};
+use crate::connection::mailbox::MailboxError;
+use crate::connection::reconnect::DisconnectReason;
+use crate::connection::{ConnectError, ConnectionError};
 use crate::folder::FolderError;
 use crate::hosts::api::CallError;
 use crate::identity::randomness::RandomnessError;
@@ -274,7 +274,6 @@ impl ClientError {
 
     /// Returns whether the error can be the result of a full quota: the host has taken the space offline for
     /// its size, or leaves versions unconfirmed as it does at a storage ceiling (08 §17).
-    #[doc(hidden)]
     pub fn suggests_full_quota(&self) -> bool {
         match self {
             ClientError::Offline { notice, .. } => notice.cause == retention::Cause::Quota,
@@ -293,7 +292,6 @@ impl ClientError {
     }
 
     /// Classifies a failed connection for reconnecting. Returns `None` for other errors.
-    #[doc(hidden)]
     pub fn disconnect_reason(&self) -> Option<DisconnectReason> {
         match self {
             ClientError::Connect(ConnectError::Dial(error)) => Some(error.disconnect_reason()),

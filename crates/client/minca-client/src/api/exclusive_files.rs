@@ -42,7 +42,7 @@ impl Hosts<'_> {
             let mut replica = self.shared.claim(&entry).await?;
             let lost = Box::pin(self.absent_at(&mut entry, &leaving, &mut replica)).await;
             let lost = lost.unwrap_or_default();
-            let mut files = replica.lock().absent_files();
+            let mut files = replica.lock().files().absent_files();
             files.retain(|file| !lost.contains(&file.id));
             let nodes = nodes_to_dial(&entry, &replica.lock());
             for node in nodes {
@@ -75,7 +75,7 @@ impl Hosts<'_> {
         let mut connection = Transfers::new(self.shared)
             .pull(entry, node, replica, PassAge::Established)
             .await?;
-        let absent = replica.lock().absent_files();
+        let absent = replica.lock().files().absent_files();
         match connection
             .missing_files(replica, &absent, self.shared.timeout())
             .await

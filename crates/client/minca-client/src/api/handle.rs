@@ -142,7 +142,7 @@ impl SpaceHandle {
     /// # Errors
     /// [`ClientError::AddFile`], or a local failure.
     pub fn add_file(&self, content: &mut dyn io::Read) -> Result<SealedFile> {
-        let added = self.replica()?.lock().add_file(content);
+        let added = self.replica()?.lock().files_mut().add_file(content);
         added.map_err(ClientError::AddFile)
     }
 
@@ -160,6 +160,7 @@ impl SpaceHandle {
         let shared = self.replica()?;
         let file = shared
             .lock()
+            .files_mut()
             .add_file(content)
             .map_err(ClientError::AddFile)?;
         let body = Object::from([("name", Value::from(name)), ("file", file.to_body_json())]);
@@ -187,7 +188,7 @@ impl SpaceHandle {
     /// # Errors
     /// A local failure.
     pub fn attached_files(&self, record: &Record) -> Result<Vec<SealedFile>> {
-        self.inspect(|replica| replica.attached_files(&record.id))
+        self.inspect(|replica| replica.files().attached_files(&record.id))
     }
 
     /// Returns the attached files that this device has not downloaded.
@@ -195,7 +196,7 @@ impl SpaceHandle {
     /// # Errors
     /// A local failure.
     pub fn absent_files(&self) -> Result<Vec<FileRef>> {
-        self.inspect(|replica| replica.absent_files())
+        self.inspect(|replica| replica.files().absent_files())
     }
 
     /// Downloads and verifies an attached file, unless this device has it. After a failure or a cancellation,
@@ -235,7 +236,10 @@ impl SpaceHandle {
             let start = u64::from(index) * chunk_length;
             let part = content.start.max(start)..content.end.min(start + chunk_length);
             buffer.clear();
-            self.replica()?.lock().read_file(file, &part, &mut buffer)?;
+            self.replica()?
+                .lock()
+                .files_mut()
+                .read_file(file, &part, &mut buffer)?;
             out.write_all(&buffer).map_err(OpenError::from)?;
         }
         Ok(())
@@ -344,7 +348,7 @@ impl SpaceHandle {
             Err(WriteError::KeyChangeDue) => {}
             result => return Ok(result?),
         }
-        replica.change_key(UnixTime::now())?;
+        replica.key_writer().change_key(UnixTime::now())?;
         self.shared
             .notify(Notice::Maintenance(MaintenanceEvent::KeyChanged));
         let entry = self.shared.user_space(self.id)?;

@@ -68,7 +68,6 @@ pub enum Warning {
 
 impl HostNotice {
     /// The warnings in a status from the host at `origin`.
-    #[doc(hidden)]
     pub fn all(origin: &str, status: &Status) -> Vec<HostNotice> {
         let mut warnings: Vec<_> = status
             .notices

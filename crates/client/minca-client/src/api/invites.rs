@@ -19,8 +19,8 @@ use super::open_spaces::{Claim, SharedReplica};
 use super::shared::Shared;
 use super::sync::SpaceSync;
 use super::{ClientError, Notice, Result, nodes_to_dial};
-use crate::client::mailbox;
-use crate::client::mailbox::MailboxError;
+use crate::connection::mailbox;
+use crate::connection::mailbox::MailboxError;
 use crate::folder::entry::{Purpose, SpaceEntry};
 use crate::hosts::links;
 use crate::hosts::links::LinkRecord;
@@ -109,7 +109,7 @@ impl<'a> Invites<'a> {
         let opening = role.zip(key);
         let opening = opening.map(|(role, key)| access::invite(&key.to_string(), role, true));
         if let Some(opening) = &opening {
-            replica.lock().prepare(opening.clone(), now)?;
+            replica.lock().drafter().prepare(opening.clone(), now)?;
         }
         let lifetime_ms = u64::try_from(lifetime.as_millis()).unwrap_or(u64::MAX);
         let until = Some(

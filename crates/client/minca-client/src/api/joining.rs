@@ -20,7 +20,7 @@ use super::shared::Shared;
 use super::sync::SpaceSync;
 use super::transfers::close_after_error;
 use super::{ClientError, DEFAULT_TIMEOUT, Notice, Result, parse_node_url};
-use crate::client::{Connection, Options, mailbox};
+use crate::connection::{Connection, Options, mailbox};
 use crate::folder::entry::{Purpose, SpaceEntry};
 use crate::identity::Account;
 use crate::identity::randomness::SystemRandomness;
@@ -162,6 +162,7 @@ impl<'a> Joining<'a> {
         if !has_role
             || replica
                 .lock()
+                .keys()
                 .readers()
                 .contains(&self.shared.folder().account().did())
         {

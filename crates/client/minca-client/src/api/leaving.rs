@@ -126,7 +126,7 @@ impl<'a> Leaving<'a> {
                     .iter()
                     .any(|invited| is_same_node(invited, node))
         };
-        let is_member = replica.lock().readers().contains(&account);
+        let is_member = replica.lock().keys().readers().contains(&account);
         let is_viewer = !is_member && was_never_member(&replica.lock());
         let has_failed = !matches!(failure, ClientError::NoHost);
         if !is_viewer && (reached.is_empty() || (has_failed && !reached.iter().any(is_shared))) {
@@ -186,6 +186,7 @@ fn knows_of_removal(error: &ClientError, replica: &Replica) -> bool {
 
 fn is_sole_member(replica: &Replica) -> bool {
     replica
+        .keys()
         .readers()
         .into_iter()
         .eq([replica.device().account().did()])

@@ -11,7 +11,7 @@ use super::shared::Shared;
 use super::sync::SpaceSync;
 use super::transfers::Transfers;
 use super::{Result, Succession, SyncOutcome};
-use crate::client::{Connection, ConnectionError};
+use crate::connection::{Connection, ConnectionError};
 use crate::folder::entry::SpaceEntry;
 use crate::replica::Replica;
 

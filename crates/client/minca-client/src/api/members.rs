@@ -59,7 +59,7 @@ impl<'a> Members<'a> {
     /// # Errors
     /// A local failure.
     pub fn list(self) -> Result<BTreeSet<Did>> {
-        self.space.inspect(|replica| replica.readers())
+        self.space.inspect(|replica| replica.keys().readers())
     }
 
     /// Returns the profile of each account that has a readable one, including former members.
@@ -128,7 +128,7 @@ impl<'a> Members<'a> {
         let was_synced = self.sync_first(options).await?;
         let written = self.space.change(|replica, now| {
             let cutoff = options.cutoff(replica, account);
-            replica.remove_member(account, cutoff, now)
+            replica.reductions().remove_member(account, cutoff, now)
         })?;
         Ok(Removed {
             written,
@@ -144,7 +144,9 @@ impl<'a> Members<'a> {
         let was_synced = self.sync_first(options).await?;
         let written = self.space.change(|replica, now| {
             let cutoff = options.cutoff(replica, account);
-            replica.unassign_role(account, role, cutoff, now)
+            replica
+                .reductions()
+                .unassign_role(account, role, cutoff, now)
         })?;
         Ok(Removed {
             written,
@@ -157,7 +159,8 @@ impl<'a> Members<'a> {
     /// # Errors
     /// The errors of [`SpaceHandle::write`].
     pub fn change_key(self) -> Result<Vec<Version>> {
-        self.space.change(|replica, now| replica.change_key(now))
+        self.space
+            .change(|replica, now| replica.key_writer().change_key(now))
     }
 
     /// Returns whether this device now has the records of a host.

@@ -52,12 +52,15 @@ impl Notice {
     }
 
     /// Returns a notice for a member whose device cannot make a key change that is due.
-    #[doc(hidden)]
     pub fn for_exposed_key(replica: &Replica) -> Option<Notice> {
         let account = replica.device().account().did();
         let is_member = replica.gatekeeper().history().is_member(&account);
-        let is_stuck = is_member && replica.is_key_exposed() && !replica.can_change_key();
-        is_stuck.then(|| Notice::KeyExposed(replica.key_managers().into_iter().collect()))
+        let is_stuck = is_member
+            && replica.key_exposure().is_key_exposed()
+            && !replica.key_exposure().can_change_key();
+        is_stuck.then(|| {
+            Notice::KeyExposed(replica.key_exposure().key_managers().into_iter().collect())
+        })
     }
 }
 

@@ -16,7 +16,7 @@ use tokio::sync::OwnedMutexGuard;
 
 use super::subscribers::Subscribers;
 use super::{ClientError, Event, Result};
-use crate::client::{BorrowedReplica, MAX_PUSHED_VERSIONS, ReplicaAccess};
+use crate::connection::{BorrowedReplica, MAX_PUSHED_VERSIONS, ReplicaAccess};
 use crate::folder::entry::{Purpose, SpaceEntry};
 use crate::folder::{FolderError, MemberFolder};
 use crate::replica::Replica;

@@ -20,7 +20,7 @@ use super::shared::Shared;
 use super::sync::SpaceSync;
 use super::transfers::PassAge;
 use super::{ClientError, Result, SyncOutcome, parse_node_url};
-use crate::client::{Connection, Options};
+use crate::connection::{Connection, Options};
 use crate::folder::entry::pinned_url;
 use crate::hosts::api::{CallError, HostClient};
 use crate::hosts::registry::{
@@ -104,7 +104,6 @@ impl HostInfo {
     ///
     /// # Errors
     /// [`ClientError::HostKeyChanged`].
-    #[doc(hidden)]
     pub fn check_key(&self, registered: &RegisteredHost) -> Result<()> {
         if registered.host == self.description.did {
             Ok(())

@@ -15,7 +15,7 @@ use super::shared::Shared;
 use super::sync::SpaceSync;
 use super::transfers::close_after_error;
 use super::{ClientError, Result, nodes_to_dial, parse_node_url};
-use crate::client::{Connection, Options};
+use crate::connection::{Connection, Options};
 use crate::folder::entry::SpaceEntry;
 use crate::hosts::{links, retirements};
 use crate::identity::randomness::SystemRandomness;
@@ -33,7 +33,6 @@ const MAX_SEARCHED_SPACES: usize = 100;
 
 /// A space that continues one of the account's spaces, directly or through other successors.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct Successor {
     entry: SpaceEntry,
     /// The key that follows from the old space's current key, as far as this device knows that key.
@@ -42,7 +41,6 @@ pub struct Successor {
 
 /// What a sync has shown about the space whose successor is wanted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum Admission {
     /// A host does not serve the space, as happens after the founder has retired the space.
     Denied,
@@ -82,7 +80,7 @@ impl<'a> Succession<'a> {
         self.shared.folder().mirror_successor(id);
         Joining::new(self.shared).add_space(entry)?;
         let mut replica = self.shared.open_exclusively(id)?;
-        replica.inherit_access(old, UnixTime::now())?;
+        replica.inheritance().inherit_access(old, UnixTime::now())?;
         Ok(replica)
     }
 
@@ -181,7 +179,9 @@ impl<'a> Succession<'a> {
         Joining::new(self.shared).add_space(successor.entry)?;
         Box::pin(SpaceSync::new(self.shared).sync(id, &[])).await?;
         let mut replica = self.shared.open_exclusively(id)?;
-        replica.learn_inherited_key(successor.derived_key.as_ref());
+        replica
+            .inheritance()
+            .learn_inherited_key(successor.derived_key.as_ref());
         self.shared.folder().update_space(id, |entry| {
             for key in replica.space().space_keys() {
                 entry.space.add_key(key.clone());

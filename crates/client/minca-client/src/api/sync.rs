@@ -210,7 +210,7 @@ impl<'a> SpaceSync<'a> {
         let absent = if manages_files {
             Vec::new()
         } else {
-            replica.lock().absent_files()
+            replica.lock().files().absent_files()
         };
         match connection
             .missing_files(replica, &absent, self.shared.timeout())

@@ -15,7 +15,7 @@ use super::addresses::check_address_in;
 use super::host_notices::{HostWarnings, offline_error};
 use super::shared::Shared;
 use super::{ClientError, Result, parse_node_url};
-use crate::client::{Connection, ConnectionError, Options, ReplicaAccess};
+use crate::connection::{Connection, ConnectionError, Options, ReplicaAccess};
 use crate::folder::entry::{Purpose, SpaceEntry, pinned_url};
 use crate::replica::Replica;
 use crate::sync::SyncStatus;
@@ -156,7 +156,7 @@ impl<'a> Transfers<'a> {
     ) -> Result<()> {
         let pushed = async {
             // The host may have deleted a file that it confirmed earlier, so ask about all of them.
-            let mut files = replica.replica().complete_files();
+            let mut files = replica.replica().files().complete_files();
             if let Some(unawaited) = &*self.shared.unawaited_files() {
                 files.retain(|file| !unawaited.contains(&file.id));
             }
@@ -176,7 +176,7 @@ impl<'a> Transfers<'a> {
                         },
                     ..
                 } => {
-                    if replica.replica().has_damaged_upload(&node) {
+                    if replica.replica().files_mut().has_damaged_upload(&node) {
                         ClientError::DamagedFile
                     } else {
                         ClientError::FilesNotStored
@@ -199,7 +199,7 @@ impl<'a> Transfers<'a> {
         let node = connection.node();
         let progress = self.shared.uploaded();
         let awaited: HashSet<_> = files.iter().map(|file| file.id).collect();
-        let mut unconfirmed = replica.replica().unconfirmed_files(&node);
+        let mut unconfirmed = replica.replica().files().unconfirmed_files(&node);
         unconfirmed.retain(|file| awaited.contains(&file.id));
         let total = unconfirmed.iter().map(|file| file.size).sum();
         let report = |replica: &Replica| {

@@ -78,7 +78,6 @@ impl DataFolder {
 
     /// Limits the extra mirrors to one space. Their failures then cause no warnings, so the caller must
     /// report the replica's [`mirror_statuses`](crate::replica::Replica::mirror_statuses).
-    #[doc(hidden)]
     pub fn manage_mirrors(mut self, space: ContentId) -> DataFolder {
         self.mirrored_space = Some(space);
         self

@@ -194,7 +194,6 @@ impl MemberFolder {
     }
 
     /// Returns the device.
-    #[doc(hidden)]
     pub fn device(&self) -> Device {
         Device::with_key(self.account.clone(), self.device_key.lock().clone())
     }
@@ -204,7 +203,6 @@ impl MemberFolder {
     ///
     /// # Errors
     /// [`FolderError::Storage`] if the key cannot be read or is damaged.
-    #[doc(hidden)]
     pub fn device_in(&self, state: &Path) -> Result<Option<Did>, FolderError> {
         let path = state.join(self.summary.id());
         let key = DeviceState::device_key_at(&path, &LocalKey::new(&self.account))?;
@@ -217,7 +215,9 @@ impl MemberFolder {
     }
 
     /// Replaces the device key, which all spaces share.
-    #[doc(hidden)]
+    ///
+    /// # Errors
+    /// [`FolderError::Storage`]. The key is then unchanged.
     pub fn rotate_device_key(&self, randomness: &mut dyn Randomness) -> Result<(), FolderError> {
         let mut key = self.device_key.lock();
         *key = new_device_key(&self.account, &self.state, randomness)?;
@@ -246,7 +246,9 @@ impl MemberFolder {
 
     /// Lets this device unlock an account that has no passphrase. Returns `false` and changes
     /// nothing if the vault has one, or is missing: a new vault would replace one that is only late.
-    #[doc(hidden)]
+    ///
+    /// # Errors
+    /// [`FolderError`] if the vault or the state directory cannot be read or written.
     pub fn add_device_wrap(&self) -> Result<bool, FolderError> {
         let mut vault = Vault::read(&self.data.root, &self.summary)?;
         if !vault.exists() || vault.has_passphrase() {
@@ -261,7 +263,6 @@ impl MemberFolder {
     ///
     /// # Errors
     /// [`FolderError::SpaceExists`] or [`FolderError::Storage`].
-    #[doc(hidden)]
     pub fn add_space(&self, entry: &SpaceEntry) -> Result<(), FolderError> {
         if self.is_listed(entry)? {
             return Err(FolderError::SpaceExists(entry.space.id()));
@@ -274,7 +275,6 @@ impl MemberFolder {
     ///
     /// # Errors
     /// [`FolderError::NoSpace`] or [`FolderError::Storage`].
-    #[doc(hidden)]
     pub fn update_space(
         &self,
         id: ContentId,
@@ -291,7 +291,6 @@ impl MemberFolder {
     /// # Errors
     /// [`FolderError::NoSpace`] if another client has removed the space, or
     /// [`FolderError::Storage`].
-    #[doc(hidden)]
     pub fn save_space(&self, entry: &SpaceEntry) -> Result<(), FolderError> {
         if !self.is_listed(entry)? {
             return Err(FolderError::NoSpace(entry.space.id()));
@@ -303,7 +302,6 @@ impl MemberFolder {
     ///
     /// # Errors
     /// [`FolderError::Storage`] if the registry cannot be listed.
-    #[doc(hidden)]
     pub fn spaces(&self) -> Result<Vec<SpaceEntry>, FolderError> {
         // Other clients list the account's contacts space, but hide it from the user (03 §13.1).
         let contacts = hkdf::<12>(&account_key(self.account.seed()), "minca/contacts/nonce/v1");
@@ -328,7 +326,6 @@ impl MemberFolder {
     ///
     /// # Errors
     /// [`FolderError::NoSpace`] if the space is not in the folder, or [`FolderError::Storage`].
-    #[doc(hidden)]
     pub fn space(&self, id: ContentId) -> Result<SpaceEntry, FolderError> {
         spaces::load(&self.registry, id)?.ok_or(FolderError::NoSpace(id))
     }
@@ -343,8 +340,11 @@ impl MemberFolder {
     ///
     /// When they next open the folder, this device completes an interrupted removal, and the others
     /// delete their local data.
-    #[doc(hidden)]
+    ///
+    /// # Errors
+    /// [`FolderError::SpaceInUse`] or [`FolderError::Storage`].
     pub fn remove_space(&self, id: ContentId) -> Result<(), FolderError> {
+        let _lock = self.journals.lock(id).ok_or(FolderError::SpaceInUse(id))?;
         let device = self.device().did();
         if spaces::may_be_listed(&self.registry, id) {
             // The local directory is deleted last, so it marks the removal as unfinished.
@@ -353,7 +353,7 @@ impl MemberFolder {
             Removal { device, time }.save(&self.registry, id)?;
         }
         spaces::remove(&self.registry, id)?;
-        self.discard_contents(id)
+        self.delete_contents(id)
     }
 
     /// Extends mirrors that are [limited to one space](DataFolder::manage_mirrors) to its successor `id`.
@@ -372,12 +372,16 @@ impl MemberFolder {
 
     /// Deletes a space's records and files from the folder and from this device. Unlike
     /// [`remove_space`](MemberFolder::remove_space), this keeps the space's keys, so the folder's other clients
-    /// keep their own copies and can still read them. The space's replica must not be open.
+    /// keep their own copies and can still read them.
     ///
     /// # Errors
-    /// [`FolderError::Storage`].
-    #[doc(hidden)]
+    /// [`FolderError::SpaceInUse`] or [`FolderError::Storage`].
     pub fn discard_contents(&self, id: ContentId) -> Result<(), FolderError> {
+        let _lock = self.journals.lock(id).ok_or(FolderError::SpaceInUse(id))?;
+        self.delete_contents(id)
+    }
+
+    fn delete_contents(&self, id: ContentId) -> Result<(), FolderError> {
         self.blob_store().remove_tree(&id.to_string(), 1)?;
         FileMirror::delete_space(&self.blob_store(), id)?;
         Ok(self.state.remove_space(id, self.device().did())?)
@@ -412,7 +416,6 @@ impl MemberFolder {
     ///
     /// # Errors
     /// [`FolderError::NoSpace`] or [`FolderError::Storage`].
-    #[doc(hidden)]
     pub fn replica(&self, entry: &SpaceEntry) -> Result<Replica, FolderError> {
         let id = entry.space.id();
         if !self.is_listed(entry)? {
@@ -445,7 +448,7 @@ impl MemberFolder {
             warnings: self.data.warnings.clone(),
         };
         replica.open_mirrors(config, local.files)?;
-        let removed = replica.remove_unreferenced_files();
+        let removed = replica.files_mut().remove_unreferenced_files();
         removed.map_err(StorageError::at(self.state.path()))?;
         Ok(replica)
     }
@@ -455,7 +458,6 @@ impl MemberFolder {
     ///
     /// # Errors
     /// [`FolderError::Storage`] if the list of mirrors cannot be read.
-    #[doc(hidden)]
     pub fn monitor(&self) -> Result<FolderMonitor, FolderError> {
         let account = self.summary.path(&self.data.root);
         Ok(FolderMonitor::new(&account, &self.mirrors()?))

@@ -23,7 +23,7 @@ use reqwest::{Response, header};
 use rustls::pki_types::CertificateDer;
 use thiserror::Error;
 
-use super::proxy;
+use crate::connection::proxy;
 
 /// Default timeout for a whole request.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);

@@ -6,7 +6,6 @@ pub mod api;
 pub(crate) mod links;
 pub(crate) mod memberships;
 pub mod passes;
-pub(crate) mod proxy;
 pub mod registry;
 pub(crate) mod retirements;
 pub mod trial;

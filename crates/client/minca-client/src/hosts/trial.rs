@@ -13,7 +13,7 @@ use minca_record::url::NodeUrl;
 use super::account_spaces;
 use super::api::HostClient;
 use super::passes::update_passes;
-use crate::client::{Connection, Options};
+use crate::connection::{Connection, Options};
 use crate::identity::Account;
 use crate::identity::randomness::{SystemRandomness, random_bytes};
 use crate::replica::Replica;

@@ -58,13 +58,14 @@ impl Account {
     }
 
     /// Returns the root key, which normally signs only notes.
-    #[doc(hidden)]
     pub fn root_key(&self) -> &SigningKey {
         &self.root
     }
 
     /// Creates a device with a new key and no note yet.
-    #[doc(hidden)]
+    ///
+    /// # Errors
+    /// [`RandomnessError`] if the random number generator fails.
     pub fn new_device(&self, randomness: &mut dyn Randomness) -> Result<Device, RandomnessError> {
         let key = identity_key(&random_bytes::<32>(randomness)?);
         Ok(Device::with_key(self.clone(), key))
@@ -72,7 +73,6 @@ impl Account {
 
     /// Signs a note that delegates to the key `to` (01 §7.7). `overrides` replace or add payload
     /// fields.
-    #[doc(hidden)]
     pub fn note(
         &self,
         to: Did,

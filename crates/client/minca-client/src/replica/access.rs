@@ -45,7 +45,6 @@ fn assignment_body(account: &str, role: &str, assigned: bool) -> Object {
 }
 
 /// Joins a space with an invite's secret, by assigning the invite's role to `account` (03 §7.3).
-#[doc(hidden)]
 pub fn join(space: ContentId, account: &Did, role: &str, secret: &[u8; 32]) -> Write {
     let key = record_keys::assign(&account.to_string().into(), &role.into());
     access_write("sys.assign", key, join_body(space, account, role, secret))
@@ -184,7 +183,6 @@ pub fn succeed(successor: ContentId) -> Write {
 
 /// Proves that `writer` forked its line. `a` and `b` are the two conflicting versions without their
 /// bodies, lower id first (03 §6.5).
-#[doc(hidden)]
 pub fn fork(writer: &Did, a: Object, b: Object) -> Write {
     let body = Object::from([("a", a), ("b", b)]);
     access_write("sys.fork", record_keys::fork(writer), body)
@@ -196,7 +194,6 @@ pub fn fork(writer: &Did, a: Object, b: Object) -> Write {
 /// # Errors
 /// [`SpaceError::Key`] in a public space, [`WriteError::ChangeKey`] if the device lacks the first
 /// key, or [`SpaceError::Randomness`].
-#[doc(hidden)]
 pub fn change_key(
     space: &Space,
     new: &SpaceKey,
@@ -215,13 +212,11 @@ pub fn change_key(
 
 /// Shares a space key with a reader. `sealed` is the output of
 /// [`seal_box`](minca_access::seal_box).
-#[doc(hidden)]
 pub fn key_box(to: &Did, key_id: &str, by: &Did, sealed: Object) -> Write {
     access_write(BOXES, record_keys::key_box(to, key_id, by), sealed)
 }
 
 /// Publishes an account's member key.
-#[doc(hidden)]
 pub fn member_key(account: &Did, key: &AgreementPublicKey) -> Write {
     access_write(
         MEMBER_KEYS,

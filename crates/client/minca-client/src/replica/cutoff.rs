@@ -14,7 +14,7 @@ use super::Replica;
 /// keys and each collection, it lists the last position up to which the line is stored without
 /// gaps.
 pub fn for_account(replica: &Replica, account: &Did) -> Object {
-    for_keys(replica, &replica.signing_keys(account))
+    for_keys(replica, &replica.keys().signing_keys(account))
 }
 
 /// Returns the cutoff for a change that revokes a key.

@@ -34,12 +34,97 @@ pub enum WriteFileError {
 }
 
 impl Replica {
+    /// Borrows the replica as [`Files`].
+    pub fn files(&self) -> Files<'_> {
+        Files { replica: self }
+    }
+
+    /// Borrows the replica as [`FileTransfers`].
+    pub fn files_mut(&mut self) -> FileTransfers<'_> {
+        FileTransfers { replica: self }
+    }
+}
+
+/// Lists the files that a replica's versions reference.
+#[derive(Clone, Copy, Debug)]
+pub struct Files<'a> {
+    replica: &'a Replica,
+}
+
+impl Files<'_> {
+    /// Returns the files that a version references and has keys for. A stub has none.
+    pub fn attached_files(self, version: &ContentId) -> Vec<SealedFile> {
+        let Some(version) = self.replica.store.get(version) else {
+            return Vec::new();
+        };
+        match self.replica.space().open(version) {
+            OpenedBody::Body(body) => SealedFile::find_in_body(&body, &file_refs(version)),
+            _ => Vec::new(),
+        }
+    }
+
+    /// Returns the files of standing versions that this device has and `peer` has not confirmed.
+    pub fn unconfirmed_files(self, peer: &Did) -> Vec<FileRef> {
+        self.files_where(true, |file| {
+            !self
+                .replica
+                .store
+                .is_stored_by(&confirmation_id(file), peer)
+        })
+    }
+
+    /// Returns the files of standing versions that this device has.
+    pub fn complete_files(self) -> Vec<FileRef> {
+        self.files_where(true, |_| true)
+    }
+
+    /// Returns the files of standing versions that this device lacks.
+    pub fn absent_files(self) -> Vec<FileRef> {
+        self.files_where(false, |_| true)
+    }
+
+    fn files_where(self, is_complete: bool, is_wanted: impl Fn(&FileRef) -> bool) -> Vec<FileRef> {
+        let mut files = BTreeMap::new();
+        for version in self
+            .replica
+            .store
+            .versions()
+            .filter(|version| !version.is_stub())
+        {
+            for file in file_refs(version) {
+                if is_wanted(&file)
+                    && self.replica.sync.files().is_complete(&file.id) == is_complete
+                    && self
+                        .replica
+                        .gatekeeper()
+                        .verdict(version, &self.replica.store)
+                        == Verdict::Stands
+                {
+                    files.insert(file.id, file);
+                }
+            }
+        }
+        files.into_values().collect()
+    }
+}
+
+/// Adds, reads and transfers a replica's files.
+#[derive(Debug)]
+pub struct FileTransfers<'a> {
+    replica: &'a mut Replica,
+}
+
+impl FileTransfers<'_> {
     /// Encrypts and stores a file, which the caller should then reference from a version.
     ///
     /// # Errors
     /// [`FileError`] if `content` cannot be read, or the file cannot be stored.
     pub fn add_file(&mut self, content: &mut dyn Read) -> Result<SealedFile, FileError> {
-        seal_into(self.sync.files_mut(), content, &mut *self.randomness)
+        seal_into(
+            self.replica.sync.files_mut(),
+            content,
+            &mut *self.replica.randomness,
+        )
     }
 
     /// Creates a record with an attached file. The body has the fields `name` and `file`; the
@@ -57,25 +142,14 @@ impl Replica {
         let file = self.add_file(content)?;
         let body = Object::from([("name", Value::from(name)), ("file", file.to_body_json())]);
         let edit = Edit::new().body(body).attach(file);
-        let write = edit.into_write(self, collection, None);
-        match write.and_then(|write| self.write(write, now)) {
+        let write = edit.into_write(self.replica, collection, None);
+        match write.and_then(|write| self.replica.write(write, now)) {
             Ok(version) => Ok((version, file)),
             Err(error) => {
                 // If this fails, the file is removed when the space is next opened.
-                let _ = self.sync.files_mut().remove(&file.reference.id);
+                let _ = self.replica.sync.files_mut().remove(&file.reference.id);
                 Err(error.into())
             }
-        }
-    }
-
-    /// Returns the files that a version references and has keys for. A stub has none.
-    pub fn attached_files(&self, version: &ContentId) -> Vec<SealedFile> {
-        let Some(version) = self.store.get(version) else {
-            return Vec::new();
-        };
-        match self.space().open(version) {
-            OpenedBody::Body(body) => SealedFile::find_in_body(&body, &file_refs(version)),
-            _ => Vec::new(),
         }
     }
 
@@ -89,15 +163,17 @@ impl Replica {
         content: &Range<u64>,
         out: &mut dyn io::Write,
     ) -> Result<(), OpenError> {
-        open_range(self.sync.files_mut(), file, content, out)
+        open_range(self.replica.sync.files_mut(), file, content, out)
     }
 
     /// Removes the files that no whole version references, such as those left by a crash.
-    #[doc(hidden)]
+    ///
+    /// # Errors
+    /// Any error of listing or deleting the files.
     pub fn remove_unreferenced_files(&mut self) -> io::Result<()> {
-        let files = self.sync.files_mut();
+        let files = self.replica.sync.files_mut();
         for file in files.file_ids()? {
-            if !self.store.references_file(&file) {
+            if !self.replica.store.references_file(&file) {
                 files.remove(&file)?;
             }
         }
@@ -106,68 +182,41 @@ impl Replica {
 
     /// Starts fetching a file's missing chunks from a peer, limited to `chunks` if given. The fetch
     /// fails unless a whole version references the file.
-    #[doc(hidden)]
     pub fn fetch_file(
         &mut self,
         from: Did,
         reference: FileRef,
         chunks: Option<Range<u32>>,
     ) -> Vec<Effect> {
-        if !self.store.references_file(&reference.id) {
+        if !self.replica.store.references_file(&reference.id) {
             let file = reference.id;
             let error = TransferError::Unreferenced;
             return vec![Effect::Event(Event::FileFetchFailed { from, file, error })];
         }
-        self.sync.fetch_file(from, reference, chunks)
+        self.replica.sync.fetch_file(from, reference, chunks)
     }
 
     /// Returns the next message of file data for a peer. Call this only when no other message is
     /// queued.
-    #[doc(hidden)]
     pub fn next_file_message(&mut self, to: Did) -> Option<Vec<u8>> {
-        self.sync.next_file_message(to)
-    }
-
-    /// Returns the files of standing versions that this device has and `peer` has not confirmed.
-    #[doc(hidden)]
-    pub fn unconfirmed_files(&self, peer: &Did) -> Vec<FileRef> {
-        self.files_where(true, |file| {
-            !self.store.is_stored_by(&confirmation_id(file), peer)
-        })
-    }
-
-    /// Returns the files of standing versions that this device has.
-    #[doc(hidden)]
-    pub fn complete_files(&self) -> Vec<FileRef> {
-        self.files_where(true, |_| true)
-    }
-
-    /// Returns the files of standing versions that this device lacks.
-    pub fn absent_files(&self) -> Vec<FileRef> {
-        self.files_where(false, |_| true)
-    }
-
-    fn files_where(&self, is_complete: bool, is_wanted: impl Fn(&FileRef) -> bool) -> Vec<FileRef> {
-        let mut files = BTreeMap::new();
-        for version in self.store.versions().filter(|version| !version.is_stub()) {
-            for file in file_refs(version) {
-                if is_wanted(&file)
-                    && self.sync.files().is_complete(&file.id) == is_complete
-                    && self.gatekeeper().verdict(version, &self.store) == Verdict::Stands
-                {
-                    files.insert(file.id, file);
-                }
-            }
-        }
-        files.into_values().collect()
+        self.replica.sync.next_file_message(to)
     }
 
     /// Returns whether one of the [`unconfirmed_files`](Self::unconfirmed_files) is unreadable.
     pub(crate) fn has_damaged_upload(&mut self, peer: &Did) -> bool {
-        self.unconfirmed_files(peer).iter().any(|file| {
-            let mut chunks = chunks_for_range(file.size, &(0..file.size));
-            chunks.any(|index| !matches!(self.sync.files_mut().chunk(&file.id, index), Ok(Some(_))))
-        })
+        self.replica
+            .files()
+            .unconfirmed_files(peer)
+            .iter()
+            .any(|file| {
+                let mut chunks = chunks_for_range(file.size, &(0..file.size));
+                chunks.any(|index| {
+                    !matches!(
+                        self.replica.sync.files_mut().chunk(&file.id, index),
+                        Ok(Some(_))
+                    )
+                })
+            })
     }
 
     /// Records that `peer` has stored these files.
@@ -177,15 +226,14 @@ impl Replica {
         peer: Did,
     ) -> Result<(), JournalError> {
         let mut ids: Vec<ContentId> = files.iter().map(confirmation_id).collect();
-        ids.retain(|id| !self.store.is_stored_by(id, &peer));
-        self.store.confirm(&ids, peer)
+        ids.retain(|id| !self.replica.store.is_stored_by(id, &peer));
+        self.replica.store.confirm(&ids, peer)
     }
 
     /// Asks a peer whether it has a file.
     /// [`peer_has_file`](crate::sync::SyncMachine::peer_has_file) reports the result.
-    #[doc(hidden)]
     pub fn probe_file(&mut self, peer: Did, reference: FileRef) -> Vec<Effect> {
-        self.sync.probe_file(peer, reference)
+        self.replica.sync.probe_file(peer, reference)
     }
 }
 

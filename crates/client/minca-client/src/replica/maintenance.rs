@@ -126,7 +126,7 @@ impl Maintenance {
 
 impl Replica {
     /// Does a member's upkeep, as far as the account is allowed to: publishes the member key, proves
-    /// forks (03 §6.5), changes an [exposed](Replica::is_key_exposed) or malformed space key (03
+    /// forks (03 §6.5), changes an [exposed](crate::replica::KeyExposure::is_key_exposed) or malformed space key (03
     /// §9.3), shares the key with readers that lack it, and [rescues](MaintenanceEvent::Rescued) records.
     /// Call this whenever the replica is level with a host.
     ///
@@ -135,14 +135,16 @@ impl Replica {
     ///
     /// # Errors
     /// [`JournalError`]. Other failures are reported as events, since a later call retries them.
-    #[doc(hidden)]
     pub fn maintain(&mut self, now: UnixTime) -> Result<Maintenance, JournalError> {
         let mut outcome = Maintenance::default();
         let account = self.device.account().did();
         if self.needs_key_rotation() || !self.gatekeeper().history().is_member(&account) {
             return Ok(outcome);
         }
-        outcome.add(self.publish_member_key(now), MaintenanceEvent::KeyNotShared)?;
+        outcome.add(
+            self.key_writer().publish_member_key(now),
+            MaintenanceEvent::KeyNotShared,
+        )?;
         // Proofs come first, because they can strike assignments and key changes.
         for fork in forks::find_unproven(self) {
             let proof = self.write(fork.proof, now).map(Some);
@@ -160,12 +162,15 @@ impl Replica {
             return Ok(outcome);
         }
         if outcome.add(
-            self.change_key_if_needed(now),
+            self.reductions().change_key_if_needed(now),
             MaintenanceEvent::KeyNotChanged,
         )? {
             outcome.events.push(MaintenanceEvent::KeyChanged);
         }
-        outcome.add(self.share_key(now), MaintenanceEvent::KeyNotShared)?;
+        outcome.add(
+            self.key_writer().share_key(now),
+            MaintenanceEvent::KeyNotShared,
+        )?;
         // The rescue comes last, so that it encrypts with the new space key.
         rescue::run(self, &own_forks, now, &mut outcome)?;
         Ok(outcome)

@@ -24,11 +24,15 @@ mod validation;
 mod write;
 
 pub use edit::Edit;
-pub use files::WriteFileError;
+pub use files::{FileTransfers, Files, WriteFileError};
+pub use keys::{KeyWriter, Keys};
 pub use maintenance::{Maintenance, MaintenanceEvent};
+pub use prepare::Drafter;
 pub use profiles::Profile;
 pub use records::Record;
+pub use rotation::{KeyExposure, Reductions};
 pub use schema::SchemaViolation;
+pub use succession::Inheritance;
 pub use validation::BodyError;
 pub use write::{Write, WriteError};
 
@@ -68,7 +72,6 @@ pub struct Replica {
 
 impl Replica {
     /// Creates a replica that syncs every collection.
-    #[doc(hidden)]
     pub fn new(
         space: Space,
         device: Device,
@@ -111,7 +114,7 @@ impl Replica {
             mirrors: None,
             rescue_scope: Box::default(),
         };
-        replica.learn_keys();
+        replica.key_writer().learn_keys();
         replica
     }
 
@@ -121,14 +124,12 @@ impl Replica {
     }
 
     /// Returns the gatekeeper, which has the access history.
-    #[doc(hidden)]
     pub fn gatekeeper(&self) -> &Gatekeeper {
         self.sync.gatekeeper()
     }
 
     /// Returns whether `candidate` is a successor of this space: its constitution names this space,
     /// and a `sys.succeed` that stands here names it (03 §2.7).
-    #[doc(hidden)]
     pub fn is_succeeded_by(&self, candidate: &Constitution) -> bool {
         let named = self.gatekeeper().history().current().successors;
         candidate.succeeds() == Some(self.space().id())
@@ -136,13 +137,11 @@ impl Replica {
     }
 
     /// Returns the device.
-    #[doc(hidden)]
     pub fn device(&self) -> &Device {
         &self.device
     }
 
     /// Returns the local store.
-    #[doc(hidden)]
     pub fn store(&self) -> &LocalStore {
         &self.store
     }
@@ -162,56 +161,50 @@ impl Replica {
     }
 
     /// Returns the sync state machine.
-    #[doc(hidden)]
     pub fn sync(&self) -> &SyncMachine {
         &self.sync
     }
 
     /// Returns the sync state machine mutably.
-    #[doc(hidden)]
     pub fn sync_mut(&mut self) -> &mut SyncMachine {
         &mut self.sync
     }
 
     /// Returns the replica's source of random bytes.
-    #[doc(hidden)]
     pub fn randomness(&mut self) -> &mut dyn Randomness {
         &mut *self.randomness
     }
 
     /// Returns the device's note, renewing it if necessary.
-    #[doc(hidden)]
+    ///
+    /// # Errors
+    /// [`RandomnessError`] if the random number generator fails.
     pub fn note(&mut self, now: UnixTime) -> Result<Option<Value>, RandomnessError> {
         self.device.note(now, &mut *self.randomness)
     }
 
     /// Consumes the replica and returns its store.
-    #[doc(hidden)]
     pub fn into_store(mut self) -> LocalStore {
         self.close_mirrors();
         std::mem::take(&mut self.store)
     }
 
     /// Returns the effects that push a locally written version to the connected peers.
-    #[doc(hidden)]
     pub fn push(&mut self, version: &Version) -> Vec<Effect> {
         self.sync.push(version)
     }
 
     /// Handles a new peer connection.
-    #[doc(hidden)]
     pub fn on_connected(&mut self, peer: Did) -> Vec<Effect> {
         self.sync.on_connected(peer, &self.store)
     }
 
     /// Handles a peer's disconnection.
-    #[doc(hidden)]
     pub fn on_disconnected(&mut self, peer: Did) {
         self.sync.on_disconnected(peer);
     }
 
     /// Sends a hello to a peer.
-    #[doc(hidden)]
     pub fn send_hello(&mut self, peer: Did) -> Vec<Effect> {
         self.sync.send_hello(peer, &self.store)
     }
@@ -220,7 +213,6 @@ impl Replica {
     ///
     /// # Errors
     /// [`JournalError`]; see [`SyncMachine::on_message`].
-    #[doc(hidden)]
     pub fn on_message(&mut self, from: Did, payload: Value) -> Result<Vec<Effect>, JournalError> {
         let effects = self.sync.on_message(from, payload, &mut self.store)?;
         self.after_ingest(&effects);
@@ -241,19 +233,17 @@ impl Replica {
         });
         let mut versions = ids.filter_map(|id| self.store.get(id));
         if versions.any(|version| version.collection() == BOXES || is_access_change(version)) {
-            self.learn_keys();
+            self.key_writer().learn_keys();
         }
     }
 
     /// Advances the sync clock to `now`, in monotonic milliseconds.
-    #[doc(hidden)]
     pub fn tick(&mut self, now: u64) -> Vec<Effect> {
         self.sync.tick(now, &mut self.store)
     }
 
     /// Returns whether a copy of this device may have used its key. Writes fail until the key is
     /// rotated.
-    #[doc(hidden)]
     pub fn needs_key_rotation(&self) -> bool {
         self.device_key_reused
     }
@@ -264,7 +254,9 @@ impl Replica {
     }
 
     /// Switches to a newly generated session key.
-    #[doc(hidden)]
+    ///
+    /// # Errors
+    /// [`RandomnessError`] if the random number generator fails.
     pub fn rotate_device_key(&mut self) -> Result<(), RandomnessError> {
         let device = self.device.account().new_device(&mut *self.randomness)?;
         self.set_device(device);
@@ -273,7 +265,6 @@ impl Replica {
 
     /// Switches to `device`. Every version that its key wrote in this space must be stored locally.
     /// The replica must then reconnect, because peers know it by the old key.
-    #[doc(hidden)]
     pub fn set_device(&mut self, device: Device) {
         self.device_key_reused = self.store.has_foreign_version_by(&device.did());
         self.device = device;

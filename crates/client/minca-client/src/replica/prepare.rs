@@ -23,11 +23,15 @@ use crate::sync::gatekeeper;
 const RETAINED_BY_CONVENTION: [&str; 3] = ["sys.profile", "sys.memberkey", "sys.box"];
 
 impl Replica {
+    /// Borrows the replica as [`Drafter`].
+    pub fn drafter(&mut self) -> Drafter<'_> {
+        Drafter { replica: self }
+    }
+
     /// Returns the access history heads for the `seen` field of a new version in `collection`.
     ///
     /// If there are more than 64, it first chooses heads that descend from the changes that matter
     /// most. The rest are the newest by timestamp, since the history does not order heads (03 §3.2).
-    #[doc(hidden)]
     pub fn heads(&self, collection: &str) -> Vec<ContentId> {
         let mut heads = self.gatekeeper().history().heads();
         if heads.len() <= MAX_SEEN {
@@ -51,7 +55,7 @@ impl Replica {
     fn important_changes(&self, collection: &str) -> Vec<ContentId> {
         let account = Text::from(self.device.account().did().to_string());
         let state = self.gatekeeper().history().current();
-        let own = self.membership_changes();
+        let own = self.key_exposure().membership_changes();
         let own = own.filter(|(target, change)| **target == account && self.stands(change));
         let mut changes: Vec<ContentId> = own.map(|(_, change)| change.id()).collect();
         let roles = state.assigned.get(&account).into_iter().flatten();
@@ -65,37 +69,49 @@ impl Replica {
         changes.extend(self.gatekeeper().history().reductions());
         changes
     }
+}
 
+/// Builds, signs and checks a replica's new versions.
+#[derive(Debug)]
+pub struct Drafter<'a> {
+    replica: &'a mut Replica,
+}
+
+impl Drafter<'_> {
     /// Builds, signs and checks a version like [`write`](Replica::write), but does not store it or
     /// use up a line position.
     ///
     /// # Errors
     /// [`WriteError`] if the version is invalid or the account may not write it.
-    #[doc(hidden)]
     pub fn prepare(&mut self, write: Write, now: UnixTime) -> Result<Version, WriteError> {
-        validation::check_write(self, &write)?;
-        let encrypts = write.body.is_some() && self.space().seals(&write.collection);
-        if encrypts && self.is_key_exposed() && self.can_change_key() {
+        validation::check_write(self.replica, &write)?;
+        let encrypts = write.body.is_some() && self.replica.space().seals(&write.collection);
+        if encrypts
+            && self.replica.key_exposure().is_key_exposed()
+            && self.replica.key_exposure().can_change_key()
+        {
             return Err(WriteError::KeyChangeDue);
         }
         let draft = self.draft(write, now)?;
-        let version = Version::from_json(Value::from(draft.sign(self.device.key())))?;
+        let version = Version::from_json(Value::from(draft.sign(self.replica.device.key())))?;
         self.check_allowed(&version)?;
         Ok(version)
     }
 
     /// Builds the unsigned draft that [`write`](Replica::write) would sign, so that tests can
     /// modify it. Does not check permissions or use up a line position.
-    #[doc(hidden)]
+    ///
+    /// # Errors
+    /// [`WriteError`] if the device key is retired, or a key that the version needs is missing.
     pub fn draft(&mut self, write: Write, now: UnixTime) -> Result<Draft, WriteError> {
-        if self.device_key_reused {
+        if self.replica.device_key_reused {
             return Err(WriteError::DeviceKeyReused);
         }
-        let root = self.device.account().did();
-        let heads = self.heads(&write.collection);
-        let gatekeeper = self.sync.gatekeeper();
+        let root = self.replica.device.account().did();
+        let heads = self.replica.heads(&write.collection);
+        let gatekeeper = self.replica.sync.gatekeeper();
         let seen = write.seen.as_ref().unwrap_or(&heads);
-        let status = gatekeeper.definition(&write.collection, seen, &self.store);
+        let status = gatekeeper.definition(&write.collection, seen, &self.replica.store);
         let mut derived_key = None;
         let mut tags = write.tags.clone();
         if let Some(definition) = status.definition() {
@@ -106,21 +122,24 @@ impl Replica {
             Some(key) => key,
             // `sys.*` collections do not use owned keys (02 §4.1).
             None if !has_rules(&write.collection) => {
-                hex::encode(&random_bytes::<16>(&mut *self.randomness)?)
+                hex::encode(&random_bytes::<16>(&mut *self.replica.randomness)?)
             }
-            None => new_record_key(&root, &mut *self.randomness)?,
+            None => new_record_key(&root, &mut *self.replica.randomness)?,
         };
         // Peers would not accept a successor of a version in another collection or a refused chain.
-        let previous = self.latest_version(&write.collection, &key, |version| {
-            !gatekeeper.is_chain_refused(version, &self.store)
-        });
+        let previous = self
+            .replica
+            .latest_version(&write.collection, &key, |version| {
+                !gatekeeper.is_chain_refused(version, &self.replica.store)
+            });
         let position = previous.map_or(Position::FIRST, Position::after);
         // A version that does not become current keeps its body only with `retain`.
-        let current = self.store.current(&key);
+        let current = self.replica.store.current(&key);
         let may_be_superseded = current.is_some_and(|current| current.seq() >= position.seq);
         let log = self
+            .replica
             .store
-            .next_log_position(&self.device.did(), &write.collection);
+            .next_log_position(&self.replica.device.did(), &write.collection);
         let retain = write.retain
             || may_be_superseded
             || self.should_retain(&write.collection, seen, position.seq, write.body.is_none());
@@ -129,7 +148,7 @@ impl Replica {
             // Without heads, keep the draft's default `seen`, which lists only the constitution.
             None => Some(heads).filter(|heads| !heads.is_empty()),
         };
-        let space = self.sync.gatekeeper().space();
+        let space = self.replica.sync.gatekeeper().space();
         let mut draft = Draft::new(space.id(), &write.collection, &key, position, log, now);
         match write.body {
             None => draft = draft.delete(),
@@ -142,7 +161,7 @@ impl Replica {
                     }
                     Vec::new()
                 };
-                let randomness = &mut *self.randomness;
+                let randomness = &mut *self.replica.randomness;
                 let body = space.seal(&write.collection, &key, body, links, randomness)?;
                 draft = draft.body(body);
                 if !write.files.is_empty() {
@@ -165,7 +184,11 @@ impl Replica {
                 draft.set("seen", seen)
             };
         }
-        if let Some(note) = self.device.note(now, &mut *self.randomness)? {
+        if let Some(note) = self
+            .replica
+            .device
+            .note(now, &mut *self.replica.randomness)?
+        {
             draft = draft.set("proof", note);
         }
         Ok(draft)
@@ -187,12 +210,13 @@ impl Replica {
         }
         // Concurrent definitions are equal, or else the write is refused.
         let ids = self
+            .replica
             .gatekeeper()
             .history()
             .definition_candidates(collection, seen);
-        let definition = ids.first().and_then(|id| self.store.get(id));
+        let definition = ids.first().and_then(|id| self.replica.store.get(id));
         let Some(OpenedBody::Body(Value::Object(definition))) =
-            definition.map(|definition| self.space().open(definition))
+            definition.map(|definition| self.replica.space().open(definition))
         else {
             return false;
         };
@@ -206,16 +230,16 @@ impl Replica {
     }
 
     fn check_allowed(&self, version: &Version) -> Result<(), WriteError> {
-        let gatekeeper = self.gatekeeper();
-        let account = self.device.account().did();
+        let gatekeeper = self.replica.gatekeeper();
+        let account = self.replica.device.account().did();
         check_owner(version).map_err(WriteError::Key)?;
         let verified = VerifiedVersion {
             version: version.clone(),
-            author: self.device.did(),
+            author: self.replica.device.did(),
             root: account,
         };
         if let Some(event) = gatekeeper.parse_event(&verified) {
-            return match gatekeeper.dry_run(event?, &self.store) {
+            return match gatekeeper.dry_run(event?, &self.replica.store) {
                 (Status::Applied, _) => Ok(()),
                 (
                     Status::Refused(Refusal::NotGranted),
@@ -226,7 +250,7 @@ impl Replica {
                 (Status::Waiting, _) => Err(WriteError::SeenMissing),
             };
         }
-        let judgement = gatekeeper.judge_record(version, &account, &self.store);
+        let judgement = gatekeeper.judge_record(version, &account, &self.replica.store);
         match judgement.map(|judgement| judgement.verdict) {
             Ok(Verdict::Stands) => Ok(()),
             Ok(Verdict::Withdrawn) => Err(WriteError::Withdrawn),

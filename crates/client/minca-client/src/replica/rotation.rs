@@ -24,128 +24,47 @@ use crate::sync::gatekeeper::author_account;
 const MEMBERSHIP_COLLECTIONS: [&str; 3] = ["sys.assign", "sys.remove", "sys.stepdown"];
 
 impl Replica {
-    /// Closes the invites that an account joined with, if this account may, and removes it. Then
-    /// changes a private space's key if this device [can](Replica::can_change_key). Returns the new versions in order.
-    ///
-    /// The account's versions that `cutoff` covers stay, and its others are withdrawn. To keep all that this device
-    /// has, pass [`cutoff::for_account(replica, account)`](crate::cutoff::for_account).
-    ///
-    /// Sync first, because a withdrawn edit or delete still erases the body that it replaces. If such a version arrives
-    /// later, this device keeps the replaced body and its files, and [writes them again](super::MaintenanceEvent::Rescued).
-    /// **This account then becomes the record's author.** A body that this device no longer has, or never had, is
-    /// [reported](super::MaintenanceEvent::ContentMissing).
-    ///
-    /// # Errors
-    /// [`WriteError`]. If only the key change failed, the next sync retries it.
-    pub fn remove_member(
-        &mut self,
-        account: &Did,
-        cutoff: Object,
-        now: UnixTime,
-    ) -> Result<Vec<Version>, WriteError> {
-        let account = account.to_string();
-        let removal = access::remove(&account, cutoff);
-        self.prepare(removal.clone(), now)?;
-        let mut written = Vec::new();
-        // These come first, because nothing would retry them after a crash.
-        for closing in self.invite_closings(&account) {
-            match self.write(closing, now) {
-                Ok(version) => written.push(version),
-                Err(WriteError::ChangeNotGranted { .. } | WriteError::ChangeRefused(_)) => {}
-                Err(error) => return Err(error),
-            }
-        }
-        written.extend(self.write_reduction(removal, now)?);
-        Ok(written)
+    /// Borrows the replica as [`KeyExposure`].
+    pub fn key_exposure(&self) -> KeyExposure<'_> {
+        KeyExposure { replica: self }
     }
 
-    /// Returns the writes that close the open invites that `account` has joined with.
-    fn invite_closings(&self, account: &str) -> Vec<Write> {
-        let mut dids = DidCache::default();
-        let own = self.membership_changes();
-        let own = own.filter(|(target, _)| **target == *account);
-        let used = own.filter_map(|(_, change)| {
-            let change = VerifiedVersion::from_stored(change.clone(), &mut dids)?;
-            match self.gatekeeper().parse_event(&change)? {
-                Ok(Event {
-                    kind: Kind::Assign { via_invite, .. },
-                    ..
-                }) => via_invite,
-                _ => None,
-            }
-        });
-        let used: BTreeSet<String> = used.map(|invite| invite.to_string()).collect();
-        let invites = self.gatekeeper().history().current().invites;
-        let closings = used.iter().filter_map(|key| {
-            let invite = invites
-                .get(&Text::from(&**key))
-                .filter(|invite| invite.open)?;
-            Some(access::invite(key, invite.role.as_str()?, false))
-        });
-        closings.collect()
+    /// Borrows the replica as [`Reductions`].
+    pub fn reductions(&mut self) -> Reductions<'_> {
+        Reductions { replica: self }
     }
+}
 
-    /// Takes a role from an account. If it was the last one, the key changes as in
-    /// [`remove_member`](Replica::remove_member).
-    ///
-    /// # Errors
-    /// The errors of [`remove_member`](Replica::remove_member).
-    pub fn unassign_role(
-        &mut self,
-        account: &Did,
-        role: &str,
-        cutoff: Object,
-        now: UnixTime,
-    ) -> Result<Vec<Version>, WriteError> {
-        self.write_reduction(access::unassign(&account.to_string(), role, cutoff), now)
-    }
+/// Decides whether a former member has the space key, and who can change that key.
+#[derive(Clone, Copy, Debug)]
+pub struct KeyExposure<'a> {
+    replica: &'a Replica,
+}
 
-    /// Writes a change that takes access away, then changes the space's key if that is needed and
-    /// this device can.
-    #[doc(hidden)]
-    pub fn write_reduction(
-        &mut self,
-        write: Write,
-        now: UnixTime,
-    ) -> Result<Vec<Version>, WriteError> {
-        let mut written = vec![self.write(write, now)?];
-        written.extend(self.change_key_if_needed(now)?);
-        Ok(written)
-    }
-
-    /// Changes the key if it is exposed or its change is malformed, and this device can.
-    pub(super) fn change_key_if_needed(
-        &mut self,
-        now: UnixTime,
-    ) -> Result<Vec<Version>, WriteError> {
-        let state = self.gatekeeper().history().current();
-        let is_malformed = state.keys.last().is_some_and(|key| self.is_malformed(key));
-        if (is_malformed || self.is_key_exposed()) && self.can_change_key() {
-            self.change_key(now)
-        } else {
-            Ok(Vec::new())
-        }
-    }
-
+impl<'a> KeyExposure<'a> {
     /// Returns whether this account may change the key, and this device has the first key.
-    pub fn can_change_key(&self) -> bool {
-        let space = self.space();
-        let account = self.device.account().did();
+    pub fn can_change_key(self) -> bool {
+        let space = self.replica.space();
+        let account = self.replica.device.account().did();
         space.first_key().is_some()
             && self
+                .replica
+                .keys()
                 .accounts_allowed_to_change_key(&[account].into())
                 .contains(&account)
     }
 
     /// Returns the members that may change the key.
-    pub fn key_managers(&self) -> BTreeSet<Did> {
-        self.accounts_allowed_to_change_key(&self.readers())
+    pub fn key_managers(self) -> BTreeSet<Did> {
+        self.replica
+            .keys()
+            .accounts_allowed_to_change_key(&self.replica.keys().readers())
     }
 
     /// Returns whether a former reader may have the current key, and a key change would fix that.
-    pub fn is_key_exposed(&self) -> bool {
-        *self.key_exposed.get_or_init(|| {
-            let state = self.gatekeeper().history().current();
+    pub fn is_key_exposed(self) -> bool {
+        *self.replica.key_exposed.get_or_init(|| {
+            let state = self.replica.gatekeeper().history().current();
             state.keys.last().is_some_and(|key| {
                 (state.key_due && self.has_unseen_departure(&state, key.event))
                     || self.has_box_for_non_reader(&state, &key.key_id)
@@ -155,9 +74,9 @@ impl Replica {
     }
 
     /// Returns the stored assignments, removals and stepdowns, each with the account that it affects.
-    pub(super) fn membership_changes(&self) -> impl Iterator<Item = (&Text, &Version)> {
+    pub(super) fn membership_changes(self) -> impl Iterator<Item = (&'a Text, &'a Version)> {
         let changes = MEMBERSHIP_COLLECTIONS.iter();
-        let changes = changes.flat_map(|collection| self.store.versions_in(collection));
+        let changes = changes.flat_map(|collection| self.replica.store.versions_in(collection));
         changes.filter_map(|change| {
             let account = change.body()?.as_object()?.get("did")?.as_text()?;
             Some((account, &**change))
@@ -166,43 +85,60 @@ impl Replica {
 
     /// Returns whether `key_change` has not seen an applied change to a non-reader that may have its
     /// key. The next key change sees all of them.
-    fn has_unseen_departure(&self, state: &State, key_change: ContentId) -> bool {
-        let seen = self.store.get(&key_change).map(|change| change.seen());
+    fn has_unseen_departure(self, state: &State, key_change: ContentId) -> bool {
+        let seen = self
+            .replica
+            .store
+            .get(&key_change)
+            .map(|change| change.seen());
         // An account that had already left can sign any number of backdated departures.
         let was_member = |account: &Text| {
             let account = account.as_str().and_then(|did| Did::parse(did).ok());
-            let mut history = self.gatekeeper().history();
+            let mut history = self.replica.gatekeeper().history();
             account.and_then(|account| history.was_member(&account, seen.unwrap_or_default()))
         };
         self.membership_changes().any(|(account, change)| {
             let body = change.body().and_then(Value::as_object);
             let is_assignment = change.collection() == "sys.assign"
                 && body.and_then(|body| body.get("assigned")) == Some(&true.into());
-            let is_seen = self.gatekeeper().history().saw(&key_change, &change.id());
+            let is_seen = self
+                .replica
+                .gatekeeper()
+                .history()
+                .saw(&key_change, &change.id());
             !is_seen
                 && !is_reader(state, account)
-                && self.stands(change)
+                && self.replica.stands(change)
                 && (is_assignment || was_member(account) == Some(true))
         })
     }
 
     /// Returns whether a manager shared the key with an account that is no longer a reader. This
     /// covers an account whose assignment a revoke struck, since no key change sees a revoke.
-    fn has_box_for_non_reader(&self, state: &State, key_id: &Text) -> bool {
+    fn has_box_for_non_reader(self, state: &State, key_id: &Text) -> bool {
         let senders: BTreeSet<Did> = self
+            .replica
+            .keys()
             .boxes()
             .filter(|(_, key_box)| {
                 *key_id == key_box.key_id && !is_reader(state, &key_box.to.into())
             })
-            .filter(|(version, _)| self.stands(version) && self.note_allows_key_change(version))
+            .filter(|(version, _)| {
+                self.replica.stands(version) && self.note_allows_key_change(version)
+            })
             .filter_map(|(version, _)| author_account(version))
             .collect();
-        !senders.is_empty() && !self.accounts_allowed_to_change_key(&senders).is_empty()
+        !senders.is_empty()
+            && !self
+                .replica
+                .keys()
+                .accounts_allowed_to_change_key(&senders)
+                .is_empty()
     }
 
     /// Returns whether the note of a version's author would also permit a key change (01 §8).
-    fn note_allows_key_change(&self, version: &Version) -> bool {
-        let space = self.space().id().to_string();
+    fn note_allows_key_change(self, version: &Version) -> bool {
+        let space = self.replica.space().id().to_string();
         let required = Requirement {
             command: ACCESS_CHANGE,
             space: Some(&space),
@@ -220,11 +156,133 @@ impl Replica {
 
     /// Returns whether the key of `key_change` is current again because its replacement was struck.
     /// That readmits all readers that the replacement locked out.
-    fn is_key_reverted(&self, state: &State, key_change: ContentId) -> bool {
-        self.struck_keys(state).iter().any(|struck| {
-            key_change == self.space().id()
-                || self.gatekeeper().history().saw(&struck.event, &key_change)
+    fn is_key_reverted(self, state: &State, key_change: ContentId) -> bool {
+        self.replica.keys().struck_keys(state).iter().any(|struck| {
+            key_change == self.replica.space().id()
+                || self
+                    .replica
+                    .gatekeeper()
+                    .history()
+                    .saw(&struck.event, &key_change)
         })
+    }
+}
+
+/// Writes the changes that take access away, with the key changes that they need.
+#[derive(Debug)]
+pub struct Reductions<'a> {
+    replica: &'a mut Replica,
+}
+
+impl Reductions<'_> {
+    /// Closes the invites that an account joined with, if this account may, and removes it. Then
+    /// changes a private space's key if this device [can](crate::replica::KeyExposure::can_change_key). Returns the new versions in order.
+    ///
+    /// The account's versions that `cutoff` covers stay, and its others are withdrawn. To keep all that this device
+    /// has, pass [`cutoff::for_account(replica, account)`](crate::replica::cutoff::for_account).
+    ///
+    /// Sync first, because a withdrawn edit or delete still erases the body that it replaces. If such a version arrives
+    /// later, this device keeps the replaced body and its files, and [writes them again](super::MaintenanceEvent::Rescued).
+    /// **This account then becomes the record's author.** A body that this device no longer has, or never had, is
+    /// [reported](super::MaintenanceEvent::ContentMissing).
+    ///
+    /// # Errors
+    /// [`WriteError`]. If only the key change failed, the next sync retries it.
+    pub fn remove_member(
+        &mut self,
+        account: &Did,
+        cutoff: Object,
+        now: UnixTime,
+    ) -> Result<Vec<Version>, WriteError> {
+        let account = account.to_string();
+        let removal = access::remove(&account, cutoff);
+        self.replica.drafter().prepare(removal.clone(), now)?;
+        let mut written = Vec::new();
+        // These come first, because nothing would retry them after a crash.
+        for closing in self.invite_closings(&account) {
+            match self.replica.write(closing, now) {
+                Ok(version) => written.push(version),
+                Err(WriteError::ChangeNotGranted { .. } | WriteError::ChangeRefused(_)) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        written.extend(self.write_reduction(removal, now)?);
+        Ok(written)
+    }
+
+    /// Returns the writes that close the open invites that `account` has joined with.
+    fn invite_closings(&self, account: &str) -> Vec<Write> {
+        let mut dids = DidCache::default();
+        let own = self.replica.key_exposure().membership_changes();
+        let own = own.filter(|(target, _)| **target == *account);
+        let used = own.filter_map(|(_, change)| {
+            let change = VerifiedVersion::from_stored(change.clone(), &mut dids)?;
+            match self.replica.gatekeeper().parse_event(&change)? {
+                Ok(Event {
+                    kind: Kind::Assign { via_invite, .. },
+                    ..
+                }) => via_invite,
+                _ => None,
+            }
+        });
+        let used: BTreeSet<String> = used.map(|invite| invite.to_string()).collect();
+        let invites = self.replica.gatekeeper().history().current().invites;
+        let closings = used.iter().filter_map(|key| {
+            let invite = invites
+                .get(&Text::from(&**key))
+                .filter(|invite| invite.open)?;
+            Some(access::invite(key, invite.role.as_str()?, false))
+        });
+        closings.collect()
+    }
+
+    /// Takes a role from an account. If it was the last one, the key changes as in
+    /// [`remove_member`](crate::replica::Reductions::remove_member).
+    ///
+    /// # Errors
+    /// The errors of [`remove_member`](crate::replica::Reductions::remove_member).
+    pub fn unassign_role(
+        &mut self,
+        account: &Did,
+        role: &str,
+        cutoff: Object,
+        now: UnixTime,
+    ) -> Result<Vec<Version>, WriteError> {
+        self.write_reduction(access::unassign(&account.to_string(), role, cutoff), now)
+    }
+
+    /// Writes a change that takes access away, then changes the space's key if that is needed and
+    /// this device can.
+    ///
+    /// # Errors
+    /// The errors of [`remove_member`](Reductions::remove_member).
+    pub fn write_reduction(
+        &mut self,
+        write: Write,
+        now: UnixTime,
+    ) -> Result<Vec<Version>, WriteError> {
+        let mut written = vec![self.replica.write(write, now)?];
+        written.extend(self.change_key_if_needed(now)?);
+        Ok(written)
+    }
+
+    /// Changes the key if it is exposed or its change is malformed, and this device can.
+    pub(super) fn change_key_if_needed(
+        &mut self,
+        now: UnixTime,
+    ) -> Result<Vec<Version>, WriteError> {
+        let state = self.replica.gatekeeper().history().current();
+        let is_malformed = state
+            .keys
+            .last()
+            .is_some_and(|key| self.replica.keys().is_malformed(key));
+        if (is_malformed || self.replica.key_exposure().is_key_exposed())
+            && self.replica.key_exposure().can_change_key()
+        {
+            self.replica.key_writer().change_key(now)
+        } else {
+            Ok(Vec::new())
+        }
     }
 }
 

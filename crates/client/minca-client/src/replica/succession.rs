@@ -64,6 +64,11 @@ pub(crate) fn is_by_founder(version: &Version, space: &Space) -> bool {
 }
 
 impl Replica {
+    /// Borrows the replica as [`Inheritance`].
+    pub fn inheritance(&mut self) -> Inheritance<'_> {
+        Inheritance { replica: self }
+    }
+
     /// Returns whether `account` is a founder that has not stepped down.
     pub fn is_founder(&self, account: &Did) -> bool {
         let founders = self.gatekeeper().history().current().founders;
@@ -72,7 +77,6 @@ impl Replica {
 
     /// Returns whether a founder has named the successor that
     /// [`found_successor`](crate::api::Succession::found_successor) creates.
-    #[doc(hidden)]
     pub fn has_named_successor(&self) -> bool {
         let named = self.gatekeeper().history().current().successors;
         !named.is_empty()
@@ -80,15 +84,40 @@ impl Replica {
                 .is_ok_and(|successor| self.is_succeeded_by(successor.constitution()))
     }
 
+    /// Returns whether this account has revoked `key` in this space.
+    pub fn is_revoked(&self, key: &Did) -> bool {
+        let account = self.device.account().did();
+        let revocations = self.gatekeeper().history().revoked(key, &account);
+        !revocations.is_empty()
+    }
+
+    /// Returns whether the access history has a key with this id and this read key.
+    pub(crate) fn lists_key(&self, id: &str, read_key: &Did) -> bool {
+        let read_key = Text::from(read_key.to_string());
+        let keys = self.gatekeeper().history().current().keys;
+        keys.iter()
+            .any(|key| key.key_id == id && key.read_key == read_key)
+    }
+}
+
+/// Names a space's successor, and gives a successor the access of the old space.
+#[derive(Debug)]
+pub struct Inheritance<'a> {
+    replica: &'a mut Replica,
+}
+
+impl Inheritance<'_> {
     /// Names the successor that [`found_successor`](crate::api::Succession::found_successor) creates, unless it
     /// is already named.
     ///
     /// # Errors
     /// [`WriteError`] if the account is not a founder, or the version cannot be stored.
-    #[doc(hidden)]
     pub fn name_successor(&mut self, now: UnixTime) -> Result<(), WriteError> {
-        if !self.has_named_successor() {
-            self.write(access::succeed(successor_of(self.space())?.id()), now)?;
+        if !self.replica.has_named_successor() {
+            self.replica.write(
+                access::succeed(successor_of(self.replica.space())?.id()),
+                now,
+            )?;
         }
         Ok(())
     }
@@ -101,26 +130,26 @@ impl Replica {
     ) -> Result<(), WriteError> {
         let old_key = old.space().current_key();
         let key = successor_key(old_key.ok_or(SpaceError::CurrentKeyMissing)?);
-        if old.is_key_exposed() {
+        if old.key_exposure().is_key_exposed() {
             return Err(WriteError::KeyChangeDue);
         }
         let old_state = old.gatekeeper().history().current();
         self.inherit_roles(&old_state, now)?;
-        let state = self.gatekeeper().history().current();
+        let state = self.replica.gatekeeper().history().current();
         for (account, roles) in &old_state.assigned {
             let assigned = state.assigned.get(account);
             for role in roles.keys() {
                 if !assigned.is_some_and(|assigned| assigned.contains_key(role))
                     && let Some((account, role)) = account.as_str().zip(role.as_str())
                 {
-                    self.write(access::assign(account, role), now)?;
+                    self.replica.write(access::assign(account, role), now)?;
                 }
             }
         }
         // The welcomes precede the key change, so that the first key opens them.
         self.welcome_members(old, &key, now)?;
-        if !self.lists_key(&key.key_id(), &key.read_key().did()) {
-            self.change_key_to(&key, now)?;
+        if !self.replica.lists_key(&key.key_id(), &key.read_key().did()) {
+            self.replica.key_writer().change_key_to(&key, now)?;
         }
         self.inherit_removals(old, now)
     }
@@ -130,22 +159,23 @@ impl Replica {
     ///
     /// # Errors
     /// [`WriteError`] if the account is not a founder, or a version cannot be stored.
-    #[doc(hidden)]
     pub fn inherit_removals(&mut self, old: &Replica, now: UnixTime) -> Result<(), WriteError> {
-        let old_members = old.readers();
-        let state = self.gatekeeper().history().current();
+        let old_members = old.keys().readers();
+        let state = self.replica.gatekeeper().history().current();
         for (account, roles) in &state.assigned {
             let Some(account) = account.as_str().and_then(|did| Did::parse(did).ok()) else {
                 continue;
             };
             let has_joined = roles.values().any(|assignment| {
-                let version = self.store.get(assignment);
+                let version = self.replica.store.get(assignment);
                 version.and_then(|version| author_account(version)) == Some(account)
             });
             let is_former_member = old.gatekeeper().history().is_former_member(&account);
             if is_former_member && !old_members.contains(&account) && !has_joined {
-                let cutoff = cutoff::for_account(self, &account);
-                self.remove_member(&account, cutoff, now)?;
+                let cutoff = cutoff::for_account(self.replica, &account);
+                self.replica
+                    .reductions()
+                    .remove_member(&account, cutoff, now)?;
             }
         }
         Ok(())
@@ -156,61 +186,46 @@ impl Replica {
     ///
     /// # Errors
     /// [`WriteError`] if the account is not a member, or a version cannot be stored.
-    #[doc(hidden)]
     pub fn inherit_revocations(&mut self, old: &Replica, now: UnixTime) -> Result<(), WriteError> {
-        let account = self.device.account().did();
+        let account = self.replica.device.account().did();
         let account_text = Text::from(account.to_string());
         let revocations = old.gatekeeper().history().revokes();
         for (key, owner, _) in revocations {
             if owner == account_text
                 && let Some(key) = key.as_str().and_then(|did| Did::parse(did).ok())
-                && !self.is_revoked(&key)
+                && !self.replica.is_revoked(&key)
             {
-                let cutoff = cutoff::for_key(self, &key);
-                self.write(access::revoke(&key, &account, cutoff), now)?;
+                let cutoff = cutoff::for_key(self.replica, &key);
+                self.replica
+                    .write(access::revoke(&key, &account, cutoff), now)?;
             }
         }
         Ok(())
     }
 
-    /// Returns whether this account has revoked `key` in this space.
-    #[doc(hidden)]
-    pub fn is_revoked(&self, key: &Did) -> bool {
-        let account = self.device.account().did();
-        let revocations = self.gatekeeper().history().revoked(key, &account);
-        !revocations.is_empty()
-    }
-
     /// Learns the key that the founder derived from the predecessor: from `derived` if the history lists that
     /// key, and from this account's welcome.
     pub(crate) fn learn_inherited_key(&mut self, derived: Option<&SpaceKey>) {
-        let account = self.device.account().did();
-        let account_key = derive::account_key(self.device.account().seed());
-        let welcomed = self.welcomes().remove(&account).and_then(|welcome| {
+        let account = self.replica.device.account().did();
+        let account_key = derive::account_key(self.replica.device.account().seed());
+        let welcomed = welcomes(self.replica).remove(&account).and_then(|welcome| {
             let member_key = derive::member_key(&account_key, &welcome.space.to_string());
-            let key_box = KeyBox::from_json(self.space().id(), &welcome.body)?;
-            let is_listed = |id: &str, read_key: &Did| self.lists_key(id, read_key);
+            let key_box = KeyBox::from_json(self.replica.space().id(), &welcome.body)?;
+            let is_listed = |id: &str, read_key: &Did| self.replica.lists_key(id, read_key);
             key_box.open(&account, &member_key, is_listed).ok()
         });
-        let derived = derived.filter(|key| self.lists_key(&key.key_id(), &key.read_key().did()));
+        let derived =
+            derived.filter(|key| self.replica.lists_key(&key.key_id(), &key.read_key().did()));
         for key in welcomed.into_iter().chain(derived.cloned()) {
-            self.sync.gatekeeper_mut().space_mut().add_key(key);
+            self.replica.sync.gatekeeper_mut().space_mut().add_key(key);
         }
-        self.learn_keys();
-    }
-
-    /// Returns whether the access history has a key with this id and this read key.
-    pub(crate) fn lists_key(&self, id: &str, read_key: &Did) -> bool {
-        let read_key = Text::from(read_key.to_string());
-        let keys = self.gatekeeper().history().current().keys;
-        keys.iter()
-            .any(|key| key.key_id == id && key.read_key == read_key)
+        self.replica.key_writer().learn_keys();
     }
 
     /// Repeats the role definitions that members wrote in the predecessor. The founding roles are in the
     /// constitution.
     fn inherit_roles(&mut self, old: &State, now: UnixTime) -> Result<(), WriteError> {
-        let state = self.gatekeeper().history().current();
+        let state = self.replica.gatekeeper().history().current();
         for (name, definitions) in &old.roles {
             let known = state.roles.get(name).and_then(|known| known.first());
             let Some((name, role)) = name.as_str().zip(definitions.first()) else {
@@ -231,10 +246,11 @@ impl Replica {
                 grants: &grants,
                 nests: &nests,
             };
-            let space = self.space().id();
-            let issuer = self.device.account().did();
-            let definition = access::define_role(space, &issuer, &draft, &mut *self.randomness)?;
-            self.write(definition, now)?;
+            let space = self.replica.space().id();
+            let issuer = self.replica.device.account().did();
+            let definition =
+                access::define_role(space, &issuer, &draft, &mut *self.replica.randomness)?;
+            self.replica.write(definition, now)?;
         }
         Ok(())
     }
@@ -247,10 +263,10 @@ impl Replica {
         key: &SpaceKey,
         now: UnixTime,
     ) -> Result<(), WriteError> {
-        let welcomed = self.welcomes();
-        let earlier = old.welcomes();
-        for account in old.readers() {
-            let published = old.published_member_key(&account);
+        let welcomed = welcomes(self.replica);
+        let earlier = welcomes(old);
+        for account in old.keys().readers() {
+            let published = old.keys().published_member_key(&account);
             let published = published.map(|member_key| (old.space().id(), member_key));
             let inherited = earlier.get(&account);
             let inherited = inherited.map(|welcome| (welcome.space, welcome.member_key));
@@ -260,8 +276,15 @@ impl Replica {
             if welcomed.contains_key(&account) {
                 continue;
             }
-            let ephemeral = AgreementKey::from_uniform(&random_bytes(&mut *self.randomness)?);
-            let sealed = seal_box(self.space().id(), key, &account, &member_key, &ephemeral);
+            let ephemeral =
+                AgreementKey::from_uniform(&random_bytes(&mut *self.replica.randomness)?);
+            let sealed = seal_box(
+                self.replica.space().id(),
+                key,
+                &account,
+                &member_key,
+                &ephemeral,
+            );
             let mut body = sealed.map_err(SpaceError::from)?;
             body.insert("space", space.to_string());
             body.insert("memberKey", member_key.to_string());
@@ -269,30 +292,30 @@ impl Replica {
                 retain: true,
                 ..Write::new(WELCOMES, None, Some(body.into()))
             };
-            self.write(write, now)?;
+            self.replica.write(write, now)?;
         }
         Ok(())
     }
+}
 
-    /// Returns the welcomes that founders have written, by recipient.
-    fn welcomes(&self) -> BTreeMap<Did, Welcome> {
-        let versions = self.store.versions_in(WELCOMES).filter(|version| {
-            author_account(version).is_some_and(|author| self.is_founder(&author))
-                && self.stands(version)
-        });
-        let welcomes = versions.filter_map(|version| {
-            let body = self.space().open(version).as_value()?.clone();
-            let fields = body.as_object()?;
-            let recipient = Did::parse(fields.str_member("to")?).ok()?;
-            let space = ContentId::parse(fields.str_member("space")?).ok()?;
-            let member_key = AgreementPublicKey::parse(fields.str_member("memberKey")?).ok()?;
-            let welcome = Welcome {
-                space,
-                member_key,
-                body,
-            };
-            Some((recipient, welcome))
-        });
-        welcomes.collect()
-    }
+/// Returns the welcomes that founders have written, by recipient.
+fn welcomes(replica: &Replica) -> BTreeMap<Did, Welcome> {
+    let versions = replica.store.versions_in(WELCOMES).filter(|version| {
+        author_account(version).is_some_and(|author| replica.is_founder(&author))
+            && replica.stands(version)
+    });
+    let welcomes = versions.filter_map(|version| {
+        let body = replica.space().open(version).as_value()?.clone();
+        let fields = body.as_object()?;
+        let recipient = Did::parse(fields.str_member("to")?).ok()?;
+        let space = ContentId::parse(fields.str_member("space")?).ok()?;
+        let member_key = AgreementPublicKey::parse(fields.str_member("memberKey")?).ok()?;
+        let welcome = Welcome {
+            space,
+            member_key,
+            body,
+        };
+        Some((recipient, welcome))
+    });
+    welcomes.collect()
 }

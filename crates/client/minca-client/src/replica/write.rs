@@ -119,7 +119,7 @@ pub enum WriteError {
     #[error("the version refers to access changes that this device does not have")]
     SeenMissing,
     /// The body would be encrypted with a key that this device must change first (03 §9.3).
-    /// Recover with [`Replica::change_key`], or with a sync.
+    /// Recover with [`change_key`](crate::replica::KeyWriter::change_key), or with a sync.
     #[error("a former member has the space's key, so the key must be changed before this write")]
     KeyChangeDue,
     /// The key change could not be built.
@@ -253,13 +253,15 @@ impl Replica {
     /// # Errors
     /// [`WriteError`], including when the account lacks permission. Nothing is written.
     pub fn write(&mut self, write: Write, now: UnixTime) -> Result<Version, WriteError> {
-        let version = self.prepare(write, now)?;
+        let version = self.drafter().prepare(write, now)?;
         self.insert_own(version.clone())?;
         Ok(version)
     }
 
     /// Stores a version as this device's own, without validating it.
-    #[doc(hidden)]
+    ///
+    /// # Errors
+    /// [`JournalError`], after which the replica must be opened again.
     pub fn insert_own(&mut self, version: Version) -> Result<(), JournalError> {
         // Tests may insert unsigned versions, which must not enter the history.
         let change =
@@ -272,7 +274,7 @@ impl Replica {
         self.sync.remove_freed_files(&mut self.store);
         if let Some(Ok(change)) = change {
             self.gatekeeper().add_to_history(&change);
-            self.learn_keys();
+            self.key_writer().learn_keys();
         }
         Ok(())
     }

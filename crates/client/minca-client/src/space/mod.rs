@@ -106,7 +106,6 @@ impl Space {
     /// # Errors
     /// [`SpaceError::Constitution`] for a `name` over 100 code points;
     /// [`SpaceError::Randomness`].
-    #[doc(hidden)]
     pub fn found(
         name: &str,
         visibility: Visibility,
@@ -125,7 +124,6 @@ impl Space {
 
     /// Returns the constitution fields that [`found`](Space::found) uses, as a starting point for
     /// [`found_with`](Space::found_with).
-    #[doc(hidden)]
     pub fn default_constitution(name: &str, founder: &str) -> Object {
         let grant = |command: &str| {
             let grant = [
@@ -155,7 +153,6 @@ impl Space {
     ///
     /// # Errors
     /// [`SpaceError::Constitution`] if the result is invalid, or [`SpaceError::Randomness`].
-    #[doc(hidden)]
     pub fn found_with(
         constitution: Object,
         visibility: Visibility,
@@ -175,7 +172,6 @@ impl Space {
     ///
     /// # Errors
     /// [`SpaceError::Constitution`] if the result is invalid.
-    #[doc(hidden)]
     pub fn found_deterministic(
         mut constitution: Object,
         space_key: Option<SpaceKey>,
@@ -201,7 +197,6 @@ impl Space {
     ///
     /// # Errors
     /// [`SpaceError`] if the constitution is invalid or the key does not match it.
-    #[doc(hidden)]
     pub fn import(space: Value, space_key: Option<SpaceKey>) -> Result<Space, SpaceError> {
         let constitution = Constitution::check(space)?;
         match (constitution.first_keys(), &space_key) {
@@ -221,7 +216,6 @@ impl Space {
     /// Creates a space with any subset of its keys. The first key is not required, since an
     /// invitation contains only the key that was current (03 §7.6). Keys are ignored for a public
     /// space.
-    #[doc(hidden)]
     pub fn with_keys(
         constitution: Constitution,
         keys: impl IntoIterator<Item = SpaceKey>,
@@ -248,19 +242,16 @@ impl Space {
     }
 
     /// Returns the constitution with its `id`, in the form that a host accepts.
-    #[doc(hidden)]
     pub fn constitution_json(&self) -> Value {
         Value::from(self.constitution.to_object_with_id())
     }
 
     /// Returns the newest read key, or `None` for a public space.
-    #[doc(hidden)]
     pub fn read_key(&self) -> Option<&SigningKey> {
         self.read_keys().next()
     }
 
     /// Returns all read keys, newest first.
-    #[doc(hidden)]
     pub fn read_keys(&self) -> impl Iterator<Item = &SigningKey> {
         self.keys.iter().rev().map(|keys| &keys.read_key)
     }
@@ -283,20 +274,17 @@ impl Space {
 
     /// Returns the key for new bodies, or `None` if the space is public or this device lacks the
     /// key.
-    #[doc(hidden)]
     pub fn current_key(&self) -> Option<&SpaceKey> {
         self.key_by_id(self.current_key_id.as_deref()?)
     }
 
     /// Returns the key that the constitution names, if this device has it.
-    #[doc(hidden)]
     pub fn first_key(&self) -> Option<&SpaceKey> {
         self.key_by_id(self.constitution.encryption_key_id()?)
     }
 
     /// Returns the key that derives `onePer` record keys (02 §7.3). A private space's requires its
     /// first key.
-    #[doc(hidden)]
     pub fn one_per_key(&self) -> Option<OnePerKey> {
         if self.is_private() {
             self.first_key().map(OnePerKey::from_first_space_key)
@@ -307,7 +295,6 @@ impl Space {
 
     /// Returns the key of a version's tags (02 §8.2). A private space's requires the key that
     /// encrypted the body.
-    #[doc(hidden)]
     pub fn tag_key(&self, version: &Version) -> Option<TagKey> {
         if !self.is_private() {
             return Some(TagKey::for_public_space(self.id()));
@@ -321,7 +308,6 @@ impl Space {
     ///
     /// The ids of carry spaces cannot be enumerated, so this recognizes the constitution that all
     /// such spaces share: private, one founder, no roles, and created at the Unix epoch.
-    #[doc(hidden)]
     pub fn owner(&self) -> Option<&Text> {
         let [founder] = self.constitution.founders() else {
             return None;
@@ -334,21 +320,18 @@ impl Space {
     }
 
     /// Returns the key with this id, if this device has it.
-    #[doc(hidden)]
     pub fn key_by_id(&self, key_id: &str) -> Option<&SpaceKey> {
         let found = self.keys.iter().find(|keys| keys.key_id == key_id);
         found.map(|keys| &keys.space_key)
     }
 
     /// Returns the keys that this device has, oldest first.
-    #[doc(hidden)]
     pub fn space_keys(&self) -> impl Iterator<Item = &SpaceKey> {
         self.keys.iter().map(|keys| &keys.space_key)
     }
 
     /// Adds a key, which counts as the newest until `apply_key_order` is
     /// called. Returns `false` if the key is already present or the space is public.
-    #[doc(hidden)]
     pub fn add_key(&mut self, key: SpaceKey) -> bool {
         if !self.is_private() || self.key_by_id(&key.key_id()).is_some() {
             return false;
@@ -389,7 +372,9 @@ impl Space {
     }
 
     /// Parses a space card. Unknown fields are ignored.
-    #[doc(hidden)]
+    ///
+    /// # Errors
+    /// [`SpaceError`] if the card is malformed, or its key does not belong to the space.
     pub fn from_card(card: &Object) -> Result<Space, SpaceError> {
         let space = card.get("space").ok_or(SpaceError::InvalidCard)?.clone();
         let key = |key: &Value| {
@@ -428,7 +413,6 @@ impl Space {
     ///
     /// # Errors
     /// [`SpaceError::CurrentKeyMissing`], [`SpaceError::Randomness`], [`SpaceError::TooLong`].
-    #[doc(hidden)]
     pub fn seal(
         &self,
         collection: &str,

@@ -3,8 +3,7 @@
 use client_cli::demo::output::DemoPrinter;
 use client_cli::demo::{BucketObject, DemoOptions, Progress, run_demo};
 use indicatif::ProgressDrawTarget;
-use minca_client::identity::Account;
-use minca_client::space::Space;
+use minca_client::{Account, Space};
 use minca_record::url::NodeUrl;
 
 use crate::support::fake_host::{Behavior, FakeHost};

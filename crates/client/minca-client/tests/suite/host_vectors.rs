@@ -1,7 +1,7 @@
 //! Upstream's published examples for hosting and account spaces, as a client reads them.
 
-use minca_client::hosts::account_spaces;
-use minca_client::identity::Account;
+use minca_client::Account;
+use minca_client::advanced::hosts::account_spaces;
 use minca_hosting::constants::STATUS_LABEL;
 use minca_hosting::description::Description;
 use minca_hosting::device::{ParsedDescription, checkout_url, peer_address};

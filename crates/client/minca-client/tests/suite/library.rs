@@ -2,11 +2,12 @@
 
 use std::error::Error;
 
-use minca_client::folder::entry::{Purpose, SpaceEntry};
-use minca_client::hosts::account_spaces;
+use minca_client::advanced::folder::entry::{Purpose, SpaceEntry};
+use minca_client::advanced::hosts::account_spaces;
+use minca_client::advanced::replica::Replica;
 use minca_client::{
-    Account, Client, ClientError, DataFolder, Event, MemberFolder, Replica, SpaceHandle,
-    SystemRandomness, Visibility, error, files,
+    Account, Client, ClientError, DataFolder, Event, MemberFolder, SpaceHandle, SystemRandomness,
+    Visibility, error, files,
 };
 
 #[test]
@@ -132,5 +133,4 @@ const _: () = {
     is_error::<ClientError>();
     is_error::<error::RecoveryCodeError>();
     is_error::<files::OpenError>();
-    is_error::<files::WriteFileError>();
 };

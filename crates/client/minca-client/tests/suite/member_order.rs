@@ -1,9 +1,8 @@
 //! The client sends and stores a body with its members in the writer's order (02 §3.1).
 
-use minca_client::folder::entry::SpaceEntry;
-use minca_client::identity::randomness::SystemRandomness;
-use minca_client::replica::Replica;
-use minca_client::space::{OpenedBody, Space, Visibility};
+use minca_client::advanced::folder::entry::SpaceEntry;
+use minca_client::advanced::replica::Replica;
+use minca_client::{OpenedBody, Space, SystemRandomness, Visibility};
 use minca_record::json::{MAX_MESSAGE_DEPTH, from_slice};
 use minca_record::version::Version;
 

@@ -5,13 +5,13 @@
 use std::io::{self, Read};
 
 use clock::UnixTime;
-use minca_client::identity::Account;
-use minca_client::identity::randomness::SeededRandomness;
-use minca_client::replica::Replica;
-use minca_client::space::{Space, Visibility};
-use minca_client::storage::files::{DiskFileStore, content_length};
-use minca_client::storage::local_store::LocalStore;
-use minca_client::sync::Effect;
+use minca_client::advanced::identity::randomness::SeededRandomness;
+use minca_client::advanced::replica::Replica;
+use minca_client::advanced::storage::files::DiskFileStore;
+use minca_client::advanced::storage::local_store::LocalStore;
+use minca_client::advanced::sync::Effect;
+use minca_client::files::content_length;
+use minca_client::{Account, Space, Visibility};
 use minca_record::json::{MAX_MESSAGE_DEPTH, from_slice};
 
 const MEBIBYTE: u64 = 1024 * 1024;
@@ -38,7 +38,7 @@ fn exchange(pair: &mut [Replica; 2], mut effects: [Vec<Effect>; 2]) {
                     Effect::Event(_) => None,
                 })
                 .collect();
-            sent.extend(pair[side].next_file_message(dids[other]));
+            sent.extend(pair[side].files_mut().next_file_message(dids[other]));
             for payload in sent {
                 is_idle = false;
                 let payload = from_slice(&payload, MAX_MESSAGE_DEPTH).unwrap();
@@ -75,15 +75,19 @@ fn large_file_transfer_uses_bounded_memory() {
     let length = 48 * MEBIBYTE;
     let mut content = io::repeat(7).take(length);
     let (_, file) = pair[0]
+        .files_mut()
         .write_file("app.film", "film", &mut content, now)
         .unwrap();
     let hellos = [pair[0].on_connected(dids[1]), pair[1].on_connected(dids[0])];
     exchange(&mut pair, hellos);
-    let wants = pair[1].fetch_file(dids[0], file.reference, None);
+    let wants = pair[1]
+        .files_mut()
+        .fetch_file(dids[0], file.reference, None);
     exchange(&mut pair, [Vec::new(), wants]);
     assert!(pair[1].sync().files().is_complete(&file.reference.id));
     assert_eq!(content_length(file.reference.size), length);
     pair[1]
+        .files_mut()
         .read_file(&file, &(0..length), &mut io::sink())
         .unwrap();
 

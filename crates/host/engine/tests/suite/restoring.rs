@@ -2,12 +2,11 @@
 
 use clock::UnixTime;
 use engine::{EngineConfig, Event, Millis};
-use minca_client::identity::Account;
-use minca_client::identity::randomness::SeededRandomness;
-use minca_client::replica::Replica;
-use minca_client::space::Space;
-use minca_client::storage::local_store::LocalStore;
-use minca_client::sync::{Effect, SyncStatus};
+use minca_client::advanced::identity::randomness::SeededRandomness;
+use minca_client::advanced::replica::Replica;
+use minca_client::advanced::storage::local_store::LocalStore;
+use minca_client::advanced::sync::{Effect, SyncStatus};
+use minca_client::{Account, Space};
 use minca_record::constitution::Visibility;
 use minca_record::json::{self, Object, Value};
 use minca_sync::envelope::{Envelope, Kind, write_sync};

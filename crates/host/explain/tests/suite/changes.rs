@@ -1,8 +1,8 @@
 //! Explanations of every verdict on an access change.
 
 use explain::{ChangeFacts, Explainer, Explanation, RequirementFacts, Verdict};
-use minca_client::identity::randomness::SeededRandomness;
-use minca_client::replica::access;
+use minca_client::access;
+use minca_client::advanced::identity::randomness::SeededRandomness;
 use minca_record::content_id::ContentId;
 use minca_record::json::{Object, Value};
 

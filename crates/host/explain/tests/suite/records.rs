@@ -1,8 +1,7 @@
 //! Explanations of every verdict on a version outside the access collections, by protocol step.
 
 use explain::{BodyFacts, DefinitionFacts, Explanation, RecordFacts};
-use minca_client::replica::Write;
-use minca_client::replica::access;
+use minca_client::{Write, access};
 use minca_record::content_id::ContentId;
 use minca_record::definition::KeyPart;
 use minca_record::hash::hex40;

@@ -4,12 +4,10 @@ use std::collections::BTreeMap;
 
 use clock::UnixTime;
 use explain::{Explainer, Explanation, claimed_id, is_access, predecessor_ids};
-use minca_client::identity::randomness::SeededRandomness;
-use minca_client::identity::{Account, Device};
-use minca_client::replica::Write;
-use minca_client::replica::access;
-use minca_client::space::Space;
-use minca_client::space::draft::{Draft, Position};
+use minca_client::advanced::identity::Device;
+use minca_client::advanced::identity::randomness::SeededRandomness;
+use minca_client::advanced::space::draft::{Draft, Position};
+use minca_client::{Account, Space, Write, access};
 use minca_record::constitution::Visibility;
 use minca_record::content_id::ContentId;
 use minca_record::json::{MAX_MESSAGE_DEPTH, Object, Value, from_slice};

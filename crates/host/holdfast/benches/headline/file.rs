@@ -4,11 +4,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use clock::UnixTime;
-use minca_client::client::{Connection, Options};
-use minca_client::identity::randomness::SystemRandomness;
-use minca_client::replica::{Replica, Write};
-use minca_client::storage::files::files_entry;
-use minca_client::storage::local_store::LocalStore;
+use minca_client::advanced::connection::{Connection, Options};
+use minca_client::advanced::replica::Replica;
+use minca_client::advanced::storage::files::files_entry;
+use minca_client::advanced::storage::local_store::LocalStore;
+use minca_client::{SystemRandomness, Write};
 use minca_record::files::{CHUNK_SIZE, FileRef};
 use minca_record::json::Object;
 use minca_record::url::NodeUrl;

@@ -9,7 +9,7 @@ use std::time::Duration;
 use admin::{CarriedView, CarryRequest};
 use holdfast::admin_client::AdminClient;
 use hyper::Method;
-use minca_client::space::Space;
+use minca_client::Space;
 use minca_record::url::NodeUrl;
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;

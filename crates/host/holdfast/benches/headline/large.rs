@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{StreamExt, stream};
-use minca_client::space::draft::Position;
+use minca_client::advanced::space::draft::Position;
 use minca_record::content_id::ContentId;
 use minca_record::hex;
 use minca_record::record_key::owner_part;

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use futures::future::{join, join_all};
-use minca_client::client::{Connection, Options};
-use minca_client::identity::randomness::SystemRandomness;
-use minca_client::replica::Replica;
-use minca_client::storage::local_store::LocalStore;
+use minca_client::SystemRandomness;
+use minca_client::advanced::connection::{Connection, Options};
+use minca_client::advanced::replica::Replica;
+use minca_client::advanced::storage::local_store::LocalStore;
 use minca_record::content_id::ContentId;
 use minca_record::version::Version;
 use minca_sync::envelope::write_sync;

@@ -6,11 +6,10 @@ use std::time::Duration;
 
 use clock::UnixTime;
 use futures::{StreamExt, stream};
-use minca_client::client::push_only::{batch, live_push};
-use minca_client::identity::randomness::SystemRandomness;
-use minca_client::identity::{Account, Device};
-use minca_client::space::Space;
-use minca_client::space::draft::{Draft, Position, new_record_key};
+use minca_client::advanced::connection::push_only::{batch, live_push};
+use minca_client::advanced::identity::Device;
+use minca_client::advanced::space::draft::{Draft, Position, new_record_key};
+use minca_client::{Account, Space, SystemRandomness};
 use minca_record::constitution::Visibility;
 use minca_record::json::Object;
 use minca_record::version::{LogPosition, Version};

@@ -7,8 +7,7 @@ use minca_record::definition::{DEFINITION_KEY_PREFIX, parse_definition};
 use super::editor::{Action, SpaceEditor};
 use crate::member::args::{CommonArgs, parse_body};
 use crate::member::output::Output;
-use minca_client::folder::MemberFolder;
-use minca_client::replica::access;
+use minca_client::{MemberFolder, access};
 
 /// `holdfast member define`
 #[derive(Clone, Debug, Args)]

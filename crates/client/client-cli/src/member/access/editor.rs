@@ -10,9 +10,10 @@ use crate::member::args::CommonArgs;
 use crate::member::output::{
     NOT_IN_FOLDER, Output, SAVED_LOCALLY, escape_control, print_json, warn_if_key_due, with_hint,
 };
-use minca_client::folder::MemberFolder;
-use minca_client::folder::entry::SpaceEntry;
-use minca_client::replica::{Replica, Write, WriteError};
+use minca_client::advanced::folder::entry::SpaceEntry;
+use minca_client::advanced::replica::Replica;
+use minca_client::error::WriteError;
+use minca_client::{MemberFolder, Write};
 
 /// Describes a change in its success and error messages.
 pub(super) struct Action {
@@ -97,7 +98,7 @@ impl SpaceEditor {
             .any(|version| version.collection() == "sys.key")
         {
             writeln!(out, "New records are encrypted with a new key.")?;
-            let missing = self.replica.readers_without_box().len();
+            let missing = self.replica.keys().readers_without_box().len();
             if missing > 0 {
                 writeln!(
                     out,

@@ -10,8 +10,7 @@ use crate::member::args::CommonArgs;
 use crate::member::hints::print_notices;
 use crate::member::output::{Output, SAVED_LOCALLY, print_json};
 use crate::member::program::{Advice, MEMBER};
-use minca_client::Client;
-use minca_client::api::{Closing, DEFAULT_LINK_LIFETIME};
+use minca_client::{Client, Closing, DEFAULT_LINK_LIFETIME};
 
 /// `holdfast member invite`
 #[derive(Clone, Debug, Subcommand)]

@@ -9,9 +9,8 @@ use super::editor::{Action, SpaceEditor};
 use super::warnings;
 use crate::member::args::{CommonArgs, parse_did};
 use crate::member::output::{Output, with_hint};
-use minca_client::folder::MemberFolder;
-use minca_client::identity::randomness::SystemRandomness;
-use minca_client::replica::{access, cutoff};
+use minca_client::advanced::replica::cutoff;
+use minca_client::{MemberFolder, SystemRandomness, access};
 
 /// `holdfast member key`
 #[derive(Clone, Debug, Subcommand)]
@@ -51,13 +50,13 @@ pub(crate) fn run(folder: &mut MemberFolder, command: &KeyCommand, out: Output<'
 fn change(folder: &MemberFolder, args: &CommonArgs, out: Output<'_>) -> Result<()> {
     let mut editor = SpaceEditor::open(folder, args)?;
     let action = Action::new("Changed", "changing", "the space's key");
-    let result = editor.replica.change_key(UnixTime::now());
+    let result = editor.replica.key_writer().change_key(UnixTime::now());
     editor.report(&action, result, out)
 }
 
 fn share(folder: &MemberFolder, args: &CommonArgs, out: Output<'_>) -> Result<()> {
     let mut editor = SpaceEditor::open(folder, args)?;
-    let written = with_hint(editor.replica.share_key(UnixTime::now()))?;
+    let written = with_hint(editor.replica.key_writer().share_key(UnixTime::now()))?;
     let message = match written.len() {
         0 => "Every reader that has published a member key has the current key.".to_owned(),
         count => format!("Shared the current key with {count} more readers"),
@@ -93,7 +92,12 @@ fn revoke(folder: &mut MemberFolder, args: &RevokeArgs, out: Output<'_>) -> Resu
     let action = Action::new("Revoked", "revoking", key);
     if key == folder.device().did() {
         // Check that the revocation is allowed before discarding the current key.
-        action.add_context(editor.replica.prepare(write.clone(), UnixTime::now()))?;
+        action.add_context(
+            editor
+                .replica
+                .drafter()
+                .prepare(write.clone(), UnixTime::now()),
+        )?;
         folder.rotate_device_key(&mut SystemRandomness)?;
         editor.replica.set_device(folder.device());
         if !args.common.json {
@@ -103,6 +107,9 @@ fn revoke(folder: &mut MemberFolder, args: &RevokeArgs, out: Output<'_>) -> Resu
             )?;
         }
     }
-    let result = editor.replica.write_reduction(write, UnixTime::now());
+    let result = editor
+        .replica
+        .reductions()
+        .write_reduction(write, UnixTime::now());
     editor.report(&action, result, out)
 }

@@ -10,10 +10,8 @@ use super::warnings;
 use crate::member::args::{CommonArgs, parse_account, parse_space_id};
 use crate::member::hints::print_notices;
 use crate::member::output::{Output, display_name, print_json};
-use minca_client::Client;
-use minca_client::folder::MemberFolder;
-use minca_client::replica::{access, cutoff};
-use minca_client::{ClientError, Removal};
+use minca_client::advanced::replica::cutoff;
+use minca_client::{Client, ClientError, MemberFolder, Removal, access};
 
 /// `holdfast member remove`
 #[derive(Clone, Debug, Args)]

@@ -1,6 +1,6 @@
 //! Commands that show or change a space's access history (part 03).
 //!
-//! A command builds a change with [`minca_client::replica::access`] and writes it through
+//! A command builds a change with [`minca_client::access`] and writes it through
 //! [`editor::SpaceEditor`].
 
 pub(super) mod collections;

@@ -8,8 +8,7 @@ use minca_record::json::Text;
 use super::editor::{Action, SpaceEditor};
 use crate::member::args::{CommonArgs, parse_did};
 use crate::member::output::Output;
-use minca_client::folder::MemberFolder;
-use minca_client::replica::access;
+use minca_client::{MemberFolder, access};
 
 /// `holdfast member relays`
 #[derive(Clone, Debug, Args)]

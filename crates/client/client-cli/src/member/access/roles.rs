@@ -12,10 +12,9 @@ use super::editor::{Action, SpaceEditor};
 use super::warnings;
 use crate::member::args::{CommonArgs, parse_account};
 use crate::member::output::Output;
-use minca_client::folder::MemberFolder;
-use minca_client::identity::randomness::SystemRandomness;
-use minca_client::replica::access::{self, Grant, RoleDraft};
-use minca_client::replica::cutoff;
+use minca_client::access::{self, Grant, RoleDraft};
+use minca_client::advanced::replica::cutoff;
+use minca_client::{MemberFolder, SystemRandomness};
 
 /// `holdfast member role`
 #[derive(Clone, Debug, Subcommand)]
@@ -163,9 +162,11 @@ fn unassign(folder: &MemberFolder, args: &UnassignArgs, out: Output<'_>) -> Resu
     } else {
         cutoff::for_account(&editor.replica, &account)
     };
-    let result = editor
-        .replica
-        .unassign_role(&account, &args.role, cutoff, UnixTime::now());
+    let result =
+        editor
+            .replica
+            .reductions()
+            .unassign_role(&account, &args.role, cutoff, UnixTime::now());
     let action = Action::new(
         "Unassigned",
         "unassigning",

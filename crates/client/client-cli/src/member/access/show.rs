@@ -14,9 +14,9 @@ use crate::member::output::{
     Output, display_name, escape_control, print_json, visibility_label, warn_if_key_due,
 };
 use crate::member::program::working_state;
-use minca_client::folder::MemberFolder;
-use minca_client::folder::entry::SpaceEntry;
-use minca_client::replica::Replica;
+use minca_client::MemberFolder;
+use minca_client::advanced::folder::entry::SpaceEntry;
+use minca_client::advanced::replica::Replica;
 
 pub(crate) fn show(folder: &MemberFolder, args: &CommonArgs, out: Output<'_>) -> Result<()> {
     let entry = args.selector.find(folder)?;
@@ -104,7 +104,7 @@ fn to_json(replica: &Replica, state: &State, known_spaces: &[SpaceEntry]) -> Obj
     json.insert("localKeys", key_ids.collect::<Vec<Value>>());
     json.insert(
         "malformedKeys",
-        ids_to_json(&replica.malformed_key_changes()),
+        ids_to_json(&replica.keys().malformed_key_changes()),
     );
     json
 }
@@ -213,7 +213,7 @@ fn print_space_keys(state: &State, replica: &Replica, out: Output<'_>) -> Result
         return Ok(());
     }
     print_heading(out, "Keys", false)?;
-    let malformed = replica.malformed_key_changes();
+    let malformed = replica.keys().malformed_key_changes();
     for (index, key) in state.keys.iter().enumerate() {
         let key_id = key.key_id.as_str();
         let local_key = key_id.and_then(|key_id| replica.space().key_by_id(key_id));
@@ -241,7 +241,9 @@ fn print_space_keys(state: &State, replica: &Replica, out: Output<'_>) -> Result
 /// Returns this device's key and every key that signed a stored version for this account. These are
 /// the keys that `key revoke` accepts.
 fn signing_keys(replica: &Replica) -> BTreeSet<String> {
-    let mut keys = replica.signing_keys(&replica.device().account().did());
+    let mut keys = replica
+        .keys()
+        .signing_keys(&replica.device().account().did());
     keys.insert(replica.device().did().to_string());
     keys
 }

@@ -7,9 +7,9 @@ use minca_record::did::Did;
 use minca_record::json::Text;
 use minca_record::version::Version;
 
-use minca_client::replica::Replica;
-use minca_client::replica::access::Grant;
-use minca_client::sync::gatekeeper::author_account;
+use minca_client::access::Grant;
+use minca_client::advanced::replica::Replica;
+use minca_client::advanced::sync::gatekeeper::author_account;
 
 /// Warns about grants that peers do not enforce and nested roles that are undefined.
 pub(super) fn for_role_definition(

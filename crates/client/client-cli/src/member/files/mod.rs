@@ -19,10 +19,11 @@ use minca_record::json::{Object, Value};
 use crate::member::args::{CommonArgs, find_key};
 use crate::member::output::{NOT_IN_FOLDER, Output, display_error, escape_control, print_json};
 use minca_client::Client;
-use minca_client::api::nodes_to_dial;
-use minca_client::folder::entry::SpaceEntry;
-use minca_client::replica::Replica;
-use minca_client::storage::files::{SealedFile, chunks_for_range, content_length};
+use minca_client::advanced::folder::entry::SpaceEntry;
+use minca_client::advanced::nodes_to_dial;
+use minca_client::advanced::replica::Replica;
+use minca_client::advanced::storage::files::chunks_for_range;
+use minca_client::files::{SealedFile, content_length};
 use progress::FileProgress;
 use transfer::{Transfer, TransferOutcome, TransferTarget};
 
@@ -98,7 +99,10 @@ async fn put(client: &Client, args: &PutArgs, out: Output<'_>) -> Result<()> {
     let name = args.path.file_name().unwrap_or_default().to_string_lossy();
     let mut content = BufReader::new(content);
     let now = UnixTime::now();
-    let (version, file) = replica.write_file(&args.collection, &name, &mut content, now)?;
+    let (version, file) =
+        replica
+            .files_mut()
+            .write_file(&args.collection, &name, &mut content, now)?;
     replica.sync_mirrors().context(NOT_IN_FOLDER)?;
     if !args.common.json {
         writeln!(out, "Wrote {}", version.key())?;
@@ -222,7 +226,7 @@ fn find_file(replica: &Replica, key: &str, id: Option<&str>) -> Result<SealedFil
     let mut records = replica.records(None).into_iter();
     let record = records.find(|record| record.key == key);
     let record = record.ok_or_else(|| anyhow!("the record was deleted"))?;
-    let mut files = replica.attached_files(&record.id);
+    let mut files = replica.files().attached_files(&record.id);
     if let Some(prefix) = id {
         files.retain(|file| file.reference.id.to_string().starts_with(prefix));
     }
@@ -244,7 +248,7 @@ fn save_to_path(
     part_path.push(".part");
     let mut write = || {
         let mut writer = BufWriter::new(File::create(&part_path)?);
-        replica.read_file(file, content, &mut writer)?;
+        replica.files_mut().read_file(file, content, &mut writer)?;
         writer
             .into_inner()
             .map_err(io::IntoInnerError::into_error)?;

@@ -7,12 +7,12 @@ use anyhow::{Error, Result, anyhow};
 
 use super::progress::FileProgress;
 use minca_client::Client;
-use minca_client::api::{Disconnection, Session, SessionEvent};
-use minca_client::client::reconnect::DisconnectReason;
-use minca_client::client::{Connection, ConnectionError, FetchError};
-use minca_client::replica::Replica;
-use minca_client::storage::files::SealedFile;
-use minca_client::sync::SyncStatus;
+use minca_client::advanced::connection::reconnect::DisconnectReason;
+use minca_client::advanced::connection::{Connection, ConnectionError, FetchError};
+use minca_client::advanced::replica::Replica;
+use minca_client::advanced::sync::SyncStatus;
+use minca_client::advanced::{Disconnection, Session, SessionEvent};
+use minca_client::files::SealedFile;
 
 /// Effectively infinite. The sync state machine ends a stalled fetch itself.
 const NO_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);

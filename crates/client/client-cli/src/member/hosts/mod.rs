@@ -13,7 +13,7 @@ use minca_hosting::billing::Money;
 use crate::member::args::SpaceSelector;
 use crate::member::output::Output;
 use minca_client::Client;
-use minca_client::api::Addresses;
+use minca_client::subscription::Addresses;
 
 /// `holdfast member host`
 #[derive(Clone, Debug, Subcommand)]

@@ -13,8 +13,8 @@ use crate::member::hints::{explain, explain_warning};
 use crate::member::output::{Output, escape_control, print_json};
 use crate::member::program::MEMBER;
 use minca_client::Client;
-use minca_client::api::{Addresses, HostNotice};
-use minca_client::hosts::registry::RegisteredHost;
+use minca_client::advanced::hosts::registry::RegisteredHost;
+use minca_client::subscription::{Addresses, HostNotice};
 use minca_hosting::allowances::Traffic;
 use minca_hosting::limits_report::LimitsReport;
 use minca_hosting::retention::Cause;
@@ -361,7 +361,7 @@ fn format_age(seconds: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use minca_client::identity::Account;
+    use minca_client::Account;
     use minca_hosting::status::{Fund, QuotaNotice};
     use minca_hosting::subscription::{Plan, SubscriptionId};
 

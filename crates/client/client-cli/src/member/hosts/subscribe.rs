@@ -15,9 +15,9 @@ use crate::member::hints::print_notices;
 use crate::member::output::{Output, display_name, escape_control};
 use crate::member::program::MEMBER;
 use crate::member::sync::print_space_summaries;
-use minca_client::api::{HostInfo, Unsubscribe};
-use minca_client::hosts::api::CallError;
-use minca_client::{Client, ClientError};
+use minca_client::advanced::hosts::api::CallError;
+use minca_client::subscription::Unsubscribe;
+use minca_client::{Client, ClientError, HostInfo};
 
 /// Maximum printed length of each field of a host's description.
 const MAX_FIELD_CHARS: usize = 200;

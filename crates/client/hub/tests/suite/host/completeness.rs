@@ -3,7 +3,7 @@
 use std::fs;
 
 use clock::UnixTime;
-use minca_client::replica::Write;
+use minca_client::Write;
 use minca_record::base64url;
 use serde_json::Value;
 use testkit::tcp_proxy::TcpProxy;

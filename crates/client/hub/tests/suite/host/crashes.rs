@@ -214,7 +214,7 @@ fn a_killed_repair_is_completed_without_a_second_new_pack() {
     alice.assert_settled();
     // Each round has Bob's pack, the lost one and its replacement.
     let (folder, replica) = alice.open_replica();
-    let attached = replica.complete_files().len() + replica.absent_files().len();
+    let attached = replica.files().complete_files().len() + replica.files().absent_files().len();
     assert_eq!(attached, 3 * rounds);
     drop((replica, folder));
     old.stop();

@@ -10,8 +10,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{Receiver, sync_channel};
 
-use minca_client::folder::MemberFolder;
-use minca_client::replica::Replica;
+use minca_client::MemberFolder;
+use minca_client::advanced::replica::Replica;
 use minca_record::content_id::ContentId;
 use minca_record::files::FileId;
 use serde_json::Value;

@@ -4,8 +4,8 @@ use std::fs::{self, File};
 use std::io::{BufRead, BufReader};
 use std::process::Stdio;
 
-use minca_client::space::OpenedBody;
-use minca_client::sync::gatekeeper::author_account;
+use minca_client::OpenedBody;
+use minca_client::advanced::sync::gatekeeper::author_account;
 use serde_json::Value;
 use testkit::eventually_eq;
 

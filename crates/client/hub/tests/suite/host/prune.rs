@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use clock::UnixTime;
-use minca_client::replica::access;
+use minca_client::access;
 use minca_record::content_id::ContentId;
 use testkit::eventually;
 
@@ -388,8 +388,10 @@ fn an_editor_cannot_name_a_successor() {
     let bob = host.join("bob", &alice);
     let (folder, mut replica) = bob.open_replica();
     let now = UnixTime::now();
-    assert!(replica.name_successor(now).is_err());
-    let draft = replica.draft(access::succeed(ContentId::of(b"forged")), now);
+    assert!(replica.inheritance().name_successor(now).is_err());
+    let draft = replica
+        .drafter()
+        .draft(access::succeed(ContentId::of(b"forged")), now);
     let signed = draft.unwrap().sign(replica.device().key());
     let forged = minca_record::version::Version::from_json(signed.into()).unwrap();
     replica.insert_own(forged).unwrap();

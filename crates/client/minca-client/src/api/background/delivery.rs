@@ -6,7 +6,7 @@ use minca_record::did::Did;
 use minca_record::files::FileRef;
 use tokio::time::Instant;
 
-use crate::client::Connection;
+use crate::connection::Connection;
 use crate::replica::Replica;
 use crate::storage::local_store::JournalError;
 use crate::sync::SyncStatus;
@@ -94,7 +94,7 @@ impl Delivery {
         let revision = replica.store().revision();
         if is_level && self.listed_revision != Some(revision) {
             self.listed_revision = Some(revision);
-            self.files = replica.unconfirmed_files(&self.node);
+            self.files = replica.files().unconfirmed_files(&self.node);
             self.files.sort_by_key(|file| file.size);
             self.probe_soon(now);
         }
@@ -105,7 +105,7 @@ impl Delivery {
             .extract_if(.., |file| sync.peer_has_file(&node, &file.id))
             .collect();
         if !stored.is_empty() {
-            replica.confirm_files(&stored, node)?;
+            replica.files_mut().confirm_files(&stored, node)?;
             self.probe_soon(now);
         }
         if is_level && self.files.is_empty() {

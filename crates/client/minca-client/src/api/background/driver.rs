@@ -16,7 +16,7 @@ use super::space::{SyncState, SyncedSpace, Turn};
 use crate::api::shared::Shared;
 use crate::api::transfers::PassAge;
 use crate::api::{ClientError, Event, Notice, Result};
-use crate::client::alarm::Alarm;
+use crate::connection::alarm::Alarm;
 use crate::folder::FolderMonitor;
 use crate::folder::entry::Purpose;
 

@@ -286,7 +286,7 @@ impl Mirrors {
             for key in keys {
                 replica.sync.gatekeeper_mut().space_mut().add_key(key);
             }
-            replica.learn_keys();
+            replica.key_writer().learn_keys();
         }
         let mut pulled = Vec::new();
         let mut any_changed = false;
@@ -382,7 +382,6 @@ impl Replica {
     ///
     /// # Errors
     /// [`StorageError`]. Versions that were not pushed stay in the journal for the next call.
-    #[doc(hidden)]
     pub fn sync_mirrors(&mut self) -> Result<Vec<ContentId>, StorageError> {
         let Some(mut mirrors) = self.mirrors.take() else {
             return Ok(Vec::new());
@@ -393,7 +392,6 @@ impl Replica {
     }
 
     /// Returns the status of each extra mirror, without accessing it.
-    #[doc(hidden)]
     pub fn mirror_statuses(&self) -> Vec<MirrorStatus> {
         let all = self.mirrors.iter().flat_map(|mirrors| &mirrors.all);
         all.filter_map(|mirror| mirror.status(&self.store))
@@ -402,7 +400,6 @@ impl Replica {
 
     /// Makes the next [sync](Replica::sync_mirrors) read all of each connected extra mirror again. That sync
     /// then replaces damaged copies even if their size and change time are unchanged.
-    #[doc(hidden)]
     pub fn recheck_mirrors(&mut self) {
         let all = self.mirrors.iter_mut().flat_map(|mirrors| &mut mirrors.all);
         for mirror in all.filter(|mirror| mirror.extra_path.is_some() && mirror.is_pulled) {

@@ -18,7 +18,9 @@ fn content(length: usize) -> Vec<u8> {
 fn pair_with_file(length: usize) -> ([Replica; 2], TestLink, SealedFile) {
     let mut pair = two_devices(Visibility::Private);
     let content = content(length);
-    let written = pair[0].write_file(NOTES, "a file", &mut &content[..], at(1));
+    let written = pair[0]
+        .files_mut()
+        .write_file(NOTES, "a file", &mut &content[..], at(1));
     let (_, file) = written.unwrap();
     let mut link = TestLink::connect(&mut pair);
     link.run(&mut pair);
@@ -60,7 +62,7 @@ fn reference_file(replica: &mut Replica, key: &str, reference: FileRef) {
 
 fn start_fetch(pair: &mut [Replica; 2], link: &mut TestLink, reference: FileRef) {
     let from = pair[0].device().did();
-    let effects = pair[1].fetch_file(from, reference, None);
+    let effects = pair[1].files_mut().fetch_file(from, reference, None);
     link.apply_effects(1, effects);
 }
 
@@ -105,7 +107,7 @@ fn intercept(pair: &mut [Replica; 2], link: &mut TestLink, side: usize) -> Vec<u
     let to = pair[side].device().did();
     let queued = link.inbox[side].pop_front();
     queued
-        .or_else(|| pair[1 - side].next_file_message(to))
+        .or_else(|| pair[1 - side].files_mut().next_file_message(to))
         .unwrap()
 }
 
@@ -150,10 +152,10 @@ proptest! {
             let (mut pair, mut link, file) = pair_with_file(length);
             prop_assert_eq!(fetch(&mut pair, &mut link, file.reference), Ok(()));
             let record = pair[1].records(None).remove(0);
-            prop_assert_eq!(pair[1].attached_files(&record.id), vec![file]);
+            prop_assert_eq!(pair[1].files().attached_files(&record.id), vec![file]);
             let mut read = Vec::new();
             let all = 0..content_length(file.reference.size);
-            pair[1].read_file(&file, &all, &mut read).unwrap();
+            pair[1].files_mut().read_file(&file, &all, &mut read).unwrap();
             prop_assert!(read == content(length));
         }
     }
@@ -267,7 +269,7 @@ fn absent_or_unreferenced_file_is_reported_missing() {
 
     // The file is stored but unreferenced.
     let (mut pair, mut link, _) = pair_with_file(1000);
-    let unreferenced = pair[0].add_file(&mut &content(10)[..]).unwrap();
+    let unreferenced = pair[0].files_mut().add_file(&mut &content(10)[..]).unwrap();
     let from = pair[0].device().did();
     let reference = unreferenced.reference;
     // The replica would not send this request.
@@ -352,7 +354,7 @@ fn interrupted_fetch_resumes() {
 fn only_requested_chunks_are_fetched() {
     let (mut pair, mut link, reference) = pair_with_raw_file(&content(1_200_000));
     let from = pair[0].device().did();
-    let effects = pair[1].fetch_file(from, reference, Some(2..4));
+    let effects = pair[1].files_mut().fetch_file(from, reference, Some(2..4));
     link.apply_effects(1, effects);
     link.run(&mut pair);
     assert_eq!(fetch_result(&pair, &link, reference), Ok(()));
@@ -362,7 +364,7 @@ fn only_requested_chunks_are_fetched() {
         .collect();
     assert_eq!(present, [false, false, true, true, false]);
     // A partial file does not count as complete.
-    assert_eq!(pair[1].probe_file(from, reference).len(), 1);
+    assert_eq!(pair[1].files_mut().probe_file(from, reference).len(), 1);
     assert!(!pair[1].sync().files().is_complete(&reference.id));
 }
 
@@ -472,7 +474,7 @@ fn slow_peer_that_makes_progress_does_not_time_out() {
         tick(&mut pair, &mut link, second);
         while link.deliver(&mut pair, 0) {}
         // Deliver one file message per iteration.
-        link.inbox[1].extend(pair[0].next_file_message(to));
+        link.inbox[1].extend(pair[0].files_mut().next_file_message(to));
         let Some(payload) = link.inbox[1].pop_front() else {
             break;
         };
@@ -543,7 +545,7 @@ fn probe_succeeds_only_for_a_complete_file() {
     let (mut pair, mut link, reference) = pair_with_raw_file(&content(600_000));
     let dids = [pair[0].device().did(), pair[1].device().did()];
     let mut probe = |pair: &mut [Replica; 2]| {
-        let effects = pair[0].probe_file(dids[1], reference);
+        let effects = pair[0].files_mut().probe_file(dids[1], reference);
         link.apply_effects(0, effects);
         link.run(pair);
         pair[0].sync().peer_has_file(&dids[1], &reference.id)
@@ -573,7 +575,7 @@ fn only_a_prompt_answer_proves_that_a_peer_lacks_a_file() {
     for (delay_ms, is_proven) in [(1_000, true), (20_000, false), (40_000, false)] {
         let (mut pair, mut link, reference) = pair_with_raw_file(&content(600_000));
         let peer = pair[1].device().did();
-        let effects = pair[0].probe_file(peer, reference);
+        let effects = pair[0].files_mut().probe_file(peer, reference);
         link.apply_effects(0, effects);
         assert!(!pair[0].sync().peer_lacks_file(&peer, &reference.id));
         let effects = pair[0].tick(delay_ms);
@@ -588,7 +590,7 @@ fn only_a_prompt_answer_proves_that_a_peer_lacks_a_file() {
 #[test]
 fn unreferenced_file_is_not_fetched() {
     let mut pair = two_devices(Visibility::Private);
-    let file = pair[0].add_file(&mut &b"content"[..]).unwrap();
+    let file = pair[0].files_mut().add_file(&mut &b"content"[..]).unwrap();
     let mut link = TestLink::connect(&mut pair);
     link.run(&mut pair);
     let result = fetch(&mut pair, &mut link, file.reference);

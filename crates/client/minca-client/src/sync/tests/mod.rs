@@ -95,7 +95,7 @@ impl TestLink {
     fn deliver(&mut self, pair: &mut [Replica; 2], side: usize) -> bool {
         if self.inbox[side].is_empty() {
             let to = pair[side].device().did();
-            self.inbox[side].extend(pair[1 - side].next_file_message(to));
+            self.inbox[side].extend(pair[1 - side].files_mut().next_file_message(to));
         }
         let Some(payload) = self.inbox[side].pop_front() else {
             return false;
@@ -540,7 +540,7 @@ fn seen_lists_the_heads_and_is_omitted_when_empty() {
             seen,
             ..Write::default()
         };
-        let seen = writer.draft(write, at(1)).unwrap();
+        let seen = writer.drafter().draft(write, at(1)).unwrap();
         let version = seen.sign(account().root_key());
         let version = Version::from_json(version.into()).unwrap();
         (version.seen().to_vec(), version.member("seen").is_some())

@@ -6,12 +6,11 @@ use std::time::Duration;
 
 use clock::UnixTime;
 use futures::{SinkExt, StreamExt};
-use minca_client::client::{Connection, ConnectionError, ConnectionEvent, Options};
-use minca_client::identity::Account;
-use minca_client::identity::randomness::SeededRandomness;
-use minca_client::replica::Replica;
-use minca_client::space::{Space, Visibility};
-use minca_client::storage::local_store::LocalStore;
+use minca_client::advanced::connection::{Connection, ConnectionError, ConnectionEvent, Options};
+use minca_client::advanced::identity::randomness::SeededRandomness;
+use minca_client::advanced::replica::Replica;
+use minca_client::advanced::storage::local_store::LocalStore;
+use minca_client::{Account, Space, Visibility};
 use minca_record::did::Did;
 use minca_record::files::FileId;
 use minca_record::url::NodeUrl;
@@ -74,7 +73,9 @@ async fn write_is_not_queued_behind_file_data() {
     let id = space.id().to_string();
     let mut replica = Replica::new(space, device, LocalStore::in_memory(), Box::new(randomness));
     let content = vec![7; 17 * 1024 * 1024];
-    let written = replica.write_file("app.film", "film", &mut &content[..], now);
+    let written = replica
+        .files_mut()
+        .write_file("app.film", "film", &mut &content[..], now);
     let (_, file) = written.unwrap();
 
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

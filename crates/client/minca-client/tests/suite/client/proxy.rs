@@ -8,9 +8,9 @@ use std::{env, fs, io};
 
 use data_encoding::BASE64;
 use futures::{SinkExt, StreamExt};
-use minca_client::client::{Connection, Options, mailbox};
-use minca_client::hosts::api::HostClient;
-use minca_client::space::Visibility;
+use minca_client::Visibility;
+use minca_client::advanced::connection::{Connection, Options, mailbox};
+use minca_client::advanced::hosts::api::HostClient;
 use minca_record::url::NodeUrl;
 use rustls::ServerConfig;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};

@@ -4,13 +4,12 @@ use std::io;
 use std::time::Duration;
 
 use clock::UnixTime;
-use minca_client::client::{ConnectError, Connection, DialError, Options};
-use minca_client::hosts::api::{CallError, HostClient};
-use minca_client::identity::Account;
-use minca_client::identity::randomness::SeededRandomness;
-use minca_client::replica::Replica;
-use minca_client::space::{Space, Visibility};
-use minca_client::storage::local_store::LocalStore;
+use minca_client::advanced::connection::{ConnectError, Connection, DialError, Options};
+use minca_client::advanced::hosts::api::{CallError, HostClient};
+use minca_client::advanced::identity::randomness::SeededRandomness;
+use minca_client::advanced::replica::Replica;
+use minca_client::advanced::storage::local_store::LocalStore;
+use minca_client::{Account, Space, Visibility};
 use minca_record::url::NodeUrl;
 use testkit::tls_proxy::tls_proxy;
 

@@ -4,16 +4,16 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use clock::UnixTime;
-use minca_client::client::reconnect::DisconnectReason;
-use minca_client::client::{
+use minca_client::advanced::connection::reconnect::DisconnectReason;
+use minca_client::advanced::connection::{
     ConnectError, Connection, ConnectionError, ConnectionEvent, DialError, Options,
 };
-use minca_client::identity::randomness::SeededRandomness;
-use minca_client::identity::{Account, Device};
-use minca_client::replica::Replica;
-use minca_client::space::{Space, Visibility};
-use minca_client::storage::local_store::LocalStore;
-use minca_client::sync::SyncStatus;
+use minca_client::advanced::identity::Device;
+use minca_client::advanced::identity::randomness::SeededRandomness;
+use minca_client::advanced::replica::Replica;
+use minca_client::advanced::storage::local_store::LocalStore;
+use minca_client::advanced::sync::SyncStatus;
+use minca_client::{Account, Space, Visibility};
 use minca_record::content_id::ContentId;
 use minca_record::json::{MAX_MESSAGE_DEPTH, Object, Value, from_slice};
 use minca_record::url::NodeUrl;
@@ -393,8 +393,8 @@ async fn refused_version_is_reported_as_unacknowledged() {
         .await
         .unwrap();
     // The version is signed with a key other than its author's.
-    let draft = device.draft(
-        minca_client::replica::Write {
+    let draft = device.drafter().draft(
+        minca_client::Write {
             collection: "app.note".to_owned(),
             body: Some(body("forged")),
             ..Default::default()

@@ -298,8 +298,8 @@ async fn sync_writes_a_key_box_for_a_reader_without_one() {
     let folder = open_folder(&group.folders[0]);
     let entry = folder.spaces().unwrap().remove(0);
     let replica = folder.replica(&entry).unwrap();
-    assert!(replica.readers_without_box().is_empty());
-    assert_eq!(replica.readers().len(), 2);
+    assert!(replica.keys().readers_without_box().is_empty());
+    assert_eq!(replica.keys().readers().len(), 2);
 }
 
 #[tokio::test]
@@ -466,7 +466,7 @@ async fn founder_steps_down_and_a_steward_declares_a_successor() {
 async fn invite_nodes_are_limited_to_keepers_once_keepers_are_set() {
     let mut group = TestGroup::found(&["--public"]).await;
     let member = group.add_member("editor").await;
-    let elsewhere = minca_client::identity::Account::from_seed([77; 16]).did();
+    let elsewhere = minca_client::Account::from_seed([77; 16]).did();
     group.run(0, &["keepers", &elsewhere.to_string()]).await;
     group.sync(&[0, member]).await;
     let output = group.run_err(member, &["sync"]).await;

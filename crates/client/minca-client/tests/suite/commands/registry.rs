@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use clock::UnixTime;
 use minca_access::{InvitationDraft, encode_invite};
-use minca_client::identity::Account;
+use minca_client::Account;
 use minca_record::derive::SpaceKey;
 use tempfile::TempDir;
 

@@ -4,9 +4,8 @@ use std::fs;
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::Path;
 
-use minca_client::folder::{DataFolder, FolderError, MemberFolder};
-use minca_client::identity::Account;
-use minca_client::{Client, ClientError};
+use minca_client::error::FolderError;
+use minca_client::{Account, Client, ClientError, DataFolder, MemberFolder};
 use minca_record::{base64url, hex};
 use serde_json::{Value, json};
 
@@ -247,7 +246,10 @@ fn no_secret_is_stored_in_the_clear() {
     let mut replica = folder.replica(&entry).unwrap();
     write_note(&mut replica, "a private sentence");
     let (_, file) = write_film(&mut replica);
-    replica.change_key(clock::UnixTime::now()).unwrap();
+    replica
+        .key_writer()
+        .change_key(clock::UnixTime::now())
+        .unwrap();
     replica.sync_mirrors().unwrap();
 
     let code = shared.account.recovery_code();

@@ -5,11 +5,11 @@ use std::path::Path;
 
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use clock::UnixTime;
-use minca_client::folder::entry::{Purpose, SpaceEntry};
-use minca_client::folder::{FolderError, MemberFolder};
-use minca_client::hosts::account_spaces;
-use minca_client::identity::Account;
-use minca_client::replica::Replica;
+use minca_client::advanced::folder::entry::{Purpose, SpaceEntry};
+use minca_client::advanced::hosts::account_spaces;
+use minca_client::advanced::replica::Replica;
+use minca_client::error::FolderError;
+use minca_client::{Account, MemberFolder};
 use minca_record::derive::SpaceKey;
 use minca_record::{base64url, hex};
 use serde_json::{Value, json};

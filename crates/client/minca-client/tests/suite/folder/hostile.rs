@@ -4,9 +4,9 @@ use std::fs::{self, File};
 use std::os::unix::fs::symlink;
 use std::path::Path;
 
-use minca_client::folder::FolderError;
-use minca_client::identity::Account;
-use minca_client::replica::Replica;
+use minca_client::Account;
+use minca_client::advanced::replica::Replica;
+use minca_client::error::FolderError;
 use minca_record::json::Value;
 use minca_record::version::Version;
 use rustix::fs::{CWD, FileType, Mode, mknodat};

@@ -5,11 +5,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use clock::UnixTime;
-use minca_client::folder::MemberFolder;
-use minca_client::identity::Account;
-use minca_client::identity::randomness::SystemRandomness;
-use minca_client::replica::Replica;
-use minca_client::storage::local_store::LocalStore;
+use minca_client::advanced::replica::Replica;
+use minca_client::advanced::storage::local_store::LocalStore;
+use minca_client::{Account, MemberFolder, SystemRandomness};
 use minca_record::derive::SpaceKey;
 use minca_record::json::Value;
 
@@ -142,7 +140,7 @@ fn journal_that_is_restored_while_in_use_retires_the_key() {
     write_note(&mut replica, "may be on a host");
     fs::write(journal, "").unwrap();
     write_film(&mut replica);
-    std::mem::forget(replica);
+    drop(replica);
     assert!(folder.replica(&shared.entry).unwrap().needs_key_rotation());
 }
 

@@ -3,10 +3,9 @@
 use std::fs;
 use std::path::PathBuf;
 
-use minca_client::identity::randomness::SystemRandomness;
-use minca_client::replica::{Maintenance, MaintenanceEvent, Replica, Write, access, cutoff};
-use minca_client::space::Visibility;
-use minca_client::storage::local_store::LocalStore;
+use minca_client::advanced::replica::{Maintenance, Replica, cutoff};
+use minca_client::advanced::storage::local_store::LocalStore;
+use minca_client::{MaintenanceEvent, SystemRandomness, Visibility, Write, access};
 use minca_record::content_id::ContentId;
 use minca_record::json::{Object, Value};
 use minca_record::version::Version;
@@ -67,7 +66,10 @@ fn add_editor(founder: &mut Replica, number: u8) -> Replica {
 fn remove(founder: &mut Replica, member: &Replica) {
     let account = account_did(member);
     let cutoff = cutoff::for_account(founder, &account);
-    founder.remove_member(&account, cutoff, at(30)).unwrap();
+    founder
+        .reductions()
+        .remove_member(&account, cutoff, at(30))
+        .unwrap();
 }
 
 fn state_file(shared: &SharedFolder, name: &str) -> PathBuf {
@@ -114,7 +116,7 @@ fn both_branches_are_rescued_whoever_proves_the_fork() {
         let replaced = write_note(&mut original, "replaced");
         sync_pair(&mut original, &mut founder);
         edit(&mut founder, &replaced, "later");
-        let file = copy.add_file(&mut &film()[..]).unwrap();
+        let file = copy.files_mut().add_file(&mut &film()[..]).unwrap();
         let write = Write {
             links: vec![Object::from([("rel", "about"), ("to", edited.key())]).into()],
             files: vec![file.to_files_entry()],
@@ -231,7 +233,7 @@ fn remover_keeps_bodies_and_files_across_restarts_and_crashes() {
     let host = account(9).did();
     let file_id = ContentId::from_digest(*file.reference.id.as_bytes());
     alice.into_store().confirm(&[file_id], host).unwrap();
-    assert_eq!(shared.replica("a").unconfirmed_files(&host), []);
+    assert_eq!(shared.replica("a").files().unconfirmed_files(&host), []);
 
     // The first crash comes after the bodies are kept, and before Bob's versions are stored.
     let journal = state_file(&shared, "versions.jsonl");
@@ -250,10 +252,12 @@ fn remover_keeps_bodies_and_files_across_restarts_and_crashes() {
     assert!(notes(&shared.replica("a")).is_empty());
     crash_at_each_write(&shared, |alice| {
         assert_eq!(notes(alice), ["by Alice"]);
-        let files = alice.attached_files(&alice.record(record.key()).unwrap().id);
+        let files = alice
+            .files()
+            .attached_files(&alice.record(record.key()).unwrap().id);
         assert_eq!(read_file(alice, &files[0]).unwrap(), film());
         // The host deleted the file together with the record.
-        assert_eq!(alice.unconfirmed_files(&host), [file.reference]);
+        assert_eq!(alice.files().unconfirmed_files(&host), [file.reference]);
     });
 }
 

@@ -4,10 +4,9 @@ use std::fs;
 use std::sync::Barrier;
 
 use clock::UnixTime;
-use minca_client::folder::FolderError;
-use minca_client::identity::randomness::SystemRandomness;
-use minca_client::replica::WriteError;
-use minca_client::storage::StorageError;
+use minca_client::SystemRandomness;
+use minca_client::advanced::storage::StorageError;
+use minca_client::error::{FolderError, WriteError};
 use minca_record::derive::SpaceKey;
 use minca_record::json::Value;
 
@@ -63,7 +62,7 @@ fn open_replica_follows_a_key_change() {
     let mut a = shared.replica("a");
     let mut b = shared.replica("b");
     let old_keys = fs::read(shared.stored("registry/kv/spacekey%3A{id}")).unwrap();
-    a.change_key(UnixTime::now()).unwrap();
+    a.key_writer().change_key(UnixTime::now()).unwrap();
     let note = write_note(&mut a, "under the new key");
     assert_eq!(a.sync_mirrors().unwrap(), []);
     let stored_key_count = || {

@@ -1,13 +1,13 @@
 //! Tests of access changes between in-memory replicas, and of which records stand afterwards.
 
 use minca_access::history::{Refusal, Verdict};
-use minca_client::identity::randomness::SeededRandomness;
-use minca_client::replica::access::{self, RoleDraft};
-use minca_client::replica::cutoff;
-use minca_client::replica::{MaintenanceEvent, Replica, Write, WriteError};
-use minca_client::space::draft::{Draft, Position};
-use minca_client::space::{Space, Visibility};
-use minca_client::storage::local_store::LocalStore;
+use minca_client::access::{self, RoleDraft};
+use minca_client::advanced::identity::randomness::SeededRandomness;
+use minca_client::advanced::replica::{Replica, cutoff};
+use minca_client::advanced::space::draft::{Draft, Position};
+use minca_client::advanced::storage::local_store::LocalStore;
+use minca_client::error::WriteError;
+use minca_client::{MaintenanceEvent, Space, Visibility, Write};
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::json::{Object, Text, Value};
@@ -218,8 +218,20 @@ fn key_change_locks_out_only_the_removed_member() {
     );
     sync_pair(&mut founder, &mut remaining);
     for replica in [&mut founder, &mut removed, &mut remaining] {
-        assert!(replica.publish_member_key(at(15)).unwrap().is_some());
-        assert!(replica.publish_member_key(at(15)).unwrap().is_none());
+        assert!(
+            replica
+                .key_writer()
+                .publish_member_key(at(15))
+                .unwrap()
+                .is_some()
+        );
+        assert!(
+            replica
+                .key_writer()
+                .publish_member_key(at(15))
+                .unwrap()
+                .is_none()
+        );
     }
     write_note(&mut founder, "old");
     sync_pair(&mut founder, &mut remaining);
@@ -230,7 +242,7 @@ fn key_change_locks_out_only_the_removed_member() {
     apply_change(&mut founder, access::remove(&account_id(&removed), cutoff));
     assert!(founder.gatekeeper().history().is_key_due());
     let first = founder.space().current_key().unwrap().key_id();
-    let written = founder.change_key(at(30)).unwrap();
+    let written = founder.key_writer().change_key(at(30)).unwrap();
     assert!(!founder.gatekeeper().history().is_key_due());
     let second = founder.space().current_key().unwrap().key_id();
     assert_ne!(first, second);
@@ -266,18 +278,18 @@ fn key_change_locks_out_only_the_removed_member() {
 #[test]
 fn reader_gets_a_key_box_after_publishing_its_member_key() {
     let [mut founder, mut editor] = founder_and_editor(Visibility::Private);
-    founder.change_key(at(30)).unwrap();
+    founder.key_writer().change_key(at(30)).unwrap();
     write_note(&mut founder, "new");
     sync_pair(&mut founder, &mut editor);
     assert_eq!(unreadable_count(&editor), 1);
     let error = editor.create(NOTES, "x".into(), at(31)).unwrap_err();
     assert!(error.to_string().contains("current key"));
     // Member keys are not encrypted, so publishing one does not need the space key.
-    editor.publish_member_key(at(32)).unwrap();
+    editor.key_writer().publish_member_key(at(32)).unwrap();
     sync_pair(&mut founder, &mut editor);
-    assert_eq!(editor.share_key(at(33)).unwrap(), []);
-    assert_eq!(founder.share_key(at(33)).unwrap().len(), 1);
-    assert_eq!(founder.share_key(at(34)).unwrap(), []);
+    assert_eq!(editor.key_writer().share_key(at(33)).unwrap(), []);
+    assert_eq!(founder.key_writer().share_key(at(33)).unwrap().len(), 1);
+    assert_eq!(founder.key_writer().share_key(at(34)).unwrap(), []);
     sync_pair(&mut founder, &mut editor);
     assert_eq!(notes(&editor), ["new"]);
     // The key is recovered after a restart.
@@ -295,7 +307,7 @@ fn reader_gets_a_key_box_after_publishing_its_member_key() {
 fn key_change_requires_permission_and_a_private_space() {
     let [_, mut editor] = founder_and_editor(Visibility::Private);
     let before = editor.store().len();
-    let error = editor.change_key(at(30)).unwrap_err();
+    let error = editor.key_writer().change_key(at(30)).unwrap_err();
     assert!(matches!(
         error,
         WriteError::ChangeNotGranted {
@@ -305,7 +317,7 @@ fn key_change_requires_permission_and_a_private_space() {
     ));
     assert_eq!(editor.store().len(), before);
     let [mut founder, _] = founder_and_editor(Visibility::Public);
-    assert!(founder.change_key(at(30)).is_err());
+    assert!(founder.key_writer().change_key(at(30)).is_err());
 }
 
 #[test]
@@ -321,12 +333,12 @@ fn key_change_without_the_first_key_is_reported_as_malformed() {
     body.insert("earlier", "AAAA");
     let change = apply_change(&mut founder, change);
     // The change cannot be checked without the new key.
-    assert_eq!(founder.malformed_key_changes(), []);
+    assert_eq!(founder.keys().malformed_key_changes(), []);
     let key = minca_record::derive::SpaceKey::new([9; 32]);
     let space = Space::with_keys(founder.space().constitution().clone(), [key]);
     let mut invited = device(&space, 4, 14);
     sync_pair(&mut founder, &mut invited);
-    assert_eq!(invited.malformed_key_changes(), [change.id()]);
+    assert_eq!(invited.keys().malformed_key_changes(), [change.id()]);
     assert_eq!(invited.space().space_keys().count(), 1);
 }
 
@@ -357,7 +369,7 @@ fn forked_line_is_detected_proven_and_withdrawn() {
             body: Some(text.into()),
             ..Write::default()
         };
-        let draft = editor.draft(write, at(25)).unwrap();
+        let draft = editor.drafter().draft(write, at(25)).unwrap();
         Version::from_json(draft.sign(editor.device().key()).into()).unwrap()
     };
     for texts in [["a", "b"], ["c", "d"]] {

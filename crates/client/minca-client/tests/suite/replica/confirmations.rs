@@ -1,7 +1,7 @@
 //! Tests of when a write counts as confirmed (05 §9).
 
-use minca_client::replica::{Replica, access};
-use minca_client::space::Visibility;
+use minca_client::advanced::replica::Replica;
+use minca_client::{Visibility, access};
 
 use crate::support::replicas::{apply_change, device, found_space, sync_pair, write_note};
 

@@ -1,8 +1,9 @@
 //! Tests that an edit changes only what its caller names.
 
-use minca_client::replica::{Edit, Replica, Write, WriteError, access};
-use minca_client::space::{OpenedBody, Visibility};
-use minca_client::storage::files::SealedFile;
+use minca_client::advanced::replica::Replica;
+use minca_client::error::WriteError;
+use minca_client::files::SealedFile;
+use minca_client::{Edit, OpenedBody, Visibility, Write, access};
 use minca_record::json::{Object, Value};
 use minca_record::version::Version;
 
@@ -11,7 +12,7 @@ use crate::support::replicas::{
 };
 
 fn add_file(replica: &mut Replica) -> SealedFile {
-    replica.add_file(&mut &b"receipt"[..]).unwrap()
+    replica.files_mut().add_file(&mut &b"receipt"[..]).unwrap()
 }
 
 fn body(name: &str, files: &[SealedFile]) -> Value {
@@ -33,10 +34,13 @@ fn note(file: SealedFile) -> Write {
 }
 
 fn assert_files(replica: &mut Replica, version: &Version, files: &[SealedFile]) {
-    assert_eq!(replica.attached_files(&version.id()), files);
+    assert_eq!(replica.files().attached_files(&version.id()), files);
     for file in files {
         let mut content = Vec::new();
-        replica.read_file(file, &(0..7), &mut content).unwrap();
+        replica
+            .files_mut()
+            .read_file(file, &(0..7), &mut content)
+            .unwrap();
         assert_eq!(content, b"receipt");
     }
 }

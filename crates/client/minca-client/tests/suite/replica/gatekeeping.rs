@@ -1,11 +1,10 @@
 //! Tests of which received versions a member accepts, defers or refuses.
 
 use minca_access::history::Verdict;
-use minca_client::replica::access;
-use minca_client::replica::{Replica, Write, WriteError};
-use minca_client::space::{OpenedBody, Visibility};
-use minca_client::sync::Event;
-use minca_client::sync::gatekeeper;
+use minca_client::advanced::replica::Replica;
+use minca_client::advanced::sync::{Event, gatekeeper};
+use minca_client::error::WriteError;
+use minca_client::{OpenedBody, Visibility, Write, access};
 use minca_record::json::{MAX_MESSAGE_DEPTH, Object, Value, from_slice};
 use minca_record::rules::RuleError;
 use minca_record::version::Version;

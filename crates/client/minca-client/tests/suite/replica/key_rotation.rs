@@ -1,10 +1,10 @@
 //! Tests of automatic key changes (03 §9.2–9.4).
 
-use minca_client::identity::randomness::SeededRandomness;
-use minca_client::replica::access::{self, RoleDraft};
-use minca_client::replica::{Replica, Write, cutoff};
-use minca_client::space::{Space, Visibility};
-use minca_client::storage::local_store::LocalStore;
+use minca_client::access::{self, RoleDraft};
+use minca_client::advanced::identity::randomness::SeededRandomness;
+use minca_client::advanced::replica::{Replica, cutoff};
+use minca_client::advanced::storage::local_store::LocalStore;
+use minca_client::{Space, Visibility, Write};
 use minca_record::agreement::AgreementKey;
 use minca_record::content_id::ContentId;
 use minca_record::derive::{self, SpaceKey};
@@ -108,7 +108,9 @@ fn assert_locked_out(writer: &mut Replica, readers: &mut [&mut Replica], removed
 #[test]
 fn removal_and_unassigning_the_last_role_change_the_key() {
     let [mut founder, mut admin, mut one, mut other] = team();
-    let written = founder.remove_member(&account_did(&one), Object::new(), at(20));
+    let written = founder
+        .reductions()
+        .remove_member(&account_did(&one), Object::new(), at(20));
     let written = written.unwrap();
     let order: Vec<&str> = written.iter().map(Version::collection).collect();
     assert_eq!(
@@ -119,7 +121,10 @@ fn removal_and_unassigning_the_last_role_change_the_key() {
 
     apply_change(&mut founder, access::assign(&account_id(&other), "admin"));
     for (role, changes) in [("editor", 1), ("admin", 2)] {
-        let result = founder.unassign_role(&account_did(&other), role, Object::new(), at(21));
+        let result =
+            founder
+                .reductions()
+                .unassign_role(&account_did(&other), role, Object::new(), at(21));
         result.unwrap();
         assert_eq!(key_changes(&founder), changes);
     }
@@ -129,13 +134,15 @@ fn removal_and_unassigning_the_last_role_change_the_key() {
 #[test]
 fn maintenance_completes_a_removal_that_crashed_at_any_write() {
     let [mut founder, admin, _, removed] = team();
-    let written = founder.remove_member(&account_did(&removed), Object::new(), at(20));
+    let written = founder
+        .reductions()
+        .remove_member(&account_did(&removed), Object::new(), at(20));
     let written = written.unwrap();
     for kept in 1..written.len() {
         let mut founder = restart(&founder, &written[kept..], 50);
         maintain(&mut founder);
         assert_eq!(key_changes(&founder), 1);
-        assert!(founder.readers_without_box().is_empty());
+        assert!(founder.keys().readers_without_box().is_empty());
         let mut admin = restart(&admin, &[], 51);
         let mut removed = restart(&removed, &[], 52);
         assert_locked_out(&mut founder, &mut [&mut admin], &mut removed);
@@ -206,7 +213,7 @@ fn key_that_stays_due_changes_only_for_a_new_reason() {
     let assignment = access::assign(&account_id(&intruder), "editor");
     apply_change(&mut stolen, assignment);
     settle(&mut [&mut founder, &mut stolen, &mut intruder]);
-    founder.change_key(at(20)).unwrap();
+    founder.key_writer().change_key(at(20)).unwrap();
     write_revoke(&mut founder, &stolen);
 
     maintain(&mut founder);
@@ -229,7 +236,7 @@ fn key_that_stays_due_changes_only_for_a_new_reason() {
     // So is a removal that is concurrent with a key change.
     sync_pair(&mut founder, &mut admin);
     write_removal(&mut founder, &one);
-    admin.change_key(at(40)).unwrap();
+    admin.key_writer().change_key(at(40)).unwrap();
     settle(&mut [&mut founder, &mut admin, &mut other]);
     assert!(is_key_due(&founder));
     assert_locked_out(&mut founder, &mut [&mut admin, &mut other], &mut one);
@@ -244,7 +251,7 @@ fn excess_heads_do_not_prevent_a_key_change() {
         let successor = access::succeed(ContentId::of(&number.to_be_bytes()));
         let seen = seen.clone();
         let write = Write { seen, ..successor };
-        let draft = admin.draft(write, at(1000)).unwrap();
+        let draft = admin.drafter().draft(write, at(1000)).unwrap();
         let version = Version::from_json(draft.sign(admin.device().key()).into());
         admin.insert_own(version.unwrap()).unwrap();
     }
@@ -302,7 +309,7 @@ fn struck_key_still_decrypts_and_is_replaced_once() {
     // The key change locks out this holder of a view-only invite.
     let mut viewer = device(founder.space(), 5, 22);
     sync_pair(&mut founder, &mut stolen);
-    stolen.change_key(at(20)).unwrap();
+    stolen.key_writer().change_key(at(20)).unwrap();
     sync_pair(&mut founder, &mut stolen);
     write_note(&mut founder, "honest");
     write_revoke(&mut founder, &stolen);
@@ -337,11 +344,13 @@ fn key_that_was_never_shared_can_be_replaced() {
     withhold_key(&mut founder, 8);
     // The box may still arrive, so only an explicit change replaces the key.
     assert_eq!(maintain(&mut founder), []);
-    founder.change_key(at(20)).unwrap();
+    founder.key_writer().change_key(at(20)).unwrap();
     write_note(&mut founder, "writable again");
 
     withhold_key(&mut founder, 9);
-    let removed = founder.remove_member(&account_did(&admin), Object::new(), at(21));
+    let removed = founder
+        .reductions()
+        .remove_member(&account_did(&admin), Object::new(), at(21));
     removed.unwrap();
     assert_locked_out(&mut founder, &mut [&mut editor], &mut admin);
 }
@@ -349,7 +358,7 @@ fn key_that_was_never_shared_can_be_replaced() {
 #[test]
 fn revoke_changes_a_key_that_was_shared_with_an_intruder() {
     let [mut founder, mut admin, ..] = team();
-    founder.change_key(at(20)).unwrap();
+    founder.key_writer().change_key(at(20)).unwrap();
     let mut stolen = device(founder.space(), 1, 21);
     let mut intruder = device(&found_space(Visibility::Private), 5, 22);
     sync_pair(&mut founder, &mut stolen);
@@ -415,7 +424,9 @@ fn flood_of_heads_does_not_hide_later_members() {
         sync_pair(&mut founder, replica);
     }
     write_note(&mut newcomer, "still a member");
-    let removed = admin.remove_member(&account_did(&newcomer), Object::new(), at(30));
+    let removed = admin
+        .reductions()
+        .remove_member(&account_did(&newcomer), Object::new(), at(30));
     removed.unwrap();
     assert_locked_out(&mut admin, &mut [&mut editor], &mut newcomer);
 }

@@ -1,7 +1,7 @@
 //! Tests of profiles (03 §11).
 
-use minca_client::replica::{Replica, Write, access};
-use minca_client::space::Visibility;
+use minca_client::advanced::replica::Replica;
+use minca_client::{Visibility, Write, access};
 use minca_record::derive::contact_key;
 use minca_record::json::{Object, Value};
 
@@ -65,7 +65,7 @@ fn a_records_author_is_the_account_that_wrote_its_current_version() {
 fn renaming_keeps_the_avatar_and_its_file() {
     let [mut founder, _] = founder_and_editor(Visibility::Private);
     let key = founder.set_profile("Ada", at(20)).unwrap().key().to_owned();
-    let avatar = founder.add_file(&mut &b"picture"[..]).unwrap();
+    let avatar = founder.files_mut().add_file(&mut &b"picture"[..]).unwrap();
     let body = Object::from([
         ("name", Value::from("Ada")),
         ("avatar", avatar.to_body_json()),
@@ -77,7 +77,7 @@ fn renaming_keeps_the_avatar_and_its_file() {
     apply_change(&mut founder, write);
     let renamed = founder.set_profile("Ada L.", at(21)).unwrap();
     assert_eq!(names(&founder), ["Ada L."]);
-    let attached = founder.attached_files(&renamed.id());
+    let attached = founder.files().attached_files(&renamed.id());
     assert_eq!(attached.len(), 1);
     assert_eq!(attached[0].to_body_json(), avatar.to_body_json());
 }

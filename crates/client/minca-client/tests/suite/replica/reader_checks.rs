@@ -2,15 +2,15 @@
 //! account's own spaces.
 
 use minca_access::history::Verdict;
-use minca_client::hosts::account_spaces;
-use minca_client::identity::randomness::SeededRandomness;
-use minca_client::replica::access::{self, RoleDraft};
-use minca_client::replica::{Replica, Write};
-use minca_client::space::draft::{Draft, new_record_key};
-use minca_client::space::{OpenedBody, Space, Visibility};
-use minca_client::storage::local_store::to_stub;
-use minca_client::sync::gatekeeper::Refusal;
-use minca_client::sync::{Event, SyncStatus};
+use minca_client::access::{self, RoleDraft};
+use minca_client::advanced::hosts::account_spaces;
+use minca_client::advanced::identity::randomness::SeededRandomness;
+use minca_client::advanced::replica::Replica;
+use minca_client::advanced::space::draft::{Draft, new_record_key};
+use minca_client::advanced::storage::local_store::to_stub;
+use minca_client::advanced::sync::gatekeeper::Refusal;
+use minca_client::advanced::sync::{Event, SyncStatus};
+use minca_client::{OpenedBody, Space, Visibility, Write};
 use minca_record::json::{MAX_MESSAGE_DEPTH, Object, Value, from_slice};
 use minca_record::rules::RuleError;
 use minca_record::version::{Version, VersionError};
@@ -116,7 +116,7 @@ fn tags_one_per_and_fixed_are_enforced_on_encrypted_bodies() {
         (forge(&mut writer, changed, |draft| draft), RuleError::Fixed),
     ];
     // Tags are checked with the key that encrypted the body, and `onePer` with the first key.
-    reader.change_key(at(30)).unwrap();
+    reader.key_writer().change_key(at(30)).unwrap();
     let events = sync_pair(&mut reader, &mut writer);
     for (version, rule) in invalid {
         assert_eq!(refusals(&events, &version), [Refusal::Rule(rule)]);
@@ -251,9 +251,9 @@ fn versions_stored_before_their_key_arrived_are_judged_again() {
     let [mut reader, mut writer] = reader_and_writer();
     let mut late = device(reader.space(), 3, 13);
     apply_change(&mut reader, access::assign(&account_id(&late), "editor"));
-    writer.publish_member_key(at(15)).unwrap();
+    writer.key_writer().publish_member_key(at(15)).unwrap();
     sync_pair(&mut reader, &mut writer);
-    reader.change_key(at(16)).unwrap();
+    reader.key_writer().change_key(at(16)).unwrap();
     sync_pair(&mut reader, &mut writer);
 
     let first = apply_change(&mut writer, poll(None, "valid", 2));
@@ -272,9 +272,9 @@ fn versions_stored_before_their_key_arrived_are_judged_again() {
     sync_pair(&mut writer, &mut reader);
     assert_eq!(late.records(Some(VOTES))[0].body, OpenedBody::Unreadable);
 
-    late.publish_member_key(at(30)).unwrap();
+    late.key_writer().publish_member_key(at(30)).unwrap();
     sync_pair(&mut late, &mut reader);
-    reader.share_key(at(31)).unwrap();
+    reader.key_writer().share_key(at(31)).unwrap();
     sync_pair(&mut late, &mut reader);
     for version in [&invalid, &successor, &invalid_vote, &edited_vote] {
         assert!(late.store().contains(&version.id()));
@@ -310,7 +310,7 @@ fn stub_does_not_count_if_its_grant_depends_on_the_body() {
     let first = write_note(&mut founder, "first");
     sync_pair(&mut founder, &mut writer);
     let edit = Write::new(NOTES, Some(first.key().into()), Some("rude".into()));
-    let draft = writer.draft(edit, at(20)).unwrap();
+    let draft = writer.drafter().draft(edit, at(20)).unwrap();
     let whole = Version::from_json(draft.sign(writer.device().key()).into()).unwrap();
     writer.insert_own(to_stub(&whole)).unwrap();
     sync_pair(&mut founder, &mut writer);

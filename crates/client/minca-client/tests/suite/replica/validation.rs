@@ -1,7 +1,8 @@
 //! Tests of the checks that apply only to local writes.
 
-use minca_client::replica::{BodyError, Write, WriteError, access};
-use minca_client::space::{OpenedBody, Visibility};
+use minca_client::advanced::replica::BodyError;
+use minca_client::error::WriteError;
+use minca_client::{OpenedBody, Visibility, Write, access};
 use minca_record::json::Value;
 use minca_record::version::{MAX_VERSION_BYTES, ShapeError};
 
@@ -130,7 +131,13 @@ fn parts_that_peers_would_drop_are_refused() {
     let error = expect_refused(&mut writer, write);
     assert!(matches!(error, WriteError::Shape(ShapeError::Links)));
 
-    let files = (0..17).map(|_| writer.add_file(&mut &b"a"[..]).unwrap().to_body_json());
+    let files = (0..17).map(|_| {
+        writer
+            .files_mut()
+            .add_file(&mut &b"a"[..])
+            .unwrap()
+            .to_body_json()
+    });
     let files: Vec<Value> = files.collect();
     writer
         .create(NOTES, files[..16].to_vec().into(), at(20))

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Parser;
 use client_cli::member::{MemberArgs, run};
-use minca_client::folder::MemberFolder;
+use minca_client::MemberFolder;
 use minca_record::json::{MAX_MESSAGE_DEPTH, Object, Value, from_slice};
 use tempfile::TempDir;
 

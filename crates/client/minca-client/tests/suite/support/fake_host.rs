@@ -8,11 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{SinkExt, StreamExt};
-use minca_client::identity::Account;
-use minca_client::space::Space;
-use minca_client::storage::local_store::LocalStore;
-use minca_client::sync::gatekeeper::Gatekeeper;
-use minca_client::sync::{Effect, Event, SyncMachine};
+use minca_client::advanced::storage::local_store::LocalStore;
+use minca_client::advanced::sync::gatekeeper::Gatekeeper;
+use minca_client::advanced::sync::{Effect, Event, SyncMachine};
+use minca_client::{Account, Space};
 use minca_record::constitution::Constitution;
 use minca_record::did::Did;
 use minca_record::files::{FileRef, file_refs};

@@ -6,13 +6,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use clock::UnixTime;
-use minca_client::folder::entry::SpaceEntry;
-use minca_client::folder::{DataFolder, MemberFolder};
-use minca_client::identity::Account;
-use minca_client::identity::randomness::SystemRandomness;
-use minca_client::replica::Replica;
-use minca_client::space::{OpenedBody, Space, Visibility};
-use minca_client::storage::files::{OpenError, SealedFile, content_length};
+use minca_client::advanced::folder::entry::SpaceEntry;
+use minca_client::advanced::replica::Replica;
+use minca_client::advanced::storage::files::OpenError;
+use minca_client::files::{SealedFile, content_length};
+use minca_client::{
+    Account, DataFolder, MemberFolder, OpenedBody, Space, SystemRandomness, Visibility,
+};
 use minca_record::hash::sha256;
 use minca_record::hex;
 use minca_record::version::Version;
@@ -123,14 +123,20 @@ pub(crate) fn film() -> Vec<u8> {
 }
 
 pub(crate) fn write_film(replica: &mut Replica) -> (Version, SealedFile) {
-    let written = replica.write_file("app.file", "film", &mut &film()[..], UnixTime::now());
+    let written =
+        replica
+            .files_mut()
+            .write_file("app.file", "film", &mut &film()[..], UnixTime::now());
     written.unwrap()
 }
 
 pub(crate) fn read_file(replica: &mut Replica, file: &SealedFile) -> Result<Vec<u8>, OpenError> {
     let range = 0..content_length(file.reference.size);
     let mut bytes = Vec::new();
-    replica.read_file(file, &range, &mut bytes).map(|()| bytes)
+    replica
+        .files_mut()
+        .read_file(file, &range, &mut bytes)
+        .map(|()| bytes)
 }
 
 /// Returns the contents of all regular files below a directory.

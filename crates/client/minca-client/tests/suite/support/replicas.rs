@@ -4,14 +4,13 @@ use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use clock::UnixTime;
-use minca_client::identity::Account;
-use minca_client::identity::randomness::SeededRandomness;
-use minca_client::replica::access;
-use minca_client::replica::{Replica, Write, WriteError};
-use minca_client::space::draft::Draft;
-use minca_client::space::{OpenedBody, Space, Visibility};
-use minca_client::storage::local_store::LocalStore;
-use minca_client::sync::{Effect, Event};
+use minca_client::advanced::identity::randomness::SeededRandomness;
+use minca_client::advanced::replica::Replica;
+use minca_client::advanced::space::draft::Draft;
+use minca_client::advanced::storage::local_store::LocalStore;
+use minca_client::advanced::sync::{Effect, Event};
+use minca_client::error::WriteError;
+use minca_client::{Account, OpenedBody, Space, Visibility, Write, access};
 use minca_record::did::Did;
 use minca_record::json::{MAX_MESSAGE_DEPTH, Object, Value, from_slice};
 use minca_record::version::Version;
@@ -73,7 +72,7 @@ pub(crate) fn forge(
     write: Write,
     tamper: impl FnOnce(Draft) -> Draft,
 ) -> Version {
-    let draft = tamper(replica.draft(write, at(25)).unwrap());
+    let draft = tamper(replica.drafter().draft(write, at(25)).unwrap());
     let version = Version::from_json(draft.sign(replica.device().key()).into()).unwrap();
     replica.insert_own(version.clone()).unwrap();
     version

@@ -10,7 +10,7 @@ use hyper::body::{Bytes, Incoming};
 use hyper::service::service_fn;
 use hyper::{Request, Response, StatusCode, header};
 use hyper_util::rt::TokioIo;
-use minca_client::identity::Account;
+use minca_client::Account;
 use minca_hosting::attach::{AttachContext, attach};
 use minca_hosting::call::Call;
 use minca_hosting::carry_space::{CarryEntry, CarrySpaceReader};

@@ -1,9 +1,8 @@
 //! A device that sends only the messages that a scenario asks for.
 
 use clock::UnixTime;
-use minca_client::identity::Device;
-use minca_client::identity::randomness::SystemRandomness;
-use minca_client::space::Space;
+use minca_client::advanced::identity::Device;
+use minca_client::{Space, SystemRandomness};
 use minca_record::did::Did;
 use minca_sync::envelope::{Envelope, write_sync, write_who};
 use minca_sync::frame::Frame;

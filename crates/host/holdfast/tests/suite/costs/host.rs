@@ -11,7 +11,7 @@ use std::os::unix::net::UnixStream;
 use std::process::{self, Child, Command, Stdio};
 
 use control_plane::space_file;
-use minca_client::space::Space;
+use minca_client::Space;
 use minca_record::did::Did;
 use minca_record::url::NodeUrl;
 use server::config::LoadedConfig;

@@ -4,12 +4,11 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use clock::UnixTime;
-use minca_client::client::{Connection, Options};
-use minca_client::identity::randomness::SystemRandomness;
-use minca_client::identity::{Account, Device};
-use minca_client::replica::Replica;
-use minca_client::space::Space;
-use minca_client::storage::local_store::LocalStore;
+use minca_client::advanced::connection::{Connection, Options};
+use minca_client::advanced::identity::Device;
+use minca_client::advanced::replica::Replica;
+use minca_client::advanced::storage::local_store::LocalStore;
+use minca_client::{Account, Space, SystemRandomness};
 use minca_record::constitution::Visibility;
 use minca_record::content_id::ContentId;
 use minca_record::json::Object;

@@ -67,7 +67,6 @@ pub enum DialError {
 
 impl DialError {
     /// Classifies the failure for reconnecting.
-    #[doc(hidden)]
     pub fn disconnect_reason(&self) -> DisconnectReason {
         match self {
             DialError::UpgradeRejected {
@@ -183,7 +182,6 @@ pub enum ConnectionError {
 
 impl ConnectionError {
     /// Classifies the failure for reconnecting.
-    #[doc(hidden)]
     pub fn disconnect_reason(&self) -> DisconnectReason {
         match self {
             ConnectionError::Closed {

@@ -77,7 +77,7 @@ impl Connection {
         chunks: Option<Range<u32>>,
     ) {
         self.fetch_results.remove(&reference.id);
-        let effects = replica.fetch_file(self.node, reference, chunks);
+        let effects = replica.files_mut().fetch_file(self.node, reference, chunks);
         self.apply_effects(effects);
     }
 
@@ -128,7 +128,7 @@ impl Connection {
             loop {
                 for file in window {
                     if !is_stored(&replica.replica(), file) {
-                        let effects = replica.replica().probe_file(node, *file);
+                        let effects = replica.replica().files_mut().probe_file(node, *file);
                         self.apply_effects(effects);
                     }
                 }
@@ -145,7 +145,7 @@ impl Connection {
                     .copied()
                     .filter(|file| is_stored(&replica.replica(), file))
                     .collect();
-                replica.replica().confirm_files(&stored, node)?;
+                replica.replica().files_mut().confirm_files(&stored, node)?;
                 match result {
                     Err(ConnectionError::TimedOut { .. })
                         if served(&replica.replica()) > served_before =>
@@ -187,7 +187,7 @@ impl Connection {
         for window in unknown.chunks(PROBE_WINDOW) {
             let started = Instant::now();
             for file in window {
-                let effects = replica.replica().probe_file(node, *file);
+                let effects = replica.replica().files_mut().probe_file(node, *file);
                 self.apply_effects(effects);
             }
             let is_answered = |replica: &Replica| !replica.sync().is_probing(&node);
@@ -209,7 +209,7 @@ impl Connection {
         stored.retain(|file| {
             sync.peer_has_file(&node, &file.id) && sync.files().is_complete(&file.id)
         });
-        replica.confirm_files(&stored, node)?;
+        replica.files_mut().confirm_files(&stored, node)?;
         Ok(missing)
     }
 }

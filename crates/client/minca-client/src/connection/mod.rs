@@ -7,6 +7,7 @@ mod error;
 mod files;
 pub mod mailbox;
 mod polling;
+pub(crate) mod proxy;
 pub mod push_only;
 pub mod reconnect;
 mod stream;
@@ -491,7 +492,7 @@ impl Connection {
                 Poll::Pending => false,
             };
             let file_message = if is_writable {
-                replica.next_file_message(self.node)
+                replica.files_mut().next_file_message(self.node)
             } else {
                 None
             };

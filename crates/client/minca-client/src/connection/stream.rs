@@ -15,7 +15,7 @@ use tokio::net::TcpStream;
 use tokio_tungstenite::tungstenite::http::Uri;
 use tower::{ServiceExt, service_fn};
 
-use crate::hosts::proxy;
+use super::proxy;
 
 /// Size of the WebSocket write buffer, and the limit on unsent bytes in the kernel. Together they
 /// bound the file data queued ahead of a later message (05 §16.6). Bytes in flight do not count.
