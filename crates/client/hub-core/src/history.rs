@@ -22,7 +22,7 @@ pub enum Relation {
 }
 
 /// A grow-only, causally closed set of ops. To persist it, store [`ops`](Self::ops) and insert them
-/// again. For ops that arrive out of order, use an [`Inbox`](crate::Inbox).
+/// again.
 #[derive(Clone, Debug, Default)]
 pub struct History {
     ops: Vec<Op>,

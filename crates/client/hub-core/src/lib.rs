@@ -20,7 +20,6 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 
-mod buffer;
 mod conflict;
 mod draft;
 mod duplicates;
@@ -37,7 +36,6 @@ mod sibling;
 mod tree;
 mod version;
 
-pub use buffer::{Inbox, Receipt, Warning};
 pub use conflict::{Conflict, ConflictKind};
 pub use draft::{Draft, DraftError};
 pub use fold::Fold;
@@ -47,7 +45,7 @@ pub use labels::{
     Checkpoint, LabelError, Labels, PrivateLabels, PublishedRef, RefMove, RefRejection, RefWarning,
     Stamp, Visibility,
 };
-pub use op::{InvalidOp, Kind, MAX_COUNTER_GAP, Op, Payload, Rejection, is_valid_name};
+pub use op::{InvalidOp, Kind, MAX_COUNTER_GAP, Op, Payload, Rejection, Warning, is_valid_name};
 pub use projection::{Change, Entry, MAX_PATH_BYTES, Projection};
 pub use sibling::{sibling_name, sibling_original};
 pub use tree::{Node, Tree};

@@ -104,9 +104,20 @@ pub enum Rejection {
     /// Another op has the same id.
     #[error("a different op has the same id")]
     Equivocation,
-    /// A dependency is not in the history. An [`Inbox`](crate::Inbox) buffers such an op.
+    /// A dependency is not in the history.
     #[error("the op's dependency {dep} is missing")]
     MissingDependency { dep: OpId },
+}
+
+/// A local record of a rejected op or message. It is never replicated.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Warning {
+    /// The sender.
+    pub peer: String,
+    /// The rejected op, or `None` for a malformed message.
+    pub op: Option<OpId>,
+    /// The failed check.
+    pub reason: Rejection,
 }
 
 /// The reason why an op in the history has no effect (hub §2.2).

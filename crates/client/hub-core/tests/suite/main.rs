@@ -5,6 +5,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test")]
 
 mod drafts;
+mod inbox;
 mod labels;
 mod model;
 mod ops;

@@ -5,6 +5,8 @@ use std::collections::BTreeSet;
 use hub_core::*;
 use proptest::prelude::*;
 
+pub(crate) use crate::inbox::{Inbox, Receipt};
+
 pub(crate) fn config(cases: u32) -> ProptestConfig {
     let default = ProptestConfig {
         failure_persistence: None,

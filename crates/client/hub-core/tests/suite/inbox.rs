@@ -1,15 +1,15 @@
-//! The causal buffer and the warnings about rejected ops (hub §4.4, §4.5).
+//! The test replicas' causal buffer, which delivers ops to a history in any order (hub §4.4, §4.5).
 
 use std::collections::{BTreeSet, HashMap};
 
-use crate::{History, Op, OpId, Payload, Rejection};
+use hub_core::{History, Op, OpId, Payload, Rejection, Warning};
 
 const DEFAULT_CAPACITY_BYTES: usize = 64 << 20;
 const MAX_WARNINGS: usize = 1024;
 
 /// The outcome of receiving an op.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Receipt {
+pub(crate) enum Receipt {
     /// The op was added to the history, along with the buffered ops that waited for it.
     Applied,
     /// The op is already in the history or the buffer.
@@ -22,17 +22,6 @@ pub enum Receipt {
     Rejected(Rejection),
 }
 
-/// A local record of a rejected op or message. It is never replicated.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Warning {
-    /// The sender.
-    pub peer: String,
-    /// The rejected op, or `None` for a malformed message.
-    pub op: Option<OpId>,
-    /// The failed check.
-    pub reason: Rejection,
-}
-
 #[derive(Clone, Debug)]
 struct Pending {
     op: Op,
@@ -42,7 +31,7 @@ struct Pending {
 /// Feeds one [`History`] with ops that arrive in any order. All ops of that history must be added
 /// through the inbox while it has buffered ops.
 #[derive(Clone, Debug)]
-pub struct Inbox {
+pub(crate) struct Inbox {
     pending: HashMap<OpId, Pending>,
     /// The buffered ops that directly depend on each missing op.
     dependents: HashMap<OpId, Vec<OpId>>,
@@ -59,7 +48,7 @@ impl Default for Inbox {
 
 impl Inbox {
     /// An inbox that buffers ops with a total size of about `capacity_bytes`.
-    pub fn with_capacity(capacity_bytes: usize) -> Self {
+    pub(crate) fn with_capacity(capacity_bytes: usize) -> Self {
         Self {
             pending: HashMap::new(),
             dependents: HashMap::new(),
@@ -71,7 +60,7 @@ impl Inbox {
 
     /// Checks an op from `peer`, and adds it to `history` once its dependencies are there. Of two
     /// different ops with one id, the first is kept.
-    pub fn receive(&mut self, history: &mut History, op: Op, peer: &str) -> Receipt {
+    pub(crate) fn receive(&mut self, history: &mut History, op: Op, peer: &str) -> Receipt {
         let id = op.id;
         self.admit(history, op).unwrap_or_else(|reason| {
             self.warn(peer, Some(id), reason.clone());
@@ -80,17 +69,17 @@ impl Inbox {
     }
 
     /// Records that `peer` sent a message that could not be decoded.
-    pub fn report_malformed(&mut self, peer: &str, detail: &str) {
+    pub(crate) fn report_malformed(&mut self, peer: &str, detail: &str) {
         self.warn(peer, None, Rejection::Malformed(detail.to_owned()));
     }
 
     /// The number of buffered ops.
-    pub fn pending_len(&self) -> usize {
+    pub(crate) fn pending_len(&self) -> usize {
         self.pending.len()
     }
 
     /// The ops to request: dependencies that are neither applied nor buffered.
-    pub fn needed(&self) -> BTreeSet<OpId> {
+    pub(crate) fn needed(&self) -> BTreeSet<OpId> {
         let missing = self.dependents.keys().copied();
         missing
             .filter(|id| !self.pending.contains_key(id))
@@ -98,12 +87,12 @@ impl Inbox {
     }
 
     /// The first 1,024 warnings, one per peer and op.
-    pub fn warnings(&self) -> &[Warning] {
+    pub(crate) fn warnings(&self) -> &[Warning] {
         &self.warnings
     }
 
     /// The buffered ops that wait for the rejected op, directly or not.
-    pub fn stuck(&self, warning: &Warning) -> BTreeSet<OpId> {
+    pub(crate) fn stuck(&self, warning: &Warning) -> BTreeSet<OpId> {
         let mut stuck = BTreeSet::new();
         let mut queue: Vec<_> = warning.op.into_iter().collect();
         while let Some(id) = queue.pop() {
