@@ -136,8 +136,8 @@ impl SpaceHandle {
         self.change(|replica, now| replica.write(write.clone(), now))
     }
 
-    /// Encrypts and stores a file, for a version to reference. A file that no version references is deleted
-    /// when the space is next loaded. Other calls on the space wait until `content` has been read.
+    /// Encrypts and stores a file, for a version to reference. Keep this handle until that write, which
+    /// otherwise fails with [`WriteError::NoFile`]. Other calls on the space wait until `content` has been read.
     ///
     /// # Errors
     /// [`ClientError::AddFile`], or a local failure.
@@ -258,7 +258,7 @@ impl SpaceHandle {
         Box::pin(SpaceSync::new(&self.shared).sync(self.id, &[])).await
     }
 
-    /// Returns once a host has all of the space's writes and files.
+    /// Returns once a host has all of the space's writes and files, including those made while this waits.
     ///
     /// If the space syncs in the background, this waits for as long as the device is offline or the host
     /// refuses, so give it a timeout. Otherwise it [syncs](SpaceHandle::sync) once.

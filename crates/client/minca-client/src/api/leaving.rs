@@ -3,6 +3,7 @@
 use clock::UnixTime;
 use minca_record::content_id::ContentId;
 use minca_record::json::Text;
+use minca_sync::message::is_system;
 
 use super::account_sync::AccountSync;
 use super::host_notices::HostWarnings;
@@ -83,8 +84,12 @@ impl<'a> Leaving<'a> {
                 if cause.is_admission_denied() || matches!(*cause, ClientError::NoHost) => {}
             Err(error) => return Err(error),
         }
+        let unsent = count_unsent(&replica.lock());
         replica.remove_from(self.shared.folder())?;
         self.shared.notify(Notice::SpaceLeft(space));
+        if unsent > 0 {
+            self.shared.notify(Notice::WritesDiscarded(space, unsent));
+        }
         Ok(true)
     }
 
@@ -182,6 +187,17 @@ fn knows_of_removal(error: &ClientError, replica: &Replica) -> bool {
     error.is_former_member()
         || (error.is_admission_denied()
             && replica.gatekeeper().history().is_former_member(&account))
+}
+
+/// Counts this device's versions outside the system collections that no peer has confirmed.
+fn count_unsent(replica: &Replica) -> usize {
+    let store = replica.store();
+    let records = store
+        .versions()
+        .filter(|version| !is_system(version.collection()));
+    let ids = records.map(|version| version.id());
+    ids.filter(|id| store.is_own(id) && store.stored_by(id).next().is_none())
+        .count()
 }
 
 fn is_sole_member(replica: &Replica) -> bool {

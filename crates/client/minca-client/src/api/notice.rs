@@ -32,6 +32,8 @@ pub enum Notice {
     SpaceAdded(ContentId),
     /// Another device of the account left this space.
     SpaceLeft(ContentId),
+    /// Leaving that space deleted this many of this device's writes, which no host had confirmed.
+    WritesDiscarded(ContentId, usize),
     /// A space that the account has left still has a monthly payment at the host with this URL.
     SpaceRenews(String),
     /// Devices concurrently left all addresses of the host at this URL, but none left the host itself. To
@@ -99,6 +101,7 @@ impl fmt::Display for Notice {
                     "Left the space {space}, as another device of the account did"
                 )
             }
+Notice::WritesDiscarded(space, count) => write!(f, "Warning: {count} of this device's writes to {space} had not reached a host when the account left."),
             Notice::SpaceRenews(origin) => write!(
                 f,
                 "Leaving does not cancel the space's monthly payment. If you set it up, cancel it on \

@@ -62,7 +62,7 @@ impl<'a> SpaceSync<'a> {
         let results = outcomes.into_iter().map(|outcome| outcome.result.map(drop));
         results
             .reduce(Result::or)
-            .unwrap_or(Err(ClientError::NoHost))
+            .unwrap_or(Err(FolderError::NoSpace(space).into()))
     }
 
     /// See [`Manual::sync`](super::Manual::sync).

@@ -35,7 +35,7 @@ impl Edit {
     ///
     /// A file's key is in the body ([`SealedFile::to_body_json`]). If the new body lacks the key of
     /// a file that stays attached, the edit fails with [`WriteError::FileKeyMissing`]. If it gains the
-    /// key of another file in this space, the edit attaches that file.
+    /// key of another file, the edit attaches that file, or fails with [`WriteError::NoFile`].
     pub fn body(mut self, body: impl Into<Value>) -> Edit {
         self.body = Some(body.into());
         self
@@ -186,10 +186,10 @@ impl FileChange<'_> {
         let described = self.old_body.map(SealedFile::all_in_body);
         let described = described.unwrap_or_default();
         for file in SealedFile::all_in_body(self.new_body) {
-            if !described.contains(&file)
-                && !self.detached.contains(&file.reference.id)
-                && exists(&file.reference)
-            {
+            if !described.contains(&file) && !self.detached.contains(&file.reference.id) {
+                if !exists(&file.reference) {
+                    return Err(WriteError::NoFile(file.reference));
+                }
                 additions.push(file.reference);
             }
         }

@@ -58,6 +58,12 @@ pub enum MaintenanceEvent {
         /// The record keys, sorted.
         keys: Vec<String>,
     },
+    /// This device's writes to these records do not count, because its key was revoked or its account had lost
+    /// access. They are not written again. This is reported once.
+    WritesWithdrawn {
+        /// The record keys, sorted.
+        keys: Vec<String>,
+    },
     /// A fork of this device's key withdrew an access change, which only the user can repeat. This is reported once.
     AccessChangeWithdrawn {
         /// The change's collection, such as `sys.remove`.
@@ -96,6 +102,12 @@ impl fmt::Display for MaintenanceEvent {
             MaintenanceEvent::ContentMissing { keys } => write!(
                 f,
                 "A fork or a removal left {} without content: {}",
+                plural(keys.len(), "record"),
+                keys.join(", ")
+            ),
+            MaintenanceEvent::WritesWithdrawn { keys } => write!(
+                f,
+                "This device's changes to {} do not count, because it had lost access when it made them: {}",
                 plural(keys.len(), "record"),
                 keys.join(", ")
             ),

@@ -21,7 +21,7 @@ use super::{Maintenance, MaintenanceEvent, Replica, Write, WriteError};
 use crate::space::{OpenedBody, Space};
 use crate::storage::local_store::{JournalError, LocalStore};
 use crate::sync::gatekeeper::{author_account, is_access_change};
-use crate::sync::own_reductions::OwnReductions;
+use crate::sync::reductions::ReductionSet;
 
 /// Selects the records that the rescue examines.
 #[derive(Default)]
@@ -65,6 +65,7 @@ pub(super) fn run(
     if replica.rescue_scope.conditions != conditions {
         replica.rescue_scope.conditions = conditions;
         replica.rescue_scope.examined.clear();
+        report_withdrawn_writes(replica, &mut outcome.events);
     }
 
     let mut rescued = Vec::new();
@@ -107,6 +108,26 @@ pub(super) fn run(
             .push(MaintenanceEvent::Rescued { keys: rescued });
     }
     report_failures(replica, forks, lost, refused, &mut outcome.events)
+}
+
+/// Adds an event for the records whose current version this device wrote, and a reduction has withdrawn.
+fn report_withdrawn_writes(replica: &mut Replica, events: &mut Vec<MaintenanceEvent>) {
+    let store = &replica.store;
+    let reductions = ReductionSet::all(replica.gatekeeper(), store);
+    let mut withdrawn: Vec<Arc<Version>> = store
+        .current_versions()
+        .filter(|version| store.is_own(&version.id()) && replica.rescue_scope.includes(version))
+        .filter(|version| reductions.withdraws(version, store) && !replica.stands(version))
+        .cloned()
+        .collect();
+    let log = replica.store.rescue_log_mut();
+    withdrawn.retain(|version| log.mark_reported(version.id()));
+    if !withdrawn.is_empty() {
+        let keys = withdrawn.iter().map(|version| version.key().to_owned());
+        events.push(MaintenanceEvent::WritesWithdrawn {
+            keys: keys.collect(),
+        });
+    }
 }
 
 /// Adds events for the versions that were not rescued, unless an earlier run has reported them.
@@ -153,7 +174,7 @@ fn records_to_examine(replica: &Replica, forks: &OwnForks) -> BTreeSet<String> {
     if !forks.is_empty() {
         versions.extend(store.versions().filter(|version| forks.reaches(version)));
     }
-    let reductions = OwnReductions::new(replica.gatekeeper(), store);
+    let reductions = ReductionSet::own(replica.gatekeeper(), store);
     if !reductions.is_empty() {
         let current = store.current_versions();
         versions.extend(current.filter(|version| reductions.withdraws(version, store)));

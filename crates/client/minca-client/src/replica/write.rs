@@ -101,7 +101,8 @@ pub enum WriteError {
         /// The collection.
         collection: String,
     },
-    /// The version would be withdrawn immediately.
+    /// The version would be withdrawn immediately. After a fork, the next sync replaces the key. After a
+    /// revocation, recover the account in a new directory.
     #[error("this device's key can no longer write: it was revoked or its line has forked")]
     Withdrawn,
     /// The version breaks a rule of the definition in force (02 §7).

@@ -12,9 +12,9 @@ use minca_sync::message::{Holds, MAX_STORED_IDS, prepare_batch, write_stored};
 use super::context::Outbox;
 use super::event::Event;
 use super::gatekeeper::{Decision, Dependency, Gatekeeper, Refusal, claimed_id};
-use super::own_reductions::OwnReductions;
 use super::pending::{PendingBuffer, PendingVersion};
 use super::records::Wanted;
+use super::reductions::ReductionSet;
 use crate::storage::local_store::{JournalError, LocalStore, to_stub};
 
 /// The follow-up work after a batch.
@@ -45,7 +45,9 @@ pub(super) struct Ingest<'a> {
     /// Whether an access change was added since the versions that wait for any were last judged.
     has_new_change: bool,
     /// Computed on demand, and again after an access change.
-    own_reductions: Option<OwnReductions<'a>>,
+    own_reductions: Option<ReductionSet<'a>>,
+    /// Computed like `own_reductions`.
+    departures: Option<ReductionSet<'a>>,
     outcome: IngestOutcome,
 }
 
@@ -68,6 +70,7 @@ impl<'a> Ingest<'a> {
             unblocked: VecDeque::new(),
             has_new_change: false,
             own_reductions: None,
+            departures: None,
             outcome: IngestOutcome::default(),
         }
     }
@@ -174,6 +177,7 @@ impl<'a> Ingest<'a> {
         if self.gatekeeper.add_to_history(&verified) {
             self.has_new_change = true;
             self.own_reductions = None;
+            self.departures = None;
         }
         self.keep_displaced_body(&verified.version);
         let is_new = self.store.stage(verified.version);
@@ -186,14 +190,21 @@ impl<'a> Ingest<'a> {
     }
 
     /// Keeps the body that staging `incoming` would drop, if this device has withdrawn the version that displaces it.
+    /// A departure leaves no such device, so the device that wrote the body keeps it.
     fn keep_displaced_body(&mut self, incoming: &Version) {
         let Some((displaced, by)) = self.store.displacement(incoming) else {
             return;
         };
-        let reductions = self
-            .own_reductions
-            .get_or_insert_with(|| OwnReductions::new(self.gatekeeper, self.store));
-        if reductions.withdraws(by, self.store) && !reductions.withdraws(displaced, self.store) {
+        let store = &*self.store;
+        let hides = |reductions: &ReductionSet<'_>| {
+            reductions.withdraws(by, store) && !reductions.withdraws(displaced, store)
+        };
+        let own = || ReductionSet::own(self.gatekeeper, store);
+        let departures = || ReductionSet::departures(self.gatekeeper, store);
+        if hides(self.own_reductions.get_or_insert_with(own))
+            || (store.is_own(&displaced.id())
+                && hides(self.departures.get_or_insert_with(departures)))
+        {
             let displaced = Arc::new(displaced.clone());
             self.store.rescue_log_mut().keep(displaced);
         }

@@ -14,9 +14,9 @@ mod event;
 mod files;
 pub mod gatekeeper;
 mod ingest;
-pub(crate) mod own_reductions;
 mod pending;
 mod records;
+pub(crate) mod reductions;
 
 #[cfg(test)]
 mod tests;

@@ -324,3 +324,27 @@ fn unassignment_revocation_and_struck_assignment_lead_to_a_rescue() {
         assert_eq!(notes(&alice), ["kept"]);
     }
 }
+
+#[test]
+fn after_a_departure_the_author_rescues_and_the_returning_device_is_told() {
+    let [mut alice, mut phone] = founder_and_editor(Visibility::Public);
+    let record = write_note(&mut alice, "mine");
+    sync_pair(&mut alice, &mut phone);
+    let mut laptop = snapshot_of(&phone);
+    laptop.rotate_device_key().unwrap();
+    edit(&mut phone, &record, "offline");
+    remove(&mut laptop, &phone);
+    sync_pair(&mut alice, &mut laptop);
+    apply_change(&mut alice, access::assign(&account_id(&phone), "editor"));
+    sync_pair(&mut alice, &mut phone);
+
+    let events = maintain(&mut phone).events;
+    assert!(
+        matches!(&events[..], [MaintenanceEvent::WritesWithdrawn { keys }] if keys == &[record.key()]),
+        "{events:?}"
+    );
+    maintain(&mut alice);
+    sync_pair(&mut alice, &mut phone);
+    let body = phone.record(record.key()).unwrap().body;
+    assert_eq!(body.as_value(), Some(&Value::from("mine")));
+}

@@ -139,6 +139,10 @@ fn only_detach_removes_a_file() {
     let erased = Edit::from(body("both", &[old, new])).attach(old);
     let error = writer.edit(first.key(), erased, at(22)).unwrap_err();
     assert!(matches!(error, WriteError::NoFile(_)), "{error}");
+    let error = writer
+        .create(NOTES, body("new", &[old]), at(22))
+        .unwrap_err();
+    assert!(matches!(error, WriteError::NoFile(_)), "{error}");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Decides whether a removal, unassignment or revocation by this device withdraws a version (03 §5.1).
+//! Decides whether certain removals, unassignments or revocations withdraw a version (03 §5.1).
 //!
 //! A verdict cannot answer that, because it names only one of the reductions that apply.
 
@@ -12,25 +12,45 @@ use minca_record::version::{VerifiedVersion, Version};
 use super::gatekeeper::{Gatekeeper, author_account};
 use crate::storage::local_store::LocalStore;
 
-/// The applied reductions that this device wrote, other than fork proofs. Any access change outdates them.
-pub(crate) struct OwnReductions<'a> {
+/// Some of the applied reductions, other than fork proofs. Any access change outdates them.
+pub(crate) struct ReductionSet<'a> {
     gatekeeper: &'a Gatekeeper,
     reductions: Vec<Event>,
     /// The access changes that they strike, such as an assignment by a removed member.
     struck: Vec<ContentId>,
 }
 
-impl<'a> OwnReductions<'a> {
-    pub(crate) fn new(gatekeeper: &'a Gatekeeper, store: &LocalStore) -> OwnReductions<'a> {
+impl<'a> ReductionSet<'a> {
+    /// The reductions that this device wrote.
+    pub(crate) fn own(gatekeeper: &'a Gatekeeper, store: &LocalStore) -> ReductionSet<'a> {
+        ReductionSet::select(gatekeeper, store, |reduction| store.is_own(&reduction.id))
+    }
+
+    /// The removals by which accounts left. The devices that wrote them have deleted the space.
+    pub(crate) fn departures(gatekeeper: &'a Gatekeeper, store: &LocalStore) -> ReductionSet<'a> {
+        let is_departure = |reduction: &Event| matches!(&reduction.kind, Kind::Remove { did } if *did == *reduction.root.to_string());
+        ReductionSet::select(gatekeeper, store, is_departure)
+    }
+
+    /// The reductions of every device.
+    pub(crate) fn all(gatekeeper: &'a Gatekeeper, store: &LocalStore) -> ReductionSet<'a> {
+        ReductionSet::select(gatekeeper, store, |_| true)
+    }
+
+    fn select(
+        gatekeeper: &'a Gatekeeper,
+        store: &LocalStore,
+        filter: impl Fn(&Event) -> bool,
+    ) -> ReductionSet<'a> {
         let ids = gatekeeper.history().reductions();
         let mut dids = DidCache::default();
         let reductions: Vec<Event> = ids
             .iter()
-            .filter(|id| store.is_own(id))
             .filter_map(|id| store.get(id))
             .filter(|change| change.collection() != "sys.fork")
             .filter_map(|change| VerifiedVersion::from_stored((**change).clone(), &mut dids))
             .filter_map(|change| gatekeeper.parse_event(&change)?.ok())
+            .filter(filter)
             .collect();
         let struck = reductions
             .iter()
@@ -38,7 +58,7 @@ impl<'a> OwnReductions<'a> {
             .filter(|strike| strike.takes_effect)
             .map(|strike| strike.event)
             .collect();
-        OwnReductions {
+        ReductionSet {
             gatekeeper,
             reductions,
             struck,
