@@ -277,9 +277,6 @@ impl Peers {
                 };
                 peer.connection
                     .send_unchecked(message.get_or_insert_with(push).clone(), out);
-                if peer.sync.on_pushed(&row.id, &row.collection) {
-                    out.wake(*id);
-                }
             }
         }
         has_new

@@ -111,12 +111,6 @@ impl Gaps {
         replaced.map(|open| open.request)
     }
 
-    /// Takes an open request for the version `id`, which the peer has now been sent.
-    pub(super) fn take_filled(&mut self, id: &ContentId) -> Option<RequestId> {
-        let index = self.open.iter().position(|open| open.first_id == *id)?;
-        self.open.remove(index).map(|open| open.request)
-    }
-
     /// Records the arrival of a hello. `has_new_interests` is whether it changes what the peer holds.
     pub(super) fn on_hello(&mut self, hello: &Hello, has_new_interests: bool) {
         if has_new_interests {

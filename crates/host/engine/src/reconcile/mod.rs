@@ -48,7 +48,7 @@ use std::sync::Arc;
 use minca_record::content_id::ContentId;
 use rows::StoredVersion;
 
-use confirmation::{Request, Unconfirmed};
+use confirmation::Unconfirmed;
 use deliveries::Deliveries;
 use first_downloads::FirstDownloads;
 use gaps::Gaps;
@@ -191,17 +191,6 @@ impl PeerSync {
     /// Whether the peer has asked for a version that it cannot get.
     pub(crate) fn has_gap(&self) -> bool {
         !self.gaps.is_empty()
-    }
-
-    /// Records that the peer was pushed a version. Returns whether that fills a gap, in which case the
-    /// peer must be polled.
-    pub(crate) fn on_pushed(&mut self, id: &ContentId, collection: &str) -> bool {
-        let mut fills_gap = false;
-        while let Some(request) = self.gaps.take_filled(id) {
-            self.unconfirmed.defer(Request::Want(request), collection);
-            fills_gap = true;
-        }
-        fills_gap
     }
 
     pub(crate) fn on_credit(&mut self, bytes: usize) {

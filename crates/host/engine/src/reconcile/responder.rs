@@ -278,6 +278,8 @@ impl PeerSync {
             // The peer had no writes when it began, but may have pushed one since.
             Round::FirstDownload => needs_control && self.unconfirmed.affects(&collection),
             Round::Repeat => true,
+            // A partial copy reconciles again while it downloads, and would request every answer's ids.
+            Round::Other if self.hellos.is_partial_peer() && !self.interests().checks_files => true,
             // An answer would make the peer upload everything that is not restored yet.
             Round::Other => needs_control || ingest.restore_wait().may_supply(&collection),
         };

@@ -131,7 +131,26 @@ fn a_gap_closes_when_the_host_has_room_again() {
             gap.client.has(&gap.discarded),
             "device initiates: {initiates}"
         );
+        gap.client.run(&mut gap.host, 3 * HEARTBEAT);
         assert!(gap.client.is_synced(), "device initiates: {initiates}");
+    }
+}
+
+#[test]
+fn filling_a_gap_confirms_no_write_in_transit() {
+    for initiates in [true, false] {
+        let mut gap = Gap::new(initiates);
+        gap.client.run(&mut gap.host, 2_000);
+        gap.host.push(WRITER, &gap.discarded);
+        while gap.host.step() {}
+        gap.host.room = StorageGrant::CHANGES;
+        gap.write();
+        gap.client.run(&mut gap.host, 4 * HEARTBEAT);
+        assert_eq!(
+            gap.client.pending().len(),
+            1,
+            "device initiates: {initiates}"
+        );
     }
 }
 
@@ -181,10 +200,13 @@ fn check_download(shape: Shape) {
         if may_discard {
             host.restart_expecting_discards(EngineConfig::default());
         }
-        for initiates in [true, false] {
+        for (initiates, known) in [(true, 0), (true, 10), (false, 0)] {
             peer += 1;
             let mut client = Client::connect(&mut host, peer, initiates);
             client.set_copy(CopyKind::Partial, &["app.c0"]);
+            for version in &versions[..known] {
+                client.store(version);
+            }
             client.run(&mut host, 10_000);
             let counters = client.counters();
             let case =
