@@ -1,7 +1,7 @@
 //! The WebSocket closing handshake.
 
 use crate::connection::delivery::Delivery;
-use crate::connection::peer::{Disconnect, Peer};
+use crate::connection::peer::{Disconnect, DropReason, Peer};
 use crate::websocket::close_codes::close_for_code;
 use crate::websocket::socket::MAX_READ;
 use jobs::consume_budget_for;
@@ -21,8 +21,8 @@ where
     close_with_delivery(peer, disconnect, None).await;
 }
 
-/// Like [`close`]. If the host closes in good order, `delivery` gets the writes that the peer sent before
-/// it saw the close frame.
+/// Like [`close`]. If the host closes in good order or the connection is lost, `delivery` gets the peer's
+/// unread writes.
 pub(super) async fn close_with_delivery<S>(
     peer: &mut Peer<S>,
     disconnect: Disconnect,
@@ -47,8 +47,16 @@ async fn exchange_close_frames<S>(
 {
     let closes = peer.permit.metrics().closes.clone();
     let awaits_reply = match disconnect {
-        Disconnect::Dropped(_) => {
+        Disconnect::Dropped(reason) => {
             closes.with_label_values(&["dropped"]).inc();
+            if reason == DropReason::ConnectionLost
+                && let Some(delivery) = delivery
+            {
+                // A device that exits resets the connection, and its last writes may still be unread.
+                peer.stop_sending();
+                let deadline = Instant::now() + peer.shared.timeouts.close;
+                let _ = read_last_writes(peer, delivery, deadline, &mut None).await;
+            }
             return;
         }
         Disconnect::ByPeer(code) => {

@@ -132,6 +132,8 @@ pub(crate) struct Peer<S> {
     pub(crate) written: usize,
     /// Bytes of input that outlive the socket, and count against the memory budget while it closes.
     pub(crate) held_input: usize,
+    /// False once the connection is lost.
+    can_send: bool,
     heartbeat: Heartbeat,
     receive_timer: Option<(Instant, ReceiveTimer)>,
     /// Set while output is queued.
@@ -151,6 +153,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
             early_message: None,
             written: 0,
             held_input: 0,
+            can_send: true,
             heartbeat: Heartbeat::new(now),
             receive_timer: None,
             send_timer: None,
@@ -208,6 +211,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
         let inbox = Arc::clone(&self.permit.inbox);
         let socket = &mut self.socket;
         let send_timer = &mut self.send_timer;
+        let can_send = self.can_send;
         let may_poll_read = may_read && socket.is_drained();
         let mut io = None;
         let mut slot = None;
@@ -216,7 +220,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
             () = inbox.changed() => {}
             reserved = reserve(link) => slot = Some(reserved),
             event = poll_fn(|cx| {
-                if let Poll::Ready(sent) = socket.poll_send(cx, &inbox) {
+                if can_send && let Poll::Ready(sent) = socket.poll_send(cx, &inbox) {
                     return Poll::Ready(sent.map(Io::WriteProgress));
                 }
                 if !socket.has_output() {
@@ -252,6 +256,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
             Some(None) => Ok(Event::LinkDown),
             None => Ok(Event::Woken),
         }
+    }
+
+    /// Makes [`Peer::next_event`] only read, so that a failed write does not hide the input that has arrived.
+    pub(crate) fn stop_sending(&mut self) {
+        self.can_send = false;
+        self.permit.inbox.discard_outgoing();
     }
 
     /// Reports the socket's buffered bytes to the memory budget.

@@ -274,6 +274,17 @@ async fn a_write_that_crosses_the_hosts_close_frame_is_delivered() {
 }
 
 #[tokio::test]
+async fn a_write_is_delivered_if_its_device_exits_while_the_host_sends() {
+    let mut fixture = Fixture::start(|_| {}).await;
+    for _ in 0..4 {
+        fixture.a.send(fixture.connection, REPLY).await;
+    }
+    fixture.client.send(FIN | BINARY, WRITE.as_bytes()).await;
+    drop(fixture.client);
+    assert_eq!(fixture.a.message().await, WRITE);
+}
+
+#[tokio::test]
 async fn a_write_that_crosses_a_refusal_is_counted() {
     let mut fixture = Fixture::start(|_| {}).await;
     fixture.send_across_close(4003, &[HELLO, WRITE]).await;
