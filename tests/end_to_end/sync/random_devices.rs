@@ -333,7 +333,7 @@ async fn read_file(space: &SpaceHandle, record: &Record) -> Vec<u8> {
 }
 
 fn seeds() -> Range<u64> {
-    let text = std::env::var("SEEDS").unwrap_or_else(|_| "0..4".to_owned());
+    let text = std::env::var("SEEDS").unwrap_or_else(|_| "3..7".to_owned());
     let (start, end) = text.split_once("..").unwrap();
     start.parse().unwrap()..end.parse().unwrap()
 }

@@ -74,7 +74,8 @@ pub(super) fn run(
     let mut obsolete = Vec::new();
     for key in records_to_examine(replica, forks) {
         let mut unrescued = None;
-        if let Some(source) = hidden_source(replica, forks, &key) {
+        let source = hidden_source(replica, forks, &key);
+        if let Some(source) = source.or_else(|| overruled_write(replica, &key)) {
             let write = repetition(replica.space(), &source);
             match write.map(|write| replica.write(write, now)) {
                 Some(Ok(version)) => {
@@ -205,6 +206,30 @@ fn hidden_source(replica: &Replica, forks: &OwnForks, key: &str) -> Option<Arc<V
         return (is_hidden && replica.rescue_scope.includes(version)).then(|| Arc::clone(version));
     }
     None
+}
+
+/// Returns this device's kept write if another device's rescue has won against it.
+///
+/// A rescue is the only standing version after a run of withdrawn ones. An ordinary edit can have that form too,
+/// but without the withdrawn versions it would at best have tied with this device's write.
+fn overruled_write(replica: &Replica, key: &str) -> Option<Arc<Version>> {
+    let store = &replica.store;
+    let mut standing = store
+        .versions_at(key)
+        .filter(|version| replica.stands(version));
+    let winner = standing.next()?;
+    let write = store.rescue_log().get(&standing.next()?.id())?;
+    let base = store
+        .ancestors(winner)
+        .find(|version| replica.stands(version))?;
+    let is_overruled = store.is_own(&write.id())
+        && !store.is_own(&winner.id())
+        && winner.prev() != Some(base.id())
+        && store
+            .ancestors(write)
+            .any(|version| version.id() == base.id())
+        && replica.space().open(winner) != replica.space().open(write);
+    (is_overruled && replica.rescue_scope.includes(write)).then(|| Arc::clone(write))
 }
 
 /// Returns the write that repeats a version, or `None` if its body is missing or cannot be decrypted.

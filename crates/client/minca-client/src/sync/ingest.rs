@@ -180,6 +180,7 @@ impl<'a> Ingest<'a> {
             self.departures = None;
         }
         self.keep_displaced_body(&verified.version);
+        self.keep_concurrent_write(&verified.version);
         let is_new = self.store.stage(verified.version);
         for sender in senders {
             self.accepted.entry(sender).or_default().push(id);
@@ -207,6 +208,36 @@ impl<'a> Ingest<'a> {
         {
             let displaced = Arc::new(displaced.clone());
             self.store.rescue_log_mut().keep(displaced);
+        }
+    }
+
+    /// Keeps this device's write if `incoming` is concurrent, and is withdrawn or follows a withdrawn version. Such
+    /// a branch can win by its length alone, and no other device may have the write.
+    fn keep_concurrent_write(&mut self, incoming: &Version) {
+        let store = &*self.store;
+        let whole = store
+            .versions_at(incoming.key())
+            .find(|version| !version.is_stub());
+        let Some(own) = whole.filter(|version| store.is_own(&version.id())).cloned() else {
+            return;
+        };
+        let ancestors = store.ancestors(incoming);
+        let follows_own = ancestors
+            .take_while(|version| version.seq() >= own.seq())
+            .any(|version| version.id() == own.id());
+        if follows_own
+            || store.contains(&incoming.id())
+            || store.rescue_log().get(&own.id()).is_some()
+        {
+            return;
+        }
+        let reductions = ReductionSet::all(self.gatekeeper, store);
+        let is_withdrawn = |version: &Version| reductions.withdraws(version, store);
+        let previous = store.ancestors(incoming).next();
+        if !is_withdrawn(&own)
+            && (is_withdrawn(incoming) || previous.is_some_and(|version| is_withdrawn(version)))
+        {
+            self.store.rescue_log_mut().keep(own);
         }
     }
 

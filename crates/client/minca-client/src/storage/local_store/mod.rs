@@ -340,6 +340,15 @@ impl LocalStore {
         std::mem::take(&mut self.freed_files)
     }
 
+    /// Returns the stored versions that precede `version` in its record's chain, latest first.
+    pub(crate) fn ancestors<'a>(
+        &'a self,
+        version: &Version,
+    ) -> impl Iterator<Item = &'a Arc<Version>> + use<'a> {
+        let previous = move |version: &Version| self.get(&version.prev()?);
+        std::iter::successors(previous(version), move |version| previous(version))
+    }
+
     /// Returns the current version of a record, which may be a delete.
     pub fn current(&self, key: &str) -> Option<&Arc<Version>> {
         self.versions_at(key).next()

@@ -348,3 +348,29 @@ fn after_a_departure_the_author_rescues_and_the_returning_device_is_told() {
     let body = phone.record(record.key()).unwrap().body;
     assert_eq!(body.as_value(), Some(&Value::from("mine")));
 }
+
+#[test]
+fn a_concurrent_write_outlasts_a_rescue_but_not_a_later_edit() {
+    let [mut alice, mut bob] = founder_and_editor(Visibility::Public);
+    let records = ["a", "b", "c"].map(|text| write_note(&mut alice, text));
+    let mut carol = add_editor(&mut alice, 3);
+    sync_pair(&mut alice, &mut bob);
+    for record in &records {
+        edit(&mut bob, record, "withdrawn");
+    }
+    remove(&mut alice, &bob);
+    sync_pair(&mut alice, &mut bob);
+    maintain(&mut alice);
+    edit(&mut alice, &records[2], "later");
+    edit(&mut carol, &records[0], "concurrent");
+    carol.delete(records[1].key(), at(21)).unwrap();
+    edit(&mut carol, &records[2], "replaced");
+
+    sync_pair(&mut alice, &mut carol);
+    maintain(&mut carol);
+    sync_pair(&mut alice, &mut carol);
+    for replica in [&mut alice, &mut carol] {
+        assert_idle(replica);
+        assert_eq!(notes(replica), ["concurrent", "later"]);
+    }
+}
