@@ -244,7 +244,13 @@ impl Device {
 
     /// Removes the account of `other` from the space, without syncing.
     pub fn remove(&self, other: &Device) {
-        self.member(&["remove", &other.account(), "--space", &self.space()]);
+        self.member(&[
+            "remove",
+            &other.account(),
+            "--no-sync",
+            "--space",
+            &self.space(),
+        ]);
     }
 
     /// Syncs, and returns the resulting version.
