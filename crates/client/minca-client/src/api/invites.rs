@@ -47,7 +47,7 @@ impl fmt::Debug for CreatedInvite {
     }
 }
 
-/// The result of [`Invites::close_invite`].
+/// The result of [`Members::close_invite`](super::Members::close_invite).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Closing {
     /// The invite with this key was closed.
