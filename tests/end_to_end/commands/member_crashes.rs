@@ -14,6 +14,7 @@ use std::cell::{Cell, OnceCell};
 use std::collections::{BTreeSet, HashSet};
 use std::fs::{self, OpenOptions};
 use std::io::Write;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -78,11 +79,15 @@ impl Device {
         member(&self.folder(), arguments).await
     }
 
+    /// Returns a copy that keeps the device key, so that it behaves like the original.
     fn copy(&self) -> Device {
         let copy = Device::empty();
         let mut command = Command::new("cp");
         command.arg("-a").arg(self.path(".")).arg(copy.0.path());
         assert!(command.status().unwrap().success());
+        for account in children(&state_dir(&copy.folder())) {
+            refresh_change_stamps(&account);
+        }
         copy
     }
 
@@ -170,6 +175,28 @@ impl Device {
         let code = open_folder(&self.folder()).account().recovery_code();
         fs::write(self.path("code"), code).unwrap();
         format!("--passphrase-file={}", self.path("code").display())
+    }
+}
+
+/// Lists a directory. A missing directory is empty.
+fn children(directory: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+    let entries = fs::read_dir(directory).into_iter().flatten();
+    entries.map(|entry| entry.unwrap().path())
+}
+
+/// Makes the change stamps in an account's state directory match the files that they describe.
+fn refresh_change_stamps(account: &Path) {
+    for stamp in children(&account.join("stamps")) {
+        let name = stamp.file_name().unwrap();
+        let file = if name == "journals" {
+            account.join(name)
+        } else {
+            account.join("spaces").join(name).join("versions.jsonl")
+        };
+        if let Ok(file) = fs::metadata(file) {
+            let (length, seconds, nanos) = (file.len(), file.ctime(), file.ctime_nsec());
+            fs::write(stamp, format!("{length:020} {seconds:020}.{nanos:09}\n")).unwrap();
+        }
     }
 }
 
@@ -323,9 +350,6 @@ fn assert_no_fork(replica: &Replica) {
 }
 
 fn segment_count(directory: &Path) -> usize {
-    let paths = fs::read_dir(directory)
-        .unwrap()
-        .map(|entry| entry.unwrap().path());
     let count = |path: PathBuf| {
         if path.is_dir() {
             segment_count(&path)
@@ -333,7 +357,7 @@ fn segment_count(directory: &Path) -> usize {
             usize::from(path.extension().is_some_and(|extension| extension == "seg"))
         }
     };
-    paths.map(count).sum()
+    children(directory).map(count).sum()
 }
 
 #[tokio::test]
