@@ -66,7 +66,7 @@ pub use {
     identity::Account,
     identity::randomness::{Randomness, SystemRandomness},
     minca_record::{content_id::ContentId, did::Did, json, version::Version},
-    replica::{Edit, MaintenanceEvent, Profile, Record, Write, access},
+    replica::{Edit, MaintenanceEvent, Order, Profile, Record, Write, access},
     space::{OpenedBody, Space, Visibility},
 };
 

@@ -137,7 +137,7 @@ fn to_json(record: Record, is_confirmed: bool) -> Object {
         ("collection", Value::from(record.collection)),
         ("id", Value::from(record.id.to_string())),
         ("seq", Value::from(record.seq)),
-        ("createdAt", Value::from(record.created_at)),
+        ("createdAt", Value::from(record.updated_at.to_string())),
         ("confirmed", Value::from(is_confirmed)),
     ]);
     if let OpenedBody::Body(body) = record.body {

@@ -9,7 +9,6 @@ use minca_hosting::pass::pass_key;
 use minca_hosting::status::Status;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
-use minca_record::time::parse_date_time;
 
 use super::addresses::AddressBook;
 use super::host_notices::{HostWarnings, origin_of};
@@ -163,7 +162,7 @@ impl<'a> AccountSync<'a> {
         let now = UnixTime::now();
         close_carry_space(&mut replica.lock(), now)?;
         let closed = replica.lock().record(CARRY_CLOSED);
-        let closed = closed.and_then(|closed| parse_date_time(closed.created_at.as_str()?));
+        let closed = closed.and_then(|closed| i64::try_from(closed.updated_at.milliseconds()).ok());
         let mut can_forget = closed.is_some_and(|closed| retry_period_expired(closed, now));
         drop(replica);
         for node in carry.nodes.clone() {

@@ -29,7 +29,7 @@ pub use keys::{KeyWriter, Keys};
 pub use maintenance::{Maintenance, MaintenanceEvent};
 pub use prepare::Drafter;
 pub use profiles::Profile;
-pub use records::Record;
+pub use records::{Order, Record, RecordRange};
 pub use rotation::{KeyExposure, Reductions};
 pub use schema::SchemaViolation;
 pub use succession::Inheritance;
