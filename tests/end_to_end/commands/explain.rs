@@ -21,7 +21,11 @@ use crate::support::{
 async fn send(kit: &Kit, connection: &mut Connection, from: &mut Replica, version: &Version) {
     let host = kit.host().did();
     connection.push(from, version).await.unwrap();
-    let is_stored = |from: &Replica| from.store().is_stored_by(&version.id(), &host);
+    let is_stored = |from: &Replica| {
+        from.store()
+            .confirmations()
+            .is_stored_by(&version.id(), &host)
+    };
     connection.drive(from, WAIT, is_stored).await.unwrap();
 }
 

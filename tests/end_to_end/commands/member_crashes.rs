@@ -186,16 +186,22 @@ fn children(directory: &Path) -> impl Iterator<Item = PathBuf> + use<> {
 
 /// Makes the change stamps in an account's state directory match the files that they describe.
 fn refresh_change_stamps(account: &Path) {
-    for stamp in children(&account.join("stamps")) {
-        let name = stamp.file_name().unwrap();
-        let file = if name == "journals" {
-            account.join(name)
-        } else {
-            account.join("spaces").join(name).join("versions.jsonl")
-        };
-        if let Ok(file) = fs::metadata(file) {
-            let (length, seconds, nanos) = (file.len(), file.ctime(), file.ctime_nsec());
-            fs::write(stamp, format!("{length:020} {seconds:020}.{nanos:09}\n")).unwrap();
+    let describe = |name: &str| match fs::metadata(account.join(name)) {
+        Ok(file) if file.len() > 0 => format!(
+            "{:020} {:020}.{:09}\n",
+            file.len(),
+            file.ctime(),
+            file.ctime_nsec()
+        ),
+        _ => format!("{0:020} {0:020}.{0:09}\n", 0),
+    };
+    let database = describe("database/store.sqlite") + &describe("database/store.sqlite-wal");
+    for (stamp, text) in [
+        ("origin.stamp", describe("origin")),
+        ("database/stamp", database),
+    ] {
+        if account.join(stamp).exists() {
+            fs::write(account.join(stamp), text).unwrap();
         }
     }
 }

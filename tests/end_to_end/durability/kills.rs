@@ -54,7 +54,7 @@ async fn write_until_killed(
             break;
         }
     }
-    written.retain(|id| device.store().is_stored_by(id, &node));
+    written.retain(|id| device.store().confirmations().is_stored_by(id, &node));
     written
 }
 
@@ -127,7 +127,8 @@ async fn acknowledged_versions_survive_kills_at_random_points() {
 async fn acknowledged_versions_survive_kills_right_after_the_acknowledgement() {
     kill_repeatedly(|kill, device, node| {
         let own = device.device().did();
-        device.store().len() - device.store().unconfirmed(&own).len() > kill % 7 && node != own
+        device.store().len() - device.store().confirmations().unconfirmed().len() > kill % 7
+            && node != own
     })
     .await;
 }

@@ -181,7 +181,12 @@ async fn a_download_does_not_block_record_sync() {
         .create("app.note", body("during the download"), now())
         .unwrap();
     connection.push(&mut other, &note).await.unwrap();
-    let is_stored = |other: &Replica| other.store().is_stored_by(&note.id(), &node);
+    let is_stored = |other: &Replica| {
+        other
+            .store()
+            .confirmations()
+            .is_stored_by(&note.id(), &node)
+    };
     connection.drive(&mut other, WAIT, is_stored).await.unwrap();
     assert!(
         other.sync().is_fetching(&node, &file.reference.id),
@@ -219,7 +224,12 @@ async fn an_unreferenced_file_is_deleted_from_the_bucket() {
         .await
         .unwrap();
     let host = fixture.kit.host().did();
-    let is_stored = |device: &Replica| device.store().is_stored_by(&edit.id(), &host);
+    let is_stored = |device: &Replica| {
+        device
+            .store()
+            .confirmations()
+            .is_stored_by(&edit.id(), &host)
+    };
     let stored = fixture
         .connection
         .drive(&mut fixture.device, WAIT, is_stored);

@@ -119,12 +119,7 @@ pub async fn edit_space(
     let mut connection = Connection::open(&kit.url(), &mut replica, Options::default())
         .await
         .unwrap();
-    let is_stored = |replica: &Replica| {
-        replica
-            .store()
-            .unconfirmed(&replica.device().did())
-            .is_empty()
-    };
+    let is_stored = |replica: &Replica| replica.store().confirmations().unconfirmed().is_empty();
     connection
         .drive(&mut replica, WAIT, is_stored)
         .await

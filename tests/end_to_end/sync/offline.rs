@@ -51,9 +51,11 @@ async fn a_write_is_forwarded_to_a_connected_device_immediately() {
             .await
             .unwrap();
         let host = kit.host().did();
-        to_a.drive(&mut a, WAIT, |a| a.store().is_stored_by(&id, &host))
-            .await
-            .unwrap();
+        to_a.drive(&mut a, WAIT, |a| {
+            a.store().confirmations().is_stored_by(&id, &host)
+        })
+        .await
+        .unwrap();
         to_a.close(&mut a).await;
         to_b.close(&mut b).await;
         kit.finish().await;

@@ -319,7 +319,12 @@ async fn write_during_takeover(cluster: &Cluster, node: NodeId, audit: &Audit) {
     .await;
 
     let host = connection.node();
-    let is_stored = |replica: &Replica| replica.store().is_stored_by(&version.id(), &host);
+    let is_stored = |replica: &Replica| {
+        replica
+            .store()
+            .confirmations()
+            .is_stored_by(&version.id(), &host)
+    };
     // If the fence stops the commit, the socket waits for the rival, which never serves it.
     let detached = until("the commit ends", async || {
         cluster[node].metric(DETACHED).await > 0.0

@@ -227,7 +227,7 @@ async fn push_until_stored(connection: &mut Connection, device: &mut Replica, ve
     connection.push(device, version).await.unwrap();
     let id = version.id();
     let node = connection.node();
-    let is_stored = |device: &Replica| device.store().is_stored_by(&id, &node);
+    let is_stored = |device: &Replica| device.store().confirmations().is_stored_by(&id, &node);
     connection.drive(device, WAIT, is_stored).await.unwrap();
 }
 

@@ -209,7 +209,12 @@ async fn a_process_paused_during_a_takeover_loses_no_write_and_undoes_no_change(
     // The resumed front-end passes the write to the new owner. It closes the socket instead if a
     // shard moves during an exchange.
     let host = host_did(&second);
-    let is_stored = |member: &Replica| member.store().is_stored_by(&late.id(), &host);
+    let is_stored = |member: &Replica| {
+        member
+            .store()
+            .confirmations()
+            .is_stored_by(&late.id(), &host)
+    };
     match connection.drive(&mut member, WAIT, is_stored).await {
         Ok(()) => {
             let synced = sync_new_device(&second, &account, &space).await;

@@ -112,10 +112,10 @@ pub(super) fn find_key(replica: &Replica, input: &str) -> Result<String> {
     let mut keys = replica
         .store()
         .current_versions()
-        .map(|version| version.key())
+        .map(|version| version.key().to_owned())
         .filter(|key| key.ends_with(input));
     match (keys.next(), keys.next()) {
-        (Some(key), None) => Ok(key.to_owned()),
+        (Some(key), None) => Ok(key),
         (None, _) => bail!("no record has a key that equals or ends with {input:?}"),
         _ => bail!("several record keys end with {input:?}: use a longer suffix"),
     }

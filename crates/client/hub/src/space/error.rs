@@ -17,6 +17,9 @@ use super::format::RecordId;
 /// A local failure. An invalid record of another member causes a [`Warning`] instead.
 #[derive(Debug, Error)]
 pub enum SpaceError {
+    /// This device's database cannot be read.
+    #[error(transparent)]
+    Database(#[from] minca_client::error::JournalError),
     /// No applied change includes a file content with this hash.
     #[error("the content {0} is not in this repository")]
     UnknownBlob(BlobId),

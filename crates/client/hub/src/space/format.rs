@@ -111,7 +111,7 @@ impl Record {
         if !version.retain() {
             return Err(Defect::NotRetained);
         }
-        let body = match replica.space().open(version) {
+        let body = match replica.space().open(&version) {
             OpenedBody::Body(body) => body,
             OpenedBody::Deleted => return Err(Defect::Malformed),
             OpenedBody::Stub | OpenedBody::Unreadable => return Ok(None),

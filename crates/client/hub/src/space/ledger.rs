@@ -127,8 +127,8 @@ impl Store {
         for version in replica.store().versions_in(COLLECTION) {
             if version.seq() == 0
                 && is_standing(replica, version.id().into())
-                && let Some(author) = author_account(version)
-                && let Some(record) = LedgerRecord::load(replica, version)
+                && let Some(author) = author_account(&version)
+                && let Some(record) = LedgerRecord::load(replica, &version)
             {
                 let key = (author, record.transfer, record.batch);
                 transfers.entry(key).or_default().push(record);

@@ -141,7 +141,9 @@ impl Batch {
     /// Returns whether the device of `replica` wrote the batch, or its current key signed it.
     pub fn is_from_device(&self, replica: &Replica) -> bool {
         let version = replica.store().get(&self.id.version());
-        let signer = version.and_then(|version| version.author().as_str());
+        let signer = version
+            .as_ref()
+            .and_then(|version| version.author().as_str());
         replica.store().is_own(&self.id.version())
             || signer == Some(replica.device().did().to_string().as_str())
     }

@@ -16,7 +16,7 @@ pub fn folder_name(replica: &Replica) -> Option<String> {
     let standing = versions.filter(|version| is_standing(replica, version.id().into()));
     match replica
         .space()
-        .open(standing.max_by_key(|version| version.item())?)
+        .open(&*standing.max_by_key(|version| version.item())?)
     {
         OpenedBody::Body(body) => body.as_str().map(str::to_owned),
         _ => None,

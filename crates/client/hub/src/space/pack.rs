@@ -15,7 +15,7 @@ use minca_client::advanced::replica::Replica;
 use minca_client::advanced::storage::files::{OpenError, chunks_for_range};
 use minca_client::files::{SealedFile, content_length};
 use minca_record::content_id::ContentId;
-use minca_record::files::{FileId, FileKey, FileRef, RECORD_CONTENT_SIZE, file_refs};
+use minca_record::files::{FileId, FileKey, FileRef, RECORD_CONTENT_SIZE};
 use miniz_oxide::inflate::decompress_to_vec_with_limit;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -81,7 +81,11 @@ impl PackFile {
     /// Returns whether a host has confirmed that it stores the pack.
     pub(super) fn is_confirmed(&self, replica: &Replica) -> bool {
         let confirmation = ContentId::from_digest(self.id);
-        replica.store().stored_by(&confirmation).next().is_some()
+        !replica
+            .store()
+            .confirmations()
+            .stored_by(&confirmation)
+            .is_empty()
     }
 
     fn decrypt(&self, replica: &mut Replica, index: u32) -> Result<Vec<u8>, SpaceError> {
@@ -123,8 +127,9 @@ impl PackFile {
     fn discard_damaged(&self, replica: &mut Replica) -> io::Result<SpaceError> {
         let store = replica.store();
         let file = self.reference();
-        let is_own = (store.versions())
-            .any(|version| store.is_own(&version.id()) && file_refs(version).contains(&file));
+        let referrers = store.file_references().referrers(&file.id);
+        let is_own = referrers.iter().any(|(id, _)| store.is_own(id));
+        store.check_usable().map_err(io::Error::other)?;
         if self.is_confirmed(replica) || !is_own {
             replica.sync_mut().files_mut().remove(&file.id)?;
         }

@@ -47,13 +47,18 @@ impl Store {
     ///
     /// # Errors
     /// [`SpaceError::InvalidBatch`] if the history rejects a file operation that has passed validation. An
-    /// invalid record causes a warning and not an error.
+    /// invalid record causes a warning and not an error. After [`SpaceError::Database`], open the store again.
     pub fn refresh(&mut self, replica: &Replica) -> Result<HeadChanges, SpaceError> {
         self.recheck_verdicts(replica);
         let mut blocked = BlockedBatches::new();
         self.decode_new_records(replica, &mut blocked);
         self.load_needed(replica);
         let applied = self.apply_pending(replica, &mut blocked);
+        // A record that could not be read must not count as withdrawn, now or in a snapshot.
+        replica
+            .store()
+            .check_usable()
+            .inspect_err(|_| self.unsaved_work = 0)?;
         // Update the folder's latest version even after an error, so that it matches the batches that were
         // applied before the error.
         let changes = self.update_head();
@@ -63,15 +68,25 @@ impl Store {
 
     fn decode_new_records(&mut self, replica: &Replica, blocked: &mut BlockedBatches) {
         let has_own_key = signed_with_own_key(replica);
-        for version in replica.store().versions_in(COLLECTION) {
-            let id = RecordId::from(version.id());
-            if version.seq() != 0
-                || self.is_settled(&id)
+        for id in replica
+            .store()
+            .ids_in(COLLECTION)
+            .into_iter()
+            .map(RecordId::from)
+        {
+            if self.is_settled(&id)
                 || self.pending.contains_key(&id)
                 || self.state.skipped.contains_key(&id)
             {
                 continue;
             }
+            let Some(version) = replica
+                .store()
+                .get(&id.version())
+                .filter(|version| version.seq() == 0)
+            else {
+                continue;
+            };
             if self.unknown.contains(&id) {
                 blocked.insert(id, MissingInput::Upgrade);
                 continue;
@@ -86,7 +101,7 @@ impl Store {
                     self.add_unsaved_work(WORK_PER_RECORD);
                     continue;
                 }
-                Ok(Some(record)) => assemble(replica, version, record),
+                Ok(Some(record)) => assemble(replica, &version, record),
                 Err(defect) => Err(defect),
             };
             match result {
@@ -128,7 +143,7 @@ impl Store {
             if self.state.skipped.remove(&id).is_some()
                 && let Some(version) = replica.store().get(&id.version())
                 && let Ok(Some(record)) = Record::load(replica, id)
-                && let Ok(Some(candidate)) = assemble(replica, version, record)
+                && let Ok(Some(candidate)) = assemble(replica, &version, record)
             {
                 queue.extend(&candidate.manifest.deps);
                 self.pending.insert(id, candidate);
@@ -388,7 +403,7 @@ fn assemble(
             return Err(Defect::Malformed);
         }
         chunks.push(part.data);
-        attached.extend(file_refs(version));
+        attached.extend(file_refs(&version));
     }
     let mut data = Vec::new();
     chunks
@@ -438,7 +453,7 @@ fn packs_of(id: RecordId, manifest: &Manifest) -> Vec<Pack> {
 
 fn author(replica: &Replica, id: RecordId) -> String {
     let version = replica.store().get(&id.version());
-    let account = version.and_then(|version| author_account(version));
+    let account = version.as_deref().and_then(author_account);
     account.map(|did| did.to_string()).unwrap_or_default()
 }
 
@@ -451,7 +466,7 @@ fn has_access(replica: &Replica, id: RecordId) -> bool {
         .author()
         .as_str()
         .and_then(|key| Did::parse(key).ok());
-    key.zip(author_account(version))
+    key.zip(author_account(&version))
         .is_some_and(|(key, account)| {
             let mut history = replica.gatekeeper().history();
             history.is_member(&account) && history.revoked(&key, &account).is_empty()
@@ -462,11 +477,20 @@ fn has_access(replica: &Replica, id: RecordId) -> bool {
 /// the same key.
 pub(super) fn signed_with_own_key(replica: &Replica) -> impl Fn(RecordId) -> bool {
     let store = replica.store();
-    let own = (store.versions_in(COLLECTION)).filter(|version| store.is_own(&version.id()));
-    let keys: HashSet<_> = own.map(|version| version.author().as_str()).collect();
+    let own = store
+        .lines()
+        .signers()
+        .into_iter()
+        .filter(|signer| signer.is_own);
+    let keys: HashSet<String> = own.map(|signer| signer.key).collect();
     move |id| {
         let version = store.get(&id.version());
-        version.is_some_and(|version| keys.contains(&version.author().as_str()))
+        version.is_some_and(|version| {
+            version
+                .author()
+                .as_str()
+                .is_some_and(|key| keys.contains(key))
+        })
     }
 }
 
@@ -474,5 +498,5 @@ pub(super) fn is_standing(replica: &Replica, id: RecordId) -> bool {
     let gatekeeper = replica.gatekeeper();
     let store = replica.store();
     let version = store.get(&id.version());
-    version.is_some_and(|version| gatekeeper.verdict(version, store) == Verdict::Stands)
+    version.is_some_and(|version| gatekeeper.verdict(&version, store) == Verdict::Stands)
 }

@@ -42,10 +42,8 @@ impl Store {
         let packs = self.state.batches.values().flat_map(|batch| &batch.packs);
         let packs: HashSet<_> = packs.collect();
         let pack_sizes = packs.iter().map(|pack| pack.capacity());
-        let bodies = replica.store().versions();
-        let body_sizes = bodies.filter_map(|version| Some(version.body_json()?.len() as u64));
         // Other members state the sizes of their packs, so the sum could overflow.
-        let total = pack_sizes.chain(body_sizes).fold(0, u64::saturating_add);
+        let total = pack_sizes.fold(replica.store().body_bytes(), u64::saturating_add);
         Sizes {
             files,
             stored_files,

@@ -83,7 +83,7 @@ impl Peer {
         let account = self.replica.device().account();
         let mut peer = Peer::new(Replica::in_memory(self.replica.space(), account).unwrap());
         for version in self.replica.store().versions_in("sys.assign") {
-            peer.receive(version);
+            peer.receive(&version);
         }
         peer
     }
@@ -110,7 +110,7 @@ impl Peer {
 
     fn pull_versions(&mut self, from: &Peer) -> HeadChanges {
         for version in from.replica.store().versions() {
-            self.receive(version);
+            self.receive(&version);
         }
         self.refresh()
     }
@@ -664,7 +664,7 @@ fn a_record_waits_for_its_key() {
     founder.replica.key_writer().share_key(now()).unwrap();
     for version in founder.replica.store().versions() {
         if version.collection() != minca_access::BOXES {
-            editor.receive(version);
+            editor.receive(&version);
         }
     }
     editor.refresh();

@@ -170,15 +170,15 @@ fn records_of(replica: &Replica, batches: &HashMap<ReplicaId, &Batch>) -> Vec<Ti
     let store = replica.store();
     let origin_of = |batch: &Batch| {
         let version = store.get(&batch.id.version())?;
-        Some((version.author(), batch.unix_seconds))
+        Some((version.author().clone(), batch.unix_seconds))
     };
     let origins: HashSet<_> = batches.values().copied().filter_map(origin_of).collect();
     let mut records = Vec::new();
     for version in store.versions_in(COLLECTION) {
-        let origin = (version.author(), version.item().0);
+        let origin = (version.author().clone(), version.item().0);
         if version.seq() == 0
             && origins.contains(&origin)
-            && let Some(record) = TimesRecord::load(replica, version)
+            && let Some(record) = TimesRecord::load(replica, &version)
             && let Some(batch) = batches.get(&record.batch)
             && origin_of(batch) == Some(origin)
             // A withdrawn batch can stay in the folder, for example after a rescue. Its times were

@@ -319,7 +319,11 @@ impl SpaceHandle {
     /// # Errors
     /// A local failure.
     pub fn inspect<T>(&self, read: impl FnOnce(&Replica) -> T) -> Result<T> {
-        Ok(read(&self.replica()?.lock()))
+        let shared = self.replica()?;
+        let replica = shared.lock();
+        let result = read(&replica);
+        replica.store().check_usable()?;
+        Ok(result)
     }
 
     /// Calls `write` with a usable device key. If a key change is due, makes it and calls `write` again.

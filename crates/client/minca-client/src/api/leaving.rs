@@ -164,7 +164,12 @@ impl<'a> Leaving<'a> {
             .connect(entry, node, replica)
             .await?;
         let node = connection.node();
-        let is_stored = |replica: &Replica| replica.store().is_stored_by(&removal, &node);
+        let is_stored = |replica: &Replica| {
+            replica
+                .store()
+                .confirmations()
+                .is_stored_by(&removal, &node)
+        };
         if let Err(error) = connection
             .drive(replica, self.shared.timeout(), is_stored)
             .await
@@ -192,11 +197,10 @@ fn knows_of_removal(error: &ClientError, replica: &Replica) -> bool {
 /// Counts this device's versions outside the system collections that no peer has confirmed.
 fn count_unsent(replica: &Replica) -> usize {
     let store = replica.store();
-    let records = store
-        .versions()
-        .filter(|version| !is_system(version.collection()));
-    let ids = records.map(|version| version.id());
-    ids.filter(|id| store.is_own(id) && store.stored_by(id).next().is_none())
+    let unconfirmed = store.confirmations().unconfirmed();
+    let versions = unconfirmed.iter().filter_map(|id| store.get(id));
+    versions
+        .filter(|version| !is_system(version.collection()))
         .count()
 }
 

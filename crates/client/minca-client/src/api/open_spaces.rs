@@ -205,7 +205,7 @@ impl ReplicaGuard<'_> {
         self.publish_changes();
         let ids = std::mem::take(&mut self.contents.unsent);
         let versions = ids.iter().filter_map(|id| self.store().get(id));
-        versions.map(|version| Version::clone(version)).collect()
+        versions.map(Arc::unwrap_or_clone).collect()
     }
 
     /// Closes the space for all its users.
@@ -216,18 +216,15 @@ impl ReplicaGuard<'_> {
 
     /// Reports that any record may have changed.
     pub(super) fn report_all_records(&self) {
-        self.report(self.store().current_versions());
+        self.report(|| self.store().keys_changed_after(0, |name| !is_system(name)));
     }
 
-    fn report<'a>(&self, versions: impl Iterator<Item = &'a Arc<Version>>) {
+    fn report(&self, keys: impl FnOnce() -> Vec<String>) {
         let subscribers = self.space.subscribers.as_ref();
         let Some(subscribers) = subscribers.filter(|subscribers| !subscribers.is_empty()) else {
             return;
         };
-        let keys: BTreeSet<String> = versions
-            .filter(|version| !is_system(version.collection()))
-            .map(|version| version.key().to_owned())
-            .collect();
+        let keys: BTreeSet<String> = keys().into_iter().collect();
         let space = self.space.id;
         subscribers.push(Event::Changed { space, keys });
     }
@@ -255,7 +252,7 @@ impl ReplicaGuard<'_> {
         if has_new_key || versions().any(|version| is_system(version.collection())) {
             self.report_all_records();
         } else {
-            self.report(versions());
+            self.report(|| versions().map(|version| version.key().to_owned()).collect());
         }
         self.space.background.wake();
     }

@@ -239,7 +239,7 @@ impl<'a> Succession<'a> {
                     let is_founded = replica
                         .store()
                         .versions()
-                        .any(|version| is_by_founder(version, &space));
+                        .any(|version| is_by_founder(&version, &space));
                     if is_founded {
                         return Probe::Served(replica);
                     }

@@ -15,6 +15,7 @@
 mod accounts;
 mod data_folder;
 pub mod entry;
+mod migration;
 mod monitor;
 mod spaces;
 mod state;
@@ -169,7 +170,7 @@ impl MemberFolder {
         account: Account,
     ) -> Result<MemberFolder, FolderError> {
         let key = LocalKey::new(&account);
-        let state = DeviceState::open(data.state_of(summary), key.clone())?;
+        let state = DeviceState::open(data.state_of(summary), key.clone(), &data.warnings)?;
         state.bind(&summary.path(&data.root))?;
         let device_key = match state.device_key()? {
             Some(key) => key,
@@ -389,9 +390,8 @@ impl MemberFolder {
 
     /// Deletes the leftovers of the spaces whose removal is recorded in the folder.
     fn collect_removed_spaces(&self) -> Result<(), FolderError> {
-        let names = self.state.spaces().subdirectories()?;
         let device = self.device().did();
-        for id in names.iter().filter_map(|name| ContentId::parse(name).ok()) {
+        for id in self.state.local_spaces()? {
             let Some(removal) = Removal::load(&self.registry, id) else {
                 continue;
             };

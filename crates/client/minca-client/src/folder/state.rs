@@ -7,43 +7,43 @@
 //! wrap.key                          opens this device's wrap of the seed; absent with a passphrase
 //! folder                            the paths of this directory and of its data folder
 //! mirrors.json                      the extra mirror directories
-//! journals                          one byte for each journal that was created
-//! spaces/<space id>/versions.jsonl  the journal
-//! spaces/<space id>/versions.rescue the displaced bodies that await a rescue
+//! origin, origin.stamp              a file that never changes, and its change stamp, which reveals a copy
+//! database/                         the versions of all spaces
 //! spaces/<space id>/spacekey%3A…    a copy of the space's sealed key ring
-//! spaces/<space id>/files/          the file cache
-//! spaces/<space id>/*.index         the segments read and the files verified in each mirror
-//! stamps/                           the change stamps of each journal and of `journals`
-//! writers/<space id>                the store writer id and the retired key; outlives the journal
+//! spaces/<space id>/cache/          the files that are not yet in the data folder
+//! writers/<space id>                the store writer id and the retired key; outlives the space
 //! ```
 
+use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::fs::{self, File, OpenOptions, Permissions, TryLockError};
-use std::io::{self, Write};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, UNIX_EPOCH};
+use std::sync::{Arc, OnceLock};
 
 use clock::UnixTime;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::json::{Object, Value};
 use minca_record::signing::SigningKey;
-use parking_lot::Mutex;
 
-use super::FolderError;
 use super::entry::string_list;
 use super::vault::WrapKey;
+use super::{FolderError, migration};
 use crate::identity::randomness::{SystemRandomness, random_bytes};
-use crate::storage::StorageError;
 use crate::storage::change_stamp::ChangeStamp;
+use crate::storage::database::{Database, DatabaseFiles};
 use crate::storage::directory::Directory;
 use crate::storage::files::DiskFileStore;
 use crate::storage::local_store::{JournalError, LocalStore};
 use crate::storage::registry::{LocalKey, parse_object};
+use crate::storage::salvage::salvage;
 use crate::storage::writer::WriterState;
-use durable_fs::{create_folder_if_missing, ignore_not_found, sync_parent, write_atomic};
+use crate::storage::{StorageError, Warnings};
+use durable_fs::{
+    create_folder_if_missing, ignore_not_found, rename_durably, sync_parent, write_atomic,
+};
 
 const LOCK: &str = "lock";
 const DEVICE_KEY: &str = "device.key";
@@ -51,10 +51,11 @@ const WRAP_KEY: &str = "wrap.key";
 const FOLDER: &str = "folder";
 const SPACES: &str = "spaces";
 const MIRRORS: &str = "mirrors.json";
-const JOURNAL: &str = "versions.jsonl";
-/// Its stamp reveals a restored backup that lacks a whole space, and so has no journal to compare.
-const JOURNAL_COUNT: &str = "journals";
-const STAMPS: &str = "stamps";
+const DATABASE: &str = "database";
+/// A damaged database, until its readable versions have been copied.
+const DAMAGED_DATABASE: &str = "database.damaged";
+const FILE_CACHE: &str = "cache";
+const ORIGIN: &str = "origin";
 /// The entry name that the sealed device key is bound to.
 const DEVICE_KEY_ENTRY: &str = "holdfast:device-key";
 
@@ -63,8 +64,10 @@ const DEVICE_KEY_ENTRY: &str = "holdfast:device-key";
 pub(super) struct DeviceState {
     path: PathBuf,
     key: LocalKey,
-    journal_count_stamp: Mutex<ChangeStamp>,
-    _lock: File,
+    /// Holds the lock on the directory until the last replica is dropped.
+    database: Database,
+    /// The device key at the time when another program was found to have changed the open database.
+    suspect_key: OnceLock<Did>,
 }
 
 /// The local data of one space.
@@ -77,7 +80,11 @@ pub(super) struct SpaceState {
 
 impl DeviceState {
     /// Locks the directory, creating it if necessary. A copied or restored directory loses its device key.
-    pub(super) fn open(path: PathBuf, key: LocalKey) -> Result<DeviceState, FolderError> {
+    pub(super) fn open(
+        path: PathBuf,
+        key: LocalKey,
+        warnings: &Warnings,
+    ) -> Result<DeviceState, FolderError> {
         let open = || {
             create_folder_if_missing(&path)?;
             if fs::metadata(&path)?.permissions().mode() & 0o077 != 0 {
@@ -89,87 +96,42 @@ impl DeviceState {
                 .open(path.join(LOCK))
         };
         let lock = open().map_err(StorageError::at(&path))?;
-        let state = match lock.try_lock() {
-            Ok(()) => Ok(DeviceState {
-                journal_count_stamp: Mutex::new(ChangeStamp::load(
-                    path.join(STAMPS).join(JOURNAL_COUNT),
-                )),
-                path,
-                key,
-                _lock: lock,
-            }),
-            Err(TryLockError::WouldBlock) => Err(FolderError::InUse(path)),
-            Err(TryLockError::Error(error)) => Err(StorageError::at(&path)(error).into()),
-        }?;
-        state.discard_key_unless_stamps_match()?;
-        Ok(state)
-    }
-
-    /// Deletes the device key unless every journal is the file that this device last wrote. Any other journal
-    /// may lack versions that the key has signed, so the next write could fork its line (02 §4.10).
-    fn discard_key_unless_stamps_match(&self) -> Result<(), StorageError> {
-        let names = self.spaces().subdirectories()?;
-        let ids = names.iter().filter_map(|name| ContentId::parse(name).ok());
-        let changed: Vec<ContentId> = ids.filter(|id| self.is_journal_changed(*id)).collect();
-        let mut count_stamp = self.journal_count_stamp.lock();
-        let is_count_changed = self.is_journal_count_changed(&count_stamp);
-        if changed.is_empty() && !is_count_changed {
-            return Ok(());
+        match lock.try_lock() {
+            Ok(()) => {}
+            Err(TryLockError::WouldBlock) => return Err(FolderError::InUse(path)),
+            Err(TryLockError::Error(error)) => return Err(StorageError::at(&path)(error).into()),
         }
-        if let Some(key) = self.device_key()? {
-            // A copy needs its own store writer ids. After an upgrade or a crash the device keeps
-            // them, because only a segment's writer compacts it.
-            if is_count_changed && count_stamp.exists() {
-                for id in &changed {
-                    self.writer(*id, key.did())?.retire(key.did())?;
-                }
-            }
-            let path = self.path.join(DEVICE_KEY);
-            let removed = fs::remove_file(&path).and_then(|()| sync_parent(&path));
-            removed.map_err(StorageError::at(&path))?;
+        let mut journaled = space_directories(&path)?;
+        journaled.retain(|id| migration::has_journal(&space_path(&path, *id)));
+        // Any other database may lack versions that the key has signed, so the next write could fork its
+        // line (02 §4.10). The key must be gone before the database gets a new stamp.
+        if !DatabaseFiles::new(&path.join(DATABASE)).are_unchanged() || !journaled.is_empty() {
+            discard_device_key(&path, &key)?;
         }
-        // The next key has signed nothing, so every journal is complete for it.
-        let mut save_stamps = || {
-            create_folder_if_missing(&self.path.join(STAMPS))?;
-            for id in &changed {
-                let metadata = fs::metadata(self.space_path(*id).join(JOURNAL))?;
-                self.journal_stamp(*id).save(&metadata)?;
-            }
-            count_stamp.save(&self.open_journal_count()?.metadata()?)
-        };
-        save_stamps().map_err(StorageError::at(&self.path))
-    }
-
-    /// Returns whether a space has a journal that does not match its stamp.
-    fn is_journal_changed(&self, id: ContentId) -> bool {
-        let metadata = fs::metadata(self.space_path(id).join(JOURNAL));
-        metadata.is_ok_and(|metadata| !self.journal_stamp(id).matches(&metadata))
-    }
-
-    fn is_journal_count_changed(&self, stamp: &ChangeStamp) -> bool {
-        let metadata = fs::metadata(self.path.join(JOURNAL_COUNT));
-        !metadata.is_ok_and(|metadata| stamp.matches(&metadata))
-    }
-
-    fn journal_stamp(&self, id: ContentId) -> ChangeStamp {
-        ChangeStamp::load(self.path.join(STAMPS).join(id.to_string()))
-    }
-
-    fn open_journal_count(&self) -> io::Result<File> {
-        let path = self.path.join(JOURNAL_COUNT);
-        OpenOptions::new().append(true).create(true).open(path)
-    }
-
-    fn increment_journal_count(&self) -> io::Result<()> {
-        let mut stamp = self.journal_count_stamp.lock();
-        // The next start must still see a change by another program.
-        if self.is_journal_count_changed(&stamp) {
-            return Ok(());
+        let database = open_database(&path, &key, Arc::new(lock), warnings)?;
+        for id in journaled {
+            let directory = space_path(&path, id);
+            let mut store = LocalStore::open_space(&database, id).map_err(StorageError::from)?;
+            migration::migrate(
+                &directory,
+                &directory.join(FILE_CACHE),
+                &mut store,
+                warnings,
+            )?;
         }
-        let mut file = self.open_journal_count()?;
-        file.write_all(b"\n")?;
-        file.sync_all()?;
-        stamp.save(&file.metadata()?)
+        Ok(DeviceState {
+            path,
+            key,
+            database,
+            suspect_key: OnceLock::new(),
+        })
+    }
+
+    /// Returns the spaces that have local data.
+    pub(super) fn local_spaces(&self) -> Result<BTreeSet<ContentId>, StorageError> {
+        let mut ids = space_directories(&self.path)?;
+        ids.extend(self.database.spaces()?.into_iter().map(|(id, _)| id));
+        Ok(ids)
     }
 
     pub(super) fn path(&self) -> &Path {
@@ -271,32 +233,15 @@ impl DeviceState {
         id: ContentId,
         device: Did,
     ) -> Result<SpaceState, StorageError> {
-        let path = self.space_path(id);
-        let mut writer = self.writer(id, device)?;
+        let path = space_path(&self.path, id);
+        let mut writer = writer(&self.path, id, device)?;
         create_folder_if_missing(&path).map_err(StorageError::at(&path))?;
-        let journal = path.join(JOURNAL);
-        // The next free positions in the device's lines are lost with the journal (02 §4.10).
-        if writer.has_id() && !journal.exists() {
-            writer.release(Some(device))?;
-        }
-        if !journal.exists() {
-            self.increment_journal_count()
-                .map_err(StorageError::at(&self.path))?;
-        } else if self.is_journal_changed(id) {
-            // The journal was replaced while the account was open.
+        if self.is_suspect(device) {
             writer.retire(device)?;
         }
-        let stamp = Some(self.journal_stamp(id));
-        let store = LocalStore::open_with_stamp(&journal, stamp).map_err(|error| match error {
-            JournalError::InvalidLine { path, .. } => StorageError::Damaged {
-                path,
-                remedy: "delete it, and its versions will be read from the data folder and the hosts. \
-                         The next sync gives this device a new key",
-            },
-            other => other.into(),
-        })?;
+        let store = LocalStore::open_space(&self.database, id)?;
         writer.ensure_id()?;
-        let files = DiskFileStore::open(path.join("files")).map_err(StorageError::at(&path))?;
+        let files = DiskFileStore::open(path.join(FILE_CACHE)).map_err(StorageError::at(&path))?;
         Ok(SpaceState {
             store,
             files,
@@ -308,41 +253,116 @@ impl DeviceState {
     /// Deletes the local data of a space. If `device` has written there, the key is retired for
     /// that space, because the next free positions in its lines are lost (02 §4.10).
     pub(super) fn remove_space(&self, id: ContentId, device: Did) -> Result<(), StorageError> {
-        let path = self.space_path(id);
-        let author = device.to_string();
-        let has_written = |store: LocalStore| {
-            let mut versions = store.versions();
-            versions.any(|version| version.author().as_str() == Some(&author))
-        };
-        let journal = path.join(JOURNAL);
-        let mut writer = self.writer(id, device)?;
-        let is_retired = if journal.exists() {
-            self.is_journal_changed(id)
-                || LocalStore::open_with_stamp(&journal, Some(self.journal_stamp(id)))
-                    .map_or(true, has_written)
+        let path = space_path(&self.path, id);
+        let mut writer = writer(&self.path, id, device)?;
+        if self.changed_at(id)?.is_some() {
+            let store = LocalStore::open_space(&self.database, id)?;
+            let signers = store.lines().signers();
+            store.check_usable()?;
+            let has_written = signers
+                .iter()
+                .any(|signer| signer.key == device.to_string());
+            writer.release(has_written.then_some(device))?;
+            store.delete()?;
         } else {
-            writer.has_id()
-        };
-        writer.release(is_retired.then_some(device))?;
+            writer.release(None)?;
+        }
         let removed = ignore_not_found(fs::remove_dir_all(&path));
         removed.map(drop).map_err(StorageError::at(&path))
     }
 
-    /// Returns whether a space's journal may have changed after `time`.
+    /// Returns whether a space may have changed after `time`.
     pub(super) fn has_changed_after(&self, id: ContentId, time: UnixTime) -> bool {
-        let time = UNIX_EPOCH + Duration::from_millis(time.milliseconds().saturating_add(1));
-        let metadata = fs::metadata(self.space_path(id).join(JOURNAL));
-        let modified = ignore_not_found(metadata.and_then(|metadata| metadata.modified()));
-        modified.map_or(true, |modified| modified >= Some(time))
+        self.changed_at(id)
+            .map_or(true, |changed_at| changed_at > Some(time))
     }
 
-    fn writer(&self, id: ContentId, device: Did) -> Result<WriterState, StorageError> {
-        WriterState::load(self.path.join("writers").join(id.to_string()), device)
+    fn changed_at(&self, id: ContentId) -> Result<Option<UnixTime>, JournalError> {
+        let mut spaces = self.database.spaces()?.into_iter();
+        Ok(spaces.find(|(other, _)| *other == id).map(|(_, time)| time))
     }
 
-    fn space_path(&self, id: ContentId) -> PathBuf {
-        self.path.join(SPACES).join(id.to_string())
+    /// Returns whether the database was replaced while it was open, and may lack versions by `device`.
+    fn is_suspect(&self, device: Did) -> bool {
+        self.database.was_replaced() && *self.suspect_key.get_or_init(|| device) == device
     }
+}
+
+/// Deletes the device key in the state directory `state`.
+fn discard_device_key(state: &Path, key: &LocalKey) -> Result<(), StorageError> {
+    let origin = state.join(ORIGIN);
+    let mut stamp = ChangeStamp::load(origin.with_extension("stamp"), vec![origin.clone()]);
+    if let Some(key) = DeviceState::device_key_at(state, key)? {
+        // A copy needs its own store writer ids. After an upgrade or a crash the device keeps
+        // them, because only a segment's writer compacts it.
+        if stamp.exists() && !stamp.matches() {
+            for id in space_directories(state)? {
+                writer(state, id, key.did())?.retire(key.did())?;
+            }
+        }
+        let path = state.join(DEVICE_KEY);
+        let removed = fs::remove_file(&path).and_then(|()| sync_parent(&path));
+        removed.map_err(StorageError::at(&path))?;
+    }
+    if !origin.exists() {
+        write(&origin, b"\n")?;
+    }
+    stamp.save().map_err(StorageError::at(&origin))
+}
+
+/// Opens the database. A damaged one is set aside, and its readable versions are copied to a new one.
+fn open_database(
+    state: &Path,
+    key: &LocalKey,
+    lock: Arc<File>,
+    warnings: &Warnings,
+) -> Result<Database, StorageError> {
+    let directory = state.join(DATABASE);
+    let damaged = state.join(DAMAGED_DATABASE);
+    let open = || Database::open(DatabaseFiles::new(&directory), Some(Arc::clone(&lock)));
+    let database = match open() {
+        Err(JournalError::Damaged(_)) => {
+            discard_device_key(state, key)?;
+            // A database that was still being rebuilt has nothing of its own.
+            let set_aside = if damaged.exists() {
+                fs::remove_dir_all(&directory)
+            } else {
+                rename_durably(&directory, &damaged)
+            };
+            set_aside.map_err(StorageError::at(&directory))?;
+            open()?
+        }
+        opened => opened?,
+    };
+    if damaged.exists() {
+        salvage(&damaged, &database)?;
+        let kept = state.join(format!(
+            "{DAMAGED_DATABASE}-{}",
+            UnixTime::now().milliseconds()
+        ));
+        rename_durably(&damaged, &kept).map_err(StorageError::at(&damaged))?;
+        tracing::warn!("rebuilt a damaged database");
+        let context = "this device's database was damaged and has been rebuilt. Sync, check your latest changes, \
+                       and then delete the damaged copy";
+        warnings.report(context, &kept.display());
+    }
+    Ok(database)
+}
+
+fn space_directories(state: &Path) -> Result<BTreeSet<ContentId>, StorageError> {
+    let names = Directory::new(state).join(SPACES).subdirectories()?;
+    Ok(names
+        .iter()
+        .filter_map(|name| ContentId::parse(name).ok())
+        .collect())
+}
+
+fn writer(state: &Path, id: ContentId, device: Did) -> Result<WriterState, StorageError> {
+    WriterState::load(state.join("writers").join(id.to_string()), device)
+}
+
+fn space_path(state: &Path, id: ContentId) -> PathBuf {
+    state.join(SPACES).join(id.to_string())
 }
 
 fn read(path: &Path) -> Result<Option<Vec<u8>>, StorageError> {

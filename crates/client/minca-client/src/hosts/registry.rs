@@ -151,8 +151,10 @@ pub(crate) fn find_host(registry: &Replica, origin: &str) -> Option<RegisteredHo
 /// Returns whether the account had a host at `origin` and has left that address.
 pub(crate) fn has_left(registry: &Replica, origin: &str) -> bool {
     let key = hosting_key(origin);
-    let mut versions = registry.store().current_versions();
-    versions.any(|version| version.key() == key && version.deleted())
+    registry
+        .store()
+        .current(&key)
+        .is_some_and(|version| version.deleted())
 }
 
 /// Saves a host's record. Returns `None` if it is unchanged.

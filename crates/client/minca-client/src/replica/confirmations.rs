@@ -22,15 +22,8 @@ impl Replica {
             .filter_map(|keeper| Did::parse(keeper.did.as_str()?).ok())
             .collect();
         let counts = |peer: &&Did| state.keepers.is_empty() || keepers.contains(peer);
-        let author = self.device.did().to_string();
-        let mut ids: Vec<ContentId> = self
-            .store
-            .versions()
-            .filter(|version| self.store.is_own(&version.id()) || *version.author() == *author)
-            .map(|version| version.id())
-            .filter(|id| self.store.stored_by(id).filter(counts).count() < required)
-            .collect();
-        ids.sort_unstable();
-        ids
+        self.store
+            .confirmations()
+            .versions_where(|peers| peers.iter().filter(counts).count() < required)
     }
 }

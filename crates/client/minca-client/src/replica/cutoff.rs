@@ -23,12 +23,19 @@ pub fn for_key(replica: &Replica, key: &Did) -> Object {
 }
 
 fn for_keys(replica: &Replica, keys: &BTreeSet<String>) -> Object {
-    let mut lines: BTreeMap<(&str, &str), Line> = BTreeMap::new();
-    for version in replica.store().versions() {
-        let author = version.author().as_str();
-        if let Some(author) = author.filter(|author| keys.contains(*author)) {
-            let line = lines.entry((version.collection(), author)).or_default();
-            line.add_version(version);
+    let store = replica.store();
+    let mut lines: BTreeMap<(String, &str), Line> = BTreeMap::new();
+    for key in keys {
+        for version in store
+            .lines()
+            .signed_by(key)
+            .iter()
+            .filter_map(|id| store.get(id))
+        {
+            let line = lines
+                .entry((version.collection().to_owned(), key))
+                .or_default();
+            line.add_version(&version);
         }
     }
     let state = replica.gatekeeper().history().current();
@@ -36,9 +43,9 @@ fn for_keys(replica: &Replica, keys: &BTreeSet<String>) -> Object {
         let collection = collection.into();
         state.definitions.contains_key(&collection) || state.contested.contains_key(&collection)
     };
-    let ends = lines
-        .into_iter()
-        .filter_map(|((collection, key), line)| Some((collection, key, line.unbroken_end()?)));
+    let ends = lines.iter().filter_map(|((collection, key), line)| {
+        Some((collection.as_str(), *key, line.unbroken_end()?))
+    });
     build_cutoff(ends, is_defined)
 }
 

@@ -88,8 +88,8 @@ impl Edit {
         let key = write.key.as_deref();
         let base = key.and_then(|key| visible_version(replica, collection, key));
         let base = base.filter(|base| !base.deleted());
-        let (old_body, old_links) = match base {
-            Some(base) => replica.space().open_with_links(base),
+        let (old_body, old_links) = match &base {
+            Some(base) => replica.space().open_with_links(&base),
             None => (OpenedBody::Deleted, None),
         };
 
@@ -103,13 +103,13 @@ impl Edit {
             (None, OpenedBody::Deleted) => return Err(WriteError::NoRecord),
             (None, _) => return Err(WriteError::ContentUnavailable),
         };
-        if let Some(base) = base {
+        if let Some(base) = &base {
             if !names_links {
                 // A stub still has its public links.
                 write.links = elements(old_links.as_ref().or(base.member("links"))).to_vec();
             }
             write.tags = base.tags().map(Value::from).collect();
-            write.retain = base.retain() && !is_retained_by_rule(replica, base);
+            write.retain = base.retain() && !is_retained_by_rule(replica, &base);
         }
         write.retain = self.retain.unwrap_or(write.retain);
         let files = FileChange {
@@ -118,7 +118,7 @@ impl Edit {
             old_body: old_body.as_value(),
             new_body: &body,
         };
-        write.files = files.entries(replica, base)?;
+        write.files = files.entries(replica, base.as_deref())?;
         write.body = Some(body);
         Ok(write)
     }

@@ -1,14 +1,12 @@
 //! File operations of a [`Replica`]: adding, fetching, serving and reading files (05 §16.6).
 
-use std::collections::BTreeMap;
 use std::io::{self, Read};
 use std::ops::Range;
 
 use clock::UnixTime;
-use minca_access::history::Verdict;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
-use minca_record::files::{FileRef, file_refs};
+use minca_record::files::{FileId, FileRef, file_refs};
 use minca_record::json::{Object, Value};
 use minca_record::version::Version;
 use thiserror::Error;
@@ -57,54 +55,44 @@ impl Files<'_> {
         let Some(version) = self.replica.store.get(version) else {
             return Vec::new();
         };
-        match self.replica.space().open(version) {
-            OpenedBody::Body(body) => SealedFile::find_in_body(&body, &file_refs(version)),
+        match self.replica.space().open(&version) {
+            OpenedBody::Body(body) => SealedFile::find_in_body(&body, &file_refs(&version)),
             _ => Vec::new(),
         }
     }
 
     /// Returns the files of standing versions that this device has and `peer` has not confirmed.
     pub fn unconfirmed_files(self, peer: &Did) -> Vec<FileRef> {
-        self.files_where(true, |file| {
-            !self
-                .replica
-                .store
-                .is_stored_by(&confirmation_id(file), peer)
-        })
+        self.standing_among(self.replica.store.confirmations().files_not_at(peer), true)
     }
 
     /// Returns the files of standing versions that this device has.
     pub fn complete_files(self) -> Vec<FileRef> {
-        self.files_where(true, |_| true)
+        self.standing_among(self.replica.store.file_references().all(), true)
     }
 
     /// Returns the files of standing versions that this device lacks.
     pub fn absent_files(self) -> Vec<FileRef> {
-        self.files_where(false, |_| true)
+        self.standing_among(self.replica.store.file_references().all(), false)
     }
 
-    fn files_where(self, is_complete: bool, is_wanted: impl Fn(&FileRef) -> bool) -> Vec<FileRef> {
-        let mut files = BTreeMap::new();
-        for version in self
-            .replica
-            .store
-            .versions()
-            .filter(|version| !version.is_stub())
-        {
-            for file in file_refs(version) {
-                if is_wanted(&file)
-                    && self.replica.sync.files().is_complete(&file.id) == is_complete
-                    && self
-                        .replica
-                        .gatekeeper()
-                        .verdict(version, &self.replica.store)
-                        == Verdict::Stands
-                {
-                    files.insert(file.id, file);
-                }
-            }
-        }
-        files.into_values().collect()
+    /// Returns those of `files` that a standing version references, and that this device has or else lacks.
+    fn standing_among(self, mut files: Vec<FileId>, is_complete: bool) -> Vec<FileRef> {
+        let store = &self.replica.store;
+        files.retain(|file| self.replica.sync.files().is_complete(file) == is_complete);
+        files.sort_unstable();
+        let stands = |id: &ContentId| {
+            store
+                .get(id)
+                .is_some_and(|version| self.replica.stands(&version))
+        };
+        let standing_reference = |file| {
+            let mut referrers = store.file_references().referrers(file).into_iter();
+            referrers
+                .find(|(id, _)| stands(id))
+                .map(|(_, reference)| reference)
+        };
+        files.iter().filter_map(standing_reference).collect()
     }
 }
 
@@ -225,9 +213,8 @@ impl FileTransfers<'_> {
         files: &[FileRef],
         peer: Did,
     ) -> Result<(), JournalError> {
-        let mut ids: Vec<ContentId> = files.iter().map(confirmation_id).collect();
-        ids.retain(|id| !self.replica.store.is_stored_by(id, &peer));
-        self.replica.store.confirm(&ids, peer)
+        let ids: Vec<ContentId> = files.iter().map(confirmation_id).collect();
+        self.replica.store.confirmations().confirm(&ids, peer)
     }
 
     /// Asks a peer whether it has a file.

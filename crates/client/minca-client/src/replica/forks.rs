@@ -1,8 +1,8 @@
 //! Detects forked and broken lines among the stored versions and builds proofs for them (03 §6.5).
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, HashSet};
 
-use minca_record::did::{Did, DidCache};
+use minca_record::did::Did;
 use minca_record::fork::judge_pair;
 use minca_record::json::{Text, Value};
 use minca_record::version::Version;
@@ -37,9 +37,11 @@ impl OwnForks {
             return OwnForks { lines };
         }
         let own = store
-            .versions()
-            .filter(|version| store.is_own(&version.id()));
-        let used_keys: HashSet<&Text> = own.map(|version| version.author()).collect();
+            .lines()
+            .signers()
+            .into_iter()
+            .filter(|signer| signer.is_own);
+        let used_keys: HashSet<Text> = own.map(|signer| signer.key.into()).collect();
         for (writer, collection, from, _) in forks {
             if let Some(key) = writer.as_str().and_then(|did| Did::parse(did).ok())
                 && (key == replica.device.did() || used_keys.contains(&writer))
@@ -80,51 +82,23 @@ pub(super) fn find_unproven(replica: &Replica) -> Vec<DetectedFork> {
         let lowest = covered.entry((writer, collection)).or_insert(from);
         *lowest = from.min(*lowest);
     }
-    let mut pairs = candidate_pairs(replica);
-    pairs.sort_by_key(|(_, faulty)| (faulty.log().n, faulty.id()));
-    let mut dids = DidCache::default();
+    let store = replica.store();
     let mut forks = Vec::new();
-    for (other, faulty) in pairs {
-        let Some(writer) = faulty
-            .author()
-            .as_str()
-            .and_then(|did| dids.parse(did).ok())
-        else {
-            continue;
-        };
-        let line = (writer.to_string().into(), faulty.collection().into());
-        if covered.get(&line).is_none_or(|from| faulty.log().n < *from)
-            && let Some(fork) = check_pair(replica, other, faulty)
+    for candidate in store.lines().fork_candidates() {
+        let line = (candidate.author.into(), candidate.collection.into());
+        if covered
+            .get(&line)
+            .is_none_or(|from| candidate.position < *from)
+            && let Some((other, faulty)) = store
+                .get(&candidate.other)
+                .zip(store.get(&candidate.faulty))
+            && let Some(fork) = check_pair(replica, &other, &faulty)
         {
             covered.insert(line, fork.from);
             forks.push(fork);
         }
     }
     forks
-}
-
-/// Returns candidate pairs: two versions at the same line position, or a version whose `log.prev`
-/// is not its predecessor in the line. The second of each pair is in the faulty line.
-fn candidate_pairs(replica: &Replica) -> Vec<(&Version, &Version)> {
-    let store = replica.store();
-    let mut by_position: HashMap<(&Text, &str, u64), &Version> = HashMap::new();
-    let mut pairs = Vec::new();
-    for version in store.versions() {
-        let position = (version.author(), version.collection(), version.log().n);
-        if let Some(other) = by_position.insert(position, version) {
-            pairs.push((other, &**version));
-        }
-        let previous = version.log().prev.and_then(|prev| store.get(&prev));
-        if let Some(previous) = previous {
-            let is_predecessor = previous.author() == version.author()
-                && previous.collection() == version.collection()
-                && previous.log().n + 1 == version.log().n;
-            if !is_predecessor {
-                pairs.push((previous, version));
-            }
-        }
-    }
-    pairs
 }
 
 fn check_pair(replica: &Replica, one: &Version, other: &Version) -> Option<DetectedFork> {

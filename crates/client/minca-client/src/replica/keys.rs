@@ -57,7 +57,7 @@ impl<'a> Keys<'a> {
     /// Returns the keys whose changes were allowed but are now struck. Members may have written with
     /// them in the meantime.
     pub(super) fn struck_keys(self, state: &State) -> Vec<ListedKey> {
-        let changes = self.replica.store.versions_in("sys.key").filter(|change| {
+        let changes = self.replica.store.resident_in("sys.key").filter(|change| {
             let status = self.replica.gatekeeper().history().status(&change.id());
             matches!(status, Some(Status::Struck { .. }))
         });
@@ -130,7 +130,7 @@ impl<'a> Keys<'a> {
         let versions = self
             .replica
             .store
-            .versions_in(BOXES)
+            .resident_in(BOXES)
             .map(|version| &**version);
         versions
             .filter_map(move |version| Some((version, KeyBox::from_json(space, version.body()?)?)))
@@ -153,7 +153,7 @@ impl<'a> Keys<'a> {
             .versions_at(&record_keys::member_key(account));
         let standing: Vec<VerifiedVersion> = versions
             .filter(|version| self.replica.stands(version))
-            .filter_map(|version| VerifiedVersion::from_stored((**version).clone(), &mut dids))
+            .filter_map(|version| VerifiedVersion::from_stored((*version).clone(), &mut dids))
             .collect();
         current_member_key(account, &standing)
     }
@@ -196,11 +196,11 @@ impl<'a> Keys<'a> {
 
     /// Returns the DIDs of the keys that signed a stored version for `account`.
     pub fn signing_keys(self, account: &Did) -> BTreeSet<String> {
-        self.replica
-            .store
-            .versions()
-            .filter(|version| author_account(version) == Some(*account))
-            .filter_map(|version| version.author().as_str().map(str::to_owned))
+        let account = account.to_string();
+        let signers = self.replica.store.lines().signers().into_iter();
+        signers
+            .filter(|signer| signer.account == account)
+            .map(|signer| signer.key)
             .collect()
     }
 

@@ -102,7 +102,7 @@ impl Replica {
     ) -> Replica {
         let gatekeeper = Gatekeeper::new(space, &store);
         let sync = SyncMachine::new(device.did(), gatekeeper, holds);
-        let device_key_reused = store.has_foreign_version_by(&device.did());
+        let device_key_reused = store.lines().has_foreign_version_by(&device.did());
         let mut replica = Replica {
             device,
             store,
@@ -186,7 +186,7 @@ impl Replica {
     /// Consumes the replica and returns its store.
     pub fn into_store(mut self) -> LocalStore {
         self.close_mirrors();
-        std::mem::take(&mut self.store)
+        std::mem::replace(&mut self.store, LocalStore::in_memory())
     }
 
     /// Returns the effects that push a locally written version to the connected peers.
@@ -232,7 +232,7 @@ impl Replica {
             _ => &[],
         });
         let mut versions = ids.filter_map(|id| self.store.get(id));
-        if versions.any(|version| version.collection() == BOXES || is_access_change(version)) {
+        if versions.any(|version| version.collection() == BOXES || is_access_change(&version)) {
             self.key_writer().learn_keys();
         }
     }
@@ -266,7 +266,7 @@ impl Replica {
     /// Switches to `device`. Every version that its key wrote in this space must be stored locally.
     /// The replica must then reconnect, because peers know it by the old key.
     pub fn set_device(&mut self, device: Device) {
-        self.device_key_reused = self.store.has_foreign_version_by(&device.did());
+        self.device_key_reused = self.store.lines().has_foreign_version_by(&device.did());
         self.device = device;
         self.sync.reset_session(self.device.did());
     }

@@ -132,14 +132,15 @@ impl Drafter<'_> {
             .latest_version(&write.collection, &key, |version| {
                 !gatekeeper.is_chain_refused(version, &self.replica.store)
             });
-        let position = previous.map_or(Position::FIRST, Position::after);
+        let position = previous.as_deref().map_or(Position::FIRST, Position::after);
         // A version that does not become current keeps its body only with `retain`.
         let current = self.replica.store.current(&key);
         let may_be_superseded = current.is_some_and(|current| current.seq() >= position.seq);
         let log = self
             .replica
             .store
-            .next_log_position(&self.replica.device.did(), &write.collection);
+            .lines()
+            .next_position(&self.replica.device.did(), &write.collection);
         let retain = write.retain
             || may_be_superseded
             || self.should_retain(&write.collection, seen, position.seq, write.body.is_none());
@@ -216,7 +217,7 @@ impl Drafter<'_> {
             .definition_candidates(collection, seen);
         let definition = ids.first().and_then(|id| self.replica.store.get(id));
         let Some(OpenedBody::Body(Value::Object(definition))) =
-            definition.map(|definition| self.replica.space().open(definition))
+            definition.map(|definition| self.replica.space().open(&definition))
         else {
             return false;
         };

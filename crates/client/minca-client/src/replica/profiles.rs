@@ -1,6 +1,7 @@
 //! Profiles: the name and contact key that an account publishes in a space (03 §11).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use clock::UnixTime;
 use minca_record::agreement::AgreementPublicKey;
@@ -29,10 +30,11 @@ impl Replica {
     pub fn profiles(&self) -> BTreeMap<Did, Profile> {
         let versions = self.store.versions_in(PROFILES);
         let accounts: BTreeSet<Did> = versions
-            .filter_map(|version| author_account(version))
+            .filter_map(|version| author_account(&version))
             .collect();
         let profile = |account: Did| {
-            let body = self.space().open(self.profile_version(&account)?);
+            let version = self.profile_version(&account)?;
+            let body = self.space().open(&version);
             let body = body.as_object()?;
             let name = body.str_member("name")?.to_owned();
             let contact_key = body.str_member("contactKey");
@@ -50,6 +52,7 @@ impl Replica {
     pub fn set_profile(&mut self, name: &str, now: UnixTime) -> Result<Version, WriteError> {
         let account = self.device.account();
         let previous = self.profile_version(&account.did());
+        let previous = previous.as_deref();
         let body = previous.and_then(|version| self.space().open(version).as_object().cloned());
         let mut body: Object = body.unwrap_or_default();
         body.insert("name", name);
@@ -71,7 +74,7 @@ impl Replica {
 
     /// Returns the account's latest version of its profile that stands. Any member can write at that
     /// record key, so versions by other accounts are skipped.
-    fn profile_version(&self, account: &Did) -> Option<&Version> {
+    fn profile_version(&self, account: &Did) -> Option<Arc<Version>> {
         self.latest_version(PROFILES, &record_key(account), |version| {
             author_account(version) == Some(*account) && self.stands(version)
         })

@@ -1,17 +1,22 @@
 //! Record queries on a [`Replica`]. Each record resolves to its latest version that stands.
 
+use std::sync::Arc;
+
 use clock::UnixTime;
 use minca_access::history::Verdict;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
-use minca_record::files::file_refs;
+use minca_record::files::{FileRef, file_refs};
 use minca_record::json::Value;
 use minca_record::time::parse_date_time;
 use minca_record::version::Version;
+use minca_sync::message::is_system;
 
 use super::{Replica, validation};
 use crate::space::OpenedBody;
 use crate::storage::files::SealedFile;
+use crate::storage::local_store::record_index::RecordSummary;
+pub use crate::storage::local_store::record_index::{Order, RecordRange};
 use crate::sync::gatekeeper::author_account;
 
 /// A record with its decrypted body.
@@ -45,52 +50,77 @@ pub struct Record {
     pub is_unchecked: bool,
 }
 
-/// The order of a collection's records. Records with equal times are ordered by key.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Order {
-    /// By key. Generated keys do not follow the order of writing.
-    #[default]
-    Key,
-    /// By the time of the first version. An edit does not move a record.
-    Created,
-    /// By the time of the current version.
-    Updated,
-}
+/// The number of records that one query loads, so that other spaces can use the database meanwhile.
+const RECORDS_PER_QUERY: usize = 500;
 
-/// A run of consecutive records in a collection.
-#[derive(Clone, Copy, Debug)]
-pub struct RecordRange<'a> {
-    /// The order of the records.
-    pub order: Order,
-    /// Whether that order is reversed.
-    pub is_descending: bool,
-    /// The time and key that the run follows. [`Order::Key`] ignores the time.
-    pub after: Option<(UnixTime, &'a str)>,
-    /// The maximum number of records.
-    pub limit: usize,
+impl Record {
+    fn new(
+        summary: RecordSummary,
+        collection: &str,
+        (body, links): (OpenedBody, Option<Value>),
+        files: &[FileRef],
+    ) -> Record {
+        let files = match body.as_value() {
+            Some(body) if !files.is_empty() => SealedFile::find_in_body(body, files),
+            _ => Vec::new(),
+        };
+        Record {
+            id: summary.id,
+            key: summary.key,
+            collection: collection.to_owned(),
+            seq: summary.seq,
+            author: summary.author,
+            creator: summary.creator,
+            created_at: summary.created_at,
+            updated_at: summary.updated_at,
+            body,
+            links: links
+                .as_ref()
+                .and_then(Value::as_array)
+                .unwrap_or_default()
+                .to_vec(),
+            files,
+            is_unchecked: summary.is_unchecked,
+        }
+    }
 }
 
 impl Replica {
-    /// Returns some of a collection's [`records`](Replica::records).
+    /// Returns some of the [`records`](Replica::records) of an app's collection. The cost does not depend on the
+    /// number of other records, except that the first read after an access change or a new key judges them all.
     pub fn records_in(&self, collection: &str, range: RecordRange<'_>) -> Vec<Record> {
-        let rank = |time: UnixTime, key: &str| {
-            ((range.order != Order::Key).then_some(time), key.to_owned())
-        };
-        let rank_of = |record: &Record| match range.order {
-            Order::Updated => rank(record.updated_at, &record.key),
-            _ => rank(record.created_at, &record.key),
-        };
-        let mut records = self.records(Some(collection));
-        records.sort_by_cached_key(rank_of);
-        let mut wanted = std::cmp::Ordering::Greater;
-        if range.is_descending {
-            records.reverse();
-            wanted = wanted.reverse();
+        self.update_record_index();
+        let mut records: Vec<Record> = Vec::new();
+        while records.len() < range.limit {
+            let last = records.last().map(|last| match range.order {
+                Order::Updated => (last.updated_at, last.key.as_str()),
+                Order::Key | Order::Created => (last.created_at, last.key.as_str()),
+            });
+            let limit = RECORDS_PER_QUERY.min(range.limit - records.len());
+            let part = RecordRange {
+                after: last.or(range.after),
+                limit,
+                ..range
+            };
+            let rows = self.store.record_index().range(collection, part);
+            let is_last_part = rows.len() < limit;
+            for (summary, body) in rows {
+                let version = summary
+                    .has_lists
+                    .then(|| self.store.get(&summary.id))
+                    .flatten();
+                let links = version.as_ref().and_then(|version| version.member("links"));
+                let files = version.as_deref().map(file_refs).unwrap_or_default();
+                let content =
+                    self.space()
+                        .open_body(collection, &summary.key, body.as_ref(), links);
+                records.push(Record::new(summary, collection, content, &files));
+            }
+            if is_last_part {
+                break;
+            }
         }
-        if let Some((time, key)) = range.after {
-            records.retain(|record| rank_of(record).cmp(&rank(time, key)) == wanted);
-        }
-        records.truncate(range.limit);
+        self.store.save_caches();
         records
     }
 
@@ -98,49 +128,108 @@ impl Replica {
     /// that stands (03 §5). Deleted records are omitted. Generated keys do not follow the order of
     /// writing; sort by [`Record::created_at`] for that.
     pub fn records(&self, collection: Option<&str>) -> Vec<Record> {
-        self.store
-            .current_versions()
-            .filter(|version| collection.is_none_or(|name| name == version.collection()))
-            .filter_map(|current| self.resolve_record(current))
+        let Some(collection) = collection else {
+            let collections = self.store.sums().map(|(name, _)| name);
+            let mut records: Vec<Record> = collections
+                .flat_map(|name| self.records(Some(name)))
+                .collect();
+            records.sort_by(|one, other| one.key.cmp(&other.key));
+            return records;
+        };
+        if self.is_indexed(collection) {
+            let all = RecordRange {
+                order: Order::Key,
+                is_descending: false,
+                after: None,
+                limit: usize::MAX,
+            };
+            return self.records_in(collection, all);
+        }
+        let keys = self.store.keys_in(collection);
+        let records = keys.iter().filter_map(|key| self.record(key));
+        records
+            .filter(|record| record.collection == collection)
             .collect()
     }
 
     /// Returns the record at `key`, resolved as in [`records`](Replica::records).
     pub fn record(&self, key: &str) -> Option<Record> {
-        self.resolve_record(self.store.current(key)?)
-    }
-
-    fn resolve_record(&self, current: &Version) -> Option<Record> {
-        let version = visible_version(self, current.collection(), current.key())?;
-        if version.deleted() {
-            return None;
-        }
-        self.to_record(version)
+        let version = self.resolve(self.store.current(key)?)?;
+        self.to_record(&version)
     }
 
     /// Decrypts any stored version, whether or not it is current or stands.
     pub(crate) fn to_record(&self, version: &Version) -> Option<Record> {
+        let content = self.space().open_with_links(version);
+        Some(Record::new(
+            self.summarize(version)?,
+            version.collection(),
+            content,
+            &file_refs(version),
+        ))
+    }
+
+    /// Judges the records that may have changed since the last call. The caller must then save the store's caches.
+    pub(super) fn update_record_index(&self) {
+        let excluded = self.rescue_scope.excluded_prefix();
+        let conditions = format!("{} {excluded:?}", self.gatekeeper().verdict_inputs());
+        let watermark = self.store.watermark("records", conditions);
+        let judged = watermark.get();
+        if judged == self.store.revision() {
+            return;
+        }
+        // If this is interrupted, the index mixes verdicts under the old and the new conditions.
+        watermark.set(judged);
+        let index = self.store.record_index();
+        for key in self
+            .store
+            .keys_changed_after(judged, |name| !self.rescue_scope.excludes(name))
+        {
+            let current = self
+                .store
+                .current(&key)
+                .filter(|current| self.is_indexed(current.collection()));
+            let visible = current.and_then(|current| self.resolve(current));
+            match visible.and_then(|version| self.summarize(&version)) {
+                Some(summary) if index.contains(&summary) => {}
+                Some(summary) => index.put(&summary),
+                None => index.remove(&key),
+            }
+        }
+        watermark.set(self.store.revision());
+    }
+
+    /// The library reads the system collections after each access change, which must not judge the app's records.
+    fn is_indexed(&self, collection: &str) -> bool {
+        !is_system(collection) && !self.rescue_scope.excludes(collection)
+    }
+
+    /// Returns the version that readers see in place of a record's `current` one, unless that is a delete.
+    fn resolve(&self, current: Arc<Version>) -> Option<Arc<Version>> {
+        let visible = if !current.is_stub() && self.stands(&current) {
+            current
+        } else {
+            visible_version(self, current.collection(), current.key())?
+        };
+        (!visible.deleted()).then_some(visible)
+    }
+
+    fn summarize(&self, version: &Version) -> Option<RecordSummary> {
         let first = version.genesis().and_then(|id| self.store.get(&id));
-        let first = first.map_or(version, |first| first);
-        let (body, links) = self.space().open_with_links(version);
-        let find_files = |body| SealedFile::find_in_body(body, &file_refs(version));
-        Some(Record {
+        let first = first.as_deref().unwrap_or(version);
+        Some(RecordSummary {
             id: version.id(),
             key: version.key().to_owned(),
-            collection: version.collection().to_owned(),
             seq: version.seq(),
             author: author_account(version)?,
             creator: author_account(first)?,
             created_at: written_at(first),
             updated_at: written_at(version),
-            links: links
-                .as_ref()
-                .and_then(Value::as_array)
-                .unwrap_or_default()
-                .to_vec(),
-            files: body.as_value().map(find_files).unwrap_or_default(),
-            body,
             is_unchecked: validation::is_unchecked(self, version),
+            has_lists: version
+                .member("links")
+                .or(version.member("files"))
+                .is_some(),
         })
     }
 
@@ -154,25 +243,27 @@ impl Replica {
         collection: &str,
         key: &str,
         filter: impl Fn(&Version) -> bool,
-    ) -> Option<&Version> {
-        let mut versions = self.store.versions_at(key).map(|version| &**version);
+    ) -> Option<Arc<Version>> {
+        let mut versions = self.store.versions_at(key);
         versions.find(|version| version.collection() == collection && filter(version))
     }
 }
 
 /// Returns the version that readers see at `key` in `collection`. It may be a delete or a stub.
-pub(super) fn visible_version<'a>(
-    replica: &'a Replica,
+pub(super) fn visible_version(
+    replica: &Replica,
     collection: &str,
     key: &str,
-) -> Option<&'a Version> {
-    let latest = |skip_stubs: bool| {
-        replica.latest_version(collection, key, |version| {
-            !(skip_stubs && version.is_stub()) && replica.stands(version)
-        })
-    };
+) -> Option<Arc<Version>> {
+    let is_visible =
+        |version: &Arc<Version>| version.collection() == collection && replica.stands(version);
     // A current stub has a successor that is missing or was refused. Show the last known body.
-    latest(replica.store.current(key)?.is_stub()).or_else(|| latest(false))
+    if replica.store.current(key)?.is_stub()
+        && let Some(whole) = replica.store.whole_versions_at(key).find(is_visible)
+    {
+        return Some(whole);
+    }
+    replica.store.versions_at(key).find(is_visible)
 }
 
 fn written_at(version: &Version) -> UnixTime {

@@ -4,14 +4,12 @@
 //! The rescue repeats a source that readers cannot see. The new version is then the source, so a rescue
 //! that was interrupted or completed can always run again.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use clock::UnixTime;
 use minca_access::history::Verdict;
 use minca_access::{BOXES, MEMBER_KEYS};
-use minca_record::content_id::ContentId;
-use minca_record::did::Did;
 use minca_record::json::Value;
 use minca_record::requirement::ACCESS_COLLECTIONS;
 use minca_record::version::Version;
@@ -19,7 +17,7 @@ use minca_record::version::Version;
 use super::forks::OwnForks;
 use super::{Maintenance, MaintenanceEvent, Replica, Write, WriteError};
 use crate::space::{OpenedBody, Space};
-use crate::storage::local_store::{JournalError, LocalStore};
+use crate::storage::local_store::JournalError;
 use crate::sync::gatekeeper::{author_account, is_access_change};
 use crate::sync::reductions::ReductionSet;
 
@@ -28,25 +26,26 @@ use crate::sync::reductions::ReductionSet;
 pub(crate) struct RescueScope {
     /// The prefix of the collections that the app rescues itself.
     excluded: Option<&'static str>,
-    /// The [`record_revision`] at which each record was last examined, by record key.
-    examined: HashMap<String, RecordRevision>,
-    /// The length of the access history, the number of space keys and the device key that `examined` is valid for.
-    conditions: Option<(usize, usize, Did)>,
 }
 
 impl RescueScope {
     pub(crate) fn excluding(prefix: Option<&'static str>) -> RescueScope {
-        RescueScope {
-            excluded: prefix,
-            ..RescueScope::default()
-        }
+        RescueScope { excluded: prefix }
+    }
+
+    pub(super) fn excluded_prefix(&self) -> Option<&'static str> {
+        self.excluded
+    }
+
+    /// Returns whether the app reads and rescues a collection's versions itself.
+    pub(super) fn excludes(&self, collection: &str) -> bool {
+        self.excluded
+            .is_some_and(|prefix| collection.starts_with(prefix))
     }
 
     fn includes(&self, version: &Version) -> bool {
         let collection = version.collection();
-        let is_excluded = self
-            .excluded
-            .is_some_and(|prefix| collection.starts_with(prefix));
+        let is_excluded = self.excludes(collection);
         // Other maintenance tasks write key boxes and member keys again.
         !is_excluded && !is_access_change(version) && ![BOXES, MEMBER_KEYS].contains(&collection)
     }
@@ -59,20 +58,17 @@ pub(super) fn run(
     now: UnixTime,
     outcome: &mut Maintenance,
 ) -> Result<(), JournalError> {
-    let history_len = replica.gatekeeper().history().len();
-    let key_count = replica.space().space_keys().count();
-    let conditions = Some((history_len, key_count, replica.device.did()));
-    if replica.rescue_scope.conditions != conditions {
-        replica.rescue_scope.conditions = conditions;
-        replica.rescue_scope.examined.clear();
-        report_withdrawn_writes(replica, &mut outcome.events);
-    }
+    let inputs = replica.gatekeeper().verdict_inputs();
+    let conditions = format!("{inputs} {}", replica.device.did());
+    let watermark = replica.store.watermark("rescue", conditions);
+    let changed = changed_records(replica, watermark.get());
+    report_withdrawn_writes(replica, &changed, &mut outcome.events);
 
     let mut rescued = Vec::new();
     let mut lost = Vec::new();
     let mut refused = Vec::new();
     let mut obsolete = Vec::new();
-    for key in records_to_examine(replica, forks) {
+    for key in records_to_examine(replica, forks, changed) {
         let mut unrescued = None;
         let source = hidden_source(replica, forks, &key);
         if let Some(source) = source.or_else(|| overruled_write(replica, &key)) {
@@ -97,8 +93,6 @@ pub(super) fn run(
         let ids = store.versions_at(&key).map(|version| version.id());
         let kept = ids.filter(|id| store.rescue_log().get(id).is_some());
         obsolete.extend(kept.filter(|id| Some(*id) != unrescued));
-        let revision = record_revision(store, &key);
-        replica.rescue_scope.examined.insert(key, revision);
     }
     replica.store.erase_kept(&obsolete)?;
     replica.sync.remove_freed_files(&mut replica.store);
@@ -108,18 +102,38 @@ pub(super) fn run(
             .events
             .push(MaintenanceEvent::Rescued { keys: rescued });
     }
-    report_failures(replica, forks, lost, refused, &mut outcome.events)
+    report_failures(replica, forks, lost, refused, &mut outcome.events)?;
+    watermark.set(replica.store.revision());
+    replica.store.save_caches();
+    Ok(())
+}
+
+/// Returns the keys of the records that have changed after `revision`, unless nothing can be withdrawn.
+fn changed_records(replica: &Replica, revision: u64) -> Vec<String> {
+    let has_reductions = !replica.gatekeeper().history().reductions().is_empty();
+    let has_forks = !replica.gatekeeper().history().forks().is_empty();
+    let has_kept = replica.store.rescue_log().kept().next().is_some();
+    if !has_reductions && !has_forks && !has_kept {
+        return Vec::new();
+    }
+    replica.store.keys_changed_after(revision, |name| {
+        has_kept || !replica.rescue_scope.excludes(name)
+    })
 }
 
 /// Adds an event for the records whose current version this device wrote, and a reduction has withdrawn.
-fn report_withdrawn_writes(replica: &mut Replica, events: &mut Vec<MaintenanceEvent>) {
+fn report_withdrawn_writes(
+    replica: &mut Replica,
+    keys: &[String],
+    events: &mut Vec<MaintenanceEvent>,
+) {
     let store = &replica.store;
     let reductions = ReductionSet::all(replica.gatekeeper(), store);
-    let mut withdrawn: Vec<Arc<Version>> = store
-        .current_versions()
+    let mut withdrawn: Vec<Arc<Version>> = keys
+        .iter()
+        .filter_map(|key| store.current(key))
         .filter(|version| store.is_own(&version.id()) && replica.rescue_scope.includes(version))
         .filter(|version| reductions.withdraws(version, store) && !replica.stands(version))
-        .cloned()
         .collect();
     let log = replica.store.rescue_log_mut();
     withdrawn.retain(|version| log.mark_reported(version.id()));
@@ -141,7 +155,7 @@ fn report_failures(
 ) -> Result<(), JournalError> {
     let changes: Vec<Arc<Version>> = ACCESS_COLLECTIONS
         .iter()
-        .flat_map(|collection| replica.store.versions_in(collection))
+        .flat_map(|collection| replica.store.resident_in(collection))
         .filter(|change| forks.reaches(change) && !replica.stands(change))
         .cloned()
         .collect();
@@ -168,24 +182,29 @@ fn report_failures(
     replica.store.commit()
 }
 
-/// Returns the keys of the records that may have a hidden source, and have changed since their last examination.
-fn records_to_examine(replica: &Replica, forks: &OwnForks) -> BTreeSet<String> {
+/// Returns those of `keys` whose records may have a hidden source.
+fn records_to_examine(replica: &Replica, forks: &OwnForks, mut keys: Vec<String>) -> Vec<String> {
     let store = &replica.store;
-    let mut versions: Vec<&Arc<Version>> = store.rescue_log().kept().collect();
-    if !forks.is_empty() {
-        versions.extend(store.versions().filter(|version| forks.reaches(version)));
-    }
+    let kept: HashSet<&str> = store
+        .rescue_log()
+        .kept()
+        .map(|version| version.key())
+        .collect();
     let reductions = ReductionSet::own(replica.gatekeeper(), store);
-    if !reductions.is_empty() {
-        let current = store.current_versions();
-        versions.extend(current.filter(|version| reductions.withdraws(version, store)));
-    }
-    let examined = &replica.rescue_scope.examined;
-    let keys: BTreeSet<&str> = versions.iter().map(|version| version.key()).collect();
-    keys.into_iter()
-        .filter(|key| examined.get(*key) != Some(&record_revision(store, key)))
-        .map(str::to_owned)
-        .collect()
+    let is_forked = |key: &str| {
+        !forks.is_empty()
+            && store
+                .versions_at(key)
+                .any(|version| forks.reaches(&version))
+    };
+    let is_withdrawn = |key: &str| {
+        !reductions.is_empty()
+            && store
+                .current(key)
+                .is_some_and(|current| reductions.withdraws(&current, store))
+    };
+    keys.retain(|key| kept.contains(key.as_str()) || is_forked(key) || is_withdrawn(key));
+    keys
 }
 
 /// Returns a record's source if readers cannot see it. The result has its body if this device does.
@@ -193,7 +212,7 @@ fn hidden_source(replica: &Replica, forks: &OwnForks, key: &str) -> Option<Arc<V
     let store = &replica.store;
     let account = replica.device.account().did();
     for stored in store.versions_at(key) {
-        let version = store.rescue_log().get(&stored.id()).unwrap_or(stored);
+        let version = store.rescue_log().get(&stored.id()).unwrap_or(&stored);
         let is_hidden = match replica.gatekeeper().verdict(version, store) {
             Verdict::Stands => stored.is_stub(),
             Verdict::Withdrawn
@@ -220,7 +239,7 @@ fn overruled_write(replica: &Replica, key: &str) -> Option<Arc<Version>> {
     let winner = standing.next()?;
     let write = store.rescue_log().get(&standing.next()?.id())?;
     let base = store
-        .ancestors(winner)
+        .ancestors(&winner)
         .find(|version| replica.stands(version))?;
     let is_overruled = store.is_own(&write.id())
         && !store.is_own(&winner.id())
@@ -228,7 +247,7 @@ fn overruled_write(replica: &Replica, key: &str) -> Option<Arc<Version>> {
         && store
             .ancestors(write)
             .any(|version| version.id() == base.id())
-        && replica.space().open(winner) != replica.space().open(write);
+        && replica.space().open(&winner) != replica.space().open(write);
     (is_overruled && replica.rescue_scope.includes(write)).then(|| Arc::clone(write))
 }
 
@@ -248,16 +267,4 @@ fn repetition(space: &Space, source: &Version) -> Option<Write> {
         retain: source.retain(),
         ..Write::new(source.collection(), Some(source.key().to_owned()), body)
     })
-}
-
-/// A record's number of versions, and its latest whole version.
-type RecordRevision = (usize, Option<ContentId>);
-
-/// Returns a value that changes when a record gains a version or a body.
-fn record_revision(store: &LocalStore, key: &str) -> RecordRevision {
-    let whole = store.versions_at(key).find(|version| !version.is_stub());
-    (
-        store.versions_at(key).count(),
-        whole.map(|version| version.id()),
-    )
 }

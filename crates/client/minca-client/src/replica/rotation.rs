@@ -76,7 +76,7 @@ impl<'a> KeyExposure<'a> {
     /// Returns the stored assignments, removals and stepdowns, each with the account that it affects.
     pub(super) fn membership_changes(self) -> impl Iterator<Item = (&'a Text, &'a Version)> {
         let changes = MEMBERSHIP_COLLECTIONS.iter();
-        let changes = changes.flat_map(|collection| self.replica.store.versions_in(collection));
+        let changes = changes.flat_map(|collection| self.replica.store.resident_in(collection));
         changes.filter_map(|change| {
             let account = change.body()?.as_object()?.get("did")?.as_text()?;
             Some((account, &**change))
@@ -86,11 +86,8 @@ impl<'a> KeyExposure<'a> {
     /// Returns whether `key_change` has not seen an applied change to a non-reader that may have its
     /// key. The next key change sees all of them.
     fn has_unseen_departure(self, state: &State, key_change: ContentId) -> bool {
-        let seen = self
-            .replica
-            .store
-            .get(&key_change)
-            .map(|change| change.seen());
+        let change = self.replica.store.get(&key_change);
+        let seen = change.as_deref().map(Version::seen);
         // An account that had already left can sign any number of backdated departures.
         let was_member = |account: &Text| {
             let account = account.as_str().and_then(|did| Did::parse(did).ok());

@@ -168,7 +168,7 @@ impl Inheritance<'_> {
             };
             let has_joined = roles.values().any(|assignment| {
                 let version = self.replica.store.get(assignment);
-                version.and_then(|version| author_account(version)) == Some(account)
+                version.as_deref().and_then(author_account) == Some(account)
             });
             let is_former_member = old.gatekeeper().history().is_former_member(&account);
             if is_former_member && !old_members.contains(&account) && !has_joined {
@@ -305,7 +305,7 @@ fn welcomes(replica: &Replica) -> BTreeMap<Did, Welcome> {
             && replica.stands(version)
     });
     let welcomes = versions.filter_map(|version| {
-        let body = replica.space().open(version).as_value()?.clone();
+        let body = replica.space().open(&version).as_value()?.clone();
         let fields = body.as_object()?;
         let recipient = Did::parse(fields.str_member("to")?).ok()?;
         let space = ContentId::parse(fields.str_member("space")?).ok()?;

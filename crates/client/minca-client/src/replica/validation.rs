@@ -167,8 +167,8 @@ fn definition_body(
     let mut statuses = Vec::new();
     let mut body = None;
     for version in ids.iter().filter_map(|id| replica.store.get(id)) {
-        let opened = space.open(version);
-        statuses.push(DefinitionStatus::from_version(version, opened.as_value()));
+        let opened = space.open(&version);
+        statuses.push(DefinitionStatus::from_version(&version, opened.as_value()));
         if let OpenedBody::Body(opened) = opened {
             body = opened.into_object();
         }

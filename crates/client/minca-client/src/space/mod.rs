@@ -457,28 +457,50 @@ impl Space {
     /// Returns a version's body and its list of links, decrypting them if necessary. Malformed
     /// links count as none (02 §5.1).
     pub(crate) fn open_with_links(&self, version: &Version) -> (OpenedBody, Option<Value>) {
-        match version.body() {
-            _ if version.deleted() => (OpenedBody::Deleted, None),
+        if version.deleted() {
+            return (OpenedBody::Deleted, None);
+        }
+        self.open_body(
+            version.collection(),
+            version.key(),
+            version.body(),
+            version.member("links"),
+        )
+    }
+
+    /// Like [`open_with_links`](Space::open_with_links), for the members of a version that is not a delete.
+    pub(crate) fn open_body(
+        &self,
+        collection: &str,
+        key: &str,
+        body: Option<&Value>,
+        links: Option<&Value>,
+    ) -> (OpenedBody, Option<Value>) {
+        match body {
             None => (OpenedBody::Stub, None),
             Some(body) if is_sealed_body(body) => {
-                let mut plaintext = self.decrypt(version, body).unwrap_or_default();
+                let mut plaintext = self.decrypt(collection, key, body).unwrap_or_default();
                 let body = plaintext.remove("body");
                 let body = body.map_or(OpenedBody::Unreadable, OpenedBody::Body);
                 (body, plaintext.remove("links").filter(are_links))
             }
-            Some(body) => (
-                OpenedBody::Body(body.clone()),
-                version.member("links").cloned(),
-            ),
+            Some(body) => (OpenedBody::Body(body.clone()), links.cloned()),
         }
     }
 
-    fn decrypt(&self, version: &Version, body: &Value) -> Option<Object> {
+    /// Returns the ids of the keys that this device has, sorted.
+    pub(crate) fn key_ids(&self) -> Vec<&str> {
+        let mut ids: Vec<&str> = self.keys.iter().map(|keys| keys.key_id.as_str()).collect();
+        ids.sort_unstable();
+        ids
+    }
+
+    fn decrypt(&self, collection: &str, key: &str, body: &Value) -> Option<Object> {
         let body = body.as_object()?;
         let key_id = body.str_member("keyId")?;
         let keys = self.keys.iter().find(|keys| keys.key_id == key_id)?;
         let sealed = base64url::decode(body.str_member("sealed")?).ok()?;
-        let associated_data = self.associated_data(version.collection(), version.key(), key_id);
+        let associated_data = self.associated_data(collection, key, key_id);
         let bytes = envelope::open(&keys.seal_key, RECORD_BODY, &associated_data, &sealed).ok()?;
         from_slice(&bytes, MAX_MESSAGE_DEPTH).ok()?.into_object()
     }

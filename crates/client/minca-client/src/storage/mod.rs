@@ -2,12 +2,14 @@
 //! other clients share.
 
 pub(crate) mod change_stamp;
+pub(crate) mod database;
 pub(crate) mod directory;
 mod error;
 pub mod files;
 pub mod local_store;
 pub(crate) mod open_journals;
 pub(crate) mod registry;
+pub(crate) mod salvage;
 pub(crate) mod writer;
 
 pub use error::StorageError;

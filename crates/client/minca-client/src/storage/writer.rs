@@ -36,10 +36,6 @@ impl WriterState {
         })
     }
 
-    pub(crate) fn has_id(&self) -> bool {
-        self.id.is_some()
-    }
-
     /// Returns the store writer id, generating one if necessary.
     pub(crate) fn ensure_id(&mut self) -> Result<String, StorageError> {
         if let Some(id) = &self.id {

@@ -4,7 +4,7 @@
 //! It owns the space and the access history, replayed from the stored access versions. It runs a
 //! host's checks, and also those that a host cannot: rules on encrypted bodies (02 §7, §8) and
 //! writes to an account's own spaces (03 §5.2 step 3). A version may be stored before its key
-//! arrives, so every read judges it again.
+//! arrives, so a new key can change its verdict.
 
 use std::collections::HashMap;
 
@@ -18,7 +18,7 @@ use minca_record::definition::DefinitionStatus;
 use minca_record::did::{Did, DidCache};
 use minca_record::json::{Object, Value};
 use minca_record::links::Link;
-use minca_record::note::{Note, UnverifiedNote};
+use minca_record::note::Note;
 use minca_record::requirement::{ACCESS_COLLECTIONS, is_access_collection};
 use minca_record::rules::{Content, RuleError, check_content, check_final, has_rules};
 use minca_record::version::{
@@ -115,6 +115,17 @@ impl Gatekeeper {
         self.history.lock()
     }
 
+    /// Returns a digest of all that a verdict depends on, other than the versions of the same record.
+    pub(crate) fn verdict_inputs(&self) -> ContentId {
+        let release = env!("CARGO_PKG_VERSION");
+        let inputs = format!(
+            "{release} {} {:?}",
+            self.history().len(),
+            self.space.key_ids()
+        );
+        ContentId::of(inputs.as_bytes())
+    }
+
     /// Runs the checks that need no local state (02 §9, steps 1 to 6).
     ///
     /// # Errors
@@ -206,7 +217,7 @@ impl Gatekeeper {
             };
         }
         let previous = version.prev().and_then(|prev| store.get(&prev));
-        if previous.is_some_and(|previous| self.is_chain_refused(previous, store)) {
+        if previous.is_some_and(|previous| self.is_chain_refused(&previous, store)) {
             Verdict::Refused
         } else {
             self.record_verdict(version, store)
@@ -228,19 +239,39 @@ impl Gatekeeper {
             return false;
         }
         let mut cache = self.refused_chains.lock();
-        let mut uncached = Vec::new();
-        let mut next = Some(version);
-        while let Some(version) = next.filter(|version| !cache.contains_key(&version.id())) {
-            uncached.push(version);
-            next = version.prev().and_then(|prev| Some(&**store.get(&prev)?));
+        let is_refused = |version: &Version| {
+            version.retain() && self.record_verdict(version, store) == Verdict::Refused
+        };
+        if let Some(cached) = cache.get(&version.id()) {
+            return *cached;
         }
-        let mut is_refused = next.is_some_and(|cached| cache.get(&cached.id()) == Some(&true));
-        for version in uncached.into_iter().rev() {
-            is_refused = is_refused
-                || (version.retain() && self.record_verdict(version, store) == Verdict::Refused);
-            cache.insert(version.id(), is_refused);
+        // Nearly every record has no refused version at all, so its stubs need not be loaded.
+        if version.prev().is_none_or(|prev| !cache.contains_key(&prev)) {
+            let retained = store
+                .whole_versions_at(version.key())
+                .filter(|version| version.retain());
+            let verdicts: Vec<(ContentId, bool)> = retained
+                .map(|version| (version.id(), is_refused(&version)))
+                .collect();
+            if verdicts.iter().all(|(_, is_refused)| !is_refused) {
+                cache.extend(verdicts);
+                return false;
+            }
         }
-        is_refused
+        let mut uncached = vec![(version.id(), is_refused(version))];
+        let mut result = false;
+        for ancestor in store.ancestors(version) {
+            if let Some(cached) = cache.get(&ancestor.id()) {
+                result = *cached;
+                break;
+            }
+            uncached.push((ancestor.id(), is_refused(&ancestor)));
+        }
+        for (id, is_refused) in uncached.into_iter().rev() {
+            result |= is_refused;
+            cache.insert(id, result);
+        }
+        result
     }
 
     /// Judges a version outside the access collections (03 §5.2), given that its chain is complete.
@@ -257,11 +288,12 @@ impl Gatekeeper {
         let author = version
             .author()
             .as_str()
-            .and_then(|did| Did::parse(did).ok());
+            .and_then(|did| Did::parse_trusted(did).ok())
+            .filter(Did::is_compressed);
         let author = author.unwrap_or(*root);
         self.check_owner_wrote(version, root, &author)?;
         let first = version.genesis().and_then(|first| store.get(&first));
-        let creator = first.and_then(|first| author_account(first));
+        let creator = first.as_deref().and_then(author_account);
         let is_creator = version.seq() == 0 || creator == Some(*root);
         let (opened, links) = self.space.open_with_links(version);
         let body = match &opened {
@@ -296,7 +328,7 @@ impl Gatekeeper {
         {
             check_final(Some(definition), version)?;
             let first = first.filter(|first| first.retain() && definition.rules.fixed.is_some());
-            let first = first.map(|first| self.space.open(first));
+            let first = first.map(|first| self.space.open(&first));
             let links = links.as_ref().and_then(Value::as_array).unwrap_or_default();
             let content = Content {
                 body: opened.as_value(),
@@ -334,9 +366,9 @@ impl Gatekeeper {
     ) -> DefinitionStatus {
         let ids = self.history().definition_candidates(collection, seen);
         let versions = ids.iter().filter_map(|id| store.get(id));
-        DefinitionStatus::resolve(versions.map(|version| match self.space.open(version) {
-            OpenedBody::Body(body) => DefinitionStatus::from_version(version, Some(&body)),
-            _ => DefinitionStatus::from_version(version, None),
+        DefinitionStatus::resolve(versions.map(|version| match self.space.open(&version) {
+            OpenedBody::Body(body) => DefinitionStatus::from_version(&version, Some(&body)),
+            _ => DefinitionStatus::from_version(&version, None),
         }))
     }
 
@@ -359,7 +391,7 @@ fn wait_for(dependency: Dependency) -> Decision {
 /// # Errors
 /// [`ChainError`] if the version's chain can never be valid.
 fn check_chain(version: &Version, store: &LocalStore) -> Result<ChainStatus, ChainError> {
-    let stored = |id: Option<ContentId>| store.get(&id?).map(|stored| ChainEntry::from(&**stored));
+    let stored = |id: Option<ContentId>| store.get(&id?).map(|stored| ChainEntry::from(&*stored));
     let prev = stored(version.prev());
     let genesis = stored(version.genesis());
     check_chain_links(version, prev.as_ref(), genesis.as_ref())
@@ -370,7 +402,7 @@ pub(crate) fn replay_history(space: &Space, store: &LocalStore) -> History {
     let mut history = History::new(space.constitution());
     let mut dids = DidCache::default();
     for collection in ACCESS_COLLECTIONS {
-        for version in store.versions_in(collection) {
+        for version in store.resident_in(collection) {
             let verified = VerifiedVersion::from_stored((**version).clone(), &mut dids);
             let event =
                 verified.and_then(|verified| parse_stored_event(&verified, space.id()).ok());
@@ -390,10 +422,7 @@ pub(crate) fn is_access_change(version: &Version) -> bool {
 /// Returns the account that authored a stored version. The note is not verified again, since it was
 /// checked on receipt.
 pub fn author_account(version: &Version) -> Option<Did> {
-    match version.proof() {
-        None => Did::parse_author(version.author().as_str()?).ok(),
-        Some(proof) => Some(UnverifiedNote::from_json(proof).ok()?.issuer()),
-    }
+    Did::parse_trusted(version.claimed_root()?).ok()
 }
 
 /// Returns the `id` field of an unverified version.

@@ -1,7 +1,6 @@
 //! Validates, stores and acknowledges versions received from peers (05 §8).
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::Arc;
 
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
@@ -198,7 +197,7 @@ impl<'a> Ingest<'a> {
         };
         let store = &*self.store;
         let hides = |reductions: &ReductionSet<'_>| {
-            reductions.withdraws(by, store) && !reductions.withdraws(displaced, store)
+            reductions.withdraws(&by, store) && !reductions.withdraws(&displaced, store)
         };
         let own = || ReductionSet::own(self.gatekeeper, store);
         let departures = || ReductionSet::departures(self.gatekeeper, store);
@@ -206,7 +205,6 @@ impl<'a> Ingest<'a> {
             || (store.is_own(&displaced.id())
                 && hides(self.departures.get_or_insert_with(departures)))
         {
-            let displaced = Arc::new(displaced.clone());
             self.store.rescue_log_mut().keep(displaced);
         }
     }
@@ -215,10 +213,8 @@ impl<'a> Ingest<'a> {
     /// a branch can win by its length alone, and no other device may have the write.
     fn keep_concurrent_write(&mut self, incoming: &Version) {
         let store = &*self.store;
-        let whole = store
-            .versions_at(incoming.key())
-            .find(|version| !version.is_stub());
-        let Some(own) = whole.filter(|version| store.is_own(&version.id())).cloned() else {
+        let whole = store.whole_versions_at(incoming.key()).next();
+        let Some(own) = whole.filter(|version| store.is_own(&version.id())) else {
             return;
         };
         let ancestors = store.ancestors(incoming);
@@ -235,7 +231,7 @@ impl<'a> Ingest<'a> {
         let is_withdrawn = |version: &Version| reductions.withdraws(version, store);
         let previous = store.ancestors(incoming).next();
         if !is_withdrawn(&own)
-            && (is_withdrawn(incoming) || previous.is_some_and(|version| is_withdrawn(version)))
+            && (is_withdrawn(incoming) || previous.is_some_and(|version| is_withdrawn(&version)))
         {
             self.store.rescue_log_mut().keep(own);
         }

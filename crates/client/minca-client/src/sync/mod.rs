@@ -153,6 +153,8 @@ impl SyncMachine {
             Err(error) => self.outbox.emit(Event::MessageDropped { from, error }),
             Ok(message) => self.dispatch(from, message, store)?,
         }
+        // After a failed query, the responses may be incomplete.
+        store.check_usable()?;
         self.remove_freed_files(store);
         Ok(self.outbox.take())
     }

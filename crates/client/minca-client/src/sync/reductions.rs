@@ -48,7 +48,7 @@ impl<'a> ReductionSet<'a> {
             .iter()
             .filter_map(|id| store.get(id))
             .filter(|change| change.collection() != "sys.fork")
-            .filter_map(|change| VerifiedVersion::from_stored((**change).clone(), &mut dids))
+            .filter_map(|change| VerifiedVersion::from_stored((*change).clone(), &mut dids))
             .filter_map(|change| gatekeeper.parse_event(&change)?.ok())
             .filter(filter)
             .collect();

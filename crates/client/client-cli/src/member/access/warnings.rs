@@ -107,7 +107,7 @@ pub(super) fn foreign_key_owner(replica: &Replica, key: &Did, account: &Did) -> 
     let signed = replica.store().versions();
     let signed = signed.filter(|version| *version.author() == key_text);
     let mut owners: Vec<Did> = signed
-        .filter_map(|version| author_account(version))
+        .filter_map(|version| author_account(&version))
         .collect();
     if owners.contains(account) {
         None

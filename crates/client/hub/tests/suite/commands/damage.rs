@@ -65,13 +65,8 @@ fn damaged_labels_are_not_overwritten_and_do_not_stop_sync() {
 }
 
 #[test]
-fn a_deleted_journal_is_restored_from_the_data_folder() {
-    let (first, second) = with_damaged("state/*/spaces/*/versions.jsonl");
-    assert_contains(
-        &first.error(&["sync"]),
-        "versions.jsonl is damaged: delete it",
-    );
-    first.shell("rm .hub/state/*/spaces/*/versions.jsonl");
+fn a_damaged_database_is_rebuilt_from_the_data_folder() {
+    let (first, second) = with_damaged("state/*/database/store.sqlite");
     assert_nothing_lost(&first, &second);
 }
 

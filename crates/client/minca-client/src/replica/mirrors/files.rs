@@ -2,8 +2,7 @@
 
 use std::collections::{BTreeMap, HashSet};
 
-use minca_record::files::{FileId, file_refs};
-use minca_record::version::Version;
+use minca_record::files::FileId;
 
 use crate::storage::StorageError;
 use crate::storage::directory::Stamp;
@@ -50,7 +49,7 @@ impl FileIndex {
 
     /// Returns the referenced files of which the mirror has no known copy.
     pub(super) fn missing(&self, store: &LocalStore) -> HashSet<FileId> {
-        let referenced = store.referenced_files().copied();
+        let referenced = store.file_references().all().into_iter();
         referenced
             .filter(|id| !self.verified.contains_key(id) && !self.listed.contains(id))
             .collect()
@@ -65,7 +64,7 @@ impl FileIndex {
         sources: &mut FileSources,
     ) -> Result<(), StorageError> {
         let mut result = Ok(());
-        for id in store.referenced_files() {
+        for id in &store.file_references().all() {
             if !self.verified.contains_key(id) {
                 result = result.and(self.push_file(writer, id, sources));
             }
@@ -121,21 +120,13 @@ impl FileIndex {
                     .collect::<HashSet<_>>(),
             ),
         };
-        if own.iter().all(|id| store.references_file(id)) {
+        let is_superseded = |id: &FileId| {
+            !store.references_file(id) && store.file_references().is_listed_by_superseded(id)
+        };
+        let ids: Vec<FileId> = own.iter().copied().filter(is_superseded).collect();
+        if ids.is_empty() {
             return Ok(());
         }
-        let is_superseded = |version: &Version| {
-            let versions = store.versions_at(version.key());
-            let mut later = versions.take_while(|later| later.id() != version.id());
-            version.is_stub() && later.any(|later| !later.is_stub())
-        };
-        let superseded = store.versions().filter(|version| is_superseded(version));
-        let ids = superseded
-            .flat_map(|version| file_refs(version))
-            .map(|file| file.id);
-        let ids: Vec<FileId> = ids
-            .filter(|id| own.contains(id) && !store.references_file(id))
-            .collect();
         for id in &ids {
             self.verified.remove(id);
         }

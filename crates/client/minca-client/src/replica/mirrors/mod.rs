@@ -1,7 +1,6 @@
 //! Syncs a [`Replica`] with its data folder and with extra mirror directories (05 §14.5, §16.4).
 
 mod files;
-mod index;
 mod segments;
 
 use std::collections::HashSet;
@@ -25,8 +24,7 @@ use crate::storage::registry::Registry;
 use crate::storage::writer::WriterState;
 use crate::storage::{StorageError, Warnings};
 use files::{FileIndex, FileSources};
-use index::IndexFile;
-use segments::{SegmentMirror, Segments};
+use segments::SegmentMirror;
 
 /// The file that distinguishes an extra mirror from the empty mount point of an unplugged drive.
 const MARKER: &str = ".holdfast-mirror";
@@ -69,9 +67,7 @@ pub(crate) fn blob_store(path: &Path) -> Directory {
 /// Returns whether the blob store `root` has a version of `space` that one of its founders has signed. Nothing
 /// else in a mirror shows that a space exists, because anyone may be able to write there.
 pub(crate) fn has_founders_version(root: &Directory, space: &Space) -> bool {
-    let writers = root.join(space.id());
-    let mut segments = SegmentMirror::new(writers, Segments::new(), Warnings::default());
-    segments.any_entry(|entry| {
+    segments::any_entry(&root.join(space.id()), |entry| {
         version::check(entry, space.id())
             .is_ok_and(|verified| is_by_founder(&verified.version, space))
     })
@@ -134,7 +130,7 @@ pub(crate) struct MirrorConfig {
     /// The data folder's blob store.
     pub(crate) folder: Directory,
     pub(crate) extra: Vec<PathBuf>,
-    /// The device's directory for the space, which has an index for each mirror.
+    /// The device's directory for the space.
     pub(crate) local: PathBuf,
     pub(crate) writer: WriterState,
     pub(crate) registry: Registry,
@@ -162,7 +158,6 @@ struct Mirror {
     extra_path: Option<PathBuf>,
     segments: SegmentMirror,
     files: FileIndex,
-    index: IndexFile,
     /// Whether the last pull succeeded.
     is_pulled: bool,
     /// The store's revision at the last push, or `None` if a push is due regardless.
@@ -179,14 +174,13 @@ impl Mirror {
         };
         let hash = |path: &Path| hex::encode(&sha256(path.as_os_str().as_encoded_bytes())[..8]);
         let name = extra_path.map_or_else(|| "folder".to_owned(), hash);
-        let path = config.local.join(format!("{name}.index"));
-        let (index, segments, verified) = IndexFile::load(path, &replica.store);
+        let index = replica.store.mirror_index(name);
+        let verified = index.verified_files();
         let space = replica.space().id();
         Mirror {
             extra_path: extra_path.map(Path::to_owned),
-            segments: SegmentMirror::new(root.join(space), segments, warnings.clone()),
+            segments: SegmentMirror::new(root.join(space), index, warnings.clone()),
             files: FileIndex::new(FileMirror::new(&root, space), verified),
-            index,
             is_pulled: false,
             pushed: None,
             failure: None,
@@ -200,7 +194,7 @@ impl Mirror {
         Some(MirrorStatus {
             path,
             failure: self.failure.clone().or_else(unread),
-            missing_versions: self.segments.partition(store).1.len(),
+            missing_versions: self.segments.index().missing_versions().len(),
             missing_files: self.files.missing(store),
         })
     }
@@ -220,6 +214,7 @@ impl Mirror {
     fn pull(
         &mut self,
         replica: &mut Replica,
+        writer: &mut WriterState,
         pulled: &mut Vec<ContentId>,
     ) -> Result<bool, StorageError> {
         let was_pulled = std::mem::take(&mut self.is_pulled);
@@ -229,7 +224,7 @@ impl Mirror {
             return Err(StorageError::at(path)(io::Error::other(message)));
         }
         // Listing the files is expensive, and they rarely change without a segment.
-        let has_changed = self.segments.pull(replica, pulled)? || !was_pulled;
+        let has_changed = self.segments.pull(replica, writer, pulled)? || !was_pulled;
         if has_changed {
             self.files.scan();
         }
@@ -257,6 +252,15 @@ impl Mirror {
 
 impl Mirrors {
     fn sync(&mut self, replica: &mut Replica) -> Result<Vec<ContentId>, StorageError> {
+        let pulled = self.exchange(replica);
+        replica.store.save_caches();
+        replica.store.erase_dropped_bodies();
+        let pulled = pulled?;
+        replica.store.check_usable()?;
+        Ok(pulled)
+    }
+
+    fn exchange(&mut self, replica: &mut Replica) -> Result<Vec<ContentId>, StorageError> {
         let pulled = self.pull(replica);
         if let Some(key) = replica.key_to_retire {
             self.config.writer.retire(key)?;
@@ -276,8 +280,7 @@ impl Mirrors {
         if !registry.contains(self.config.listed_by, space)? {
             return Err(StorageError::SpaceRemoved(space));
         }
-        // After a failed write, memory has versions that the journal lacks. Publishing one could
-        // fork this device's line.
+        // Publishing a version that is not durable could fork this device's line.
         replica.store.commit()?;
         // A damaged entry is reported by `merge_keys`.
         let mut keys = registry.keys(space).unwrap_or_default();
@@ -291,7 +294,7 @@ impl Mirrors {
         let mut pulled = Vec::new();
         let mut any_changed = false;
         for mirror in &mut self.all {
-            match mirror.pull(replica, &mut pulled) {
+            match mirror.pull(replica, &mut self.config.writer, &mut pulled) {
                 Ok(has_changed) => any_changed |= has_changed,
                 Err(error @ StorageError::Journal(_)) => return Err(error),
                 Err(error) if mirror.extra_path.is_none() => return Err(error),
@@ -355,20 +358,13 @@ impl Mirrors {
     }
 
     fn save_indexes(&mut self, replica: &Replica) {
-        // The segment that proves a key's reuse must be read again until that is recorded.
-        if replica.key_to_retire.is_some() {
-            return;
+        for mirror in &self.all {
+            mirror
+                .segments
+                .index()
+                .set_verified_files(&mirror.files.verified);
         }
-        for mirror in &mut self.all {
-            if let Err(error) = mirror
-                .index
-                .save(&mirror.segments.segments, &mirror.files.verified)
-            {
-                self.config
-                    .warnings
-                    .report("a mirror's index was not saved", &error);
-            }
-        }
+        replica.store.save_caches();
     }
 }
 
@@ -403,7 +399,7 @@ impl Replica {
     pub fn recheck_mirrors(&mut self) {
         let all = self.mirrors.iter_mut().flat_map(|mirrors| &mut mirrors.all);
         for mirror in all.filter(|mirror| mirror.extra_path.is_some() && mirror.is_pulled) {
-            mirror.segments.segments.clear();
+            mirror.segments.forget_all();
             mirror.files.verified.clear();
             mirror.is_pulled = false;
         }
@@ -447,8 +443,8 @@ impl Replica {
         if !std::thread::panicking() {
             self.close_mirrors();
         }
-        self.mirrors = None;
         self.store.close();
+        self.mirrors = None;
     }
 
     /// Syncs the mirrors a last time and detaches them.
@@ -461,6 +457,8 @@ impl Replica {
             Err(StorageError::SpaceRemoved(_)) => return,
             Err(error) => mirrors.config.warnings.report(FOLDER_NOT_SYNCED, &error),
         }
+        // The next start can then read a page at once.
+        self.update_record_index();
         mirrors.save_indexes(self);
     }
 }

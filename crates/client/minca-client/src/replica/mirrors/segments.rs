@@ -14,6 +14,8 @@ use minca_record::version::{Version, check_body};
 use crate::replica::Replica;
 use crate::storage::directory::{Directory, Stamp};
 use crate::storage::local_store::LocalStore;
+use crate::storage::local_store::mirror_index::{MirrorIndex, Segment, SegmentKey, Status};
+use crate::storage::writer::WriterState;
 use crate::storage::{StorageError, Warnings};
 use crate::sync::{Effect, Event};
 
@@ -30,60 +32,76 @@ const MAX_SMALL_SEGMENTS: usize = 8;
 /// Bounds a pull while other writers keep changing the mirror.
 const MAX_PULL_PASSES: usize = 4;
 
-/// A store writer's id and a segment's file name.
-type SegmentKey = (String, String);
-
-pub(super) type Segments = BTreeMap<SegmentKey, Segment>;
-
-/// A segment that was read or written.
-pub(super) struct Segment {
-    pub(super) stamp: Stamp,
-    /// Its stored versions, and whether each is a stub in the segment.
-    pub(super) versions: Vec<(ContentId, bool)>,
-    pub(super) is_small: bool,
-    pub(super) status: Status,
+/// Returns whether reading a segment again may store more of it.
+fn may_be_unblocked(segment: &Segment, replica: &Replica) -> bool {
+    match segment.status {
+        Status::Pending(revision) => revision != replica.store.revision(),
+        Status::PartlyRefused(length) => length != replica.gatekeeper().history().len(),
+        Status::Stored | Status::Damaged => false,
+    }
 }
 
-/// The result of reading a segment.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Status {
-    /// The journal has all of its entries. Only such a segment may be compacted.
-    Stored,
-    /// It had refused entries, or none in a known format, at this length of the access history.
-    PartlyRefused(usize),
-    /// It has versions that waited for a dependency at this revision of the store.
-    Pending(u64),
-    /// It does not match its hash. It may still be arriving.
-    Damaged,
-}
-
-impl Segment {
-    fn may_be_unblocked(&self, replica: &Replica) -> bool {
-        match self.status {
-            Status::Pending(revision) => revision != replica.store.revision(),
-            Status::PartlyRefused(length) => length != replica.gatekeeper().history().len(),
-            Status::Stored | Status::Damaged => false,
+/// Lists the segments of all store writers. `skip` receives the error of each writer that cannot be listed.
+fn list(
+    writers: &Directory,
+    mut skip: impl FnMut(&StorageError),
+) -> Result<BTreeMap<SegmentKey, Stamp>, StorageError> {
+    let mut listed = BTreeMap::new();
+    for writer in writers.subdirectories()? {
+        let directory = writers.join(&writer);
+        let stamps = directory.files().and_then(|mut names| {
+            names.retain(|name| SegmentName::parse(name).is_some());
+            directory.stamps(names)
+        });
+        let with_writer = |(name, stamp)| ((writer.clone(), name), stamp);
+        match stamps {
+            Ok(stamps) => listed.extend(stamps.into_iter().map(with_writer)),
+            Err(error) => skip(&error),
         }
     }
+    Ok(listed)
+}
+
+/// Returns whether a readable segment has an entry that satisfies `predicate`. The entries are unchecked.
+pub(super) fn any_entry(writers: &Directory, mut predicate: impl FnMut(Value) -> bool) -> bool {
+    let listed = list(writers, |_| {}).unwrap_or_default();
+    listed.keys().any(|(writer, name)| {
+        let read = writers.join(writer).read(name, MAX_SEGMENT_BYTES);
+        let bytes = read.ok().flatten().unwrap_or_default();
+        segment_versions(&bytes).into_iter().any(&mut predicate)
+    })
 }
 
 /// The segments of one space in one mirror.
 pub(super) struct SegmentMirror {
     writers: Directory,
+    index: MirrorIndex,
     /// The segments as of the last pull.
-    pub(super) segments: Segments,
+    segments: BTreeMap<SegmentKey, Segment>,
     /// Why the last pull could not read a segment or a writer's directory.
     read_error: Option<String>,
     warnings: Warnings,
 }
 
 impl SegmentMirror {
-    pub(super) fn new(writers: Directory, segments: Segments, warnings: Warnings) -> SegmentMirror {
+    pub(super) fn new(writers: Directory, index: MirrorIndex, warnings: Warnings) -> SegmentMirror {
         SegmentMirror {
             writers,
-            segments,
+            index,
+            segments: BTreeMap::new(),
             read_error: None,
             warnings,
+        }
+    }
+
+    pub(super) fn index(&self) -> &MirrorIndex {
+        &self.index
+    }
+
+    /// Makes the next pull read every segment.
+    pub(super) fn forget_all(&mut self) {
+        for (_, segment) in self.index.segments() {
+            self.index.remove(segment);
         }
     }
 
@@ -92,41 +110,32 @@ impl SegmentMirror {
     pub(super) fn pull(
         &mut self,
         replica: &mut Replica,
+        writer: &mut WriterState,
         pulled: &mut Vec<ContentId>,
     ) -> Result<bool, StorageError> {
         let mut has_changed = false;
         for _ in 0..MAX_PULL_PASSES {
             self.read_error = None;
-            let listed = self.list()?;
-            let known_count = self.segments.len();
-            self.segments
-                .retain(|key, segment| listed.get(key) == Some(&segment.stamp));
-            has_changed |= self.segments.len() < known_count;
+            let listed = list(&self.writers.clone(), |error| {
+                self.skip("a store writer was skipped", error)
+            })?;
+            let mut outdated = self.load_index(&listed);
             let mut any_vanished = false;
             for (key, stamp) in listed {
                 let known = self.segments.get(&key);
-                if known.is_some_and(|segment| !segment.may_be_unblocked(replica)) {
+                if known.is_some_and(|segment| !may_be_unblocked(segment, replica)) {
                     continue;
                 }
-                match self.writers.join(&key.0).read(&key.1, MAX_SEGMENT_BYTES) {
-                    Ok(Some(bytes)) if count_values(&bytes) > MAX_SEGMENT_VALUES => {
-                        let path = self.writers.join(&key.0).path(&key.1);
-                        let cause = format!("the file has more than {MAX_SEGMENT_VALUES} values");
-                        let error = io::Error::new(io::ErrorKind::FileTooLarge, cause);
-                        self.skip("a segment was skipped", &StorageError::at(&path)(error));
-                    }
+                match self.read(&key) {
                     Ok(Some(bytes)) => {
                         let (versions, status) = self.ingest(&key, &bytes, replica, pulled)?;
+                        // The segment that proves a key's reuse must be read again until that is recorded.
+                        if let Some(reused) = replica.key_to_retire {
+                            writer.retire(reused)?;
+                        }
                         let is_small = bytes.len() < SMALL_SEGMENT_BYTES;
-                        self.segments.insert(
-                            key,
-                            Segment {
-                                stamp,
-                                versions,
-                                is_small,
-                                status,
-                            },
-                        );
+                        let segment = self.index.add(&key, stamp, is_small, status, &versions);
+                        outdated.extend(self.segments.insert(key, segment));
                         has_changed = true;
                     }
                     // Its writer compacted it into a segment that the listing may have missed.
@@ -134,22 +143,42 @@ impl SegmentMirror {
                     Err(error) => self.skip("a segment was skipped", &error),
                 }
             }
+            for segment in outdated {
+                self.index.remove(segment);
+                has_changed = true;
+            }
             let mut segments = self.segments.values();
-            if !any_vanished && !segments.any(|segment| segment.may_be_unblocked(replica)) {
+            if !any_vanished && !segments.any(|segment| may_be_unblocked(segment, replica)) {
                 break;
             }
         }
         Ok(has_changed)
     }
 
-    /// Returns whether a readable segment has an entry that satisfies `predicate`. The entries are unchecked.
-    pub(super) fn any_entry(&mut self, mut predicate: impl FnMut(Value) -> bool) -> bool {
-        let listed = self.list().unwrap_or_default();
-        listed.keys().any(|(writer, name)| {
-            let read = self.writers.join(writer).read(name, MAX_SEGMENT_BYTES);
-            let bytes = read.ok().flatten().unwrap_or_default();
-            segment_versions(&bytes).into_iter().any(&mut predicate)
-        })
+    /// Loads the index's segments that are still in the mirror, and returns the others.
+    fn load_index(&mut self, listed: &BTreeMap<SegmentKey, Stamp>) -> Vec<Segment> {
+        self.segments.clear();
+        let mut outdated = Vec::new();
+        for (key, segment) in self.index.segments() {
+            if listed.get(&key) == Some(&segment.stamp) {
+                outdated.extend(self.segments.insert(key, segment));
+            } else {
+                outdated.push(segment);
+            }
+        }
+        outdated
+    }
+
+    fn read(&self, (writer, name): &SegmentKey) -> Result<Option<Vec<u8>>, StorageError> {
+        let directory = self.writers.join(writer);
+        match directory.read(name, MAX_SEGMENT_BYTES)? {
+            Some(bytes) if count_values(&bytes) > MAX_SEGMENT_VALUES => {
+                let cause = format!("the file has more than {MAX_SEGMENT_VALUES} values");
+                let error = io::Error::new(io::ErrorKind::FileTooLarge, cause);
+                Err(StorageError::at(&directory.path(name))(error))
+            }
+            bytes => Ok(bytes),
+        }
     }
 
     fn skip(&mut self, context: &str, error: &StorageError) {
@@ -182,38 +211,8 @@ impl SegmentMirror {
         keys.any(|other| other.0 == key.0 && counter(&other.1) > counter(&key.1))
     }
 
-    /// Splits the store's versions into those that the mirror has and those that it lacks.
-    pub(super) fn partition<'a>(
-        &self,
-        store: &'a LocalStore,
-    ) -> (Vec<&'a Version>, Vec<&'a Version>) {
-        let mirrored = self.segments.values().flat_map(|segment| &segment.versions);
-        let mirrored: HashSet<(ContentId, bool)> = mirrored.copied().collect();
-        let versions = store.versions().map(|version| &**version);
-        versions.partition(|version| {
-            mirrored.contains(&(version.id(), false))
-                || (version.is_stub() && mirrored.contains(&(version.id(), true)))
-        })
-    }
-
-    fn list(&mut self) -> Result<BTreeMap<SegmentKey, Stamp>, StorageError> {
-        let mut listed = BTreeMap::new();
-        for writer in self.writers.subdirectories()? {
-            let directory = self.writers.join(&writer);
-            let stamps = directory.files().and_then(|mut names| {
-                names.retain(|name| SegmentName::parse(name).is_some());
-                directory.stamps(names)
-            });
-            let with_writer = |(name, stamp)| ((writer.clone(), name), stamp);
-            match stamps {
-                Ok(stamps) => listed.extend(stamps.into_iter().map(with_writer)),
-                Err(error) => self.skip("a store writer was skipped", &error),
-            }
-        }
-        Ok(listed)
-    }
-
-    /// Stores a segment's new versions. Returns its [`Segment::versions`] and its status.
+    /// Stores a segment's new versions. Returns those that the store has, with whether each is a stub in the
+    /// segment, and the segment's status.
     fn ingest(
         &self,
         key: &SegmentKey,
@@ -275,73 +274,70 @@ impl SegmentMirror {
     /// Writes the versions that the mirror lacks, together with those of the own segments that are
     /// due for compaction, and then deletes those segments. Must follow a successful pull.
     pub(super) fn push(&mut self, writer: &str, store: &LocalStore) -> Result<(), StorageError> {
-        let (others, mut versions) = self.partition(store);
-        let mut obsolete = self.due_for_compaction(writer, store, !versions.is_empty());
+        // In the order of their revisions, versions follow their dependencies.
+        let mut versions = self.index.missing_versions();
+        let mut obsolete = self.due_for_compaction(writer, !versions.is_empty());
         // Versions that other writers have are rewritten too, since those may be compacting as well.
         let rewritten = obsolete.iter().filter_map(|key| self.segments.get(key));
-        let rewritten = rewritten.flat_map(|segment| &segment.versions);
-        let rewritten: HashSet<ContentId> = rewritten.map(|(id, _)| *id).collect();
-        versions.extend(
-            others
-                .into_iter()
-                .filter(|version| rewritten.contains(&version.id())),
-        );
-        versions.sort_by_cached_key(|version| version.item());
+        versions.extend(rewritten.flat_map(|segment| self.index.versions_of(segment)));
 
         let own = self.writers.join(writer);
         own.remove_temp_files()?;
         let own_keys = self.segments.keys().filter(|key| key.0 == writer);
         let counters = own_keys.filter_map(|key| Some(SegmentName::parse(&key.1)?.counter));
         let mut counter = counters.max().unwrap_or(0);
-        let mut remaining = versions.into_iter().peekable();
+        let mut remaining = versions
+            .into_values()
+            .filter_map(|id| Some((id, store.get_encoded(&id)?)))
+            .peekable();
         while remaining.peek().is_some() {
             let mut content = SegmentWriter::new();
             let mut versions = Vec::new();
-            while let Some(version) = remaining.next_if(|_| content.len() < TARGET_SEGMENT_BYTES) {
-                content.push(&version.encode());
-                versions.push((version.id(), version.is_stub()));
+            while let Some((id, (json, is_stub))) =
+                remaining.next_if(|_| content.len() < TARGET_SEGMENT_BYTES)
+            {
+                content.push(&json);
+                versions.push((id, is_stub));
             }
             let bytes = content.finish();
             counter = counter.saturating_add(1);
             let name = SegmentName::new(counter, &bytes).to_string();
             own.write(&name, &bytes)?;
-            let segment = Segment {
-                stamp: own
-                    .stamps([name.clone()])?
-                    .remove(&name)
-                    .unwrap_or_default(),
-                versions,
-                is_small: bytes.len() < SMALL_SEGMENT_BYTES,
-                status: Status::Stored,
-            };
+            let stamp = own
+                .stamps([name.clone()])?
+                .remove(&name)
+                .unwrap_or_default();
             let key = (writer.to_owned(), name);
+            let is_small = bytes.len() < SMALL_SEGMENT_BYTES;
+            let segment = self
+                .index
+                .add(&key, stamp, is_small, Status::Stored, &versions);
             // A planted segment can saturate the counter, so that a name repeats.
             obsolete.remove(&key);
-            self.segments.insert(key, segment);
+            if let Some(replaced) = self.segments.insert(key, segment) {
+                self.index.remove(replaced);
+            }
         }
+        // After a failed query, the new segments may lack versions of the old ones.
+        store.check_usable()?;
+        self.index.mark_complete(store.revision());
         own.remove(obsolete.iter().map(|key| key.1.clone()))?;
-        self.segments.retain(|key, _| !obsolete.contains(key));
+        for segment in obsolete.iter().filter_map(|key| self.segments.remove(key)) {
+            self.index.remove(segment);
+        }
         Ok(())
     }
 
     /// Returns the own segments that are fully stored, and that have a superseded body (02 §4.9) or
     /// are among too many small ones, counting the one that `is_adding` announces.
-    fn due_for_compaction(
-        &self,
-        writer: &str,
-        store: &LocalStore,
-        is_adding: bool,
-    ) -> BTreeSet<SegmentKey> {
+    fn due_for_compaction(&self, writer: &str, is_adding: bool) -> BTreeSet<SegmentKey> {
         let own = self.segments.iter();
         let own = own.filter(|(key, segment)| key.0 == writer && segment.status == Status::Stored);
         let small_count = own.clone().filter(|(_, segment)| segment.is_small).count();
         let small_count = small_count + usize::from(is_adding);
-        let is_superseded = |(id, is_stub): &(ContentId, bool)| {
-            !is_stub && store.get(id).is_some_and(|stored| stored.is_stub())
-        };
-        let due = own.filter(|(_, segment)| {
-            segment.versions.iter().any(is_superseded)
-                || (segment.is_small && small_count >= MAX_SMALL_SEGMENTS)
+        let superseded = self.index.segments_with_superseded_body();
+        let due = own.filter(|(key, segment)| {
+            superseded.contains(key) || (segment.is_small && small_count >= MAX_SMALL_SEGMENTS)
         });
         due.map(|(key, _)| key.clone()).collect()
     }

@@ -1,55 +1,55 @@
 //! The persistent state of the [rescue](crate::replica::MaintenanceEvent::Rescued) in one space.
-//!
-//! It has its own file, because earlier releases would drop its entries from the space's journal.
 
 use std::collections::{HashMap, HashSet};
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use minca_record::content_id::ContentId;
 use minca_record::files::{FileId, file_refs};
 use minca_record::version::Version;
+use rusqlite::params;
 
-use super::journal::{Entry, Journal, JournalError};
+use crate::storage::database::SpaceDatabase;
+use crate::storage::database::sql::version_column;
 
 /// The displaced bodies that await a rescue, and the failures that were reported. Peers receive neither.
-#[derive(Debug, Default)]
+/// The store's next commit makes each change durable.
+#[derive(Debug)]
 pub(crate) struct RescueLog {
+    database: SpaceDatabase,
     kept: HashMap<ContentId, Arc<Version>>,
     /// The files that `kept` references.
     files: HashSet<FileId>,
-    reported: HashSet<ContentId>,
-    /// `None` in a store without a journal.
-    path: Option<PathBuf>,
-    /// `None` until the file exists. Most spaces never need it.
-    journal: Option<Journal>,
-    staged: Vec<Entry>,
 }
 
 impl RescueLog {
-    pub(super) fn open(path: PathBuf) -> Result<RescueLog, JournalError> {
-        let mut log = RescueLog::default();
-        if !matches!(path.try_exists(), Ok(false)) {
-            let (journal, entries) = Journal::open(&path, None)?;
-            for entry in entries {
-                match entry {
-                    Entry::Version { version, .. } => log.keep(version),
-                    Entry::Reported(id) => _ = log.mark_reported(id),
-                    Entry::Stored { .. } => {}
-                }
-            }
-            log.staged.clear();
-            log.journal = Some(journal);
+    pub(super) fn load(database: SpaceDatabase) -> RescueLog {
+        let query = "SELECT json FROM kept_versions WHERE space = ?1";
+        let kept =
+            database.read(|sql, space| sql.all(query, [space], |row| version_column(row, 0)));
+        RescueLog {
+            database,
+            files: kept
+                .iter()
+                .flat_map(file_refs)
+                .map(|file| file.id)
+                .collect(),
+            kept: kept
+                .into_iter()
+                .map(|version| (version.id(), Arc::new(version)))
+                .collect(),
         }
-        log.path = Some(path);
-        Ok(log)
     }
 
-    /// Keeps a whole version and its files. The store's next commit makes this durable.
+    /// Keeps a whole version and its files.
     pub(crate) fn keep(&mut self, version: Arc<Version>) {
         let files = file_refs(&version).into_iter().map(|file| file.id);
         self.files.extend(files);
-        self.staged.push(kept_entry(&version));
+        self.database.write(|sql, space| {
+            sql.execute(
+                "INSERT OR IGNORE INTO kept_versions (space, id, json) VALUES (?1, ?2, ?3)",
+                params![space, version.id().to_string(), version.encode()],
+            )
+        });
         self.kept.insert(version.id(), version);
     }
 
@@ -61,52 +61,39 @@ impl RescueLog {
         self.kept.values()
     }
 
-    /// Returns `false` if the version was already marked. The store's next commit makes the mark durable.
+    /// Returns `false` if the version was already marked.
     pub(crate) fn mark_reported(&mut self, id: ContentId) -> bool {
-        let is_new = self.reported.insert(id);
-        if is_new {
-            self.staged.push(Entry::Reported(id));
+        let id = id.to_string();
+        let query = "SELECT 1 FROM reported_versions WHERE space = ?1 AND id = ?2";
+        if self
+            .database
+            .read(|sql, space| sql.exists(query, params![space, id]))
+        {
+            return false;
         }
-        is_new
+        let statement = "INSERT INTO reported_versions (space, id) VALUES (?1, ?2)";
+        self.database
+            .write(|sql, space| sql.execute(statement, params![space, id]));
+        true
     }
 
     pub(super) fn references_file(&self, file: &FileId) -> bool {
         self.files.contains(file)
     }
 
-    pub(super) fn commit(&mut self) -> Result<(), JournalError> {
-        let staged = std::mem::take(&mut self.staged);
-        let Some(path) = self.path.as_ref().filter(|_| !staged.is_empty()) else {
-            return Ok(());
-        };
-        let journal = match &mut self.journal {
-            Some(journal) => journal,
-            missing => missing.insert(Journal::open(path, None)?.0),
-        };
-        journal.append(&staged)
-    }
-
     /// Erases these kept versions. Returns the files that no other kept version references.
-    pub(super) fn erase(&mut self, ids: &[ContentId]) -> Result<Vec<FileId>, JournalError> {
+    pub(super) fn erase(&mut self, ids: &[ContentId]) -> Vec<FileId> {
+        let statement = "DELETE FROM kept_versions WHERE space = ?1 AND id = ?2";
         for id in ids {
             self.kept.remove(id);
+            self.database
+                .write(|sql, space| sql.execute(statement, params![space, id.to_string()]));
         }
-        if let Some(journal) = &mut self.journal {
-            let reported = self.reported.iter().copied().map(Entry::Reported);
-            let entries: Vec<Entry> = self.kept.values().map(kept_entry).chain(reported).collect();
-            journal.rewrite(&entries)?;
-        }
+        self.database.request_erasure();
         let files = self.kept().flat_map(|version| file_refs(version));
         let files: HashSet<FileId> = files.map(|file| file.id).collect();
         let freed = self.files.difference(&files).copied().collect();
         self.files = files;
-        Ok(freed)
-    }
-}
-
-fn kept_entry(version: &Arc<Version>) -> Entry {
-    Entry::Version {
-        version: Arc::clone(version),
-        is_own: false,
+        freed
     }
 }

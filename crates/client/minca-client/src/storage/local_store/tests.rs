@@ -5,6 +5,7 @@ use crate::identity::Account;
 use crate::space::draft::{Draft, Position};
 use clock::UnixTime;
 use minca_record::files::FileRef;
+use minca_record::version::LogPosition;
 use proptest::prelude::*;
 
 const SPACE: &str = "blm7z6wkumdjs43sxki3lv27z5x6qtwa345vmlzjco2mxxau3jmhq";
@@ -70,8 +71,7 @@ fn model(versions: &[Version]) -> BTreeMap<ContentId, bool> {
 
 fn stored_forms(store: &LocalStore) -> BTreeMap<ContentId, bool> {
     store
-        .versions
-        .values()
+        .versions()
         .map(|version| (version.id(), !version.is_stub()))
         .collect()
 }
@@ -81,7 +81,7 @@ fn file_index_is_consistent(store: &LocalStore) -> bool {
     (0..7).map(file).all(|file| {
         let references = |version: &Version| file_refs(version).contains(&file);
         let mut versions = store.versions();
-        let is_referenced = versions.any(|version| !version.is_stub() && references(version));
+        let is_referenced = versions.any(|version| !version.is_stub() && references(&version));
         store.references_file(&file.id) == is_referenced
     })
 }
@@ -107,8 +107,8 @@ proptest! {
         }
         prop_assert_eq!(stored_forms(&store), model(&versions));
         prop_assert!(file_index_is_consistent(&store));
-        let ids: Vec<&[u8; 32]> = store.versions.keys().map(ContentId::digest).collect();
-        prop_assert_eq!(store.sum("app.note"), ids.into_iter().collect::<Sum>());
+        let ids = store.ids_in("app.note");
+        prop_assert_eq!(store.sum("app.note"), ids.iter().map(ContentId::digest).collect::<Sum>());
         prop_assert_eq!(store.items("app.note").total(), store.sum("app.note"));
     }
 
@@ -132,62 +132,92 @@ proptest! {
     }
 
     #[test]
-    fn committed_versions_survive_reopening(choices in choices(), torn in 0usize..40) {
+    fn committed_versions_survive_reopening(choices in choices()) {
         let versions = versions(&choices);
         let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("versions.jsonl");
         let by = Account::from_seed([1; 16]).did();
-        let mut store = LocalStore::open(&path).unwrap();
+        let mut store = LocalStore::open(folder.path()).unwrap();
         for version in &versions {
-            store.stage(version.clone());
-            store.commit().unwrap();
+            store.stage_own(version.clone());
         }
-        store.confirm(&[versions[0].id()], by).unwrap();
+        store.confirmations().confirm(&[versions[0].id()], by).unwrap();
+        let sum = store.sum("app.note");
         drop(store);
 
-        // Simulate a torn write.
-        let mut bytes = std::fs::read(&path).unwrap();
-        let whole = bytes.len();
-        bytes.extend_from_slice(&b"{\"version\":{\"author\":\"did:key:zDnaed8DY"[..torn]);
-        std::fs::write(&path, &bytes).unwrap();
+        let opened = LocalStore::open(folder.path()).unwrap();
+        prop_assert_eq!(stored_forms(&opened), model(&versions));
+        prop_assert!(file_index_is_consistent(&opened));
+        prop_assert_eq!(opened.sum("app.note"), sum);
+        prop_assert!(opened.confirmations().is_stored_by(&versions[0].id(), &by));
+        prop_assert_eq!(opened.confirmations().unconfirmed().len(), versions.len() - 1);
+    }
+}
 
-        for _ in 0..2 {
-            let opened = LocalStore::open(&path).unwrap();
-            prop_assert_eq!(stored_forms(&opened), model(&versions));
-            prop_assert!(file_index_is_consistent(&opened));
-            prop_assert!(opened.is_stored_by(&versions[0].id(), &by));
-            prop_assert!(std::fs::metadata(&path).unwrap().len() <= whole as u64);
+/// SQLite moves rows between pages as they shrink, so the bodies have many sizes and are dropped in random order.
+#[test]
+fn dropped_bodies_are_erased_from_the_open_database() {
+    let key = Account::from_seed([9; 16]).root_key().clone();
+    let folder = tempfile::tempdir().unwrap();
+    let mut store = LocalStore::open(folder.path()).unwrap();
+    let mut current: BTreeMap<u8, (u64, Version)> = BTreeMap::new();
+    for n in 0..1_500_u64 {
+        let [record, size, scale, ..] = *ContentId::of(&n.to_le_bytes()).digest();
+        let position = current
+            .get(&record)
+            .map_or(Position::FIRST, |(_, version)| Position::after(version));
+        let log = LogPosition { n: 0, prev: None };
+        let time = UnixTime::from_milliseconds(n);
+        let draft = Draft::new(
+            ContentId::parse(SPACE).unwrap(),
+            "app.note",
+            &format!("k{record}"),
+            position,
+            log,
+            time,
+        );
+        let body = format!("<body {n:04}>").repeat(1 + ((usize::from(size) * 2) >> (scale % 4)));
+        let version = Version::from_json(draft.body(body.into()).sign(&key).into()).unwrap();
+        store.stage(version.clone());
+        current.insert(record, (n, version));
+        if n % 100 == 99 {
+            store.commit().unwrap();
         }
     }
-}
-
-#[test]
-fn reopening_removes_dropped_bodies_from_the_journal() {
-    let versions = versions(&[(0, 1), (1, 1)]);
-    assert_eq!(versions[1].seq(), 1);
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("versions.jsonl");
-    let mut store = LocalStore::open(&path).unwrap();
-    for version in &versions {
-        store.stage(version.clone());
+    store.erase_dropped_bodies();
+    let mut found = std::collections::BTreeSet::new();
+    for file in std::fs::read_dir(folder.path()).unwrap() {
+        let bytes = std::fs::read(file.unwrap().path()).unwrap();
+        let text = String::from_utf8_lossy(&bytes);
+        found.extend(
+            text.split("<body ")
+                .skip(1)
+                .filter_map(|rest| rest.get(..4)?.parse::<u64>().ok()),
+        );
     }
-    store.commit().unwrap();
-    drop(LocalStore::open(&path).unwrap());
-    let text = std::fs::read_to_string(&path).unwrap();
-    assert!(!text.contains("\"index\":0"), "{text}");
-    assert!(text.contains("\"index\":1"), "{text}");
+    for (n, _) in current.values() {
+        assert!(found.remove(n));
+    }
+    assert!(found.is_empty(), "{found:?}");
 }
 
 #[test]
-fn invalid_journal_line_is_reported() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("versions.jsonl");
-    std::fs::write(&path, "{}\n{\"stored\":{\"by\":\"me\",\"ids\":[]}}\n").unwrap();
-    let error = LocalStore::open(&path).unwrap_err();
-    assert!(
-        matches!(error, JournalError::InvalidLine { line: 1, .. }),
-        "{error}"
-    );
+fn a_rollback_fails_exactly_the_spaces_that_had_staged_writes() {
+    let database = Database::in_memory();
+    let open =
+        |number| LocalStore::open_space(&database, ContentId::from_digest([number; 32])).unwrap();
+    let [mut committed, mut staged, failing] = [1, 2, 3].map(open);
+    let version = versions(&[(0, 1)]).remove(0);
+    committed.stage(version.clone());
+    committed.commit().unwrap();
+    staged.stage(version.clone());
+    failing
+        .database
+        .write(|sql, _| sql.execute("INSERT INTO spaces (id) VALUES (NULL)", []));
+
+    assert!(failing.check_usable().is_err() && failing.references_file(&file(1).id));
+    assert!(staged.commit().is_err());
+    assert_eq!(open(2).get(&version.id()), None);
+    assert!(committed.contains(&version.id()) && committed.commit().is_ok());
 }
 
 #[test]
@@ -196,7 +226,7 @@ fn next_log_position_follows_the_highest_stored() {
     let mut store = LocalStore::in_memory();
     let author = Account::from_seed([9; 16]).did();
     assert_eq!(
-        store.next_log_position(&author, "app.note"),
+        store.lines().next_position(&author, "app.note"),
         LogPosition { n: 0, prev: None }
     );
     for version in versions.iter().rev() {
@@ -206,9 +236,9 @@ fn next_log_position_follows_the_highest_stored() {
         n: 2,
         prev: Some(versions[1].id()),
     };
-    assert_eq!(store.next_log_position(&author, "app.note"), next);
+    assert_eq!(store.lines().next_position(&author, "app.note"), next);
     assert_eq!(
-        store.next_log_position(&author, "app.other"),
+        store.lines().next_position(&author, "app.other"),
         LogPosition { n: 0, prev: None }
     );
 }

@@ -160,8 +160,11 @@ impl RecordSync {
         cx: &mut Context,
     ) -> Result<(), JournalError> {
         let peer = cx.peer;
-        let versions = level.iter().flat_map(|name| store.versions_in(name));
-        let ids = versions.map(|version| version.id()).collect();
+        let confirmations = store.confirmations();
+        let ids = level
+            .iter()
+            .flat_map(|name| confirmations.versions_not_at(&peer, name))
+            .collect();
         confirm_implicitly(ids, store, cx)?;
         self.unacknowledged
             .retain(|_, collection| !level.contains(collection));
@@ -195,8 +198,13 @@ impl RecordSync {
         store: &mut LocalStore,
         cx: &mut Context,
     ) -> Result<(), JournalError> {
-        if let Some(mut result) = self.sessions.on_response(response, cx) {
-            confirm_implicitly(std::mem::take(&mut result.shared), store, cx)?;
+        if let Some(result) = self.sessions.on_response(response, cx) {
+            let unconfirmed = store
+                .confirmations()
+                .versions_not_at(&cx.peer, &result.collection);
+            let unconfirmed: BTreeSet<ContentId> = unconfirmed.into_iter().collect();
+            let shared = result.shared.iter().filter(|id| unconfirmed.contains(id));
+            confirm_implicitly(shared.copied().collect(), store, cx)?;
             self.transfer_differences(result, store, cx);
         }
         Ok(())
@@ -300,7 +308,7 @@ impl RecordSync {
         if result.is_aborted {
             self.note_aborted(collection.clone(), cx);
         }
-        let have = result.have.iter().filter_map(|id| store.get(id).cloned());
+        let have = result.have.iter().filter_map(|id| store.get(id));
         let have: Vec<_> = have.collect();
         for (ids, batch) in batches::split_newest_first(&have, cx.max_batch_bytes) {
             self.last_transfer_at = cx.now;
@@ -326,15 +334,9 @@ fn confirm_own(
     store: &mut LocalStore,
     cx: &Context,
 ) -> Result<Vec<ContentId>, JournalError> {
-    let author = cx.local.to_string();
-    ids.retain(|id| {
-        let is_own = store.is_own(id)
-            || store
-                .get(id)
-                .is_some_and(|version| *version.author() == *author);
-        is_own && !store.is_stored_by(id, &cx.peer)
-    });
-    store.confirm(&ids, cx.peer)?;
+    let confirmations = store.confirmations();
+    ids.retain(|id| store.is_own(id) && !confirmations.is_stored_by(id, &cx.peer));
+    confirmations.confirm(&ids, cx.peer)?;
     Ok(ids)
 }
 
@@ -367,7 +369,7 @@ pub(super) fn send_hello(reply: bool, store: &LocalStore, cx: &mut Context) {
 
 /// Responds to a `want` with the requested versions that are stored.
 pub(super) fn respond_to_want(want: &Want, store: &LocalStore, cx: &mut Context) {
-    let available = want.ids.iter().filter_map(|id| store.get(id).cloned());
+    let available = want.ids.iter().filter_map(|id| store.get(id));
     let batch = batches::want_response(available, cx.max_batch_bytes);
     cx.send(|out| write_versions(out, Some(want.id), batch.iter().map(Vec::as_slice)));
 }

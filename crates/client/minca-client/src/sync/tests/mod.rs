@@ -151,10 +151,7 @@ fn assert_level(pair: &[Replica; 2]) {
     assert_eq!(pair[0].records(None), pair[1].records(None));
     for side in 0..2 {
         assert_eq!(sync_status(pair, side), SyncStatus::Level);
-        assert_eq!(
-            pair[side].store().unconfirmed(&pair[side].device().did()),
-            []
-        );
+        assert_eq!(pair[side].store().confirmations().unconfirmed(), []);
     }
 }
 
@@ -301,6 +298,7 @@ fn write_is_pushed_and_acknowledged_immediately() {
     assert!(
         pair[0]
             .store()
+            .confirmations()
             .is_stored_by(&version.id(), &pair[1].device().did())
     );
     assert_level(&pair);
@@ -462,7 +460,7 @@ fn device_restored_from_a_backup_must_rotate_its_key() {
     let device = pair[0].device().clone();
     let mut store = LocalStore::in_memory();
     for version in pair[0].store().current_versions() {
-        store.stage((**version).clone());
+        store.stage((*version).clone());
     }
     let randomness = Box::new(SeededRandomness::new(91));
     pair[0] = Replica::new(space, device, store, randomness);
@@ -511,9 +509,8 @@ fn definitions_access_records_and_history_are_written_with_retain() {
 #[test]
 fn failed_disk_write_stops_writing_ingesting_and_serving() {
     let [full, _] = two_devices(Visibility::Public);
-    let folder = tempfile::tempdir().unwrap();
-    let mut store = LocalStore::open(&folder.path().join("versions.jsonl")).unwrap();
-    store.poison();
+    let mut store = LocalStore::in_memory();
+    store.close();
     let device = account()
         .new_device(&mut SeededRandomness::new(77))
         .unwrap();
@@ -523,7 +520,8 @@ fn failed_disk_write_stops_writing_ingesting_and_serving() {
     let mut broken = Replica::new(space, device, store, randomness);
     broken.on_connected(peer);
     assert!(broken.create(NOTES, text("lost"), at(1)).is_err());
-    let id = broken.records(None)[0].id;
+    assert_eq!(broken.records(None), []);
+    let id = ContentId::of(b"any version");
     let want = format!(r#"{{"v":8,"type":"want","id":1,"ids":["{id}"]}}"#);
     let want = from_slice(want.as_bytes(), MAX_MESSAGE_DEPTH).unwrap();
     assert!(broken.on_message(peer, want).is_err());

@@ -126,7 +126,12 @@ async fn sync(base: &str) -> anyhow::Result<()> {
     connection
         .sync_until_level(&mut replica, Duration::from_secs(30))
         .await?;
-    assert!(replica.store().is_stored_by(&version.id(), &host.node));
+    assert!(
+        replica
+            .store()
+            .confirmations()
+            .is_stored_by(&version.id(), &host.node)
+    );
     Ok(())
 }
 

@@ -55,7 +55,12 @@ async fn tls_connection_requires_a_trusted_certificate() {
         .sync_until_level(&mut device, Duration::from_secs(30))
         .await
         .unwrap();
-    assert!(device.store().is_stored_by(&version.id(), &host.node));
+    assert!(
+        device
+            .store()
+            .confirmations()
+            .is_stored_by(&version.id(), &host.node)
+    );
 }
 
 #[tokio::test]

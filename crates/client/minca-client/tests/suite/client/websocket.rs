@@ -86,9 +86,14 @@ async fn writes_are_acknowledged_and_reach_a_second_device() {
             .unwrap();
         connection.push(&mut first, &version).await.unwrap();
         let id = version.id();
-        let stored = |replica: &Replica| replica.store().is_stored_by(&id, &host.node);
+        let stored = |replica: &Replica| {
+            replica
+                .store()
+                .confirmations()
+                .is_stored_by(&id, &host.node)
+        };
         connection.drive(&mut first, TIMEOUT, stored).await.unwrap();
-        assert_eq!(first.store().unconfirmed(&first.device().did()), []);
+        assert_eq!(first.store().confirmations().unconfirmed(), []);
         connection.close(&mut first).await;
 
         let mut second = replica(space, 12);

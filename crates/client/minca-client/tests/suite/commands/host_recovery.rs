@@ -80,12 +80,13 @@ fn settings_entry(folder: &Path, space: &ContentId) -> PathBuf {
     stores_dir(folder).join(format!("registry/kv/holdfast%3A{space}"))
 }
 
-/// Removes the last `lines` lines of a space's journal, simulating a crash before they were
+/// Removes the last `lines` versions of a space, simulating a crash before they were
 /// written.
 fn truncate_journal(folder: &Path, space: &ContentId, lines: usize) {
     // Segments are written after the journal. The next command writes the remaining ones again.
     let _ = fs::remove_dir_all(stores_dir(folder).join(format!("spaces/{space}")));
     let state = open_folder(folder).state_path().to_owned();
+    crate::support::folders::convert_to_journals(&state);
     let path = state.join(format!("spaces/{space}/versions.jsonl"));
     let journal = fs::read_to_string(&path).unwrap();
     let remaining = journal.lines().count().checked_sub(lines).unwrap();

@@ -172,12 +172,7 @@ async fn account_is_selected_by_id_name_or_did() {
 async fn remedy_for_each_damaged_file_works() {
     let (temp_dir, folder) = device_with_notes().await;
     let code = open_folder(&folder).account().recovery_code();
-    for name in [
-        "accounts.json",
-        "account.json",
-        "device.key",
-        "versions.jsonl",
-    ] {
+    for name in ["accounts.json", "account.json", "device.key"] {
         let mut paths = snapshot(temp_dir.path()).into_keys();
         let path = paths.find(|path| path.ends_with(name)).unwrap();
         fs::write(&path, "{\"torn\n").unwrap();

@@ -12,15 +12,10 @@ use minca_record::derive::SpaceKey;
 use minca_record::json::Value;
 
 use crate::support::folders::{
-    SharedFolder, film, new_space, notes, plant, plant_segment, read_file, snapshot, write_film,
-    write_note,
+    SharedFolder, convert_to_journals, film, new_space, notes, plant, plant_segment, read_file,
+    restore, snapshot, write_film, write_note,
 };
 use crate::support::replicas::sync_pair;
-
-fn restore(directory: &Path, backup: &BTreeMap<PathBuf, Vec<u8>>) {
-    fs::remove_dir_all(directory).unwrap();
-    backup.iter().for_each(|(path, bytes)| plant(path, bytes));
-}
 
 fn copy(from: &Path, to: &Path) {
     for (path, bytes) in snapshot(from) {
@@ -35,6 +30,10 @@ fn space_state(shared: &SharedFolder, client: &str) -> PathBuf {
         .open(client)
         .state_path()
         .join(format!("spaces/{id}"))
+}
+
+fn database(shared: &SharedFolder, client: &str) -> PathBuf {
+    shared.open(client).state_path().join("database")
 }
 
 #[test]
@@ -100,7 +99,7 @@ fn restored_device_can_write_before_it_syncs() {
             let state = if is_whole {
                 shared.path("a")
             } else {
-                space_state(&shared, "a")
+                database(&shared, "a")
             };
             let backups = [state, shared.path("folder")].map(|path| (snapshot(&path), path));
             write_note(&mut shared.replica("a"), "two");
@@ -116,7 +115,9 @@ fn restored_device_can_write_before_it_syncs() {
             assert_eq!(replica.unconfirmed_writes(), []);
             host.maintain(UnixTime::now()).unwrap();
             assert_eq!(notes(&host), ["one", "three", "two"]);
-            assert_eq!(shared.open("a").device().did(), replica.device().did());
+            let key = replica.device().did();
+            drop(replica);
+            assert_eq!(shared.open("a").device().did(), key);
         }
     }
 }
@@ -132,25 +133,33 @@ fn backup_from_before_a_space_was_opened_gets_a_new_key() {
 }
 
 #[test]
-fn journal_that_is_restored_while_in_use_retires_the_key() {
+fn database_that_is_restored_while_in_use_retires_the_key_once() {
     let shared = SharedFolder::new();
-    let journal = space_state(&shared, "a").join("versions.jsonl");
+    let database = database(&shared, "a");
+    let backup = snapshot(&database);
     let folder = shared.open("a");
     let mut replica = folder.replica(&shared.entry).unwrap();
     write_note(&mut replica, "may be on a host");
-    fs::write(journal, "").unwrap();
+    restore(&database, &backup);
     write_film(&mut replica);
     drop(replica);
     assert!(folder.replica(&shared.entry).unwrap().needs_key_rotation());
+    folder.rotate_device_key(&mut SystemRandomness).unwrap();
+    assert!(!folder.replica(&shared.entry).unwrap().needs_key_rotation());
+    let key = folder.device().did();
+    drop(folder);
+    assert_ne!(shared.open("a").device().did(), key);
+    assert_eq!(notes(&shared.replica("a")), ["may be on a host"]);
 }
 
 #[test]
-fn restarts_kills_compactions_and_moves_keep_the_key() {
+fn restarts_compactions_and_moves_keep_the_key() {
     let shared = SharedFolder::new();
     let note = write_note(&mut shared.replica("a"), "one");
-    let mut killed = shared.replica("a");
-    killed.delete(note.key(), UnixTime::now()).unwrap();
-    std::mem::forget(killed);
+    shared
+        .replica("a")
+        .delete(note.key(), UnixTime::now())
+        .unwrap();
     shared.replica("a");
     fs::rename(shared.path("a"), shared.path("moved")).unwrap();
     assert_eq!(
@@ -160,7 +169,7 @@ fn restarts_kills_compactions_and_moves_keep_the_key() {
 }
 
 #[test]
-fn state_without_stamps_takes_one_new_key_even_if_that_is_interrupted() {
+fn migrated_state_takes_one_new_key_even_if_that_is_interrupted() {
     for is_interrupted in [false, true] {
         let shared = SharedFolder::new();
         let entries = [shared.entry.clone(), new_space(&shared.account)];
@@ -173,8 +182,7 @@ fn state_without_stamps_takes_one_new_key_even_if_that_is_interrupted() {
         };
         let old = write_in_each();
         let state = shared.open("a").state_path().to_owned();
-        fs::remove_dir_all(state.join("stamps")).unwrap();
-        fs::remove_file(state.join("journals")).unwrap();
+        convert_to_journals(&state);
         if is_interrupted {
             fs::remove_file(state.join("device.key")).unwrap();
         }
@@ -186,21 +194,15 @@ fn state_without_stamps_takes_one_new_key_even_if_that_is_interrupted() {
 }
 
 #[test]
-fn lost_journal_retires_the_device_key() {
-    for is_directory_lost in [false, true] {
-        let shared = SharedFolder::new();
-        write_note(&mut shared.replica("a"), "may be on a host");
-        fs::remove_dir_all(shared.stored("spaces")).unwrap();
-        let state = space_state(&shared, "a");
-        if is_directory_lost {
-            fs::remove_dir_all(state).unwrap()
-        } else {
-            fs::remove_file(state.join("versions.jsonl")).unwrap()
-        }
-        for _ in 0..2 {
-            assert!(shared.replica("a").needs_key_rotation());
-        }
-    }
+fn lost_database_replaces_the_device_key() {
+    let shared = SharedFolder::new();
+    let first = write_note(&mut shared.replica("a"), "may be on a host");
+    fs::remove_dir_all(shared.stored("spaces")).unwrap();
+    fs::remove_file(database(&shared, "a").join("store.sqlite")).unwrap();
+    assert_ne!(
+        write_note(&mut shared.replica("a"), "next").author(),
+        first.author()
+    );
 }
 
 #[test]
@@ -221,12 +223,85 @@ fn pending_version_by_the_device_key_retires_it() {
 }
 
 #[test]
-fn journal_that_is_older_than_the_index_gets_its_versions_back() {
+fn migration_keeps_unsynced_writes_and_confirmations_and_can_be_repeated() {
     let shared = SharedFolder::new();
-    write_note(&mut shared.replica("b"), "one");
-    shared.replica("a");
-    fs::write(space_state(&shared, "a").join("versions.jsonl"), "").unwrap();
-    assert_eq!(notes(&shared.replica("a")), ["one"]);
+    let [sent, unsent] =
+        ["sent", "unsent"].map(|text| write_note(&mut shared.replica("a"), text).id());
+    let journal = space_state(&shared, "a").join("versions.jsonl");
+    let state = shared.open("a").state_path().to_owned();
+    convert_to_journals(&state);
+    let host = shared.account.did();
+    let lines = fs::read_to_string(&journal).unwrap()
+        + &format!("{{\"stored\":{{\"by\":\"{host}\",\"ids\":[\"{sent}\"]}}}}\n");
+    for (text, is_damaged) in [
+        (format!("garbage\n{lines}"), true),
+        (format!("{lines}{{\"torn"), false),
+    ] {
+        fs::remove_dir_all(shared.stored("spaces")).unwrap();
+        fs::write(&journal, text).unwrap();
+        let replica = shared.replica("a");
+        assert_eq!(notes(&replica), ["sent", "unsent"]);
+        assert_eq!(replica.unconfirmed_writes(), [unsent]);
+        assert_eq!(shared.take_warnings().len(), usize::from(is_damaged));
+        assert!(!journal.exists());
+    }
+}
+
+#[test]
+fn damaged_database_keeps_the_writes_that_can_still_be_read() {
+    let shared = SharedFolder::new();
+    let note = write_note(&mut shared.replica("a"), "only here");
+    let path = database(&shared, "a").join("store.sqlite");
+    fs::remove_dir_all(shared.stored("spaces")).unwrap();
+    let query = "SELECT rootpage FROM sqlite_schema WHERE name = 'versions_by_id'";
+    let page: usize = rusqlite::Connection::open(&path)
+        .unwrap()
+        .query_row(query, [], |row| row.get(0))
+        .unwrap();
+    let mut bytes = fs::read(&path).unwrap();
+    bytes[(page - 1) * 4096..page * 4096].fill(0xff);
+    fs::write(&path, bytes).unwrap();
+
+    let replica = shared.replica("a");
+    assert_eq!(notes(&replica), ["only here"]);
+    assert_eq!(replica.unconfirmed_writes(), [note.id()]);
+    assert!(shared.take_warnings()[0].contains("rebuilt"));
+}
+
+#[test]
+fn unreadable_row_is_an_error_and_the_next_start_repairs_it() {
+    let shared = SharedFolder::new();
+    let note = write_note(&mut shared.replica("a"), "one");
+    let path = database(&shared, "a").join("store.sqlite");
+    rusqlite::Connection::open(&path)
+        .unwrap()
+        .execute("UPDATE versions SET json = x'00'", [])
+        .unwrap();
+    let read = || {
+        minca_client::Client::new(shared.open("a"))
+            .space(shared.entry.space.id())?
+            .record(note.key())
+    };
+    assert!(read().unwrap_err().to_string().contains("is damaged"));
+    assert_eq!(read().unwrap().unwrap().id, note.id());
+}
+
+#[test]
+fn database_of_a_later_release_is_left_alone() {
+    let shared = SharedFolder::new();
+    let path = database(&shared, "creator").join("store.sqlite");
+    rusqlite::Connection::open(&path)
+        .unwrap()
+        .pragma_update(None, "user_version", 99)
+        .unwrap();
+    let before = fs::read(&path).unwrap();
+    let error =
+        MemberFolder::open(&shared.path("folder"), &shared.path("creator"), None).unwrap_err();
+    assert!(
+        error.to_string().contains("upgrade this program"),
+        "{error}"
+    );
+    assert!(fs::read(&path).unwrap() == before);
 }
 
 #[test]
@@ -299,17 +374,13 @@ fn late_listing_or_replayed_removal_deletes_nothing() {
     let removed = snapshot(&shared.stored("registry"));
     shared.open("b").add_space(&shared.entry).unwrap();
     write_note(&mut shared.replica("a"), "kept");
-    let journal = space_state(&shared, "a").join("versions.jsonl");
-    // File times are coarser than the clock.
-    let later = std::time::SystemTime::now() + std::time::Duration::from_secs(1);
-    let file = fs::File::open(&journal).unwrap();
-    file.set_modified(later).unwrap();
+    let state = space_state(&shared, "a");
 
     fs::remove_file(shared.stored("registry/kv/space%3A{id}")).unwrap();
     shared.open("a");
     restore(&shared.stored("registry"), &removed);
     shared.open("a");
-    assert!(journal.exists() && shared.segments().len() == 1);
+    assert!(state.exists() && shared.segments().len() == 1);
 }
 
 #[test]

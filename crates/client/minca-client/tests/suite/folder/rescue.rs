@@ -1,7 +1,6 @@
 //! Tests of the rescue of records after a fork or a reduction.
 
 use std::fs;
-use std::path::PathBuf;
 
 use minca_client::advanced::replica::{Maintenance, Replica, cutoff};
 use minca_client::advanced::storage::local_store::LocalStore;
@@ -10,7 +9,7 @@ use minca_record::content_id::ContentId;
 use minca_record::json::{Object, Value};
 use minca_record::version::Version;
 
-use crate::support::folders::{SharedFolder, film, read_file, write_film};
+use crate::support::folders::{SharedFolder, film, read_file, restore, snapshot, write_film};
 use crate::support::replicas::{
     NOTES, account, account_did, account_id, apply_change, at, definition, device,
     founder_and_editor, notes, sync_pair, write_note,
@@ -21,9 +20,9 @@ fn snapshot_of(replica: &Replica) -> Replica {
     let mut store = LocalStore::in_memory();
     for version in replica.store().versions() {
         if replica.store().is_own(&version.id()) {
-            store.stage_own((**version).clone());
+            store.stage_own((*version).clone());
         } else {
-            store.stage((**version).clone());
+            store.stage((*version).clone());
         }
     }
     Replica::new(
@@ -72,35 +71,36 @@ fn remove(founder: &mut Replica, member: &Replica) {
         .unwrap();
 }
 
-fn state_file(shared: &SharedFolder, name: &str) -> PathBuf {
-    let id = shared.entry.space.id();
-    shared
+/// Maintains the client `a`, and repeats that from the state after a crash in or after each of its transactions.
+fn crash_at_each_write(shared: &SharedFolder, check: impl Fn(&mut Replica)) {
+    // The sizes of the write-ahead log's header, and of a page with its own header.
+    const HEADER: usize = 32;
+    const FRAME: usize = 24 + 4096;
+    let log = shared
         .open("a")
         .state_path()
-        .join(format!("spaces/{id}/{name}"))
-}
-
-/// Maintains the client `a`, and repeats that from the state after a crash in or after each of its writes.
-fn crash_at_each_write(shared: &SharedFolder, check: impl Fn(&mut Replica)) {
-    let journal = state_file(shared, "versions.jsonl");
-    let log = state_file(shared, "versions.rescue");
+        .join("database/store.sqlite-wal");
     let mut replica = shared.replica("a");
-    let start = fs::read(&journal).unwrap().len();
-    let kept = fs::read(&log).unwrap_or_default();
     assert!(maintain(&mut replica).written.len() > 1);
     let count = replica.store().len();
-    std::mem::forget(replica);
-    let bytes = fs::read(&journal).unwrap();
-    let line_ends = (start..bytes.len()).filter(|index| bytes[*index] == b'\n');
-    for length in line_ends.flat_map(|end| [end - 10, end + 1]) {
-        fs::remove_dir_all(shared.stored("spaces")).unwrap();
-        fs::write(&journal, &bytes[..length]).unwrap();
-        fs::write(&log, &kept).unwrap();
+    let crashed = snapshot(&shared.path(""));
+    drop(replica);
+    let bytes = &crashed[&log];
+    let frames = (HEADER..bytes.len()).step_by(FRAME);
+    let commits: Vec<usize> = frames
+        .filter(|start| bytes[start + 4..start + 8] != [0; 4])
+        .collect();
+    assert!(commits.len() > 1);
+    for length in commits
+        .iter()
+        .flat_map(|start| [start + 100, start + FRAME])
+    {
+        restore(&shared.path(""), &crashed);
+        fs::write(&log, &bytes[..length]).unwrap();
         let mut replica = shared.replica("a");
         maintain(&mut replica);
         check(&mut replica);
         assert_eq!(replica.store().len(), count);
-        assert_eq!(fs::read(&log).unwrap(), b"");
     }
 }
 
@@ -232,21 +232,12 @@ fn remover_keeps_bodies_and_files_across_restarts_and_crashes() {
     remove(&mut alice, &bob);
     let host = account(9).did();
     let file_id = ContentId::from_digest(*file.reference.id.as_bytes());
-    alice.into_store().confirm(&[file_id], host).unwrap();
+    alice
+        .into_store()
+        .confirmations()
+        .confirm(&[file_id], host)
+        .unwrap();
     assert_eq!(shared.replica("a").files().unconfirmed_files(&host), []);
-
-    // The first crash comes after the bodies are kept, and before Bob's versions are stored.
-    let journal = state_file(&shared, "versions.jsonl");
-    let before = fs::read(&journal).unwrap();
-    let mut alice = shared.replica("a");
-    sync_pair(&mut alice, &mut bob);
-    std::mem::forget(alice);
-    fs::write(&journal, before).unwrap();
-    maintain(&mut shared.replica("a"));
-    assert_eq!(
-        shared.replica("a").record(note.key()).unwrap().id,
-        note.id()
-    );
 
     sync_pair(&mut shared.replica("a"), &mut bob);
     assert!(notes(&shared.replica("a")).is_empty());

@@ -83,7 +83,7 @@ fn concurrent_write_by_a_demoted_member_is_withdrawn() {
     for replica in [&founder, &editor] {
         assert_eq!(notes(replica), ["before"]);
         let stored = replica.store().get(&concurrent.id()).unwrap();
-        let verdict = replica.gatekeeper().verdict(stored, replica.store());
+        let verdict = replica.gatekeeper().verdict(&stored, replica.store());
         assert_eq!(verdict, Verdict::Withdrawn);
     }
     let error = editor.create(NOTES, "after".into(), at(30)).unwrap_err();
@@ -168,7 +168,7 @@ fn cutoff_lists_the_unbroken_line_of_each_key_and_collection() {
     for version in founder.store().versions_in(NOTES) {
         let is_first_devices = version.author().as_str() == Some(&*key(&editor));
         if is_first_devices && version.log().n != 1 {
-            partial.insert_own((**version).clone()).unwrap();
+            partial.insert_own((*version).clone()).unwrap();
         }
     }
     let all = cutoff::for_account(&partial, &account_did(&editor));
@@ -295,7 +295,7 @@ fn reader_gets_a_key_box_after_publishing_its_member_key() {
     // The key is recovered after a restart.
     let mut store = LocalStore::in_memory();
     for version in editor.store().versions() {
-        store.stage_own((**version).clone());
+        store.stage_own((*version).clone());
     }
     let randomness = Box::new(SeededRandomness::new(50));
     let space = found_space(Visibility::Private);

@@ -61,7 +61,7 @@ fn non_member_record_is_refused_and_its_change_is_pending() {
     sync_pair(&mut stranger, &mut second);
     assert!(second.store().contains(&change.id()));
     let stored = second.store().get(&change.id()).unwrap();
-    let verdict = second.gatekeeper().verdict(stored, second.store());
+    let verdict = second.gatekeeper().verdict(&stored, second.store());
     assert_eq!(verdict, Verdict::Refused);
     assert_eq!(notes(&second), [""; 0]);
     assert!(

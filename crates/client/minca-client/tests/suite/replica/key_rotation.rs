@@ -77,8 +77,8 @@ fn is_key_due(replica: &Replica) -> bool {
 fn restart(replica: &Replica, lost: &[Version], seed: u64) -> Replica {
     let mut store = LocalStore::in_memory();
     for version in replica.store().versions() {
-        if !lost.contains(version) {
-            store.stage_own((**version).clone());
+        if !lost.contains(&version) {
+            store.stage_own((*version).clone());
         }
     }
     let space = found_space(Visibility::Private);

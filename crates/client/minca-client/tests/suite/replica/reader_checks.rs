@@ -142,7 +142,12 @@ fn every_sync_ends_level_although_the_host_stores_refused_versions() {
             let own = apply_change(&mut reader, vote());
             let events = connect_and_sync(&mut reader, &mut host);
             assert!(!refusals(&events, &invalid).is_empty());
-            assert!(reader.store().is_stored_by(&own.id(), &host_did));
+            assert!(
+                reader
+                    .store()
+                    .confirmations()
+                    .is_stored_by(&own.id(), &host_did)
+            );
             assert_eq!(reader.sync().status(&host_did), SyncStatus::Level);
             // A later hello does not fetch the version again.
             let hello = host.send_hello(reader.device().did());

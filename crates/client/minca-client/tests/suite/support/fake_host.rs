@@ -89,7 +89,7 @@ impl HostedSpace {
     /// Fetches the missing files from a client.
     fn fetch_files(&mut self, from: Did) -> Vec<Effect> {
         let whole = self.store.versions().filter(|version| !version.is_stub());
-        let mut missing: Vec<FileRef> = whole.flat_map(|version| file_refs(version)).collect();
+        let mut missing: Vec<FileRef> = whole.flat_map(|version| file_refs(&version)).collect();
         missing.retain(|file| !self.sync.files().is_complete(&file.id));
         missing
             .into_iter()

@@ -11,7 +11,7 @@ use minca_client::advanced::replica::Replica;
 use minca_client::advanced::storage::files::OpenError;
 use minca_client::files::{SealedFile, content_length};
 use minca_client::{
-    Account, DataFolder, MemberFolder, OpenedBody, Space, SystemRandomness, Visibility,
+    Account, ContentId, DataFolder, MemberFolder, OpenedBody, Space, SystemRandomness, Visibility,
 };
 use minca_record::hash::sha256;
 use minca_record::hex;
@@ -170,4 +170,38 @@ pub(crate) fn plant_segment(writer: &Path, counter: u64, versions: &[Vec<u8>]) -
     ));
     plant(&path, bytes);
     path
+}
+
+/// Replaces the database in an account's state directory with the journals that 0.2.0 would have.
+pub(crate) fn convert_to_journals(state: &Path) {
+    let database = rusqlite::Connection::open(state.join("database/store.sqlite")).unwrap();
+    let query = "SELECT spaces.id, versions.id, CAST(json AS TEXT) FROM versions JOIN spaces USING (space) ORDER BY version";
+    let mut statement = database.prepare(query).unwrap();
+    let mut own = database
+        .prepare("SELECT 1 FROM confirmations WHERE digest = ?1")
+        .unwrap();
+    let mut journals: BTreeMap<String, String> = BTreeMap::new();
+    for row in statement.query_map([], |row| row.try_into()).unwrap() {
+        let (space, id, json): (String, String, String) = row.unwrap();
+        let is_own = own
+            .exists([ContentId::parse(&id).unwrap().digest()])
+            .unwrap();
+        let flag = if is_own { "\"own\":true," } else { "" };
+        *journals.entry(space).or_default() += &format!("{{{flag}\"version\":{json}}}\n");
+    }
+    for (space, journal) in journals {
+        let directory = state.join("spaces").join(space);
+        plant(&directory.join("versions.jsonl"), journal);
+        if directory.join("cache").exists() {
+            fs::rename(directory.join("cache"), directory.join("files")).unwrap();
+        }
+    }
+    fs::remove_dir_all(state.join("database")).unwrap();
+    fs::remove_file(state.join("origin.stamp")).unwrap();
+}
+
+/// Replaces a directory with a [`snapshot`] of it.
+pub(crate) fn restore(directory: &Path, backup: &BTreeMap<PathBuf, Vec<u8>>) {
+    fs::remove_dir_all(directory).unwrap();
+    backup.iter().for_each(|(path, bytes)| plant(path, bytes));
 }

@@ -371,7 +371,7 @@ impl State {
         let hosted = hosted.as_ref().unwrap();
         let current = hosted.store.current_versions();
         let current = current
-            .filter_map(|version| VerifiedVersion::from_stored((**version).clone(), &mut dids));
+            .filter_map(|version| VerifiedVersion::from_stored((*version).clone(), &mut dids));
         current.collect()
     }
 

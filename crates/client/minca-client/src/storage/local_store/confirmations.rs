@@ -1,0 +1,174 @@
+//! Tracks which peers have acknowledged this device's versions and the referenced files (05 §9).
+
+use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
+
+use minca_record::content_id::ContentId;
+use minca_record::did::Did;
+use minca_record::files::FileId;
+use rusqlite::{Result, Row, params};
+
+use crate::storage::database::sql::{Sql, malformed};
+use crate::storage::database::{JournalError, SpaceDatabase};
+
+/// The value of the column `collection` for a file.
+const FILES: i64 = 0;
+
+/// The acknowledgements in one space. A file's id here is the [`ContentId`] with its digest.
+#[derive(Clone, Copy, Debug)]
+pub struct Confirmations<'a> {
+    database: &'a SpaceDatabase,
+}
+
+impl<'a> Confirmations<'a> {
+    pub(super) fn new(database: &'a SpaceDatabase) -> Confirmations<'a> {
+        Confirmations { database }
+    }
+
+    /// Records and commits that `peer` has these versions or files. Other devices' versions and unreferenced
+    /// files are ignored.
+    ///
+    /// # Errors
+    /// The errors of [`commit`](super::LocalStore::commit).
+    pub fn confirm(self, ids: &[ContentId], peer: Did) -> Result<(), JournalError> {
+        self.stage(ids, peer);
+        self.database.commit()
+    }
+
+    /// Like [`confirm`](Confirmations::confirm), without the commit.
+    pub(crate) fn stage(self, ids: &[ContentId], peer: Did) {
+        for id in ids {
+            if let Some(mut peers) = self.load(id)
+                && peers.insert(peer)
+            {
+                self.database
+                    .write(|sql, space| save(sql, space, id, &peers));
+            }
+        }
+    }
+
+    /// Returns whether `peer` acknowledged this version or file.
+    pub fn is_stored_by(self, id: &ContentId, peer: &Did) -> bool {
+        self.stored_by(id).contains(peer)
+    }
+
+    /// Returns the peers that acknowledged this version or file.
+    pub fn stored_by(self, id: &ContentId) -> BTreeSet<Did> {
+        self.load(id).unwrap_or_default()
+    }
+
+    /// Returns this device's versions that no peer has acknowledged, sorted.
+    pub fn unconfirmed(self) -> Vec<ContentId> {
+        self.versions_where(BTreeSet::is_empty)
+    }
+
+    /// Returns this device's versions whose acknowledgements satisfy `filter`, sorted.
+    pub(crate) fn versions_where(self, filter: impl Fn(&BTreeSet<Did>) -> bool) -> Vec<ContentId> {
+        let digests = self.digests_where(FILES + 1..=i64::MAX, filter);
+        let mut ids: Vec<ContentId> = digests.into_iter().map(ContentId::from_digest).collect();
+        ids.sort_unstable();
+        ids
+    }
+
+    /// Returns this device's versions in a collection that `peer` has not acknowledged.
+    pub(crate) fn versions_not_at(self, peer: &Did, collection: &str) -> Vec<ContentId> {
+        let query = "SELECT collection FROM collections WHERE space = ?1 AND name = ?2";
+        let row = self
+            .database
+            .read(|sql, space| sql.first(query, params![space, collection], |row| row.get(0)));
+        let digests = row.map(|row| self.digests_where(row..=row, |peers| !peers.contains(peer)));
+        digests
+            .into_iter()
+            .flatten()
+            .map(ContentId::from_digest)
+            .collect()
+    }
+
+    /// Returns the referenced files that `peer` has not acknowledged.
+    pub(crate) fn files_not_at(self, peer: &Did) -> Vec<FileId> {
+        let digests = self.digests_where(FILES..=FILES, |peers| !peers.contains(peer));
+        digests.into_iter().map(FileId::from_bytes).collect()
+    }
+
+    pub(super) fn has_version(self, id: &ContentId) -> bool {
+        let query =
+            "SELECT 1 FROM confirmations WHERE space = ?1 AND digest = ?2 AND collection > ?3";
+        self.database
+            .read(|sql, space| sql.exists(query, params![space, id.digest(), FILES]))
+    }
+
+    /// A member can list a version's id as a file. The version's row then counts.
+    fn load(self, id: &ContentId) -> Option<BTreeSet<Did>> {
+        let query = "SELECT peers FROM confirmations CROSS JOIN peer_sets USING (peer_set)
+                     WHERE space = ?1 AND digest = ?2 ORDER BY collection DESC";
+        self.database
+            .read(|sql, space| sql.first(query, params![space, id.digest()], peers_column))
+    }
+
+    fn digests_where(
+        self,
+        collections: RangeInclusive<i64>,
+        filter: impl Fn(&BTreeSet<Did>) -> bool,
+    ) -> Vec<[u8; 32]> {
+        self.database.read(|sql, space| {
+            let sets: Vec<(BTreeSet<Did>, i64)> =
+                sql.all("SELECT peers, peer_set FROM peer_sets", [], |row| {
+                    Ok((peers_column(row)?, row.get(1)?))
+                })?;
+            let mut digests = Vec::new();
+            for (_, set) in sets.iter().filter(|(peers, _)| filter(peers)) {
+                digests.append(&mut sql.all(
+                    "SELECT digest FROM confirmations INDEXED BY confirmations_by_peers
+                     WHERE space = ?1 AND peer_set = ?2 AND collection BETWEEN ?3 AND ?4",
+                    params![space, set, collections.start(), collections.end()],
+                    |row| row.get(0),
+                )?);
+            }
+            Ok(digests)
+        })
+    }
+}
+
+pub(super) fn add_version(sql: Sql<'_>, space: i64, collection: i64, id: ContentId) -> Result<()> {
+    add(sql, space, id.digest(), collection)
+}
+
+pub(super) fn add_file(sql: Sql<'_>, space: i64, file: &FileId) -> Result<()> {
+    add(sql, space, file.as_bytes(), FILES)
+}
+
+pub(super) fn remove_file(sql: Sql<'_>, space: i64, file: &FileId) -> Result<()> {
+    let statement =
+        "DELETE FROM confirmations WHERE space = ?1 AND digest = ?2 AND collection = ?3";
+    sql.execute(statement, params![space, file.as_bytes(), FILES])
+        .map(drop)
+}
+
+fn add(sql: Sql<'_>, space: i64, digest: &[u8; 32], collection: i64) -> Result<()> {
+    let statement =
+        "INSERT OR IGNORE INTO confirmations (space, digest, collection) VALUES (?1, ?2, ?3)";
+    sql.execute(statement, params![space, digest, collection])
+        .map(drop)
+}
+
+fn save(sql: Sql<'_>, space: i64, id: &ContentId, peers: &BTreeSet<Did>) -> Result<()> {
+    let peers: Vec<String> = peers.iter().map(Did::to_string).collect();
+    let peers = peers.join(" ");
+    sql.execute(
+        "INSERT OR IGNORE INTO peer_sets (peers) VALUES (?1)",
+        [&peers],
+    )?;
+    sql.execute(
+        "UPDATE confirmations SET peer_set = (SELECT peer_set FROM peer_sets WHERE peers = ?3)
+         WHERE space = ?1 AND digest = ?2",
+        params![space, id.digest(), peers],
+    )?;
+    Ok(())
+}
+
+fn peers_column(row: &Row<'_>) -> Result<BTreeSet<Did>> {
+    let peers = row.get_ref(0)?.as_str()?.split_whitespace();
+    peers
+        .map(|peer| Did::parse_trusted(peer).map_err(|_| malformed()))
+        .collect()
+}
