@@ -6,6 +6,7 @@ mod client;
 mod commands;
 mod demo;
 mod folder;
+mod guide;
 mod host_vectors;
 mod library;
 mod member_order;
