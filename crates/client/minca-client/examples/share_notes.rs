@@ -9,6 +9,18 @@ use minca_client::{
     Account, Client, DEFAULT_LINK_LIFETIME, DataFolder, HostInfo, Removal, SyncOutcome,
     SystemRandomness, Visibility,
 };
+use serde::{Deserialize, Serialize};
+
+const NOTES: &str = "app.note";
+
+#[derive(Serialize, Deserialize)]
+struct Note {
+    text: String,
+}
+
+fn note(text: &str) -> Note {
+    Note { text: text.into() }
+}
 
 #[tokio::main]
 #[expect(clippy::print_stdout, reason = "this is a program")]
@@ -40,13 +52,13 @@ pub(crate) async fn share_notes(url: &str) -> Result<usize> {
     // Bob needs no subscription of his own.
     let bob = device("bob", Account::new(&mut SystemRandomness)?)?;
     let bobs_notes = bob.join(&link.text).await?;
-    bobs_notes.create("app.note", "from Bob".into())?;
+    bobs_notes.collection(NOTES).create(&note("from Bob"))?;
     bobs_notes.until_synced().await?;
 
     // Removing Bob first fetches his note, and then changes the space's key.
     let guest = bob.account().did();
     notes.members().remove(&guest, Removal::default()).await?;
-    notes.create("app.note", "not for Bob".into())?;
+    notes.collection(NOTES).create(&note("not for Bob"))?;
     notes.until_synced().await?;
     ensure!(
         bobs_notes.until_synced().await.is_err(),
@@ -57,7 +69,8 @@ pub(crate) async fn share_notes(url: &str) -> Result<usize> {
     let code = alice.account().recovery_code();
     let replacement = device("replacement", Account::from_recovery_code(&code)?)?;
     check(replacement.hosts().recover(&host).await?)?;
-    Ok(replacement.space(notes.id())?.records("app.note")?.len())
+    let recovered = replacement.space(notes.id())?.collection::<Note>(NOTES);
+    Ok(recovered.query().fetch()?.items.len())
 }
 
 fn new_device(directory: &Path, account: Account) -> Result<Client> {

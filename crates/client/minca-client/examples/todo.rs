@@ -2,12 +2,11 @@
 #![allow(clippy::print_stdout, reason = "this is a program")]
 
 use anyhow::{Context, Result, bail};
-use minca_client::json::{Object, Value};
-use minca_client::{Client, Event, HostInfo, Record, SpaceHandle, Visibility};
+use minca_client::{Change, Client, Collection, Event, HostInfo, Order, SpaceHandle, Visibility};
+use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
 const USAGE: &str = "usage: todo FOLDER [new HOST_URL | join LINK]; a folder holds one list";
-const ITEMS: &str = "app.todo";
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
 async fn open_list(client: &Client, setup: &[String]) -> Result<SpaceHandle> {
@@ -25,32 +24,38 @@ async fn open_list(client: &Client, setup: &[String]) -> Result<SpaceHandle> {
     }
 }
 
-fn parse_item(record: &Record) -> Option<(&str, bool)> {
-    let body = record.body.as_object()?;
-    let is_done = body.get("done") == Some(&Value::Bool(true));
-    Some((body.str_member("text")?, is_done))
+#[derive(Serialize, Deserialize)]
+struct Task {
+    text: String,
+    done: bool,
 }
 
-fn show(records: &[Record]) {
-    let mut items: Vec<_> = records.iter().filter_map(parse_item).collect();
-    items.sort();
-    println!("To do:");
-    for (text, is_done) in items {
-        println!("  [{}] {text}", if is_done { 'x' } else { ' ' });
+fn show(tasks: &Collection<Task>, change: Change<Task>) -> Result<()> {
+    let print = |task: Task| println!("  [{}] {}", if task.done { 'x' } else { ' ' }, task.text);
+    match change {
+        Change::Reload => {
+            println!("To do:");
+            for item in tasks.query().order_by(Order::Created).fetch()?.items {
+                print(item.value);
+            }
+        }
+        Change::Written(item) => print(item.value),
+        Change::Deleted(_) | Change::Unfit(_) => {}
     }
+    Ok(())
 }
 
-async fn run_command(list: &SpaceHandle, line: &str) -> Result<()> {
-    if let Some(text) = line.strip_prefix("add ") {
-        list.create(ITEMS, Object::from([("text", text)]).into())?;
+async fn run_command(tasks: &Collection<Task>, line: &str) -> Result<()> {
+    if let Some(text) = line.strip_prefix("add ").map(str::to_owned) {
+        tasks.create(&Task { text, done: false })?;
     } else if let Some(text) = line.strip_prefix("tick ") {
-        let records = list.records(ITEMS)?;
-        let is_match = |record: &Record| parse_item(record) == Some((text, false));
-        let item = records.into_iter().find(is_match).context("no such item")?;
-        let body = Object::from([("text", Value::from(text)), ("done", Value::Bool(true))]);
-        list.edit(&item.key, Value::from(body))?;
+        let open = tasks.query().filter(|item| !item.value.done);
+        let page = open.filter(|item| item.value.text == text).fetch()?;
+        let item = page.items.first().context("no such item")?;
+        tasks.update(&item.key, |task| task.done = true)?;
     } else if line == "invite" {
-        let link = list.members().invite_link(Some("editor"), DAY).await?;
+        let members = tasks.space().members();
+        let link = members.invite_link(Some("editor"), DAY).await?;
         println!("Link: {}", link.text);
     } else {
         println!("Type `add TEXT`, `tick TEXT` or `invite`. Ctrl-D quits.");
@@ -65,6 +70,8 @@ async fn main() -> Result<()> {
     let passphrase = std::env::var("TODO_PASSPHRASE").ok();
     let client = Client::open_or_create(folder, passphrase.as_deref())?;
     let list = open_list(&client, setup).await?;
+    let tasks = list.collection::<Task>("app.todo");
+    let mut changes = tasks.changes();
     let mut events = client.events();
     client.start_syncing()?;
 
@@ -77,12 +84,12 @@ async fn main() -> Result<()> {
         tokio::select! {
             line = lines.recv() => {
                 let Some(line) = line else { break };
-                if let Err(error) = run_command(&list, line.trim()).await {
+                if let Err(error) = run_command(&tasks, line.trim()).await {
                     println!("Failed: {error}");
                 }
             }
+            Some(change) = changes.next() => show(&tasks, change?)?,
             Some(event) = events.next() => match event {
-                Event::Changed { .. } => show(&list.records(ITEMS)?),
                 Event::Disconnected { error, .. } => println!("Offline: {error}"),
                 Event::Unresponsive { .. } => println!("Offline: the host does not answer"),
                 Event::Stalled { .. } => println!("The host is not accepting changes"),

@@ -9,13 +9,17 @@
 //! | Create or open an account | [`Client::open_or_create`] |
 //! | Keep several accounts, or choose the folders | [`DataFolder::create`], [`MemberFolder::open`], then [`Client::new`] |
 //! | Create, list and open spaces | [`Client::found`], [`Client::spaces`], [`Client::space`] |
-//! | Read records | [`SpaceHandle::records`], [`SpaceHandle::record`] |
-//! | Write records | [`SpaceHandle::create`], [`SpaceHandle::edit`], [`SpaceHandle::delete`], with a body from [`json`] |
+//! | Read records as a serde type | [`SpaceHandle::collection`], then [`Collection::get`], [`Collection::query`], [`Collection::changes`] |
+//! | Write records | [`Collection::create`], [`Collection::update`], [`Collection::put`], [`Collection::delete`] |
+//! | Derive a key from a name | [`Collection::own_key`], [`Collection::shared_key`] |
+//! | Link records | [`Collection::create_with_links`], [`Collection::update_links`], [`Item::link`] |
+//! | Resolve conflicts, and show earlier versions | [`Collection::lost_edits`], [`Collection::history`] |
+//! | Read and write untyped [`json`] | [`SpaceHandle::record`], [`SpaceHandle::create`], [`SpaceHandle::edit`], [`to_body`] |
 //! | Use a host | [`HostInfo::fetch`], [`Hosts::subscribe`], [`Hosts::unsubscribe`] |
 //! | Sync once | [`SpaceHandle::until_synced`], [`Client::sync`] |
 //! | Stay in sync, and see changes as they arrive | [`Client::start_syncing`], [`Client::events`] |
 //! | Show the connection's state, and reconnect | [`SpaceHandle::sync_state`], [`Client::reconnect`] |
-//! | Attach and download [`files`] | [`SpaceHandle::write_file`], [`Edit::attach`], [`SpaceHandle::download_file`] |
+//! | Attach and download [`files`] | [`Collection::create_with_file`], [`SpaceHandle::add_file`], [`SpaceHandle::load_file`] |
 //! | Share a space | [`Members::invite_link`], [`Client::join`], [`Members::close_invite`] |
 //! | Show members and their names | [`Members::list`], [`Members::set_profile`], [`Members::profiles`], [`Record::author`] |
 //! | End a membership | [`SpaceHandle::leave`], [`Members::remove`] |
@@ -41,6 +45,7 @@
 //   folder      The data folder with an account and its spaces, and the device's state
 //   connection  The WebSocket connection between a replica and a host
 //   hosts       Subscriptions to hosts
+//   typed       Conversions between serde types and bodies
 //   api         `Client`: subscribing, syncing, inviting, joining, leaving and recovery
 mod api;
 mod connection;
@@ -51,11 +56,15 @@ mod replica;
 mod space;
 mod storage;
 mod sync;
+mod typed;
 
 pub mod advanced;
 
 #[doc(inline)]
 pub use {
+    api::{
+        Change, Changes, Collection, Cursor, Item, Link, LostEdit, Page, Query, Unfit, UnfitReason,
+    },
     api::{
         Client, ClientError, Closing, CreatedInvite, DEFAULT_LINK_LIFETIME, Event, Events,
         HostInfo, Hosts, Members, Notice, Removal, Removed, SpaceHandle, SyncOutcome, SyncState,
@@ -68,6 +77,7 @@ pub use {
     minca_record::{content_id::ContentId, did::Did, json, version::Version},
     replica::{Edit, MaintenanceEvent, Order, Profile, Record, Write, access},
     space::{OpenedBody, Space, Visibility},
+    typed::{from_body, to_body},
 };
 
 /// The causes of a [`ClientError`], and the errors of the other types.
@@ -88,10 +98,11 @@ pub mod error {
         storage::StorageError,
         storage::local_store::JournalError,
         sync::{SyncStatus, TransferError},
+        typed::EncodeError,
     };
 }
 
-/// Files that are attached to records. See [`SpaceHandle::write_file`] and [`SpaceHandle::read_file`].
+/// Files that are attached to records. See [`Collection::create_with_file`] and [`SpaceHandle::read_file`].
 ///
 /// A sync uploads files, but downloads only records. [`SpaceHandle::absent_files`] lists the files that this device
 /// lacks, and [`SpaceHandle::download_file`] downloads one.

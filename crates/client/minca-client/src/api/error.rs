@@ -8,6 +8,7 @@ use minca_record::url::{RelayUrl, UrlError};
 use minca_sync::close::Close;
 use thiserror::Error;
 
+use super::Unfit;
 use super::host_notices::describe;
 use crate::connection::mailbox::MailboxError;
 use crate::connection::reconnect::DisconnectReason;
@@ -20,6 +21,7 @@ use crate::space::SpaceError;
 use crate::storage::files::{FileError, OpenError};
 use crate::storage::local_store::JournalError;
 use crate::sync::TransferError;
+use crate::typed::EncodeError;
 
 /// An error of a [`Client`](super::Client) call.
 #[derive(Debug, Error)]
@@ -34,6 +36,15 @@ pub enum ClientError {
     /// A version is invalid or not permitted.
     #[error(transparent)]
     Write(#[from] WriteError),
+    /// An app's value cannot be stored exactly.
+    #[error(transparent)]
+    Encode(#[from] EncodeError),
+    /// A record cannot be read as the collection's type.
+    #[error(transparent)]
+    Unfit(#[from] Unfit),
+    /// A query cannot continue at this [`Cursor`](super::Cursor).
+    #[error("the cursor is malformed, or belongs to a query with another order")]
+    InvalidCursor,
     /// A constitution is invalid, or a key is missing.
     #[error(transparent)]
     Space(#[from] SpaceError),

@@ -15,7 +15,8 @@ pub(super) const MAX_NOTICES: usize = 256;
 /// A change or a connection state, from [`Events::next`](super::Events::next). A `url` is a host's node URL.
 ///
 /// A slow reader loses no change. The unread `Changed` events of a space merge into one. Of each other kind,
-/// only a space's latest event is kept. Only spaces that sync in the background have events other than `Changed`.
+/// only a space's latest event is kept. Only spaces that sync in the background have events other than `Changed`
+/// and `EditsLost`.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum Event {
@@ -28,6 +29,13 @@ pub enum Event {
         /// The keys of those records, except for system collections. After a change of members, roles or
         /// keys, these are all keys, because such a change can withdraw or reveal any record.
         keys: BTreeSet<String>,
+    },
+    /// Writes by this device have lost to concurrent ones. [`Collection::lost_edits`](crate::Collection::lost_edits)
+    /// returns them. While any are kept, this is repeated when the space starts to sync in the background.
+    #[non_exhaustive]
+    EditsLost {
+        /// The space.
+        space: ContentId,
     },
     /// The space is connected to a host.
     #[non_exhaustive]
@@ -119,6 +127,7 @@ impl Event {
     pub fn space(&self) -> Option<ContentId> {
         match self {
             Event::Changed { space, .. }
+            | Event::EditsLost { space }
             | Event::Connected { space, .. }
             | Event::Synced { space, .. }
             | Event::Stalled { space, .. }

@@ -19,11 +19,12 @@ use super::leaving::Leaving;
 use super::open_spaces::SharedReplica;
 use super::shared::Shared;
 use super::sync::SpaceSync;
-use super::{ClientError, Members, Notice, Result, SyncOutcome, SyncState};
+use super::watchers::Watcher;
+use super::{ClientError, Collection, Members, Notice, Result, SyncOutcome, SyncState};
 use crate::folder::FolderError;
 use crate::replica::{Edit, MaintenanceEvent, Record, Replica, Write, WriteError, access};
 use crate::space::Space;
-use crate::storage::files::{OpenError, SealedFile, chunks_for_range};
+use crate::storage::files::{OpenError, SealedFile, chunks_for_range, content_length};
 
 /// One space of a [`Client`](crate::Client). All handles of a space share one state, and keep the client open.
 ///
@@ -72,6 +73,19 @@ impl SpaceHandle {
     /// Returns the calls that list, invite and remove members.
     pub fn members(&self) -> Members<'_> {
         Members::new(self, &self.shared)
+    }
+
+    /// Returns a collection whose records are read and written as `T`. The app chooses the name, such as
+    /// `app.note`. A collection needs no definition.
+    pub fn collection<T>(&self, name: &str) -> Collection<T> {
+        Collection::new(self.clone(), name)
+    }
+
+    pub(super) fn watch(&self, collection: Arc<str>) -> Arc<Watcher> {
+        self.shared
+            .subscribers()
+            .watchers()
+            .watch(self.id, collection)
     }
 
     /// Returns a collection's records, ordered by key. Deleted records are omitted. Generated keys do not
@@ -157,30 +171,27 @@ impl SpaceHandle {
         name: &str,
         content: &mut dyn io::Read,
     ) -> Result<(Version, SealedFile)> {
+        self.with_new_file(content, |file| {
+            let body = Object::from([("name", Value::from(name)), ("file", file.to_body_json())]);
+            Ok((self.create(collection, body.into())?, file))
+        })
+    }
+
+    /// Adds a file for `write` to attach, and removes it if `write` fails.
+    pub(super) fn with_new_file<T>(
+        &self,
+        content: &mut dyn io::Read,
+        write: impl FnOnce(SealedFile) -> Result<T>,
+    ) -> Result<T> {
         let shared = self.replica()?;
-        let file = shared
-            .lock()
-            .files_mut()
-            .add_file(content)
-            .map_err(ClientError::AddFile)?;
-        let body = Object::from([("name", Value::from(name)), ("file", file.to_body_json())]);
-        let body = Value::from(body);
-        match self.change_in(&shared, |replica, now| {
-            replica.create(collection, body.clone(), now)
-        }) {
-            Ok(version) => Ok((version, file)),
-            Err(error) => {
-                if !shared.is_closed() {
-                    // If this fails, the file is removed when the space is next loaded.
-                    let _ = shared
-                        .lock()
-                        .sync_mut()
-                        .files_mut()
-                        .remove(&file.reference.id);
-                }
-                Err(error)
+        let file = self.add_file(content)?;
+        write(file).inspect_err(|_| {
+            let mut replica = shared.lock();
+            if !shared.is_closed() && !replica.store().references_file(&file.reference.id) {
+                // If this fails, the file is removed when the space is next loaded.
+                let _ = replica.sync_mut().files_mut().remove(&file.reference.id);
             }
-        }
+        })
     }
 
     /// Returns the files that this version of a record references and has keys for.
@@ -217,6 +228,21 @@ impl SpaceHandle {
             return result;
         }
         Box::pin(Downloader::new(&self.shared).download_file(self.id, file)).await
+    }
+
+    /// Returns a file's whole content in memory, and downloads the file first if necessary.
+    ///
+    /// # Errors
+    /// The errors of [`download_file`](SpaceHandle::download_file) and [`read_file`](SpaceHandle::read_file).
+    pub async fn load_file(&self, file: &SealedFile) -> Result<Vec<u8>> {
+        self.download_file(file.reference).await?;
+        let mut content = Vec::new();
+        self.read_file(
+            file,
+            &(0..content_length(file.reference.size)),
+            &mut content,
+        )?;
+        Ok(content)
     }
 
     /// Decrypts a byte range of a [downloaded](SpaceHandle::download_file) file into `out`. Other calls on the
@@ -329,17 +355,9 @@ impl SpaceHandle {
     /// Calls `write` with a usable device key. If a key change is due, makes it and calls `write` again.
     pub(super) fn change<T>(
         &self,
-        write: impl FnMut(&mut Replica, UnixTime) -> Result<T, WriteError>,
-    ) -> Result<T> {
-        let shared = self.replica()?;
-        self.change_in(&shared, write)
-    }
-
-    fn change_in<T>(
-        &self,
-        shared: &SharedReplica,
         mut write: impl FnMut(&mut Replica, UnixTime) -> Result<T, WriteError>,
     ) -> Result<T> {
+        let shared = self.replica()?;
         let mut replica = shared.lock();
         replica.check_writable()?;
         // Another process may have left the space, whose local copy is then deleted.

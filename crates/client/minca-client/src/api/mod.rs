@@ -14,6 +14,7 @@ mod account_sync;
 mod addresses;
 mod background;
 mod client;
+mod collection;
 mod download;
 mod error;
 mod events;
@@ -36,9 +37,13 @@ mod succession;
 mod sync;
 mod transfers;
 mod unsubscribe;
+mod watchers;
 
 pub use background::SyncState;
 pub use client::Client;
+pub use collection::{
+    Change, Changes, Collection, Cursor, Item, Link, LostEdit, Page, Query, Unfit, UnfitReason,
+};
 pub use error::{ClientError, Subscriber};
 pub use events::Event;
 pub use exclusive_files::{ExclusiveFiles, is_guest_at};

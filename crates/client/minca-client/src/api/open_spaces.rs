@@ -15,6 +15,7 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::OwnedMutexGuard;
 
 use super::subscribers::Subscribers;
+use super::watchers::Watcher;
 use super::{ClientError, Event, Result};
 use crate::connection::{BorrowedReplica, MAX_PUSHED_VERSIONS, ReplicaAccess};
 use crate::folder::entry::{Purpose, SpaceEntry};
@@ -76,6 +77,8 @@ impl OpenSpaces {
                 let is_reported = entry.purpose == Purpose::Records;
                 let subscribers = is_reported.then(|| Arc::clone(&self.subscribers));
                 let space = Arc::new(OpenSpace::new(folder.replica(entry)?, subscribers));
+                // Opening has pulled versions from the data folder.
+                space.reload_watchers();
                 table.insert(id, (Arc::clone(&space), 1));
                 space
             }
@@ -109,6 +112,18 @@ impl OpenSpace {
     fn mark_closed(&self) {
         self.is_closed.store(true, Ordering::SeqCst);
         self.background.wake();
+        self.reload_watchers();
+    }
+
+    fn watchers(&self) -> Vec<Arc<Watcher>> {
+        let subscribers = self.subscribers.as_ref();
+        subscribers.map_or_else(Vec::new, |subscribers| subscribers.watchers().of(self.id))
+    }
+
+    fn reload_watchers(&self) {
+        for watcher in self.watchers() {
+            watcher.mark_all();
+        }
     }
 }
 
@@ -217,6 +232,17 @@ impl ReplicaGuard<'_> {
     /// Reports that any record may have changed.
     pub(super) fn report_all_records(&self) {
         self.report(|| self.store().keys_changed_after(0, |name| !is_system(name)));
+        self.report_lost_edits(|| !self.store().lost_edits().is_empty());
+    }
+
+    fn report_lost_edits(&self, has_any: impl FnOnce() -> bool) {
+        if let Some(subscribers) = &self.space.subscribers
+            && !subscribers.is_empty()
+            && has_any()
+        {
+            let space = self.space.id;
+            subscribers.push(Event::EditsLost { space });
+        }
     }
 
     fn report(&self, keys: impl FnOnce() -> Vec<String>) {
@@ -251,8 +277,18 @@ impl ReplicaGuard<'_> {
         let versions = || ids.iter().filter_map(|id| self.store().get(id));
         if has_new_key || versions().any(|version| is_system(version.collection())) {
             self.report_all_records();
+            self.space.reload_watchers();
         } else {
             self.report(|| versions().map(|version| version.key().to_owned()).collect());
+            self.report_lost_edits(|| {
+                let mut received = versions().filter(|version| !self.store().is_own(&version.id()));
+                received.any(|version| !self.store().lost_edits().at(version.key()).is_empty())
+            });
+            for watcher in self.space.watchers() {
+                for version in versions() {
+                    watcher.mark(version.collection(), version.key());
+                }
+            }
         }
         self.space.background.wake();
     }

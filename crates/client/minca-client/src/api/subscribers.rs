@@ -10,6 +10,7 @@ use futures::{Stream, StreamExt};
 use parking_lot::Mutex;
 
 use super::events::{EventQueue, MAX_NOTICES};
+use super::watchers::Watchers;
 use super::{Event, Notice};
 
 /// A [`Stream`] of a client's changes, connection states and notices, from
@@ -67,6 +68,7 @@ impl fmt::Debug for Events {
 #[derive(Default)]
 pub(super) struct Subscribers {
     state: Mutex<State>,
+    watchers: Watchers,
 }
 
 #[derive(Default)]
@@ -93,6 +95,10 @@ impl State {
 }
 
 impl Subscribers {
+    pub(super) fn watchers(&self) -> &Watchers {
+        &self.watchers
+    }
+
     /// Adds a stream, which starts with the unread notices.
     pub(super) fn subscribe(&self) -> Events {
         let mut state = self.state.lock();

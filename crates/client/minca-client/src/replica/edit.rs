@@ -73,7 +73,7 @@ impl Edit {
 
     /// Applies the edit to the version that readers see at `key`. Without a key, the result creates
     /// a record, unless `onePer` derives the key of an existing one.
-    pub(super) fn into_write(
+    pub(crate) fn into_write(
         self,
         replica: &Replica,
         collection: &str,
@@ -94,7 +94,9 @@ impl Edit {
         };
 
         // The ciphertext may contain links. The protocol's own records have none.
-        if old_body == OpenedBody::Unreadable && !names_links && has_rules(collection) {
+        let may_hide_links = old_body == OpenedBody::Unreadable
+            || (old_body == OpenedBody::Stub && replica.space().seals(collection));
+        if may_hide_links && !names_links && has_rules(collection) {
             return Err(WriteError::ContentUnavailable);
         }
         let body = match (write.body.take(), &old_body) {
@@ -212,7 +214,7 @@ fn elements(list: Option<&Value>) -> &[Value] {
 }
 
 /// Returns the record key that the collection's `onePer` rule derives, if it has that rule.
-fn derived_key(replica: &Replica, write: &Write) -> Result<Option<String>, WriteError> {
+pub(crate) fn derived_key(replica: &Replica, write: &Write) -> Result<Option<String>, WriteError> {
     let seen = replica.heads(&write.collection);
     let gatekeeper = replica.gatekeeper();
     let status = gatekeeper.definition(&write.collection, &seen, &replica.store);

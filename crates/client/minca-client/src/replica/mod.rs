@@ -8,6 +8,7 @@ pub mod cutoff;
 mod edit;
 mod files;
 mod forks;
+mod history;
 mod invitation;
 mod keys;
 mod maintenance;
@@ -24,6 +25,7 @@ mod validation;
 mod write;
 
 pub use edit::Edit;
+pub(crate) use edit::derived_key;
 pub use files::{FileTransfers, Files, WriteFileError};
 pub use keys::{KeyWriter, Keys};
 pub use maintenance::{Maintenance, MaintenanceEvent};

@@ -252,7 +252,7 @@ fn overruled_write(replica: &Replica, key: &str) -> Option<Arc<Version>> {
 }
 
 /// Returns the write that repeats a version, or `None` if its body is missing or cannot be decrypted.
-fn repetition(space: &Space, source: &Version) -> Option<Write> {
+pub(super) fn repetition(space: &Space, source: &Version) -> Option<Write> {
     let (opened, links) = space.open_with_links(source);
     let body = match opened {
         OpenedBody::Body(body) => Some(body),

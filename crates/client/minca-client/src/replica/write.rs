@@ -15,6 +15,7 @@ use super::{BodyError, Edit, Replica, SchemaViolation};
 use crate::identity::randomness::RandomnessError;
 use crate::space::{OpenedBody, SpaceError};
 use crate::storage::local_store::JournalError;
+use crate::sync::conflicts::track_lost_edits;
 use crate::sync::gatekeeper::is_access_change;
 
 /// An error writing a version.
@@ -111,6 +112,9 @@ pub enum WriteError {
     /// The body lacks a field that `onePer` needs to derive the record key.
     #[error("the content lacks a field that the collection's `onePer` rule requires")]
     NoOnePerKey,
+    /// The collection's definition does not derive keys from a single field (02 §4.1).
+    #[error("a shared key requires a collection whose `onePer` rule lists exactly one field")]
+    NoSharedKeys,
     /// The record key cannot be derived without the space's first key.
     #[error(
         "this device does not have the space's first key, which is required to derive `onePer` keys"
@@ -270,6 +274,7 @@ impl Replica {
         if version.collection() == BOXES {
             self.key_exposed.take();
         }
+        track_lost_edits(&mut self.store, self.sync.gatekeeper().space(), &version);
         self.store.stage_own(version);
         self.store.commit()?;
         self.sync.remove_freed_files(&mut self.store);

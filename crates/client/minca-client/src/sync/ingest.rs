@@ -8,6 +8,7 @@ use minca_record::json::Value;
 use minca_record::version::{VerifiedVersion, Version};
 use minca_sync::message::{Holds, MAX_STORED_IDS, prepare_batch, write_stored};
 
+use super::conflicts::track_lost_edits;
 use super::context::Outbox;
 use super::event::Event;
 use super::gatekeeper::{Decision, Dependency, Gatekeeper, Refusal, claimed_id};
@@ -180,6 +181,7 @@ impl<'a> Ingest<'a> {
         }
         self.keep_displaced_body(&verified.version);
         self.keep_concurrent_write(&verified.version);
+        track_lost_edits(self.store, self.gatekeeper.space(), &verified.version);
         let is_new = self.store.stage(verified.version);
         for sender in senders {
             self.accepted.entry(sender).or_default().push(id);

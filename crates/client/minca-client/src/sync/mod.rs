@@ -9,6 +9,7 @@
 //! [`SyncMachine`] dispatches each message to a component: `records` and `files` keep the per-peer
 //! state, and `ingest` passes received versions through the [`gatekeeper`].
 
+pub(crate) mod conflicts;
 mod context;
 mod event;
 mod files;

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 mod client;
+mod collection;
 mod commands;
 mod demo;
 mod folder;

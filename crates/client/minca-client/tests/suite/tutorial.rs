@@ -1,5 +1,6 @@
 //! The tutorial "Build an app": the page's code, and its program against a host process.
 
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -20,7 +21,7 @@ fn the_pages_code_is_the_example() {
         .map(|rest| rest.split_once("```").unwrap().0)
         .collect();
     assert_eq!(blocks.join("\n"), EXAMPLE);
-    assert!(EXAMPLE.lines().count() < 100);
+    assert!(EXAMPLE.lines().count() < 110);
 }
 
 /// A running instance of the example. Dropping it kills the process.
@@ -63,12 +64,13 @@ impl App {
         rest.map(str::to_owned)
     }
 
-    /// The items of the list that the app printed last.
+    /// The latest state of each item since the app last printed the whole list, ordered by text.
     fn list(&self) -> Vec<String> {
         let lines = self.lines();
         let latest = lines.rsplit(|line| line == "To do:").next().unwrap();
         let items = latest.iter().filter_map(|line| line.strip_prefix("  "));
-        items.map(str::to_owned).collect()
+        let by_text: BTreeMap<_, _> = items.map(|item| (&item["[ ] ".len()..], item)).collect();
+        by_text.into_values().map(str::to_owned).collect()
     }
 
     /// Ends the input, as Ctrl-D does, and returns whether the app exits successfully.

@@ -111,6 +111,22 @@ CREATE TABLE kept_versions (
     UNIQUE (space, id)
 );
 
+-- This device's versions that lost to concurrent ones, and their files.
+CREATE TABLE lost_edits (
+    space INTEGER NOT NULL,
+    key TEXT NOT NULL,
+    id TEXT NOT NULL,
+    json BLOB NOT NULL,
+    UNIQUE (space, key, id)
+);
+
+CREATE TABLE lost_edit_files (
+    space INTEGER NOT NULL,
+    file BLOB NOT NULL,
+    id TEXT NOT NULL,
+    PRIMARY KEY (space, file, id)
+) WITHOUT ROWID;
+
 -- Versions about which the user was warned.
 CREATE TABLE reported_versions (
     space INTEGER NOT NULL,

@@ -1,13 +1,16 @@
 //! The reference and key of an encrypted file, and their JSON forms in a version and its body.
 
 use minca_record::base64url;
-use minca_record::files::{FileId, FileKey, FileRef};
+use minca_record::files::{FileId, FileKey, FileRef, chunk_count};
 use minca_record::json::{Object, Value};
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 /// Returns the size of the file that an object in a body describes, or `None` to skip that file.
 type SizeLookup<'a> = &'a dyn Fn(FileId, &Object) -> Option<u64>;
 
 /// A reference to an encrypted file, together with its key.
+///
+/// It can be a field of a [typed record](crate::Collection). Its serialized form contains the key.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct SealedFile {
     /// The id and size, which appear in the version's `files` and are enough to fetch the file.
@@ -63,6 +66,42 @@ impl SealedFile {
         let size = size_of(id, object)?;
         let reference = FileRef { id, size };
         Some(SealedFile { reference, key })
+    }
+}
+
+/// The serde form of [`SealedFile::to_body_json`].
+#[derive(Serialize, Deserialize)]
+struct BodyFields {
+    hash: String,
+    size: u64,
+    key: String,
+    salt: String,
+}
+
+impl Serialize for SealedFile {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let fields = BodyFields {
+            hash: self.reference.id.to_string(),
+            size: self.reference.size,
+            key: base64url::encode(&self.key.key),
+            salt: base64url::encode(&self.key.salt),
+        };
+        fields.serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for SealedFile {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<SealedFile, D::Error> {
+        let BodyFields {
+            hash,
+            size,
+            key,
+            salt,
+        } = BodyFields::deserialize(deserializer)?;
+        let object = Object::from([("hash", hash), ("key", key), ("salt", salt)]);
+        let valid_size = chunk_count(size).map(|_| size);
+        SealedFile::from_json(&object, &|_, _| valid_size)
+            .ok_or_else(|| de::Error::custom("malformed file reference"))
     }
 }
 

@@ -4,6 +4,7 @@
 mod confirmations;
 mod file_references;
 mod lines;
+mod lost_edits;
 pub(crate) mod mirror_index;
 mod queries;
 pub(crate) mod record_index;
@@ -33,6 +34,7 @@ use super::database::{Database, DatabaseFiles, SpaceDatabase};
 pub use confirmations::Confirmations;
 pub use file_references::FileReferences;
 pub use lines::{Lines, Signer};
+use lost_edits::LostEdits;
 use mirror_index::MirrorIndex;
 use record_index::RecordIndex;
 use rescue_log::RescueLog;
@@ -254,6 +256,19 @@ impl LocalStore {
         Watermark::new(self.database.clone(), task, conditions)
     }
 
+    pub(crate) fn lost_edits(&self) -> LostEdits<'_> {
+        LostEdits::new(&self.database)
+    }
+
+    /// Stages the erasure of a lost edit, if it is kept, and frees its files.
+    pub(crate) fn erase_lost_edit(&mut self, id: &ContentId) {
+        if let Some(version) = self.get(id) {
+            self.lost_edits().erase(&version);
+            self.freed_files
+                .extend(file_refs(&version).iter().map(|file| file.id));
+        }
+    }
+
     pub(crate) fn rescue_log(&self) -> &RescueLog {
         &self.rescue_log
     }
@@ -270,11 +285,12 @@ impl LocalStore {
         self.commit()
     }
 
-    /// Returns whether a whole version, or one that is kept for a rescue, references this file. After a failure
+    /// Returns whether a whole version, or one that is kept on this device, references this file. After a failure
     /// every file counts as referenced, so that none is deleted.
     pub(crate) fn references_file(&self, file: &FileId) -> bool {
         self.file_references().contains(file)
             || self.rescue_log.references_file(file)
+            || self.lost_edits().references_file(file)
             || self.check_usable().is_err()
     }
 

@@ -1,6 +1,10 @@
 //! The code of the guide in docs/build. Each Rust block of `NAME.md` is an excerpt of the module `NAME` here,
 //! which compiles and runs it. The tutorial's code is an example program, and has its own test.
 
+mod conflicts;
+mod files;
+mod records;
+
 use std::fs;
 use std::path::Path;
 

@@ -1,6 +1,7 @@
 //! Tests that an edit changes only what its caller names.
 
 use minca_client::advanced::replica::Replica;
+use minca_client::advanced::storage::local_store::to_stub;
 use minca_client::error::WriteError;
 use minca_client::files::SealedFile;
 use minca_client::{Edit, OpenedBody, Visibility, Write, access};
@@ -177,4 +178,19 @@ fn an_edit_of_an_unreadable_record_must_name_every_part() {
         Err(WriteError::FileKeyMissing(_))
     ));
     apply(both.detach(file.reference)).unwrap();
+}
+
+#[test]
+fn an_edit_of_a_stub_does_not_drop_encrypted_links() {
+    let [mut founder, _] = founder_and_editor(Visibility::Private);
+    let write = Write {
+        links: vec![link()],
+        ..Write::new(NOTES, None, Some("first".into()))
+    };
+    let whole = founder.drafter().prepare(write, at(20)).unwrap();
+    founder.insert_own(to_stub(&whole)).unwrap();
+    let edit = Edit::new().body("second");
+    let refused = founder.edit(whole.key(), edit.clone(), at(21));
+    assert!(matches!(refused, Err(WriteError::ContentUnavailable)));
+    founder.edit(whole.key(), edit.links([]), at(21)).unwrap();
 }

@@ -11,7 +11,8 @@ use minca_client::advanced::replica::Replica;
 use minca_client::advanced::storage::files::OpenError;
 use minca_client::files::{SealedFile, content_length};
 use minca_client::{
-    Account, ContentId, DataFolder, MemberFolder, OpenedBody, Space, SystemRandomness, Visibility,
+    Account, Client, ContentId, DataFolder, MemberFolder, OpenedBody, Space, SpaceHandle,
+    SystemRandomness, Visibility,
 };
 use minca_record::hash::sha256;
 use minca_record::hex;
@@ -66,6 +67,12 @@ impl SharedFolder {
     pub(crate) fn open(&self, client: &str) -> MemberFolder {
         let data = self.data(client);
         data.open(&data.select(None).unwrap(), self.account.clone())
+            .unwrap()
+    }
+
+    pub(crate) fn handle(&self, client: &str) -> SpaceHandle {
+        Client::new(self.open(client))
+            .space(self.entry.space.id())
             .unwrap()
     }
 
@@ -170,6 +177,13 @@ pub(crate) fn plant_segment(writer: &Path, counter: u64, versions: &[Vec<u8>]) -
     ));
     plant(&path, bytes);
     path
+}
+
+/// Exchanges the writes of two devices through their data folder.
+pub(crate) fn exchange(one: &SpaceHandle, other: &SpaceHandle) {
+    for space in [one, other, one] {
+        space.sync_folder().unwrap();
+    }
 }
 
 /// Replaces the database in an account's state directory with the journals that 0.2.0 would have.

@@ -1,0 +1,274 @@
+//! Applies a typed edit to a stored body as a three-way merge, which keeps the members that the type does not know.
+//!
+//! `stored` is the body. `before` is the body after a round trip through the type, and `after` is the edited
+//! value. A member that only `stored` has is unknown. A member that `before` has and `after` lacks was removed.
+
+use std::collections::{BTreeSet, HashMap, VecDeque};
+
+use minca_record::json::{Object, Text, Value};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::{EncodeError, from_body, to_body};
+
+/// Returns the body that `T` reads as `after`, with the unknown members of `stored`.
+pub(crate) fn merge_edit<T: Serialize + DeserializeOwned>(
+    stored: &Value,
+    before: &Value,
+    after: &Value,
+) -> Result<Value, EncodeError> {
+    if before == after {
+        return Ok(stored.clone());
+    }
+    let read = |body: &Value| Some(sort_arrays(to_body(&from_body::<T>(body).ok()?).ok()?));
+    let expected = read(after).ok_or(EncodeError::NotReadBack)?;
+    let merge_checked = |stored: &Value| {
+        let merged = merge(stored, before, after);
+        (read(&merged).as_ref() == Some(&expected)).then_some(merged)
+    };
+    let fits = |body: Value| from_body::<T>(&body).is_ok();
+    merge_checked(stored)
+        .or_else(|| merge_checked(&without_aliases(stored, before, &fits)))
+        .ok_or(EncodeError::NotReadBack)
+}
+
+fn merge(stored: &Value, before: &Value, after: &Value) -> Value {
+    match (stored, before, after) {
+        (Value::Object(stored), Value::Object(before), Value::Object(after)) => {
+            merge_objects(stored, before, after).into()
+        }
+        (Value::Array(stored), Value::Array(before), Value::Array(after)) => {
+            merge_arrays(stored, before, after).into()
+        }
+        // The type may have read the value inexactly, as an `f32` or a catch-all variant does.
+        _ if before == after => stored.clone(),
+        _ => after.clone(),
+    }
+}
+
+fn merge_objects(stored: &Object, before: &Object, after: &Object) -> Object {
+    let mut merged = stored.clone();
+    for name in before.iter().filter_map(|(name, _)| name.as_str()) {
+        if !after.contains(name) {
+            merged.remove(name);
+        }
+    }
+    for (name, new) in after.iter() {
+        let value = match (stored.get_text(name), before.get_text(name)) {
+            (Some(stored), Some(old)) => merge(stored, old, new),
+            // The type omits an object whose known members are empty. It may have unknown ones.
+            (Some(stored @ Value::Object(_)), None) => merge(stored, &Object::new().into(), new),
+            (None, Some(Value::Null)) if new.is_null() => continue,
+            _ => new.clone(),
+        };
+        merged.insert(name.clone(), value);
+    }
+    merged
+}
+
+fn merge_arrays(stored: &[Value], before: &[Value], after: &[Value]) -> Vec<Value> {
+    // A set reorders its elements when it is read.
+    let sources = match_elements(&known_parts(stored, before), before);
+    if before == after && (stored.len() != before.len() || sources.contains(&None)) {
+        return stored.to_vec();
+    }
+    let merge_element = |(new, origin): (&Value, Option<usize>)| match origin
+        .and_then(|origin| Some((sources[origin]?, origin)))
+    {
+        Some((source, origin)) => merge(&stored[source], &before[origin], new),
+        None => new.clone(),
+    };
+    after
+        .iter()
+        .zip(match_elements(before, after))
+        .map(merge_element)
+        .collect()
+}
+
+/// Returns the stored elements as the type sees them, as far as that can be derived from `before`.
+fn known_parts(stored: &[Value], before: &[Value]) -> Vec<Value> {
+    if arrays_agree(stored, before) {
+        return before.to_vec();
+    }
+    let names = member_names(before);
+    let known_part = |element: &Value| match element.clone() {
+        Value::Object(object) => Value::Object(
+            object
+                .into_iter()
+                .filter(|(name, _)| names.contains(name))
+                .collect(),
+        ),
+        other => other,
+    };
+    stored.iter().map(known_part).collect()
+}
+
+/// Returns whether two values are equal in the members that both have.
+fn agree(one: &Value, other: &Value) -> bool {
+    match (one, other) {
+        (Value::Object(one), Value::Object(other)) => one
+            .iter()
+            .all(|(name, value)| other.get_text(name).is_none_or(|other| agree(value, other))),
+        (Value::Array(one), Value::Array(other)) => arrays_agree(one, other),
+        _ => one == other,
+    }
+}
+
+fn arrays_agree(one: &[Value], other: &[Value]) -> bool {
+    one.len() == other.len() && one.iter().zip(other).all(|(one, other)| agree(one, other))
+}
+
+/// Returns, for each new element, the index of the old element that it continues. In order of preference,
+/// that element is equal, has the same identifying member, or has the same index in an array where nothing moved.
+fn match_elements(old: &[Value], new: &[Value]) -> Vec<Option<usize>> {
+    let mut origins: Vec<Option<usize>> = vec![None; new.len()];
+    let mut unmatched: BTreeSet<usize> = (0..old.len()).collect();
+    let has_same_length = old.len() == new.len();
+    for (index, origin) in origins.iter_mut().enumerate() {
+        if has_same_length && old[index] == new[index] {
+            *origin = unmatched.take(&index);
+        }
+    }
+
+    let mut equal: HashMap<Vec<u8>, VecDeque<usize>> = HashMap::new();
+    for index in &unmatched {
+        equal
+            .entry(old[*index].canonical())
+            .or_default()
+            .push_back(*index);
+    }
+    for (origin, element) in origins.iter_mut().zip(new) {
+        if origin.is_none() {
+            let index = equal
+                .get_mut(&element.canonical())
+                .and_then(VecDeque::pop_front);
+            *origin = index.and_then(|index| unmatched.take(&index));
+        }
+    }
+
+    for name in member_names(old) {
+        let Some((old_indexes, new_indexes)) = index_by(old, name).zip(index_by(new, name)) else {
+            continue;
+        };
+        for (value, index) in new_indexes {
+            if let Some(source) = old_indexes.get(&value)
+                && origins[index].is_none()
+                && id(&old[*source]) == id(&new[index])
+            {
+                origins[index] = unmatched.take(source);
+            }
+        }
+    }
+
+    let has_moved =
+        |(index, origin): (usize, &Option<usize>)| origin.is_some_and(|origin| origin != index);
+    if has_same_length && !origins.iter().enumerate().any(has_moved) {
+        for index in unmatched {
+            origins[index] = (id(&old[index]) == id(&new[index])).then_some(index);
+        }
+    }
+    origins
+}
+
+/// Indexes elements by a member that identifies them: an `id` or a string that differs in every element.
+fn index_by(elements: &[Value], name: &Text) -> Option<HashMap<Vec<u8>, usize>> {
+    let mut indexes = HashMap::new();
+    for (index, element) in elements.iter().enumerate() {
+        let value = element.as_object()?.get_text(name);
+        // A new element may not have its id yet.
+        if name == "id" && value.is_none_or(Value::is_null) {
+            continue;
+        }
+        let value = value?;
+        let can_identify = name == "id" || value.as_text().is_some();
+        if !can_identify || indexes.insert(value.canonical(), index).is_some() {
+            return None;
+        }
+    }
+    Some(indexes)
+}
+
+fn id(element: &Value) -> Option<&Value> {
+    element.as_object()?.get("id")
+}
+
+fn member_names(elements: &[Value]) -> BTreeSet<&Text> {
+    let objects = elements.iter().filter_map(Value::as_object);
+    objects
+        .flat_map(Object::iter)
+        .map(|(name, _)| name)
+        .collect()
+}
+
+/// Renames the members that the type reads under one name and writes under another (`#[serde(alias)]`).
+/// `fits` returns whether the type reads the whole body with its argument in the place of `stored`.
+fn without_aliases(stored: &Value, before: &Value, fits: &dyn Fn(Value) -> bool) -> Value {
+    match (stored, before) {
+        (Value::Object(stored), Value::Object(before)) => {
+            let mut result = stored.clone();
+            for (name, value) in stored.iter() {
+                let fits_member = |member: Value| {
+                    let mut object = stored.clone();
+                    object.insert(name.clone(), member);
+                    fits(object.into())
+                };
+                if let Some(old) = before.get_text(name) {
+                    result.insert(name.clone(), without_aliases(value, old, &fits_member));
+                } else if let Some(alias) = name.as_str()
+                    && let Some((field, old)) = aliased_field(stored, before, alias, fits)
+                {
+                    result.remove(alias);
+                    result.insert(field.clone(), without_aliases(value, old, &fits_member));
+                }
+            }
+            result.into()
+        }
+        (Value::Array(stored), Value::Array(before)) if stored.len() == before.len() => {
+            Value::array((0..stored.len()).map(|index| {
+                without_aliases(&stored[index], &before[index], &|element| {
+                    let mut elements = stored.clone();
+                    elements[index] = element;
+                    fits(elements.into())
+                })
+            }))
+        }
+        _ => stored.clone(),
+    }
+}
+
+/// Returns the member of `before` that the type accepts instead of `alias`, but refuses next to it.
+fn aliased_field<'a>(
+    stored: &Object,
+    before: &'a Object,
+    alias: &str,
+    fits: &dyn Fn(Value) -> bool,
+) -> Option<(&'a Text, &'a Value)> {
+    let mut absent = before
+        .iter()
+        .filter(|(name, _)| stored.get_text(name).is_none());
+    absent.find(|&(name, value)| {
+        let mut both = stored.clone();
+        both.insert(name.clone(), value.clone());
+        let mut renamed = both.clone();
+        renamed.remove(alias);
+        !fits(both.into()) && fits(renamed.into())
+    })
+}
+
+/// Makes values comparable although a `HashSet` serializes in a different order each time.
+fn sort_arrays(value: Value) -> Value {
+    match value {
+        Value::Array(elements) => {
+            let mut elements: Vec<Value> = elements.into_iter().map(sort_arrays).collect();
+            elements.sort_by_cached_key(Value::canonical);
+            elements.into()
+        }
+        Value::Object(object) => Value::Object(
+            object
+                .into_iter()
+                .map(|(name, value)| (name, sort_arrays(value)))
+                .collect(),
+        ),
+        other => other,
+    }
+}
