@@ -21,9 +21,13 @@
 //! | Show the connection's state, and reconnect | [`SpaceHandle::sync_state`], [`Client::reconnect`] |
 //! | Attach and download [`files`] | [`Collection::create_with_file`], [`SpaceHandle::add_file`], [`SpaceHandle::load_file`] |
 //! | Share a space | [`Members::invite_link`], [`Client::join`], [`Members::close_invite`] |
-//! | Show members and their names | [`Members::list`], [`Members::set_profile`], [`Members::profiles`], [`Record::author`] |
+//! | Show members, their names and open invites | [`Members::list`], [`Members::open_invites`], [`Members::set_profile`], [`Members::profiles`], [`Record::author`] |
 //! | End a membership | [`SpaceHandle::leave`], [`Members::remove`] |
-//! | Define collections and roles | [`SpaceHandle::define_collection`], or [`SpaceHandle::write`] with a change from [`access`] |
+//! | Manage roles | [`Members::roles`], [`Members::define_role`], [`Members::assign`], [`Members::unassign`] |
+//! | Ask whether this account may do something | [`SpaceHandle::may`] |
+//! | Found a space with several founders or other roles | [`Client::found_with`] |
+//! | Give a collection a schema and rules | [`SpaceHandle::define_collection`] |
+//! | Test an app without a host or a disk | [`Client::in_memory`] |
 //! | Restore an account on a new device | [`Account::recovery_code`], [`Account::from_recovery_code`], [`Hosts::recover`] |
 //!
 //! The library logs through `tracing`, and uses the proxy in `HTTPS_PROXY`, `HTTP_PROXY` or `ALL_PROXY`.
@@ -43,6 +47,7 @@
 //   sync        The sync state machine and its gatekeeper
 //   replica     Reading and writing records, access changes and key management
 //   folder      The data folder with an account and its spaces, and the device's state
+//   memory_host The simulated host of in-memory clients
 //   connection  The WebSocket connection between a replica and a host
 //   hosts       Subscriptions to hosts
 //   typed       Conversions between serde types and bodies
@@ -52,6 +57,7 @@ mod connection;
 mod folder;
 mod hosts;
 mod identity;
+mod memory_host;
 mod replica;
 mod space;
 mod storage;
@@ -59,6 +65,12 @@ mod sync;
 mod typed;
 
 pub mod advanced;
+
+#[doc(inline)]
+pub use {
+    api::ConstitutionDraft,
+    replica::{Action, Grant, Member, OpenInvite, Role},
+};
 
 #[doc(inline)]
 pub use {

@@ -333,7 +333,7 @@ pub(super) fn init(flags: &FolderArgs, args: &JsonArgs, out: Output<'_>) -> Resu
     writeln!(out, "Created an account in {path}")?;
     writeln!(out, "  account  {account}")?;
     writeln!(out, "  device   {device}")?;
-    writeln!(out, "  state    {}", folder.state_path().display())?;
+    writeln!(out, "  state    {}", folder.state_path()?.display())?;
     print_recovery_code(&folder, out)?;
     if !has_passphrase {
         writeln!(out, "{NO_PASSPHRASE}")?;

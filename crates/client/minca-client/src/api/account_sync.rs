@@ -25,6 +25,7 @@ use crate::hosts::registry::{
     save_host,
 };
 use crate::hosts::{account_spaces, links, memberships, retirements};
+use crate::memory_host::MemoryHost;
 use crate::replica::Replica;
 use crate::space::Space;
 
@@ -291,6 +292,10 @@ impl<'a> AccountSync<'a> {
 
     /// Updates each of the account's hosts. A host's failure is a notice.
     pub(super) async fn update_hosts(self) -> Result<PassAge> {
+        if let Some(host) = self.shared.memory_host() {
+            Box::pin(self.update_memory_host(host)).await?;
+            return Ok(PassAge::Established);
+        }
         Box::pin(HostWarnings::new(self.shared).check_subscriptions()).await?;
         let mut pass_age = PassAge::Established;
         // Reload the list each time: syncing the registry may reveal a host added by another device.
@@ -319,6 +324,21 @@ impl<'a> AccountSync<'a> {
         }
         Box::pin(self.close_unused_carry_spaces()).await?;
         Ok(pass_age)
+    }
+
+    /// Syncs the registry with the simulated host, which takes the account's spaces without passes.
+    async fn update_memory_host(self, host: &MemoryHost) -> Result<()> {
+        let node = host.node();
+        let mut registry = self.shared.registry_entry()?;
+        self.shared.edit_entries(|entry| {
+            host.add_space(entry.space.constitution());
+            entry.add_node(&node)
+        })?;
+        self.exchange(&mut registry, &node, PassAge::Established)
+            .await?;
+        self.follow_registry().await?;
+        self.exchange(&mut registry, &node, PassAge::Established)
+            .await
     }
 
     /// Brings a carry space's passes and links up to date. Returns whether a pass is new or has changed.

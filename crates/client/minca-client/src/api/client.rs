@@ -12,7 +12,7 @@ use super::background::{Background, Selection};
 use super::joining::Joining;
 use super::shared::Shared;
 use super::sync::SpaceSync;
-use super::{Events, Hosts, Manual, Notice, Result, SpaceHandle, SyncOutcome};
+use super::{ConstitutionDraft, Events, Hosts, Manual, Notice, Result, SpaceHandle, SyncOutcome};
 use crate::folder::entry::SpaceEntry;
 use crate::folder::{DataFolder, FolderError, MemberFolder};
 use crate::identity::Account;
@@ -80,6 +80,31 @@ impl Client {
         Ok(Client::new(folder))
     }
 
+    /// Creates a new account that exists only in memory, for an app's tests. **Nothing is saved.**
+    ///
+    /// All in-memory clients of a process sync through a simulated host, without a disk or a network. They need no
+    /// subscription. Invites, links, files, background sync and events work as they do with a real host.
+    ///
+    /// The calls that subscribe to a real host or recover from one fail with [`FolderError::InMemory`]. So do the
+    /// calls that set a passphrase, add a mirror or open an exclusive replica.
+    ///
+    /// # Errors
+    /// The random number generator failed.
+    pub fn in_memory() -> Result<Client> {
+        Client::in_memory_for(Account::new(&mut SystemRandomness)?)
+    }
+
+    /// Like [`in_memory`](Client::in_memory), for a further device of `account`. Its first sync adds the spaces
+    /// that the account's other in-memory clients have synced.
+    ///
+    /// The simulated host forgets all spaces when the process has no in-memory client left.
+    ///
+    /// # Errors
+    /// The random number generator failed.
+    pub fn in_memory_for(account: Account) -> Result<Client> {
+        Ok(Client::new(MemberFolder::in_memory(account)?))
+    }
+
     /// Creates a client for an account that [`DataFolder`] has created or opened.
     pub fn new(folder: MemberFolder) -> Client {
         Client {
@@ -122,6 +147,26 @@ impl Client {
         let founder = self.account().did().to_string();
         let now = UnixTime::now();
         let space = Space::found(name, visibility, &founder, now, &mut SystemRandomness)?;
+        self.add_founded(space)
+    }
+
+    /// Founds a space with any founders and roles. **This account is a member only if `constitution` names it.**
+    ///
+    /// The other accounts that it names are members at once, but lack the space and its key. Send each a
+    /// view-only [link](crate::Members::invite_link) to [`join`](Client::join) with. They should join before the
+    /// first key change, and otherwise need a new link.
+    ///
+    /// # Errors
+    /// [`ClientError::Space`](super::ClientError::Space) if the constitution has no member or exceeds a limit, or a
+    /// local failure.
+    pub fn found_with(&self, constitution: &ConstitutionDraft) -> Result<SpaceHandle> {
+        let fields = constitution.to_json();
+        let visibility = constitution.visibility();
+        let space = Space::found_with(fields, visibility, UnixTime::now(), &mut SystemRandomness)?;
+        self.add_founded(space)
+    }
+
+    fn add_founded(&self, space: Space) -> Result<SpaceHandle> {
         let id = space.id();
         self.folder()
             .add_space(&SpaceEntry::new(space, Vec::new()))?;

@@ -22,7 +22,7 @@ use super::sync::SpaceSync;
 use super::watchers::Watcher;
 use super::{ClientError, Collection, Members, Notice, Result, SyncOutcome, SyncState};
 use crate::folder::FolderError;
-use crate::replica::{Edit, MaintenanceEvent, Record, Replica, Write, WriteError, access};
+use crate::replica::{Action, Edit, MaintenanceEvent, Record, Replica, Write, WriteError, access};
 use crate::space::Space;
 use crate::storage::files::{OpenError, SealedFile, chunks_for_range, content_length};
 
@@ -88,6 +88,18 @@ impl SpaceHandle {
             .watch(self.id, collection)
     }
 
+    /// Returns whether this account may perform `action`, by the access changes that this device has received.
+    /// Use it to enable buttons. The answer is `false` if the record, member or role to act on does not exist.
+    ///
+    /// A permitted write can still fail because of its body or its collection's definition. Of a definition,
+    /// this call considers only the rule `final`.
+    ///
+    /// # Errors
+    /// [`ClientError::Write`] for a malformed name, [`ClientError::Leaving`], or a local failure.
+    pub fn may(&self, action: Action<'_>) -> Result<bool> {
+        self.change(|replica, now| action.is_permitted(replica, now))
+    }
+
     /// Returns a collection's records, ordered by key. Deleted records are omitted. Generated keys do not
     /// follow the order of writing; sort by [`Record::created_at`] for that.
     ///
@@ -132,7 +144,26 @@ impl SpaceHandle {
         self.change(|replica, now| replica.delete(key, now))
     }
 
-    /// Defines a collection's schema and rules, as [`access::define_collection`] describes.
+    /// Defines a collection's schema and rules for later writes (02 §6.1). A collection works without a definition.
+    ///
+    /// | Member of `definition` | Value |
+    /// | --- | --- |
+    /// | `name` (required) | The collection: two or more lower-case words joined by dots, such as `app.note` |
+    /// | `version` (required) | A positive integer. It does not decide which definition applies |
+    /// | `schema` (required) | A JSON Schema for the bodies. `{}` allows any body |
+    /// | `title`, `description` | Strings to display |
+    /// | `history` | `"all"` keeps every version's body. The default is `"latest"` |
+    /// | `rules.final` | `true` forbids edits and deletes |
+    /// | `rules.fixed` | A list of the fields that no edit may change |
+    /// | `rules.onePer` | A list of what identifies a record: `"@author"`, `"link:ROLE"` or fields |
+    ///
+    /// A schema may use `type`, `const`, `enum`, `oneOf` with constants, `properties`, `required`, a boolean
+    /// `additionalProperties`, `items`, `minItems`, `maxItems`, `minLength`, `maxLength`, `minimum`, `maximum`,
+    /// `title` and `description`. Only the writer checks the schema, so readers must expect any body.
+    ///
+    /// ```json
+    /// {"name": "app.vote", "version": 1, "schema": {"required": ["choice"]}, "rules": {"onePer": ["@author"]}}
+    /// ```
     ///
     /// # Errors
     /// The errors of [`write`](SpaceHandle::write).

@@ -23,6 +23,7 @@ use super::{ClientError, Notice, Result};
 use crate::folder::entry::{Purpose, SpaceEntry, is_same_node};
 use crate::hosts::api::HostClient;
 use crate::hosts::memberships;
+use crate::memory_host;
 
 /// A process that keeps running repeats an unchanged notice after this long.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(24 * 3600);
@@ -408,6 +409,12 @@ pub(super) async fn offline_error(node: &str, space: ContentId) -> Option<Client
 /// The public status of `space` at the host of a pinned node URL, and that host's URL.
 async fn space_status(node: &str, space: ContentId) -> Option<(String, Status)> {
     let origin = origin_of(node)?;
+    if origin
+        .parse()
+        .is_ok_and(|uri| memory_host::is_address(&uri))
+    {
+        return None;
+    }
     let host = NodeUrl::parse(node).ok()?.pin()?;
     let client = HostClient::new(&origin).with_timeout(TIMEOUT);
     let response = client.space_subscription(host, space).status().await.ok()?;

@@ -1,6 +1,6 @@
 //! [`Members`], which lists, invites and removes the members of one space.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use minca_record::did::Did;
@@ -10,7 +10,8 @@ use minca_record::version::Version;
 use super::invites::Invites;
 use super::shared::Shared;
 use super::{ClientError, Closing, CreatedInvite, Result, SpaceHandle};
-use crate::replica::{Profile, Replica, cutoff};
+use crate::replica::access::{self, RoleDraft};
+use crate::replica::{Member, OpenInvite, Profile, Replica, Role, cutoff};
 
 /// Options for [`Members::remove`] and [`Members::unassign`]. The default keeps all of the member's work.
 #[derive(Clone, Copy, Debug, Default)]
@@ -58,8 +59,63 @@ impl<'a> Members<'a> {
     ///
     /// # Errors
     /// A local failure.
-    pub fn list(self) -> Result<BTreeSet<Did>> {
-        self.space.inspect(|replica| replica.keys().readers())
+    pub fn list(self) -> Result<Vec<Member>> {
+        self.space.inspect(|replica| replica.roster().members())
+    }
+
+    /// Returns the space's roles, ordered by name. If members have defined a role concurrently, the role has what
+    /// their definitions have in common.
+    ///
+    /// # Errors
+    /// A local failure.
+    pub fn roles(self) -> Result<Vec<Role>> {
+        self.space.inspect(|replica| replica.roster().roles())
+    }
+
+    /// Returns all members' open invites and links to roles. An expired link is listed until its creator syncs.
+    /// View-only invites are not listed, because the space has no record of them.
+    ///
+    /// # Errors
+    /// A local failure.
+    pub fn open_invites(self) -> Result<Vec<OpenInvite>> {
+        self.space
+            .inspect(|replica| replica.roster().open_invites())
+    }
+
+    /// Defines a role, or replaces its definition for all members who have it. Their existing records stay.
+    ///
+    /// # Errors
+    /// The errors of [`SpaceHandle::write`], also if the role exceeds the limits that [`Role`] states.
+    pub fn define_role(self, role: &Role) -> Result<Version> {
+        let grants: Vec<access::Grant<'_>> = role
+            .grants
+            .iter()
+            .map(|grant| (grant.command.as_str(), grant.policy.clone().into()))
+            .collect();
+        let nests: Vec<&str> = role.nests.iter().map(String::as_str).collect();
+        let draft = RoleDraft {
+            name: &role.name,
+            title: role.title.as_deref(),
+            grants: &grants,
+            nests: &nests,
+        };
+        let issuer = self.shared.folder().account().did();
+        self.space.change(|replica, now| {
+            let write =
+                access::define_role(self.space.id(), &issuer, &draft, replica.randomness())?;
+            replica.write(write, now)
+        })
+    }
+
+    /// Gives an account a role, in addition to those that it has. An account that lacks the space also needs a
+    /// view-only [link](Members::invite_link).
+    ///
+    /// To replace a role, assign the new one first. An account that loses its last role is no longer a member.
+    ///
+    /// # Errors
+    /// The errors of [`SpaceHandle::write`], also if the role is undefined or the account is another founder.
+    pub fn assign(self, account: &Did, role: &str) -> Result<Version> {
+        self.space.write(access::assign(&account.to_string(), role))
     }
 
     /// Returns the profile of each account that has a readable one, including former members.
@@ -81,6 +137,8 @@ impl<'a> Members<'a> {
 
     /// Creates a long, self-contained invite for `role`, or a view-only one. This needs no network,
     /// but a role invite works only after the next sync. It stays open until it is closed.
+    ///
+    /// The invite lists the space's hosts, so sync a new space once before this call.
     ///
     /// # Errors
     /// [`ClientError::Write`] if the account may not assign the role or lacks the current key.

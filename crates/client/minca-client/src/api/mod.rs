@@ -19,6 +19,7 @@ mod download;
 mod error;
 mod events;
 mod exclusive_files;
+mod founding;
 mod handle;
 mod host_notices;
 mod invites;
@@ -47,6 +48,7 @@ pub use collection::{
 pub use error::{ClientError, Subscriber};
 pub use events::Event;
 pub use exclusive_files::{ExclusiveFiles, is_guest_at};
+pub use founding::ConstitutionDraft;
 pub use handle::SpaceHandle;
 pub use host_notices::{HostNotice, Warning};
 pub use invites::{Closing, CreatedInvite, DEFAULT_LINK_LIFETIME};

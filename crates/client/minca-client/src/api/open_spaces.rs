@@ -76,10 +76,16 @@ impl OpenSpaces {
             _ => {
                 let is_reported = entry.purpose == Purpose::Records;
                 let subscribers = is_reported.then(|| Arc::clone(&self.subscribers));
-                let space = Arc::new(OpenSpace::new(folder.replica(entry)?, subscribers));
+                let (replica, users) = if folder.is_in_memory() {
+                    // The replica is the only copy, so the table counts as a user and keeps it open.
+                    (folder.empty_replica(entry)?, 2)
+                } else {
+                    (folder.replica(entry)?, 1)
+                };
+                let space = Arc::new(OpenSpace::new(replica, subscribers));
                 // Opening has pulled versions from the data folder.
                 space.reload_watchers();
-                table.insert(id, (Arc::clone(&space), 1));
+                table.insert(id, (Arc::clone(&space), users));
                 space
             }
         };

@@ -18,6 +18,7 @@ use crate::folder::{FolderError, MemberFolder};
 use crate::hosts::account_spaces;
 use crate::hosts::registry::RegisteredHost;
 use crate::identity::randomness::SystemRandomness;
+use crate::memory_host::MemoryHost;
 use crate::replica::Replica;
 use crate::space::Space;
 
@@ -32,6 +33,8 @@ pub(super) struct Shared {
     account_lock: tokio::sync::Mutex<()>,
     /// Held while an entry of the folder is read, changed and saved.
     entry_lock: Mutex<()>,
+    /// `None` unless the folder is in memory.
+    memory_host: Option<Arc<MemoryHost>>,
     folder: MemberFolder,
 }
 
@@ -47,12 +50,25 @@ impl Shared {
             unawaited_files: Mutex::default(),
             account_lock: tokio::sync::Mutex::default(),
             entry_lock: Mutex::default(),
+            memory_host: folder.is_in_memory().then(MemoryHost::shared),
             folder,
         }
     }
 
     pub(super) fn folder(&self) -> &MemberFolder {
         &self.folder
+    }
+
+    pub(super) fn memory_host(&self) -> Option<&MemoryHost> {
+        self.memory_host.as_deref()
+    }
+
+    /// Fails for an in-memory client, which would record the simulated host's address in a real subscription.
+    pub(super) fn check_may_subscribe(&self) -> Result<()> {
+        if self.folder.is_in_memory() {
+            return Err(FolderError::InMemory.into());
+        }
+        Ok(())
     }
 
     pub(super) fn subscribers(&self) -> &Subscribers {
@@ -218,7 +234,7 @@ impl Shared {
 
     /// Adds a space, or merges its keys, hosts and invite secret. Returns whether the space is new.
     pub(super) fn add_or_merge(&self, incoming: SpaceEntry) -> Result<bool> {
-        let _lock = self.entry_lock.lock();
+        let lock = self.entry_lock.lock();
         let Some(mut entry) = self.entry(incoming.space.id())? else {
             self.folder.add_space(&incoming)?;
             return Ok(true);
@@ -243,6 +259,12 @@ impl Shared {
         }
         if is_changed {
             self.folder.save_space(&entry)?;
+        }
+        drop(lock);
+        // A replica on disk reads the new keys from the folder.
+        if is_changed && self.folder.is_in_memory() {
+            let keys = entry.space.space_keys().cloned();
+            self.open(&entry)?.lock().key_writer().add_keys(keys);
         }
         Ok(false)
     }

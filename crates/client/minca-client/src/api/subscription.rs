@@ -178,6 +178,7 @@ impl<'a> Hosts<'a> {
     /// [`ClientError::UnknownHost`], [`ClientError::DifferentHost`] or [`ClientError::UnprovenKey`], which
     /// change nothing, or an error of [`subscribe`](Hosts::subscribe).
     pub async fn move_host(self, old: &str, new: &str) -> Result<Vec<SyncOutcome>> {
+        self.shared.check_may_subscribe()?;
         let old = origin_of_either(old)?;
         let new_origin = origin_of_either(new)?;
         let lock = self.shared.lock_account().await;
@@ -252,6 +253,7 @@ impl<'a> Hosts<'a> {
 
     /// Fails if the origin of `info` is known with another key, or its key with another address.
     fn check_host(self, info: &HostInfo) -> Result<()> {
+        self.shared.check_may_subscribe()?;
         match AddressBook::new(self.shared).host(&info.origin) {
             Err(ClientError::UnknownHost(_)) => {}
             known => info.check_key(&known?)?,
@@ -364,6 +366,7 @@ impl<'a> Hosts<'a> {
     /// [`ClientError::Call`] if the host refuses, for example until it is paid, or
     /// [`ClientError::KnownHost`].
     pub async fn subscribe_space(self, space: ContentId, info: &HostInfo) -> Result<Status> {
+        self.shared.check_may_subscribe()?;
         let mut entry = self.shared.user_space(space)?;
         let node = info.node();
         AddressBook::new(self.shared).check_address(&node, &self.shared.folder().spaces()?)?;

@@ -104,7 +104,7 @@ impl<'a> Succession<'a> {
             .map(|path| mirrors::blob_store(path))
             .collect();
         if is_suspected {
-            blob_stores.push(self.shared.folder().blob_store());
+            blob_stores.push(self.shared.folder().blob_store()?);
         }
         if blob_stores.is_empty() {
             return Ok(None);

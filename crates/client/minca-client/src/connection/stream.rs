@@ -16,6 +16,7 @@ use tokio_tungstenite::tungstenite::http::Uri;
 use tower::{ServiceExt, service_fn};
 
 use super::proxy;
+use crate::memory_host;
 
 /// Size of the WebSocket write buffer, and the limit on unsent bytes in the kernel. Together they
 /// bound the file data queued ahead of a later message (05 §16.6). Bytes in flight do not count.
@@ -84,6 +85,9 @@ pub(crate) async fn connect(
     uri: &Uri,
     extra_roots: &[CertificateDer<'static>],
 ) -> io::Result<Box<dyn Stream>> {
+    if memory_host::is_address(uri) {
+        return Ok(Box::new(memory_host::connect(uri)?));
+    }
     let endpoint = Endpoint::parse(uri)?;
     let origin = endpoint.origin()?;
     let stream = match proxy::for_url(&origin)? {

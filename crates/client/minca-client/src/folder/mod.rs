@@ -45,6 +45,7 @@ use crate::replica::mirrors::{self, MirrorConfig};
 use crate::replica::rescue::RescueScope;
 use crate::storage::directory::{Access, Directory};
 use crate::storage::files::FileMirror;
+use crate::storage::local_store::LocalStore;
 use crate::storage::open_journals::OpenJournals;
 use crate::storage::registry::{LocalKey, Registry, parse_object};
 use crate::storage::{StorageError, Warnings};
@@ -127,6 +128,11 @@ pub enum FolderError {
     /// The space is already in the folder.
     #[error("this member has already joined the space {0}")]
     SpaceExists(ContentId),
+    /// The client is [in memory](crate::Client::in_memory), and the call needs one on disk.
+    #[error(
+        "an in-memory client has no folder and no subscriptions: this call needs a client on disk"
+    )]
+    InMemory,
     /// Generating a key failed.
     #[error(transparent)]
     Randomness(#[from] RandomnessError),
@@ -135,15 +141,22 @@ pub enum FolderError {
 /// An unlocked account in a data folder. It holds the lock on this device's state directory.
 #[derive(Debug)]
 pub struct MemberFolder {
-    data: DataFolder,
-    summary: AccountSummary,
     account: Account,
     device_key: Mutex<SigningKey>,
     journals: OpenJournals,
     registry: Registry,
-    state: DeviceState,
+    /// `None` for an account in memory.
+    disk: Option<DiskLocation>,
     /// See [`mirror_successor`](MemberFolder::mirror_successor).
     mirrored_successor: Mutex<Option<ContentId>>,
+}
+
+/// An account's place in the data folder, and its state directory.
+#[derive(Debug)]
+struct DiskLocation {
+    data: DataFolder,
+    summary: AccountSummary,
+    state: DeviceState,
 }
 
 impl MemberFolder {
@@ -178,15 +191,50 @@ impl MemberFolder {
         };
         let entries = summary.stores(&data.root).join("registry").join("kv");
         Ok(MemberFolder {
-            data: data.clone(),
-            summary: summary.clone(),
             account,
             device_key: Mutex::new(device_key),
             journals: OpenJournals::default(),
             registry: Registry::new(entries, state.spaces(), key),
-            state,
+            disk: Some(DiskLocation {
+                data: data.clone(),
+                summary: summary.clone(),
+                state,
+            }),
             mirrored_successor: Mutex::default(),
         })
+    }
+
+    /// Creates a new device of `account` that keeps its list of spaces in memory.
+    pub(crate) fn in_memory(account: Account) -> Result<MemberFolder, FolderError> {
+        let device = account.new_device(&mut SystemRandomness)?;
+        Ok(MemberFolder {
+            device_key: Mutex::new(device.key().clone()),
+            journals: OpenJournals::default(),
+            registry: Registry::in_memory(LocalKey::new(&account)),
+            account,
+            disk: None,
+            mirrored_successor: Mutex::default(),
+        })
+    }
+
+    pub(crate) fn is_in_memory(&self) -> bool {
+        self.disk.is_none()
+    }
+
+    fn disk(&self) -> Result<&DiskLocation, FolderError> {
+        self.disk.as_ref().ok_or(FolderError::InMemory)
+    }
+
+    /// Creates a space's replica for an account in memory. The caller must keep it until the space is removed.
+    pub(crate) fn empty_replica(&self, entry: &SpaceEntry) -> Result<Replica, FolderError> {
+        let space = self.space(entry.space.id())?.space;
+        let randomness = Box::new(SystemRandomness);
+        Ok(Replica::new(
+            space,
+            self.device(),
+            LocalStore::in_memory(),
+            randomness,
+        ))
     }
 
     /// Returns the account.
@@ -205,14 +253,17 @@ impl MemberFolder {
     /// # Errors
     /// [`FolderError::Storage`] if the key cannot be read or is damaged.
     pub fn device_in(&self, state: &Path) -> Result<Option<Did>, FolderError> {
-        let path = state.join(self.summary.id());
+        let path = state.join(self.disk()?.summary.id());
         let key = DeviceState::device_key_at(&path, &LocalKey::new(&self.account))?;
         Ok(key.map(|key| Device::with_key(self.account.clone(), key).did()))
     }
 
     /// Returns this device's state directory for the account.
-    pub fn state_path(&self) -> &Path {
-        self.state.path()
+    ///
+    /// # Errors
+    /// [`FolderError::InMemory`].
+    pub fn state_path(&self) -> Result<&Path, FolderError> {
+        Ok(self.disk()?.state.path())
     }
 
     /// Replaces the device key, which all spaces share.
@@ -221,7 +272,10 @@ impl MemberFolder {
     /// [`FolderError::Storage`]. The key is then unchanged.
     pub fn rotate_device_key(&self, randomness: &mut dyn Randomness) -> Result<(), FolderError> {
         let mut key = self.device_key.lock();
-        *key = new_device_key(&self.account, &self.state, randomness)?;
+        *key = match &self.disk {
+            Some(disk) => new_device_key(&self.account, &disk.state, randomness)?,
+            None => self.account.new_device(randomness)?.key().clone(),
+        };
         Ok(())
     }
 
@@ -233,14 +287,15 @@ impl MemberFolder {
     /// # Errors
     /// [`FolderError`] if the folder or the state directory cannot be written.
     pub fn set_passphrase(&self, passphrase: Option<&str>) -> Result<(), FolderError> {
-        let mut vault = Vault::read(&self.data.root, &self.summary)?;
+        let disk = self.disk()?;
+        let mut vault = Vault::read(&disk.data.root, &disk.summary)?;
         match passphrase {
             Some(passphrase) => vault.set_passphrase(&self.account, passphrase)?,
-            None => vault.set_device_key(&self.account, &self.state.ensure_wrap_key()?)?,
+            None => vault.set_device_key(&self.account, &disk.state.ensure_wrap_key()?)?,
         }
         vault.write()?;
         if passphrase.is_some() {
-            self.state.remove_wrap_key()?;
+            disk.state.remove_wrap_key()?;
         }
         Ok(())
     }
@@ -251,11 +306,12 @@ impl MemberFolder {
     /// # Errors
     /// [`FolderError`] if the vault or the state directory cannot be read or written.
     pub fn add_device_wrap(&self) -> Result<bool, FolderError> {
-        let mut vault = Vault::read(&self.data.root, &self.summary)?;
+        let disk = self.disk()?;
+        let mut vault = Vault::read(&disk.data.root, &disk.summary)?;
         if !vault.exists() || vault.has_passphrase() {
             return Ok(false);
         }
-        vault.set_device_key(&self.account, &self.state.ensure_wrap_key()?)?;
+        vault.set_device_key(&self.account, &disk.state.ensure_wrap_key()?)?;
         vault.write()?;
         Ok(true)
     }
@@ -317,7 +373,11 @@ impl MemberFolder {
             }
             match spaces::load(&self.registry, id) {
                 Ok(entry) => entries.extend(entry.filter(is_shown)),
-                Err(error) => self.data.warnings.report("a space was skipped", &error),
+                Err(error) => self
+                    .disk()?
+                    .data
+                    .warnings
+                    .report("a space was skipped", &error),
             }
         }
         Ok(entries)
@@ -345,11 +405,16 @@ impl MemberFolder {
     /// # Errors
     /// [`FolderError::SpaceInUse`] or [`FolderError::Storage`].
     pub fn remove_space(&self, id: ContentId) -> Result<(), FolderError> {
+        if self.is_in_memory() {
+            spaces::remove(&self.registry, id)?;
+            // If the account joins again, its empty replica must not continue this key's lines.
+            return self.rotate_device_key(&mut SystemRandomness);
+        }
         let _lock = self.journals.lock(id).ok_or(FolderError::SpaceInUse(id))?;
         let device = self.device().did();
         if spaces::may_be_listed(&self.registry, id) {
             // The local directory is deleted last, so it marks the removal as unfinished.
-            self.state.spaces().join(id).create()?;
+            self.disk()?.state.spaces().join(id).create()?;
             let time = UnixTime::now();
             Removal { device, time }.save(&self.registry, id)?;
         }
@@ -383,21 +448,22 @@ impl MemberFolder {
     }
 
     fn delete_contents(&self, id: ContentId) -> Result<(), FolderError> {
-        self.blob_store().remove_tree(&id.to_string(), 1)?;
-        FileMirror::delete_space(&self.blob_store(), id)?;
-        Ok(self.state.remove_space(id, self.device().did())?)
+        self.blob_store()?.remove_tree(&id.to_string(), 1)?;
+        FileMirror::delete_space(&self.blob_store()?, id)?;
+        Ok(self.disk()?.state.remove_space(id, self.device().did())?)
     }
 
     /// Deletes the leftovers of the spaces whose removal is recorded in the folder.
     fn collect_removed_spaces(&self) -> Result<(), FolderError> {
+        let disk = self.disk()?;
         let device = self.device().did();
-        for id in self.state.local_spaces()? {
+        for id in disk.state.local_spaces()? {
             let Some(removal) = Removal::load(&self.registry, id) else {
                 continue;
             };
             // The record may be left over, or replayed, from before the account joined again.
             if spaces::may_be_listed(&self.registry, id)
-                || self.state.has_changed_after(id, removal.time)
+                || disk.state.has_changed_after(id, removal.time)
             {
                 continue;
             }
@@ -405,7 +471,7 @@ impl MemberFolder {
                 self.remove_space(id)?
             } else {
                 // The folder's files may belong to a new membership whose listing is late.
-                self.state.remove_space(id, device)?
+                disk.state.remove_space(id, device)?
             }
         }
         Ok(())
@@ -417,27 +483,28 @@ impl MemberFolder {
     /// # Errors
     /// [`FolderError::NoSpace`] or [`FolderError::Storage`].
     pub fn replica(&self, entry: &SpaceEntry) -> Result<Replica, FolderError> {
+        let disk = self.disk()?;
         let id = entry.space.id();
         if !self.is_listed(entry)? {
             return Err(FolderError::NoSpace(id));
         }
         let lock = self.journals.lock(id).ok_or(FolderError::SpaceInUse(id))?;
-        let local = self.state.open_space(id, self.device().did())?;
+        let local = disk.state.open_space(id, self.device().did())?;
         let randomness = Box::new(SystemRandomness);
         let mut replica = Replica::new(entry.space.clone(), self.device(), local.store, randomness);
-        *replica.rescue_scope = RescueScope::excluding(self.data.unrescued_prefix);
+        *replica.rescue_scope = RescueScope::excluding(disk.data.unrescued_prefix);
         if local.writer.is_retired(replica.device().did()) {
             replica.require_key_rotation();
         }
-        let (extra, extra_warnings) = match self.data.mirrored_space {
-            None => (self.state.mirrors()?, self.data.warnings.clone()),
+        let (extra, extra_warnings) = match disk.data.mirrored_space {
+            None => (disk.state.mirrors()?, disk.data.warnings.clone()),
             Some(space) if space == id || *self.mirrored_successor.lock() == Some(id) => {
-                (self.state.mirrors()?, Warnings::default())
+                (disk.state.mirrors()?, Warnings::default())
             }
             Some(_) => (Vec::new(), Warnings::default()),
         };
         let config = MirrorConfig {
-            folder: self.blob_store(),
+            folder: self.blob_store()?,
             extra,
             extra_warnings,
             _lock: lock,
@@ -445,11 +512,11 @@ impl MemberFolder {
             writer: local.writer,
             registry: self.registry.clone(),
             listed_by: spaces::listed_by(entry),
-            warnings: self.data.warnings.clone(),
+            warnings: disk.data.warnings.clone(),
         };
         replica.open_mirrors(config, local.files)?;
         let removed = replica.files_mut().remove_unreferenced_files();
-        removed.map_err(StorageError::at(self.state.path()))?;
+        removed.map_err(StorageError::at(disk.state.path()))?;
         Ok(replica)
     }
 
@@ -459,8 +526,11 @@ impl MemberFolder {
     /// # Errors
     /// [`FolderError::Storage`] if the list of mirrors cannot be read.
     pub fn monitor(&self) -> Result<FolderMonitor, FolderError> {
-        let account = self.summary.path(&self.data.root);
-        Ok(FolderMonitor::new(&account, &self.mirrors()?))
+        let account = self
+            .disk
+            .as_ref()
+            .map(|disk| disk.summary.path(&disk.data.root));
+        Ok(FolderMonitor::new(account.as_deref(), &self.mirrors()?))
     }
 
     /// Returns this device's extra mirror directories.
@@ -468,7 +538,10 @@ impl MemberFolder {
     /// # Errors
     /// [`FolderError`] if the list cannot be read.
     pub fn mirrors(&self) -> Result<Vec<PathBuf>, FolderError> {
-        Ok(self.state.mirrors()?)
+        match &self.disk {
+            Some(disk) => Ok(disk.state.mirrors()?),
+            None => Ok(Vec::new()),
+        }
     }
 
     /// Returns whether `path` is one of this device's extra mirrors, whether or not it is connected.
@@ -499,16 +572,17 @@ impl MemberFolder {
     }
 
     fn add_mirror_with_access(&self, path: &Path, access: Access) -> Result<(), FolderError> {
+        let disk = self.disk()?;
         let path = resolve(path)?;
         let mut mirrors = self.mirrors()?;
-        if path.starts_with(&self.data.path) || path.to_str().is_none() {
+        if path.starts_with(&disk.data.path) || path.to_str().is_none() {
             return Err(FolderError::InvalidMirror(path));
         }
         mirrors::create(&path, access)?;
         if !mirrors.contains(&path) {
             mirrors.push(path);
         }
-        Ok(self.state.set_mirrors(&mirrors)?)
+        Ok(disk.state.set_mirrors(&mirrors)?)
     }
 
     /// Stops using a mirror, without deleting its contents. Returns whether it was in use.
@@ -520,7 +594,7 @@ impl MemberFolder {
         let mut mirrors = self.mirrors()?;
         let was_used = mirrors.contains(&path);
         mirrors.retain(|mirror| *mirror != path);
-        self.state.set_mirrors(&mirrors)?;
+        self.disk()?.state.set_mirrors(&mirrors)?;
         Ok(was_used)
     }
 
@@ -529,8 +603,9 @@ impl MemberFolder {
             .contains(spaces::listed_by(entry), entry.space.id())
     }
 
-    pub(crate) fn blob_store(&self) -> Directory {
-        self.summary.stores(&self.data.root).join("spaces")
+    pub(crate) fn blob_store(&self) -> Result<Directory, FolderError> {
+        let disk = self.disk()?;
+        Ok(disk.summary.stores(&disk.data.root).join("spaces"))
     }
 }
 

@@ -34,11 +34,12 @@ pub struct FolderMonitor {
 }
 
 impl FolderMonitor {
-    pub(super) fn new(account: &Path, mirrors: &[PathBuf]) -> FolderMonitor {
+    /// `account` is `None` for an account in memory.
+    pub(super) fn new(account: Option<&Path>, mirrors: &[PathBuf]) -> FolderMonitor {
         let (sender, changes) = channel(1);
         let now = Instant::now();
         FolderMonitor {
-            _watcher: start_watcher(account, mirrors, sender).ok(),
+            _watcher: account.and_then(|account| start_watcher(account, mirrors, sender).ok()),
             changes,
             // The folder may have changed between the opening of a replica and the start of the events.
             due_at: Some(now + BATCH_DELAY),

@@ -259,6 +259,14 @@ pub struct KeyWriter<'a> {
 }
 
 impl KeyWriter<'_> {
+    /// Adds keys that came from outside the space, such as from an invite.
+    pub(crate) fn add_keys(&mut self, keys: impl IntoIterator<Item = SpaceKey>) {
+        for key in keys {
+            self.replica.sync.gatekeeper_mut().space_mut().add_key(key);
+        }
+        self.learn_keys();
+    }
+
     /// Learns keys from this account's key boxes and from key changes, then orders them by the
     /// history. Call this after storing a key, a key box or an access change.
     pub(super) fn learn_keys(&mut self) {

@@ -92,6 +92,15 @@ impl Drafter<'_> {
         {
             return Err(WriteError::KeyChangeDue);
         }
+        self.sign_if_allowed(write, now)
+    }
+
+    /// Signs a version and checks it as a peer would, without the checks that apply only to local writes.
+    pub(super) fn sign_if_allowed(
+        &mut self,
+        write: Write,
+        now: UnixTime,
+    ) -> Result<Version, WriteError> {
         let draft = self.draft(write, now)?;
         let version = Version::from_json(Value::from(draft.sign(self.replica.device.key())))?;
         self.check_allowed(&version)?;

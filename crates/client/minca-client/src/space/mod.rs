@@ -139,12 +139,18 @@ impl Space {
             ("grants", Value::from(grants)),
         ]);
         let founders = vec![Value::from(founder)];
+        let top = Object::from([("founders", founders)]);
+        Space::constitution_fields(name, top.into(), Value::array([editor]))
+    }
+
+    /// Returns the fields that [`found_with`](Space::found_with) requires.
+    pub(crate) fn constitution_fields(name: &str, top: Value, roles: Value) -> Object {
         Object::from([
             ("minca", Value::from("constitution/1")),
             ("resolver", Value::from("strong-remove/1")),
             ("name", Value::from(name)),
-            ("top", Value::from(Object::from([("founders", founders)]))),
-            ("roles", Value::from(vec![Value::from(editor)])),
+            ("top", top),
+            ("roles", roles),
         ])
     }
 

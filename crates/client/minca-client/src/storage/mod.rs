@@ -4,6 +4,7 @@
 pub(crate) mod change_stamp;
 pub(crate) mod database;
 pub(crate) mod directory;
+mod entries;
 mod error;
 pub mod files;
 pub mod local_store;

@@ -18,6 +18,7 @@ use zeroize::Zeroizing;
 
 use super::StorageError;
 use super::directory::Directory;
+use super::entries::Entries;
 use crate::identity::Account;
 use crate::identity::randomness::{SystemRandomness, random_bytes};
 use crate::space::Space;
@@ -59,17 +60,26 @@ impl fmt::Debug for LocalKey {
 /// An account's registry store. An entry is addressed by a prefix and a space id.
 #[derive(Clone, Debug)]
 pub(crate) struct Registry {
-    entries: Directory,
+    entries: Entries,
     /// The parent of the device's directory for each space, which has the copy of its key ring.
-    local_spaces: Directory,
+    /// `None` for an account in memory.
+    local_spaces: Option<Directory>,
     key: LocalKey,
 }
 
 impl Registry {
     pub(crate) fn new(entries: Directory, local_spaces: Directory, key: LocalKey) -> Registry {
         Registry {
-            entries,
-            local_spaces,
+            entries: Entries::Directory(entries),
+            local_spaces: Some(local_spaces),
+            key,
+        }
+    }
+
+    pub(crate) fn in_memory(key: LocalKey) -> Registry {
+        Registry {
+            entries: Entries::Memory(Default::default()),
+            local_spaces: None,
             key,
         }
     }
@@ -78,11 +88,11 @@ impl Registry {
     pub(crate) fn list(&self, prefix: &str) -> Result<Vec<ContentId>, StorageError> {
         let id =
             |name: &String| ContentId::parse(decode_file_name(name)?.strip_prefix(prefix)?).ok();
-        Ok(self.entries.files()?.iter().filter_map(id).collect())
+        Ok(self.entries.names()?.iter().filter_map(id).collect())
     }
 
     pub(crate) fn contains(&self, prefix: &str, id: ContentId) -> Result<bool, StorageError> {
-        Ok(self.entries.open_file(&file_name(prefix, id))?.is_some())
+        self.entries.contains(&file_name(prefix, id))
     }
 
     /// Reads, decrypts and parses an entry. It is damaged if `parse` returns `None`.
@@ -155,8 +165,11 @@ impl Registry {
     }
 
     fn local(&self, id: ContentId) -> Registry {
+        let Some(local_spaces) = &self.local_spaces else {
+            return self.clone();
+        };
         Registry {
-            entries: self.local_spaces.join(id),
+            entries: Entries::Directory(local_spaces.join(id)),
             ..self.clone()
         }
     }

@@ -41,7 +41,7 @@ pub(crate) fn show(folder: &MemberFolder, args: &CommonArgs, out: Output<'_>) ->
         visibility_label(&entry)
     )?;
     writeln!(out, "  id       {}", entry.space.id())?;
-    print_members(&state, &replica, out)?;
+    print_members(&replica, out)?;
     print_roles(&state, out)?;
     print_invites(&state, out)?;
     print_space_keys(&state, &replica, out)?;
@@ -66,10 +66,8 @@ fn to_json(replica: &Replica, state: &State, known_spaces: &[SpaceEntry]) -> Obj
     let successors = state.successors.keys();
     let successors = successors.map(|id| (id.clone(), successor_status(replica, id, known_spaces)));
     json.insert("successorStatus", successors.collect::<Object>());
-    let members = member_roles(state).into_iter().map(|(account, roles)| {
-        let roles = roles.into_iter().cloned().map(Value::from);
-        (account.clone(), Value::from(roles.collect::<Vec<Value>>()))
-    });
+    let members = replica.roster().members().into_iter();
+    let members = members.map(|member| (member.account.to_string(), Value::array(member.roles)));
     let members: Object = members.collect();
     json.insert("members", members);
     json.insert("account", replica.device().account().did().to_string());
@@ -113,16 +111,6 @@ fn ids_to_json(ids: &[ContentId]) -> Vec<Value> {
     ids.iter().map(|id| id.to_string().into()).collect()
 }
 
-/// Maps every founder and role holder to its roles.
-fn member_roles(state: &State) -> BTreeMap<&Text, Vec<&Text>> {
-    let founders = state.founders.iter().map(|founder| (founder, Vec::new()));
-    let mut members: BTreeMap<&Text, Vec<&Text>> = founders.collect();
-    for (account, roles) in &state.assigned {
-        members.entry(account).or_default().extend(roles.keys());
-    }
-    members
-}
-
 /// Maps each account with a profile to its name.
 fn names(replica: &Replica) -> BTreeMap<Text, String> {
     let profiles = replica.profiles().into_iter();
@@ -130,24 +118,22 @@ fn names(replica: &Replica) -> BTreeMap<Text, String> {
     names.collect()
 }
 
-fn print_members(state: &State, replica: &Replica, out: Output<'_>) -> Result<()> {
-    let names = names(replica);
+fn print_members(replica: &Replica, out: Output<'_>) -> Result<()> {
     let own_account = replica.device().account().did();
-    let members = member_roles(state);
+    let members = replica.roster().members();
     print_heading(out, "Members", members.is_empty())?;
-    for (account, roles) in members {
-        let is_founder = state.founders.contains(account);
-        let founder = is_founder.then(|| "founder".to_owned());
+    for member in members {
+        let founder = member.is_founder.then(|| "founder".to_owned());
         let roles = founder
             .into_iter()
-            .chain(roles.into_iter().map(display_role));
+            .chain(member.roles.iter().map(String::as_str).map(display_role));
         let roles = roles.collect::<Vec<_>>().join(", ");
-        let is_own = *account == own_account.to_string().as_str();
+        let is_own = member.account == own_account;
         let marker = if is_own { " (this member)" } else { "" };
         // Quoted and escaped, so that a name cannot imitate the rest of the output.
-        let name = names.get(account).map(|name| format!("  {name:?}"));
+        let name = member.name.map(|name| format!("  {name:?}"));
         let name = name.unwrap_or_default();
-        writeln!(out, "  {}  {roles}{marker}{name}", display_text(account))?;
+        writeln!(out, "  {}  {roles}{marker}{name}", member.account)?;
     }
     Ok(())
 }
@@ -362,11 +348,11 @@ fn print_heading(out: Output<'_>, heading: &str, is_empty: bool) -> Result<()> {
 
 /// Formats a role name. A role called `founder` is marked, because it does not make its holder a
 /// founder.
-fn display_role(role: &Text) -> String {
-    if *role == "founder" {
+fn display_role(role: &str) -> String {
+    if role == "founder" {
         "founder (role name only)".to_owned()
     } else {
-        display_text(role)
+        escape_control(role)
     }
 }
 

@@ -356,8 +356,8 @@ async fn sync_proves_a_fork_and_rescues_both_branches() {
     let copy = group.temp_dir.path().join("copy");
     copy_folder(&group.folders[member], &copy);
     // Undo the detection of the copy, which a snapshot would escape.
-    let [original, copied] =
-        [&group.folders[member], &copy].map(|folder| open_folder(folder).state_path().to_owned());
+    let [original, copied] = [&group.folders[member], &copy]
+        .map(|folder| open_folder(folder).state_path().unwrap().to_owned());
     std::fs::copy(original.join("device.key"), copied.join("device.key")).unwrap();
     std::fs::remove_dir_all(copied.join("writers")).unwrap();
     group.write_note(member, "one").await;

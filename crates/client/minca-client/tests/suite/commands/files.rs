@@ -207,7 +207,7 @@ async fn put_and_get_errors_explain_the_cause() {
             .await
             .contains("no matching file")
     );
-    let state = open_folder(first).state_path().to_owned();
+    let state = open_folder(first).state_path().unwrap().to_owned();
     let files = || {
         let space = fs::read_dir(state.join("spaces")).unwrap().next();
         let files = fs::read_dir(space.unwrap().unwrap().path().join("files"));

@@ -85,7 +85,7 @@ fn settings_entry(folder: &Path, space: &ContentId) -> PathBuf {
 fn truncate_journal(folder: &Path, space: &ContentId, lines: usize) {
     // Segments are written after the journal. The next command writes the remaining ones again.
     let _ = fs::remove_dir_all(stores_dir(folder).join(format!("spaces/{space}")));
-    let state = open_folder(folder).state_path().to_owned();
+    let state = open_folder(folder).state_path().unwrap().to_owned();
     crate::support::folders::convert_to_journals(&state);
     let path = state.join(format!("spaces/{space}/versions.jsonl"));
     let journal = fs::read_to_string(&path).unwrap();

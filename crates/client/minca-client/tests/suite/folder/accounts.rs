@@ -205,7 +205,7 @@ fn state_directory_is_private_locked_and_outside_the_folder() {
     let folder = shared.path("folder");
     let state = shared.path("creator");
     let opened = MemberFolder::open(&folder, &state, None).unwrap();
-    let mode = fs::metadata(opened.state_path())
+    let mode = fs::metadata(opened.state_path().unwrap())
         .unwrap()
         .permissions()
         .mode();

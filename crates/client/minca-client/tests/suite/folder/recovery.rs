@@ -29,11 +29,12 @@ fn space_state(shared: &SharedFolder, client: &str) -> PathBuf {
     shared
         .open(client)
         .state_path()
+        .unwrap()
         .join(format!("spaces/{id}"))
 }
 
 fn database(shared: &SharedFolder, client: &str) -> PathBuf {
-    shared.open(client).state_path().join("database")
+    shared.open(client).state_path().unwrap().join("database")
 }
 
 #[test]
@@ -181,7 +182,7 @@ fn migrated_state_takes_one_new_key_even_if_that_is_interrupted() {
             })
         };
         let old = write_in_each();
-        let state = shared.open("a").state_path().to_owned();
+        let state = shared.open("a").state_path().unwrap().to_owned();
         convert_to_journals(&state);
         if is_interrupted {
             fs::remove_file(state.join("device.key")).unwrap();
@@ -228,7 +229,7 @@ fn migration_keeps_unsynced_writes_and_confirmations_and_can_be_repeated() {
     let [sent, unsent] =
         ["sent", "unsent"].map(|text| write_note(&mut shared.replica("a"), text).id());
     let journal = space_state(&shared, "a").join("versions.jsonl");
-    let state = shared.open("a").state_path().to_owned();
+    let state = shared.open("a").state_path().unwrap().to_owned();
     convert_to_journals(&state);
     let host = shared.account.did();
     let lines = fs::read_to_string(&journal).unwrap()

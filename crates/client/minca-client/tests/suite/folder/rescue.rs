@@ -79,6 +79,7 @@ fn crash_at_each_write(shared: &SharedFolder, check: impl Fn(&mut Replica)) {
     let log = shared
         .open("a")
         .state_path()
+        .unwrap()
         .join("database/store.sqlite-wal");
     let mut replica = shared.replica("a");
     assert!(maintain(&mut replica).written.len() > 1);

@@ -1,0 +1,157 @@
+//! Members, roles, permissions and constitutions, through the crate's root.
+
+use minca_client::json::{Object, Value};
+use minca_client::{
+    Action, Client, ClientError, ConstitutionDraft, Grant, Removal, Role, SpaceHandle, Visibility,
+};
+
+use crate::support::clients::{NOTES, admit, founder, guest, note, publish, texts};
+
+fn final_collection(name: &str) -> Object {
+    Object::from([
+        ("name", Value::from(name)),
+        ("version", 1_u32.into()),
+        ("schema", Object::new().into()),
+        ("rules", Object::from([("final", true)]).into()),
+    ])
+}
+
+/// Asserts that `may` answers `expected` without writing, and that the action itself agrees.
+async fn check(space: &SpaceHandle, action: Action<'_>, expected: bool) {
+    let count = || space.inspect(|replica| replica.store().len()).unwrap();
+    let before = count();
+    assert_eq!(space.may(action).unwrap(), expected, "{action:?}");
+    assert_eq!(count(), before);
+    let members = space.members();
+    let options = Removal {
+        skip_sync: true,
+        ..Removal::default()
+    };
+    let result = match action {
+        Action::Create(collection) => space.create(collection, note("ok")).map(drop),
+        Action::Edit(key) => space.edit(key, note("ok")).map(drop),
+        Action::Delete(key) => space.delete(key).map(drop),
+        Action::Invite(role) => members.invite(Some(role)).map(drop),
+        Action::Remove(account) => members.remove(account, options).await.map(drop),
+        Action::Assign(account, role) => members.assign(account, role).map(drop),
+        Action::Unassign(account, role) => members.unassign(account, role, options).await.map(drop),
+        Action::DefineRole(name) => members.define_role(&Role::new(name, [])).map(drop),
+        Action::DefineCollection(name) => space.define_collection(final_collection(name)).map(drop),
+        Action::ChangeKey => members.change_key().map(drop),
+        _ => panic!("unknown action"),
+    };
+    assert_eq!(result.is_ok(), expected, "{action:?}: {result:?}");
+}
+
+#[tokio::test]
+async fn may_agrees_with_the_action_itself() {
+    let (alice, hers) = founder();
+    let grants = [
+        Grant::new("/record/write")
+            .only_if("collection", NOTES)
+            .only_if("body.text", "ok"),
+        Grant::new("/record/delete").only_if("byCreator", true),
+        Grant::new("/role/assign").only_if("role", "author"),
+    ];
+    hers.members()
+        .define_role(&Role::new("author", grants))
+        .unwrap();
+    let her_note = publish(&hers, "hers").await;
+    let (carol, _) = guest(&hers, Some("editor")).await;
+    let (bob, his) = guest(&hers, Some("author")).await;
+    let (_dave, viewer) = guest(&hers, None).await;
+    let his_note = publish(&his, "ok").await;
+    hers.until_synced().await.unwrap();
+    let [alice, bob, carol] = [alice, bob, carol].map(|client| client.account().did());
+
+    for (action, by_author, by_founder) in [
+        (Action::Create(NOTES), true, true),
+        (Action::Create("app.other"), false, true),
+        (Action::Edit(&her_note), true, true),
+        (Action::Edit("unknown"), false, false),
+        (Action::Delete(&her_note), false, true),
+        (Action::Delete(&his_note), true, true),
+        (Action::Invite("author"), true, true),
+        (Action::Invite("editor"), false, true),
+        (Action::Invite("unknown"), false, false),
+        (Action::Assign(&carol, "author"), true, true),
+        (Action::Assign(&bob, "editor"), false, true),
+        (Action::Unassign(&carol, "editor"), false, true),
+        (Action::Remove(&carol), false, true),
+        (Action::DefineRole("reader"), false, true),
+        (Action::DefineCollection("app.log"), false, true),
+        (Action::ChangeKey, false, true),
+    ] {
+        check(&viewer, action, false).await;
+        check(&his, action, by_author).await;
+        check(&hers, action, by_founder).await;
+    }
+    check(&his, Action::Remove(&alice), false).await;
+    let entry = hers.create("app.log", note("final")).unwrap();
+    check(&hers, Action::Edit(entry.key()), false).await;
+    check(&hers, Action::Delete(entry.key()), false).await;
+}
+
+#[tokio::test]
+async fn narrowing_a_role_keeps_its_members_records() {
+    let (_alice, hers) = founder();
+    let (_bob, his) = guest(&hers, Some("editor")).await;
+    publish(&his, "seen").await;
+    hers.until_synced().await.unwrap();
+    publish(&his, "unseen").await;
+    hers.members()
+        .define_role(&Role::new("editor", []))
+        .unwrap();
+    for space in [&hers, &his] {
+        space.until_synced().await.unwrap();
+        assert_eq!(texts(space), ["seen", "unseen"]);
+    }
+    check(&his, Action::Create(NOTES), false).await;
+}
+
+#[tokio::test]
+async fn concurrent_definitions_of_a_role_keep_their_common_grants() {
+    let (laptop, first) = founder();
+    first.until_synced().await.unwrap();
+    let phone = Client::in_memory_for(laptop.account().clone()).unwrap();
+    phone.sync().await.unwrap();
+    let second = phone.space(first.id()).unwrap();
+    for (space, command) in [(&first, "/role"), (&second, "/member")] {
+        let role = Role::new("editor", [Grant::new("/record"), Grant::new(command)]);
+        space.members().define_role(&role).unwrap();
+        space.until_synced().await.unwrap();
+    }
+    assert_eq!(
+        second.members().roles().unwrap(),
+        [Role::new("editor", [Grant::new("/record")])]
+    );
+}
+
+#[tokio::test]
+async fn a_space_without_founders_has_only_its_roles_permissions() {
+    let (alice, earlier) = founder();
+    let bob = Client::in_memory().unwrap();
+    let mut peer = Role::new("peer", [Grant::new("/record").only_if("byCreator", true)]);
+    peer.title = Some("Peer".to_owned());
+    peer.nests = vec!["other".to_owned()];
+    let draft = ConstitutionDraft::new("Pair", Visibility::Private)
+        .role(peer.clone())
+        .succeeds(earlier.id());
+    assert!(matches!(
+        alice.found_with(&draft),
+        Err(ClientError::Space(_))
+    ));
+
+    let draft = draft
+        .assign(alice.account().did(), "peer")
+        .assign(bob.account().did(), "peer");
+    let hers = alice.found_with(&draft).unwrap();
+    let his = admit(&hers, &bob, None).await;
+    assert_eq!(his.members().roles().unwrap(), [peer]);
+    assert_eq!(
+        his.description().unwrap().constitution().succeeds(),
+        Some(earlier.id())
+    );
+    check(&his, Action::Create(NOTES), true).await;
+    check(&hers, Action::Remove(&bob.account().did()), false).await;
+}
