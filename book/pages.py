@@ -2,6 +2,7 @@
 
 - It fails if a page in docs/ is missing from SUMMARY.md.
 - It renames each README.md to index.md, also in links.
+- It points links to the client library's lib.rs at its reference, which book/build copies into the site.
 - It adds a page for each file or folder outside docs/ that a link leads to, so the site is complete without the repository.
 """
 
@@ -16,6 +17,8 @@ from urllib.parse import quote, unquote
 ROOT = Path(__file__).resolve().parents[1]
 DOCS = "docs/"
 COPIES = "repository/"
+LIBRARY = "crates/client/minca-client/src/lib.rs"
+LIBRARY_REFERENCE = "api/minca_client/index.html"
 
 # Code is matched first, so that text which resembles a link inside it stays unchanged.
 CODE_OR_LINK = re.compile(
@@ -36,6 +39,8 @@ class BookError(Exception):
 
 def site_path(path):
     """Returns the path in the book of a path in the repository."""
+    if path == LIBRARY:
+        return LIBRARY_REFERENCE
     path = re.sub(r"(^|/)README\.md$", r"\1index.md", path)
     if path.startswith(DOCS):
         return path.removeprefix(DOCS)
@@ -85,7 +90,7 @@ class Site:
                 return match[0]
             path, separator, anchor = match["link"].partition("#")
             target = self._resolve(page, unquote(path))
-            if not target.startswith(DOCS):
+            if not target.startswith(DOCS) and target != LIBRARY:
                 self._linked_outside_docs.add(target)
             relative = posixpath.relpath(site_path(target), posixpath.dirname(site_path(page)) or ".")
             return match["opening"] + quote(relative) + separator + anchor

@@ -4,7 +4,7 @@ import tempfile
 import unittest
 from pathlib import Path
 
-from pages import BookError, Site, chapters, new_chapter
+from pages import LIBRARY, BookError, Site, chapters, new_chapter
 
 PAGE = "docs/guides/page.md"
 
@@ -51,3 +51,8 @@ class PagesTest(unittest.TestCase):
     def test_code_and_external_links_stay_unchanged(self):
         text = "`[a](b)` [c](https://example.com/README.md) [d](#top)\n\n  ```rust\n  handlers[0](event)\n  ```\n"
         self.assertEqual(convert({PAGE: text})["guides/page.md"], text)
+
+    def test_a_link_to_the_library_leads_to_its_reference(self):
+        pages = convert({PAGE: f"[a](../../{LIBRARY})", LIBRARY: ""})
+        self.assertEqual(pages["guides/page.md"], "[a](../api/minca_client/index.html)")
+        self.assertNotIn("api/minca_client/index.html", pages)

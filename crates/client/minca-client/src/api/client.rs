@@ -153,8 +153,7 @@ impl Client {
     /// Founds a space with any founders and roles. **This account is a member only if `constitution` names it.**
     ///
     /// The other accounts that it names are members at once, but lack the space and its key. Send each a
-    /// view-only [link](crate::Members::invite_link) to [`join`](Client::join) with. They should join before the
-    /// first key change, and otherwise need a new link.
+    /// view-only [link](crate::Members::invite_link) to [`join`](Client::join) with.
     ///
     /// # Errors
     /// [`ClientError::Space`](super::ClientError::Space) if the constitution has no member or exceeds a limit, or a

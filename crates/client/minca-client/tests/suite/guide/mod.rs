@@ -1,9 +1,13 @@
 //! The code of the guide in docs/build. Each Rust block of `NAME.md` is an excerpt of the module `NAME` here,
 //! which compiles and runs it. The tutorial's code is an example program, and has its own test.
 
+mod concepts;
 mod conflicts;
 mod files;
+mod members;
 mod records;
+mod recovery;
+mod testing;
 
 use std::fs;
 use std::path::Path;
