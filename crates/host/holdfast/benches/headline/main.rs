@@ -21,6 +21,7 @@ mod file;
 mod fleet;
 mod host;
 mod large;
+mod library;
 mod quiet;
 mod reads;
 mod report;
@@ -84,6 +85,7 @@ const HEADLINE: &[Scenario] = &[
 const EXTENDED: &[Scenario] = &[
     scenario!(capacity::capacity, Postgres),
     scenario!(large::large, Sqlite, Postgres),
+    scenario!(library::library, Sqlite),
     cluster_part!(cluster::handover),
     cluster_part!(cluster::balance),
     cluster_part!(scaling::scaling),
@@ -116,6 +118,9 @@ struct Arguments {
     /// Passed by the scenario `capacity` to its load generators.
     #[arg(long, hide = true)]
     generate: Option<String>,
+    /// Passed by the scenario `library` to its child processes.
+    #[arg(long, hide = true, num_args = 4)]
+    library_step: Option<Vec<String>>,
     /// Passed by Cargo.
     #[arg(long, hide = true)]
     bench: bool,
@@ -165,6 +170,10 @@ async fn main() -> ExitCode {
     let arguments = Arguments::parse();
     if let Some(arguments) = &arguments.generate {
         capacity::generate(arguments).await;
+        return ExitCode::SUCCESS;
+    }
+    if let Some(arguments) = &arguments.library_step {
+        library::run_step(arguments).await.unwrap();
         return ExitCode::SUCCESS;
     }
     let mut names: Vec<_> = arguments.scenarios.iter().map(String::as_str).collect();
