@@ -127,7 +127,7 @@ impl Device {
             assert!(found.is_superset(&kept), "{found:?}");
             assert!(is_done(&found) || !is_acknowledged, "{found:?}");
 
-            // The device continues without a fork, and publishes any write in its journal.
+            // The device continues without a fork, and publishes any write in the database.
             let folder = device.open("folder.state", &code);
             for mut replica in replicas(&folder) {
                 replica.create("app.note", "after".into(), now()).unwrap();
@@ -296,7 +296,7 @@ fn sync_state(folder: &MemberFolder) -> Vec<String> {
         assert!(entry.invite_secret.is_none());
         let own = replica.store().versions();
         let own = own.filter(|version| replica.store().is_own(&version.id()));
-        let mut written: Vec<_> = own.map(|version| version.collection()).collect();
+        let mut written: Vec<_> = own.map(|version| version.collection().to_owned()).collect();
         written.sort_unstable();
         let name = entry.space.constitution().name().to_string_lossy();
         format!(
@@ -663,4 +663,65 @@ async fn recover_resumes() {
     let recover = ["recover", &kit.http_url(), &lost.recovery_flag()];
     Box::pin(assert_resumes(async || Device::empty(), &recover, finish)).await;
     kit.finish().await;
+}
+
+#[tokio::test]
+async fn migration_from_journals_loses_nothing() {
+    let device = Device::empty();
+    let unpacked = tempfile::tempdir().unwrap();
+    let archive = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../../../tests/upgrade/fixtures/0.2.0-sqlite.tar.gz"
+    );
+    let mut tar = Command::new("tar");
+    assert!(
+        tar.args(["-xzf", archive, "-C"])
+            .arg(unpacked.path())
+            .status()
+            .unwrap()
+            .success()
+    );
+    fs::rename(
+        unpacked.path().join("alice/data/holdfast/member"),
+        device.folder(),
+    )
+    .unwrap();
+    fs::rename(
+        unpacked.path().join("alice/state/holdfast"),
+        state_dir(&device.folder()),
+    )
+    .unwrap();
+    let stored = |device: &Device| {
+        let mut versions = BTreeSet::new();
+        let mut files = Vec::new();
+        for replica in replicas(&open_folder(&device.folder())) {
+            let store = replica.store();
+            versions.extend(
+                store
+                    .versions()
+                    .map(|version| (version.encode(), store.is_own(&version.id()))),
+            );
+            files.extend(replica.files().complete_files());
+        }
+        (versions, files)
+    };
+    // The state directory now has the only copies.
+    for account in children(&device.path("folder/accounts")) {
+        fs::remove_dir_all(account.join("stores/spaces")).unwrap();
+    }
+    let expected = stored(&device.copy());
+    assert!(expected.0.iter().any(|(_, is_own)| *is_own) && !expected.1.is_empty());
+    let check = async |device: &Device, _| assert!(stored(device) == expected);
+    device.kill_at_every_change(&["recovery-code"], check).await;
+}
+
+#[tokio::test]
+async fn a_kill_while_a_write_is_synced_keeps_the_device_key() {
+    let device = Device::with_note().await;
+    let key = open_folder(&device.folder()).device().did();
+    let trace = device.trace(&["write", "app.note", "\"late\""], Some("fdatasync:when=1"));
+    assert!(!trace.has_output());
+    let folder = open_folder(&device.folder());
+    assert!(contents(&folder).contains("note late"));
+    assert_eq!(folder.device().did(), key);
 }

@@ -183,9 +183,10 @@ async fn a_watch_keeps_syncing_while_it_waits_for_a_file_to_reach_the_host() {
     timeout(TIMEOUT, duplicate).await.unwrap().unwrap().unwrap();
     assert_readable(&bob, space, &file);
     let key = write(&alice, space, "afterwards");
+    let client = bob.client.clone();
     wait_for(&mut bob, |event| {
         assert!(!matches!(event, Event::Disconnected { .. }), "{event:?}");
-        matches!(event, Event::Changed { keys, .. } if keys.contains(&key))
+        super::watch::reports_record(&client, event, &key)
     })
     .await;
 }
@@ -235,4 +236,24 @@ async fn a_member_resumes_a_download_after_a_lost_connection() {
             .unwrap()
             .is_empty()
     );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_file_that_is_lost_before_its_upload_is_not_reported_as_synced() {
+    let kit = Kit::start_with(FREE_HOSTING).await;
+    let pair = Pair::new(&[kit.http_url()]).await;
+    let name = attach(&pair.alice.space(pair.space).unwrap())
+        .reference
+        .id
+        .to_string();
+    for path in testkit::files_below(pair.directory.path()) {
+        if path.to_string_lossy().contains(&name) {
+            std::fs::remove_file(path).unwrap();
+        }
+    }
+    wait_for(&mut Watch::start(pair.alice), |event| {
+        assert!(!matches!(event, Event::Synced { .. }));
+        matches!(event, Event::Stalled { files: 1, .. })
+    })
+    .await;
 }

@@ -24,7 +24,7 @@ pub(super) const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Alice, who subscribes to the hosts, and Bob, who has joined her space.
 pub(super) struct Pair {
-    directory: TempDir,
+    pub(super) directory: TempDir,
     pub(super) alice: Client,
     pub(super) bob: Client,
     pub(super) space: ContentId,
@@ -91,10 +91,23 @@ pub(super) async fn wait_for(watch: &mut Watch, mut is_wanted: impl FnMut(&Event
     tokio::time::timeout(TIMEOUT, found).await.unwrap();
 }
 
+/// Returns whether `event` covers `key`, and that record has arrived.
+pub(super) fn reports_record(client: &Client, event: &Event, key: &str) -> bool {
+    let Event::Changed { space, keys, .. } = event else {
+        return false;
+    };
+    let has_arrived = || {
+        client
+            .space(*space)?
+            .inspect(|replica| replica.store().current(key).is_some())
+    };
+    keys.contains(key) && has_arrived().unwrap_or(false)
+}
+
 /// Consumes events up to the one that reports the record at `key`.
 pub(super) async fn wait_for_key(watch: &mut Watch, key: &str) {
-    let has_key =
-        |event: &Event| matches!(event, Event::Changed { keys, .. } if keys.contains(key));
+    let client = watch.client.clone();
+    let has_key = |event: &Event| reports_record(&client, event, key);
     wait_for(watch, has_key).await;
 }
 

@@ -26,8 +26,8 @@ const READ_ONLY: &str = "To share changes, get an invite that is not view-only a
     INVITE .`. Edits stay on this device, and an edited file receives no updates; \
     `hub checkout --force` discards edits to tracked files";
 
-const DAMAGED_UPLOAD: &str = "Changes that depend on it cannot reach other devices. Clone into a new \
-    directory, and copy your changed files there";
+const DAMAGED_UPLOAD: &str = "Changes that depend on it cannot reach other devices. Run `hub sync --repair`. \
+    If that fails, clone into a new directory, and copy your changed files there";
 
 /// The standard output and error of one command.
 #[derive(Clone, Debug)]

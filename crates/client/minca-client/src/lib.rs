@@ -75,7 +75,8 @@ pub use {
 #[doc(inline)]
 pub use {
     api::{
-        Change, Changes, Collection, Cursor, Item, Link, LostEdit, Page, Query, Unfit, UnfitReason,
+        Change, ChangedKeys, Changes, Collection, Cursor, Item, Link, LostEdit, Page, Query, Unfit,
+        UnfitReason,
     },
     api::{
         Client, ClientError, Closing, CreatedInvite, DEFAULT_LINK_LIFETIME, Event, Events,
@@ -108,7 +109,7 @@ pub mod error {
         replica::{BodyError, SchemaViolation, WriteError},
         space::SpaceError,
         storage::StorageError,
-        storage::local_store::JournalError,
+        storage::local_store::DatabaseError,
         sync::{SyncStatus, TransferError},
         typed::EncodeError,
     };

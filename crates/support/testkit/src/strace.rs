@@ -12,7 +12,9 @@ use minca_record::hex;
 
 /// Names that the platform lacks are ignored because of the `?`.
 const SYSTEM_CALLS: &str = "openat,write,ftruncate,?mkdir,mkdirat,?rename,?renameat,renameat2,\
-                            ?unlink,unlinkat,?rmdir,?chmod,fchmodat,linkat";
+                            ?unlink,unlinkat,?rmdir,?chmod,fchmodat,linkat,pwrite64,fdatasync";
+/// SQLite writes each page with its own calls, so only one `pwrite64` of this many is a kill point.
+const PAGE_WRITES_PER_POINT: usize = 23;
 const SIGKILL: i32 = 9;
 
 /// The threads to trace. strace counts the calls of each thread separately, so with `All` the first
@@ -81,6 +83,7 @@ impl Trace {
                     !std::mem::replace(&mut has_output, true)
                 } else {
                     self.is_change(line)
+                        && (name != "pwrite64" || *count % PAGE_WRITES_PER_POINT == 0)
                 };
                 points.extend(is_point.then(|| format!("{name}:when={count}")));
             }
@@ -116,6 +119,8 @@ impl Trace {
     fn is_change(&self, line: &str) -> bool {
         match line.split_once('(') {
             Some(("write", _)) => self.parse_write(line).is_some(),
+            Some(("pwrite64", _)) => true,
+            Some(("fdatasync", _)) => false,
             Some(("openat", _)) => line.contains("O_CREAT"),
             _ => line.ends_with("= 0") || line.ends_with("= ?"),
         }

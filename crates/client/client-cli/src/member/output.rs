@@ -17,7 +17,7 @@ pub(super) type Output<'a> = &'a mut (dyn std::io::Write + Send + 'a);
 pub(super) const SAVED_LOCALLY: Advice =
     Advice("Saved locally. Run `holdfast member sync` to upload it.");
 
-/// The error context for a write that reached the journal but not the data folder.
+/// The error context for a write that reached the database but not the data folder.
 pub(super) const NOT_IN_FOLDER: &str = "the change is saved on this device, and the next command \
      will try again to write it to the data folder";
 

@@ -20,8 +20,8 @@ const SMALL_CONTENT_BYTES: u64 = 256 << 10;
 #[derive(Clone, Copy)]
 pub(crate) struct DiskSpace {
     free: u64,
-    /// How many times each pack (bundle of file contents) is stored on the file system. One copy is in
-    /// `.hub`. A second copy counts if the data folder is on the same file system.
+    /// How many times a new pack (bundle of file contents) may be on the file system at once. Its copy in `.hub`
+    /// is deleted only after the data folder has one, which counts if it is on the same file system.
     copies: u64,
 }
 

@@ -8,7 +8,7 @@
 //! snapshot, summary   caches, which are rebuilt when damaged
 //! missing-packs       the packs that each host lacked when it was last asked
 //! mirror-status       what each mirror lacked when it was last used
-//! state/              this working directory's device key, journal, file cache and list of mirrors
+//! state/              this working directory's device key, database, file cache and list of mirrors
 //! next-space          the space that an interrupted prune was switching to
 //! earlier-spaces      the spaces whose history an unfinished prune has yet to delete
 //! set-aside/          files that a prune or a clone removed from the working directory

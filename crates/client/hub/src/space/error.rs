@@ -19,7 +19,7 @@ use super::format::RecordId;
 pub enum SpaceError {
     /// This device's database cannot be read.
     #[error(transparent)]
-    Database(#[from] minca_client::error::JournalError),
+    Database(#[from] minca_client::error::DatabaseError),
     /// No applied change includes a file content with this hash.
     #[error("the content {0} is not in this repository")]
     UnknownBlob(BlobId),

@@ -84,6 +84,10 @@ impl BorrowedPack {
             kept.extend(files.chunk(&id, index)?.map(|chunk| (index, chunk)));
         }
         files.remove(&id)?;
+        // The pack may have moved to the data folder meanwhile.
+        if files.is_complete(&id) {
+            return Ok(());
+        }
         if !kept.is_empty() {
             files.begin(&list)?;
         }

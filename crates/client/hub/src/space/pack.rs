@@ -131,7 +131,10 @@ impl PackFile {
         let is_own = referrers.iter().any(|(id, _)| store.is_own(id));
         store.check_usable().map_err(io::Error::other)?;
         if self.is_confirmed(replica) || !is_own {
-            replica.sync_mut().files_mut().remove(&file.id)?;
+            let files = replica.sync_mut().files_mut();
+            files.remove(&file.id)?;
+            // A damaged copy in the data folder must count as absent too.
+            files.ensure_local(&file.id)?;
         }
         Ok(SpaceError::DamagedPack(file.id))
     }

@@ -82,7 +82,7 @@ impl Store {
     /// written next, with the same value of `now`.
     ///
     /// # Errors
-    /// [`SpaceError`] if the journal cannot be written, which also prevents writing the batch. Any other
+    /// [`SpaceError`] if the database cannot be written, which also prevents writing the batch. Any other
     /// failure only loses the times.
     pub(super) fn write_times(
         &self,
@@ -99,7 +99,7 @@ impl Store {
             };
             match replica.write(record.to_write()?, now) {
                 Ok(version) => versions.push(version),
-                Err(error @ WriteError::Journal(_)) => return Err(error.into()),
+                Err(error @ WriteError::Database(_)) => return Err(error.into()),
                 Err(_) => break,
             }
         }

@@ -80,7 +80,7 @@ impl<'a> Downloader<'a> {
                 Ok(()) => Ok(Attempt::Complete),
                 Err(FetchError::Transfer(error)) if error.is_local() => Err(error.into()),
                 Err(FetchError::Transfer(error)) => Ok(Attempt::Failed(error.into())),
-                Err(FetchError::Connection(ConnectionError::Journal(error))) => Err(error.into()),
+                Err(FetchError::Connection(ConnectionError::Database(error))) => Err(error.into()),
                 Err(FetchError::Connection(source)) => {
                     connection.abort(&mut replica.lock());
                     let delay = ReconnectBackoff::default().next_delay(source.disconnect_reason());

@@ -19,7 +19,7 @@ use crate::identity::randomness::RandomnessError;
 use crate::replica::WriteError;
 use crate::space::SpaceError;
 use crate::storage::files::{FileError, OpenError};
-use crate::storage::local_store::JournalError;
+use crate::storage::local_store::DatabaseError;
 use crate::sync::TransferError;
 use crate::typed::EncodeError;
 
@@ -30,9 +30,9 @@ pub enum ClientError {
     /// The folder cannot be read or written, or lacks the space.
     #[error(transparent)]
     Folder(#[from] FolderError),
-    /// A space's journal cannot be written.
+    /// The device's database cannot be written.
     #[error(transparent)]
-    Journal(#[from] JournalError),
+    Database(#[from] DatabaseError),
     /// A version is invalid or not permitted.
     #[error(transparent)]
     Write(#[from] WriteError),

@@ -21,14 +21,13 @@ pub(super) const MAX_NOTICES: usize = 256;
 #[non_exhaustive]
 pub enum Event {
     /// Records may have been created, edited or deleted, by anyone including this app. When a space starts
-    /// to sync in the background, this is its first event, with all of its keys.
+    /// to sync in the background, this is its first event, with [`ChangedKeys::All`].
     #[non_exhaustive]
     Changed {
         /// The space.
         space: ContentId,
-        /// The keys of those records, except for system collections. After a change of members, roles or
-        /// keys, these are all keys, because such a change can withdraw or reveal any record.
-        keys: BTreeSet<String>,
+        /// The keys of those records, except for system collections.
+        keys: ChangedKeys,
     },
     /// Writes by this device have lost to concurrent ones. [`Collection::lost_edits`](crate::Collection::lost_edits)
     /// returns them. While any are kept, this is repeated when the space starts to sync in the background.
@@ -172,7 +171,7 @@ impl EventQueue {
         }
     }
 
-    fn push_changes(&mut self, changed: ContentId, new_keys: BTreeSet<String>) {
+    fn push_changes(&mut self, changed: ContentId, new_keys: ChangedKeys) {
         // An unread `Synced` would seem to cover the new changes.
         self.events
             .retain(|old| !matches!(old, Event::Synced { space, .. } if *space == changed));
@@ -180,7 +179,7 @@ impl EventQueue {
             if let Event::Changed { space, keys } = old
                 && *space == changed
             {
-                keys.extend(new_keys);
+                keys.merge(new_keys);
                 return;
             }
         }
@@ -204,6 +203,32 @@ impl EventQueue {
     }
 }
 
+/// The records that an [`Event::Changed`] covers.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ChangedKeys {
+    /// Any record may have changed. A change of members, roles or keys can withdraw or reveal each of them.
+    All,
+    /// The records with these keys.
+    Only(BTreeSet<String>),
+}
+
+impl ChangedKeys {
+    /// Returns whether the record at `key` should be read again.
+    pub fn contains(&self, key: &str) -> bool {
+        match self {
+            ChangedKeys::All => true,
+            ChangedKeys::Only(keys) => keys.contains(key),
+        }
+    }
+
+    fn merge(&mut self, other: ChangedKeys) {
+        match (self, other) {
+            (ChangedKeys::Only(keys), ChangedKeys::Only(more)) => keys.extend(more),
+            (merged, _) => *merged = ChangedKeys::All,
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -213,14 +238,16 @@ mod tests {
         let space = ContentId::from_digest([1; 32]);
         let mut queue = EventQueue::default();
         for round in 0..1000 {
-            let keys = BTreeSet::from([round.to_string()]);
+            let keys = ChangedKeys::Only(BTreeSet::from([round.to_string()]));
             queue.push(Event::Changed { space, keys });
             let url = round.to_string();
             queue.push(Event::Connected { space, url });
             queue.push(Event::Notice(Arc::new(Notice::FilesMissing(space, round))));
         }
         assert_eq!(queue.events.len(), 2 + MAX_NOTICES);
-        assert!(matches!(queue.pop(), Some(Event::Changed { keys, .. }) if keys.len() == 1000));
+        assert!(
+            matches!(queue.pop(), Some(Event::Changed { keys: ChangedKeys::Only(keys), .. }) if keys.len() == 1000)
+        );
         let is_latest =
             |event: &Event| matches!(event, Event::Connected { url, .. } if url == "999");
         assert!(queue.events.iter().any(is_latest));
@@ -232,7 +259,7 @@ mod tests {
         let mut queue = EventQueue::default();
         let url = String::new();
         queue.push(Event::Synced { space, url });
-        let keys = BTreeSet::new();
+        let keys = ChangedKeys::All;
         queue.push(Event::Changed { space, keys });
         assert!(matches!(queue.pop(), Some(Event::Changed { .. })));
         assert!(queue.pop().is_none());

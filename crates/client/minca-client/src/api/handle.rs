@@ -32,7 +32,7 @@ use crate::storage::files::{OpenError, SealedFile, chunks_for_range, content_len
 /// sent at once if the space is connected.
 ///
 /// Every call can fail with a *local failure*: [`ClientError::Folder`] if the account has left the space or the
-/// space cannot be read, or an error of the journal if the disk is full. The next call tries again.
+/// space cannot be read, or an error of the database if the disk is full. The next call tries again.
 #[derive(Clone)]
 pub struct SpaceHandle {
     id: ContentId,

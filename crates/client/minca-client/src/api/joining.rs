@@ -235,7 +235,7 @@ impl<'a> Joining<'a> {
                     written = Some(version);
                     self.shared.notify(Notice::Joined(role));
                 }
-                Err(WriteError::Journal(error)) => return Err(error.into()),
+                Err(WriteError::Database(error)) => return Err(error.into()),
                 Err(error) => {
                     self.shared.notify(Notice::JoinFailed(error));
                     if is_open {

@@ -46,7 +46,7 @@ pub use collection::{
     Change, Changes, Collection, Cursor, Item, Link, LostEdit, Page, Query, Unfit, UnfitReason,
 };
 pub use error::{ClientError, Subscriber};
-pub use events::Event;
+pub use events::{ChangedKeys, Event};
 pub use exclusive_files::{ExclusiveFiles, is_guest_at};
 pub use founding::ConstitutionDraft;
 pub use handle::SpaceHandle;

@@ -1,6 +1,6 @@
 //! Gives each open space one replica, however many handles, calls and connections use it.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -16,7 +16,7 @@ use tokio::sync::OwnedMutexGuard;
 
 use super::subscribers::Subscribers;
 use super::watchers::Watcher;
-use super::{ClientError, Event, Result};
+use super::{ChangedKeys, ClientError, Event, Result};
 use crate::connection::{BorrowedReplica, MAX_PUSHED_VERSIONS, ReplicaAccess};
 use crate::folder::entry::{Purpose, SpaceEntry};
 use crate::folder::{FolderError, MemberFolder};
@@ -36,7 +36,7 @@ struct OpenSpace {
     contents: Mutex<Contents>,
     /// The thread that has locked `contents`.
     holder: Mutex<Option<ThreadId>>,
-    /// Set after a failed write to the journal, and when the account leaves the space.
+    /// Set after a failed write to the database, and when the account leaves the space.
     is_closed: AtomicBool,
     is_leaving: AtomicBool,
     /// Held by whoever may connect the replica to a host.
@@ -200,7 +200,7 @@ impl Drop for SharedReplica {
         *users -= 1;
         if *users == 0 {
             table.remove(&self.space.id);
-            // The table stays locked, so that nobody opens the journal before it is closed.
+            // The table stays locked, so that nobody opens the space before it is closed.
             self.space.contents.lock().replica.close();
         }
     }
@@ -237,7 +237,7 @@ impl ReplicaGuard<'_> {
 
     /// Reports that any record may have changed.
     pub(super) fn report_all_records(&self) {
-        self.report(|| self.store().keys_changed_after(0, |name| !is_system(name)));
+        self.report(|| ChangedKeys::All);
         self.report_lost_edits(|| !self.store().lost_edits().is_empty());
     }
 
@@ -251,12 +251,12 @@ impl ReplicaGuard<'_> {
         }
     }
 
-    fn report(&self, keys: impl FnOnce() -> Vec<String>) {
+    fn report(&self, keys: impl FnOnce() -> ChangedKeys) {
         let subscribers = self.space.subscribers.as_ref();
         let Some(subscribers) = subscribers.filter(|subscribers| !subscribers.is_empty()) else {
             return;
         };
-        let keys: BTreeSet<String> = keys().into_iter().collect();
+        let keys = keys();
         let space = self.space.id;
         subscribers.push(Event::Changed { space, keys });
     }
@@ -267,7 +267,7 @@ impl ReplicaGuard<'_> {
         }
         let contents = &mut *self.contents;
         let Ok(ids) = contents.replica.take_changes() else {
-            tracing::warn!("closed a space, because its journal cannot be written");
+            tracing::warn!("closed a space, because the database cannot be written");
             return self.close();
         };
         let key_count = contents.replica.space().space_keys().count();
@@ -285,7 +285,9 @@ impl ReplicaGuard<'_> {
             self.report_all_records();
             self.space.reload_watchers();
         } else {
-            self.report(|| versions().map(|version| version.key().to_owned()).collect());
+            self.report(|| {
+                ChangedKeys::Only(versions().map(|version| version.key().to_owned()).collect())
+            });
             self.report_lost_edits(|| {
                 let mut received = versions().filter(|version| !self.store().is_own(&version.id()));
                 received.any(|version| !self.store().lost_edits().at(version.key()).is_empty())

@@ -204,14 +204,14 @@ impl Session {
     /// Drops the connection after `source` has ended it, and schedules the next attempt.
     ///
     /// # Errors
-    /// [`ClientError::Journal`] if `source` is a local failure.
+    /// [`ClientError::Database`] if `source` is a local failure.
     pub fn fail(
         &mut self,
         replica: &mut Replica,
         source: ConnectionError,
     ) -> Result<Disconnection> {
         self.abort(replica);
-        if let ConnectionError::Journal(error) = source {
+        if let ConnectionError::Database(error) = source {
             return Err(error.into());
         }
         tracing::debug!(error = %source, "a connection failed");

@@ -11,7 +11,7 @@ use tokio_tungstenite::tungstenite::{self, Message};
 
 use super::reconnect::DisconnectReason;
 use crate::identity::randomness::RandomnessError;
-use crate::storage::local_store::JournalError;
+use crate::storage::local_store::DatabaseError;
 use crate::sync::SyncStatus;
 
 /// Limit on the send queue. A host that requests this much without reading it is treated as faulty.
@@ -151,7 +151,7 @@ pub enum ConnectionError {
     WebSocket(#[source] Box<tungstenite::Error>),
     /// Received data could not be written to disk.
     #[error(transparent)]
-    Journal(#[from] JournalError),
+    Database(#[from] DatabaseError),
     /// The host has neither sent nor accepted a byte for this long, and has not answered a ping.
     #[error("the connection is dead: the host has not answered for {} s", .0.as_secs())]
     Silent(Duration),

@@ -9,7 +9,7 @@
 //! ```
 //!
 //! The folder contains no plaintext secret, and its contents are not trusted. Each device keeps its
-//! signing key, journals and caches in a separate state directory, which can be rebuilt from the
+//! signing key, database and caches in a separate state directory, which can be rebuilt from the
 //! folder.
 
 mod accounts;
@@ -46,8 +46,8 @@ use crate::replica::rescue::RescueScope;
 use crate::storage::directory::{Access, Directory};
 use crate::storage::files::FileMirror;
 use crate::storage::local_store::LocalStore;
-use crate::storage::open_journals::OpenJournals;
 use crate::storage::registry::{LocalKey, Registry, parse_object};
+use crate::storage::space_locks::SpaceLocks;
 use crate::storage::{StorageError, Warnings};
 use data_folder::resolve;
 use durable_fs::write_atomic;
@@ -143,7 +143,7 @@ pub enum FolderError {
 pub struct MemberFolder {
     account: Account,
     device_key: Mutex<SigningKey>,
-    journals: OpenJournals,
+    locks: SpaceLocks,
     registry: Registry,
     /// `None` for an account in memory.
     disk: Option<DiskLocation>,
@@ -193,7 +193,7 @@ impl MemberFolder {
         Ok(MemberFolder {
             account,
             device_key: Mutex::new(device_key),
-            journals: OpenJournals::default(),
+            locks: SpaceLocks::default(),
             registry: Registry::new(entries, state.spaces(), key),
             disk: Some(DiskLocation {
                 data: data.clone(),
@@ -209,7 +209,7 @@ impl MemberFolder {
         let device = account.new_device(&mut SystemRandomness)?;
         Ok(MemberFolder {
             device_key: Mutex::new(device.key().clone()),
-            journals: OpenJournals::default(),
+            locks: SpaceLocks::default(),
             registry: Registry::in_memory(LocalKey::new(&account)),
             account,
             disk: None,
@@ -410,7 +410,7 @@ impl MemberFolder {
             // If the account joins again, its empty replica must not continue this key's lines.
             return self.rotate_device_key(&mut SystemRandomness);
         }
-        let _lock = self.journals.lock(id).ok_or(FolderError::SpaceInUse(id))?;
+        let _lock = self.locks.lock(id).ok_or(FolderError::SpaceInUse(id))?;
         let device = self.device().did();
         if spaces::may_be_listed(&self.registry, id) {
             // The local directory is deleted last, so it marks the removal as unfinished.
@@ -436,15 +436,22 @@ impl MemberFolder {
         Ok(self.registry.contains(spaces::RETIRED, id)?)
     }
 
-    /// Deletes a space's records and files from the folder and from this device. Unlike
-    /// [`remove_space`](MemberFolder::remove_space), this keeps the space's keys, so the folder's other clients
-    /// keep their own copies and can still read them.
+    /// Deletes a space's records and this device's files from the folder and from this device. Unlike
+    /// [`remove_space`](MemberFolder::remove_space), this keeps the space's keys and the other writers' files, so
+    /// the folder's other clients keep their own copies and can still read them.
     ///
     /// # Errors
     /// [`FolderError::SpaceInUse`] or [`FolderError::Storage`].
     pub fn discard_contents(&self, id: ContentId) -> Result<(), FolderError> {
-        let _lock = self.journals.lock(id).ok_or(FolderError::SpaceInUse(id))?;
-        self.delete_contents(id)
+        let _lock = self.locks.lock(id).ok_or(FolderError::SpaceInUse(id))?;
+        let device = self.device().did();
+        let blob_store = self.blob_store()?;
+        let state = &self.disk()?.state;
+        blob_store.remove_tree(&id.to_string(), 1)?;
+        if let Some(writer) = state.writer_id(id, device)? {
+            FileMirror::delete_writer(&blob_store, id, &writer)?;
+        }
+        Ok(state.remove_space(id, device)?)
     }
 
     fn delete_contents(&self, id: ContentId) -> Result<(), FolderError> {
@@ -488,7 +495,7 @@ impl MemberFolder {
         if !self.is_listed(entry)? {
             return Err(FolderError::NoSpace(id));
         }
-        let lock = self.journals.lock(id).ok_or(FolderError::SpaceInUse(id))?;
+        let lock = self.locks.lock(id).ok_or(FolderError::SpaceInUse(id))?;
         let local = disk.state.open_space(id, self.device().did())?;
         let randomness = Box::new(SystemRandomness);
         let mut replica = Replica::new(entry.space.clone(), self.device(), local.store, randomness);

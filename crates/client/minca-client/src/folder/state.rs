@@ -36,7 +36,7 @@ use crate::storage::change_stamp::ChangeStamp;
 use crate::storage::database::{Database, DatabaseFiles};
 use crate::storage::directory::Directory;
 use crate::storage::files::DiskFileStore;
-use crate::storage::local_store::{JournalError, LocalStore};
+use crate::storage::local_store::{DatabaseError, LocalStore};
 use crate::storage::registry::{LocalKey, parse_object};
 use crate::storage::salvage::salvage;
 use crate::storage::writer::WriterState;
@@ -139,7 +139,7 @@ impl DeviceState {
     }
 
     /// Ties the directory to the account directory `account` of one data folder. The folder may
-    /// move, but a copy of it must not share the journals and the wrap key with the original.
+    /// move, but a copy of it must not share the database and the wrap key with the original.
     pub(super) fn bind(&self, account: &Path) -> Result<(), FolderError> {
         // The record is void in a copy of this directory, hence its own path as a prefix.
         let prefix = [self.path.as_os_str().as_bytes(), b"\0"].concat();
@@ -271,13 +271,22 @@ impl DeviceState {
         removed.map(drop).map_err(StorageError::at(&path))
     }
 
+    /// Returns this device's store writer id in a space, if it has one.
+    pub(super) fn writer_id(
+        &self,
+        id: ContentId,
+        device: Did,
+    ) -> Result<Option<String>, StorageError> {
+        Ok(writer(&self.path, id, device)?.into_id())
+    }
+
     /// Returns whether a space may have changed after `time`.
     pub(super) fn has_changed_after(&self, id: ContentId, time: UnixTime) -> bool {
         self.changed_at(id)
             .map_or(true, |changed_at| changed_at > Some(time))
     }
 
-    fn changed_at(&self, id: ContentId) -> Result<Option<UnixTime>, JournalError> {
+    fn changed_at(&self, id: ContentId) -> Result<Option<UnixTime>, DatabaseError> {
         let mut spaces = self.database.spaces()?.into_iter();
         Ok(spaces.find(|(other, _)| *other == id).map(|(_, time)| time))
     }
@@ -321,7 +330,7 @@ fn open_database(
     let damaged = state.join(DAMAGED_DATABASE);
     let open = || Database::open(DatabaseFiles::new(&directory), Some(Arc::clone(&lock)));
     let database = match open() {
-        Err(JournalError::Damaged(_)) => {
+        Err(DatabaseError::Damaged(_)) => {
             discard_device_key(state, key)?;
             // A database that was still being rebuilt has nothing of its own.
             let set_aside = if damaged.exists() {

@@ -14,7 +14,7 @@ use minca_sync::message::Holds;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 
 use crate::space::Space;
-use crate::storage::local_store::{JournalError, LocalStore};
+use crate::storage::local_store::{DatabaseError, LocalStore};
 use crate::sync::gatekeeper::Gatekeeper;
 use crate::sync::{Effect, Event, SyncMachine};
 
@@ -110,7 +110,7 @@ impl HostedSpace {
         messages
     }
 
-    pub(super) fn on_message(&mut self, from: Did, payload: Value) -> Result<(), JournalError> {
+    pub(super) fn on_message(&mut self, from: Did, payload: Value) -> Result<(), DatabaseError> {
         let effects = self.sync.on_message(from, payload, &mut self.store)?;
         let mut ingested = Vec::new();
         for effect in &effects {

@@ -89,7 +89,7 @@ impl Edit {
         let base = key.and_then(|key| visible_version(replica, collection, key));
         let base = base.filter(|base| !base.deleted());
         let (old_body, old_links) = match &base {
-            Some(base) => replica.space().open_with_links(&base),
+            Some(base) => replica.space().open_with_links(base),
             None => (OpenedBody::Deleted, None),
         };
 
@@ -111,7 +111,7 @@ impl Edit {
                 write.links = elements(old_links.as_ref().or(base.member("links"))).to_vec();
             }
             write.tags = base.tags().map(Value::from).collect();
-            write.retain = base.retain() && !is_retained_by_rule(replica, &base);
+            write.retain = base.retain() && !is_retained_by_rule(replica, base);
         }
         write.retain = self.retain.unwrap_or(write.retain);
         let files = FileChange {

@@ -16,7 +16,7 @@ use crate::space::OpenedBody;
 use crate::storage::files::{
     FileError, OpenError, SealedFile, chunks_for_range, open_range, seal_into,
 };
-use crate::storage::local_store::JournalError;
+use crate::storage::local_store::DatabaseError;
 use crate::sync::{Effect, Event, TransferError};
 
 /// An error writing a record with a file.
@@ -76,11 +76,36 @@ impl Files<'_> {
         self.standing_among(self.replica.store.file_references().all(), false)
     }
 
+    /// Returns those of `files` that `peer` must confirm before this device is in sync. That includes a file which
+    /// this device added and then lost before any peer had it.
+    pub(crate) fn awaited_among(self, mut files: Vec<FileId>, peer: &Did) -> Vec<FileRef> {
+        let store = &self.replica.store;
+        files.retain(|file| {
+            let peers = store
+                .confirmations()
+                .stored_by(&ContentId::from_digest(*file.as_bytes()));
+            let is_unsent = || {
+                peers.is_empty()
+                    && store
+                        .file_references()
+                        .origin(file)
+                        .is_some_and(|id| store.is_own(&id))
+            };
+            !peers.contains(peer) && (self.replica.sync.files().is_complete(file) || is_unsent())
+        });
+        self.standing_references(files)
+    }
+
     /// Returns those of `files` that a standing version references, and that this device has or else lacks.
     fn standing_among(self, mut files: Vec<FileId>, is_complete: bool) -> Vec<FileRef> {
-        let store = &self.replica.store;
         files.retain(|file| self.replica.sync.files().is_complete(file) == is_complete);
+        self.standing_references(files)
+    }
+
+    fn standing_references(self, mut files: Vec<FileId>) -> Vec<FileRef> {
+        let store = &self.replica.store;
         files.sort_unstable();
+        files.dedup();
         let stands = |id: &ContentId| {
             store
                 .get(id)
@@ -190,8 +215,27 @@ impl FileTransfers<'_> {
         self.replica.sync.next_file_message(to)
     }
 
-    /// Returns whether one of the [`unconfirmed_files`](Self::unconfirmed_files) is unreadable.
+    /// Returns whether this device's copy of a file that `peer` has not confirmed is unreadable.
     pub(crate) fn has_damaged_upload(&mut self, peer: &Did) -> bool {
+        // A file that is known to be damaged counts as absent, so `unconfirmed_files` omits it.
+        let files = self.replica.sync.files();
+        let is_damaged_upload = |file: &FileId| {
+            let confirmation = ContentId::from_digest(*file.as_bytes());
+            files.is_damaged(file)
+                && !self
+                    .replica
+                    .store
+                    .confirmations()
+                    .is_stored_by(&confirmation, peer)
+        };
+        if files
+            .file_ids()
+            .unwrap_or_default()
+            .iter()
+            .any(is_damaged_upload)
+        {
+            return true;
+        }
         self.replica
             .files()
             .unconfirmed_files(peer)
@@ -212,7 +256,7 @@ impl FileTransfers<'_> {
         &mut self,
         files: &[FileRef],
         peer: Did,
-    ) -> Result<(), JournalError> {
+    ) -> Result<(), DatabaseError> {
         let ids: Vec<ContentId> = files.iter().map(confirmation_id).collect();
         self.replica.store.confirmations().confirm(&ids, peer)
     }

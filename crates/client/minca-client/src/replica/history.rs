@@ -5,7 +5,7 @@ use minca_record::content_id::ContentId;
 
 use super::rescue::repetition;
 use super::{Record, Replica, WriteError};
-use crate::storage::local_store::JournalError;
+use crate::storage::local_store::DatabaseError;
 
 impl Replica {
     /// Returns a record's superseded versions that stand and still have a body, latest first.
@@ -38,7 +38,7 @@ impl Replica {
     }
 
     /// Erases a lost edit, and the files that nothing else references.
-    pub(crate) fn dismiss_lost_edit(&mut self, id: ContentId) -> Result<(), JournalError> {
+    pub(crate) fn dismiss_lost_edit(&mut self, id: ContentId) -> Result<(), DatabaseError> {
         self.store.erase_lost_edit(&id);
         self.store.commit()?;
         self.sync.remove_freed_files(&mut self.store);

@@ -8,7 +8,7 @@ use minca_record::version::Version;
 use units::plural;
 
 use super::{Replica, WriteError, forks, rescue};
-use crate::storage::local_store::JournalError;
+use crate::storage::local_store::DatabaseError;
 
 /// The result of [`Replica::maintain`].
 #[derive(Debug, Default)]
@@ -125,11 +125,11 @@ impl Maintenance {
         &mut self,
         result: Result<impl IntoIterator<Item = Version>, WriteError>,
         failure: fn(WriteError) -> MaintenanceEvent,
-    ) -> Result<bool, JournalError> {
+    ) -> Result<bool, DatabaseError> {
         let count_before = self.written.len();
         match result {
             Ok(written) => self.written.extend(written),
-            Err(WriteError::Journal(error)) => return Err(error),
+            Err(WriteError::Database(error)) => return Err(error),
             Err(error) => self.events.push(failure(error)),
         }
         Ok(self.written.len() > count_before)
@@ -146,8 +146,8 @@ impl Replica {
     /// is then true: replace the key, and call this again.
     ///
     /// # Errors
-    /// [`JournalError`]. Other failures are reported as events, since a later call retries them.
-    pub fn maintain(&mut self, now: UnixTime) -> Result<Maintenance, JournalError> {
+    /// [`DatabaseError`]. Other failures are reported as events, since a later call retries them.
+    pub fn maintain(&mut self, now: UnixTime) -> Result<Maintenance, DatabaseError> {
         let mut outcome = Maintenance::default();
         let account = self.device.account().did();
         if self.needs_key_rotation() || !self.gatekeeper().history().is_member(&account) {

@@ -58,7 +58,7 @@ use minca_sync::message::Holds;
 use crate::identity::randomness::{Randomness, RandomnessError, SystemRandomness};
 use crate::identity::{Account, Device};
 use crate::space::Space;
-use crate::storage::local_store::{JournalError, LocalStore};
+use crate::storage::local_store::{DatabaseError, LocalStore};
 use crate::sync::gatekeeper::{Gatekeeper, is_access_change};
 use crate::sync::{Effect, Event, SyncMachine};
 
@@ -162,8 +162,8 @@ impl Replica {
     /// Takes the ids of the versions that were stored since the last call, in order.
     ///
     /// # Errors
-    /// [`JournalError`] if a write has failed. Those versions are not on disk, so they must not reach a peer.
-    pub(crate) fn take_changes(&mut self) -> Result<Vec<ContentId>, JournalError> {
+    /// [`DatabaseError`] if a write has failed. Those versions are not on disk, so they must not reach a peer.
+    pub(crate) fn take_changes(&mut self) -> Result<Vec<ContentId>, DatabaseError> {
         self.store.commit()?;
         Ok(self.store.take_changes())
     }
@@ -220,8 +220,8 @@ impl Replica {
     /// Handles a sync message from a peer.
     ///
     /// # Errors
-    /// [`JournalError`]; see [`SyncMachine::on_message`].
-    pub fn on_message(&mut self, from: Did, payload: Value) -> Result<Vec<Effect>, JournalError> {
+    /// [`DatabaseError`]; see [`SyncMachine::on_message`].
+    pub fn on_message(&mut self, from: Did, payload: Value) -> Result<Vec<Effect>, DatabaseError> {
         let effects = self.sync.on_message(from, payload, &mut self.store)?;
         self.after_ingest(&effects);
         Ok(effects)

@@ -17,7 +17,7 @@ use minca_record::version::Version;
 use super::forks::OwnForks;
 use super::{Maintenance, MaintenanceEvent, Replica, Write, WriteError};
 use crate::space::{OpenedBody, Space};
-use crate::storage::local_store::JournalError;
+use crate::storage::local_store::DatabaseError;
 use crate::sync::gatekeeper::{author_account, is_access_change};
 use crate::sync::reductions::ReductionSet;
 
@@ -57,7 +57,7 @@ pub(super) fn run(
     forks: &OwnForks,
     now: UnixTime,
     outcome: &mut Maintenance,
-) -> Result<(), JournalError> {
+) -> Result<(), DatabaseError> {
     let inputs = replica.gatekeeper().verdict_inputs();
     let conditions = format!("{inputs} {}", replica.device.did());
     let watermark = replica.store.watermark("rescue", conditions);
@@ -78,7 +78,7 @@ pub(super) fn run(
                     outcome.written.push(version);
                     rescued.push(key.clone());
                 }
-                Some(Err(WriteError::Journal(error))) => return Err(error),
+                Some(Err(WriteError::Database(error))) => return Err(error),
                 Some(Err(error)) => {
                     unrescued = Some(source.id());
                     refused.push((source, error));
@@ -152,7 +152,7 @@ fn report_failures(
     mut lost: Vec<Arc<Version>>,
     refused: Vec<(Arc<Version>, WriteError)>,
     events: &mut Vec<MaintenanceEvent>,
-) -> Result<(), JournalError> {
+) -> Result<(), DatabaseError> {
     let changes: Vec<Arc<Version>> = ACCESS_COLLECTIONS
         .iter()
         .flat_map(|collection| replica.store.resident_in(collection))

@@ -14,7 +14,7 @@ use thiserror::Error;
 use super::{BodyError, Edit, Replica, SchemaViolation};
 use crate::identity::randomness::RandomnessError;
 use crate::space::{OpenedBody, SpaceError};
-use crate::storage::local_store::JournalError;
+use crate::storage::local_store::DatabaseError;
 use crate::sync::conflicts::track_lost_edits;
 use crate::sync::gatekeeper::is_access_change;
 
@@ -138,7 +138,7 @@ pub enum WriteError {
     Randomness(#[from] RandomnessError),
     /// The version could not be written to disk.
     #[error(transparent)]
-    Journal(#[from] JournalError),
+    Database(#[from] DatabaseError),
 }
 
 /// The input to [`Replica::write`]: a complete version, which inherits nothing from the previous one.
@@ -266,8 +266,8 @@ impl Replica {
     /// Stores a version as this device's own, without validating it.
     ///
     /// # Errors
-    /// [`JournalError`], after which the replica must be opened again.
-    pub fn insert_own(&mut self, version: Version) -> Result<(), JournalError> {
+    /// [`DatabaseError`], after which the replica must be opened again.
+    pub fn insert_own(&mut self, version: Version) -> Result<(), DatabaseError> {
         // Tests may insert unsigned versions, which must not enter the history.
         let change =
             is_access_change(&version).then(|| self.gatekeeper().check(version.object().clone()));

@@ -201,6 +201,19 @@ impl Directory {
         write().map_err(StorageError::at(&self.path(name)))
     }
 
+    /// Makes existing files and their directory entries durable.
+    pub(crate) fn sync(&self, names: impl IntoIterator<Item = String>) -> Result<(), StorageError> {
+        let sync = || {
+            let (directory, _) = self.open_or_create()?;
+            for name in names {
+                let file = directory.open_file(checked(&name)?)?;
+                file.ok_or(io::ErrorKind::NotFound)?.sync_all()?;
+            }
+            directory.sync()
+        };
+        sync().map_err(StorageError::at(&self.path("")))
+    }
+
     /// Durably removes those of `names` that exist.
     pub(crate) fn remove(
         &self,

@@ -10,7 +10,7 @@ use minca_record::content_id::ContentId;
 use parking_lot::Mutex;
 use thiserror::Error;
 
-use super::local_store::JournalError;
+use super::local_store::DatabaseError;
 use crate::identity::randomness::RandomnessError;
 
 /// Further warnings are dropped, because a hostile folder can cause any number of them.
@@ -39,9 +39,9 @@ pub enum StorageError {
     /// The space was removed from the data folder while its replica was open.
     #[error("the space {0} was removed from the data folder")]
     SpaceRemoved(ContentId),
-    /// A space's journal cannot be read or written.
+    /// The device's database cannot be read or written.
     #[error(transparent)]
-    Journal(#[from] JournalError),
+    Database(#[from] DatabaseError),
     /// Generating a key, a nonce or a name failed.
     #[error(transparent)]
     Randomness(#[from] RandomnessError),

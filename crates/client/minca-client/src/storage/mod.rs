@@ -8,9 +8,9 @@ mod entries;
 mod error;
 pub mod files;
 pub mod local_store;
-pub(crate) mod open_journals;
 pub(crate) mod registry;
 pub(crate) mod salvage;
+pub(crate) mod space_locks;
 pub(crate) mod writer;
 
 pub use error::StorageError;

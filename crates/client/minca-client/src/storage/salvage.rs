@@ -9,14 +9,14 @@ use minca_record::version::{self, Version};
 use rusqlite::params;
 
 use super::database::sql::{Sql, version_column};
-use super::database::{Database, JournalError};
+use super::database::{Database, DatabaseError};
 use super::local_store::LocalStore;
 
 /// The scan ends after this many unreadable rows in a row.
 const MAX_FAILURES: usize = 100_000;
 
 /// Adds each version in `directory` whose hashes and signature are correct. No space may be open.
-pub(crate) fn salvage(directory: &Path, database: &Database) -> Result<(), JournalError> {
+pub(crate) fn salvage(directory: &Path, database: &Database) -> Result<(), DatabaseError> {
     let mut stores: HashMap<ContentId, LocalStore> = HashMap::new();
     let copied = Database::read_damaged(directory, |sql| {
         for (version, is_own) in readable_versions(sql) {

@@ -17,7 +17,7 @@ use durable_fs::{create_folder_if_missing, ignore_not_found, write_atomic};
 #[derive(Debug)]
 pub(crate) struct WriterState {
     path: PathBuf,
-    /// Present from the creation of the space's journal until its deliberate removal.
+    /// Present from the creation of the space's store until its deliberate removal.
     id: Option<String>,
     retired: Option<String>,
 }
@@ -34,6 +34,10 @@ impl WriterState {
             retired: field("retired"),
             path,
         })
+    }
+
+    pub(crate) fn into_id(self) -> Option<String> {
+        self.id
     }
 
     /// Returns the store writer id, generating one if necessary.
@@ -61,7 +65,7 @@ impl WriterState {
         }
     }
 
-    /// Records that the journal is gone, and retires `author` if the journal had versions by it.
+    /// Records that the store is gone, and retires `author` if the store had versions by it.
     pub(crate) fn release(&mut self, author: Option<Did>) -> Result<(), StorageError> {
         let author = author.map(|did| did.to_string());
         self.save(None, author.or_else(|| self.retired.clone()))

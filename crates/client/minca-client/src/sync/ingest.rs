@@ -15,7 +15,7 @@ use super::gatekeeper::{Decision, Dependency, Gatekeeper, Refusal, claimed_id};
 use super::pending::{PendingBuffer, PendingVersion};
 use super::records::Wanted;
 use super::reductions::ReductionSet;
-use crate::storage::local_store::{JournalError, LocalStore, to_stub};
+use crate::storage::local_store::{DatabaseError, LocalStore, to_stub};
 
 /// The follow-up work after a batch.
 #[derive(Default)]
@@ -82,7 +82,7 @@ impl<'a> Ingest<'a> {
         from: Did,
         batch: Vec<Value>,
         holds: &Holds,
-    ) -> Result<IngestOutcome, JournalError> {
+    ) -> Result<IngestOutcome, DatabaseError> {
         for object in prepare_batch(batch, holds) {
             let id = claimed_id(&object);
             let collection: Box<str> = object.str_member("collection").unwrap_or_default().into();

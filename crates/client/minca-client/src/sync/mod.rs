@@ -36,7 +36,7 @@ pub use event::{Effect, Event, SyncStatus, TransferError};
 pub use files::ServeMode;
 
 use crate::storage::files::{FileStore, MemoryFileStore};
-use crate::storage::local_store::{JournalError, LocalStore};
+use crate::storage::local_store::{DatabaseError, LocalStore};
 use context::{Context, Outbox};
 use files::{Downloads, Probes, Uploads};
 use gatekeeper::Gatekeeper;
@@ -136,14 +136,14 @@ impl SyncMachine {
     /// Handles the `payload` of a peer's sync envelope. Messages from unknown peers are ignored.
     ///
     /// # Errors
-    /// [`JournalError`] if received data cannot be written to disk. The state machine and the store
+    /// [`DatabaseError`] if received data cannot be written to disk. The state machine and the store
     /// are unusable afterwards.
     pub fn on_message(
         &mut self,
         from: Did,
         payload: Value,
         store: &mut LocalStore,
-    ) -> Result<Vec<Effect>, JournalError> {
+    ) -> Result<Vec<Effect>, DatabaseError> {
         if !self.peers.contains_key(&from) {
             return Ok(Vec::new());
         }
@@ -166,7 +166,7 @@ impl SyncMachine {
         &mut self,
         batch: Vec<Value>,
         store: &mut LocalStore,
-    ) -> Result<Vec<Effect>, JournalError> {
+    ) -> Result<Vec<Effect>, DatabaseError> {
         let pending = &mut self.pending;
         let mut outbox = Outbox::default();
         let ingest = Ingest::new(&self.author, &self.gatekeeper, pending, store, &mut outbox);
@@ -373,7 +373,7 @@ impl SyncMachine {
         from: Did,
         message: Message,
         store: &mut LocalStore,
-    ) -> Result<(), JournalError> {
+    ) -> Result<(), DatabaseError> {
         let mode = self.serve_mode;
         let Some((peer, ref mut cx)) = self.peer(from) else {
             return Ok(());
@@ -409,7 +409,7 @@ impl SyncMachine {
         request: Option<RequestId>,
         mut batch: Vec<Value>,
         store: &mut LocalStore,
-    ) -> Result<(), JournalError> {
+    ) -> Result<(), DatabaseError> {
         let mut unanswered = Vec::new();
         if let Some(id) = request {
             let peer = self.peers.get_mut(&from);

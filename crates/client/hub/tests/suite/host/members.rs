@@ -118,7 +118,7 @@ fn a_removed_member_cannot_decrypt_the_next_change_of_sync_or_watch() {
         let account = author.account();
         let mut batches = replica.store().versions_in("hub.batch");
         let batch = batches.find(|batch| author_account(batch).unwrap().to_string() == account);
-        matches!(keys.space().open(batch.unwrap()), OpenedBody::Body(_))
+        matches!(keys.space().open(&batch.unwrap()), OpenedBody::Body(_))
     });
     assert_eq!(is_readable, [true, false, false]);
 }

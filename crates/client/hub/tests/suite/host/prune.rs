@@ -36,6 +36,21 @@ fn history_size(device: &Device) -> u64 {
 }
 
 #[test]
+fn a_folder_of_incompressible_files_takes_twice_its_size() {
+    const SIZE: u64 = 4_000_000;
+    let host = Host::start(&[]);
+    let alice = host.init("alice");
+    alice.write("film", noise("film", SIZE as usize));
+    alice.sync();
+    let bob = host.join("bob", &alice);
+    for device in [&alice, &bob] {
+        device.shell("hub cat film | cmp - film");
+        let used = bytes_below(&device.home);
+        assert!((2 * SIZE..2 * SIZE + SIZE / 2).contains(&used), "{used}");
+    }
+}
+
+#[test]
 #[ignore = "slow"]
 fn a_prune_frees_a_full_quota_and_the_devices() {
     let host = Host::start(&["--hosting-review-interval=1s"]);
@@ -62,7 +77,7 @@ fn a_prune_frees_a_full_quota_and_the_devices() {
 
     prune(&alice);
     assert_told_to_move(&bob);
-    assert!(bytes_below(&bob.home) > 8_000_000);
+    assert!(bytes_below(&bob.home) > 5_000_000);
     prune(&bob);
     bob.assert_tree(&alice.tree());
     bob.shell("rm .hub/set-aside/*/slides");
@@ -70,8 +85,8 @@ fn a_prune_frees_a_full_quota_and_the_devices() {
         assert_ne!(device.space(), old);
         assert_eq!(device.run(&["sync"])["synced"], true);
         assert!(history_size(device) < 100_000);
-        // The photo is in the working directory, in `.hub` and in the data folder.
-        assert!(bytes_below(&device.home) < 3_500_000);
+        // The photo is in the working directory and in the data folder.
+        assert!(bytes_below(&device.home) < 2_900_000);
     }
     assert_eq!(alice.run(&["prune", "--yes"])["pruned"], false);
     let laptop = host.recover("laptop", &alice);

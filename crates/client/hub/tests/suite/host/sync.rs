@@ -70,24 +70,18 @@ fn zero(file: impl AsRef<Path>) {
 
 #[test]
 #[ignore = "slow"]
-fn a_damaged_pack_is_uploaded_from_the_data_folder_or_reported() {
+fn a_damaged_pack_is_reported_and_repaired_from_the_working_directory() {
     let host = Host::start(&[]);
     let alice = host.init("alice");
-    let record = |name| {
-        alice.write(name, noise(name, 40_000));
-        alice.run(&["record"]);
-    };
-    record("repaired");
-    packs(&alice.root.join(".hub/state")).iter().for_each(zero);
-    host.join("bob", &alice).assert_tree(&alice.tree());
-
-    record("lost");
+    alice.write("lost", noise("lost", 40_000));
+    alice.run(&["record"]);
     packs(&alice.home).iter().for_each(zero);
+    // The upload finds the damage. From then on the pack counts as absent.
+    failure(&mut alice.command(&["sync", "--timeout=3"]));
     let error = failure(&mut alice.command(&["sync", "--timeout=3"]));
-    assert!(
-        error.contains("are damaged. Changes that depend on it"),
-        "{error}"
-    );
+    assert!(error.contains("lacks 1 current file: lost"), "{error}");
+    alice.run(&["sync", "--repair"]);
+    host.join("bob", &alice).assert_tree(&alice.tree());
 }
 
 #[tokio::test]
@@ -105,14 +99,10 @@ async fn sync_and_a_resuming_watch_download_a_damaged_pack_again() {
     fs::remove_dir_all(bob.root.join(".hub/index.tmp")).unwrap();
     fs::remove_file(bob.root.join("large")).unwrap();
     let damage = || {
-        let [pack] = &packs(&bob.root.join(".hub/state"))[..] else {
+        let [pack] = &packs(&bob.home)[..] else {
             panic!("expected one pack");
         };
-        // An intact copy in the data folder would replace the damaged one.
-        packs(&bob.data_folder())
-            .iter()
-            .chain([pack])
-            .for_each(zero);
+        zero(pack);
     };
 
     damage();
@@ -123,7 +113,6 @@ async fn sync_and_a_resuming_watch_download_a_damaged_pack_again() {
     bob.assert_tree(&alice.tree());
 
     damage();
-    assert!(failure(&mut bob.command(&["cat", "large"])).contains("repeat the command"));
     assert!(output(&mut bob.command(&["cat", "large"])) == content);
 }
 

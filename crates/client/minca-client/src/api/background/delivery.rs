@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use crate::connection::Connection;
 use crate::replica::Replica;
-use crate::storage::local_store::JournalError;
+use crate::storage::local_store::DatabaseError;
 use crate::sync::SyncStatus;
 
 /// A host refuses by withholding its acknowledgement, so only a time without progress shows a refusal.
@@ -37,8 +37,8 @@ pub(super) struct Delivery {
     node: Did,
     /// The files that the host has not confirmed, smallest first.
     files: Vec<FileRef>,
-    /// The store's revision when `files` was listed.
-    listed_revision: Option<u64>,
+    /// The store's revision and the length of the access history when `files` was listed.
+    listed_at: Option<(u64, usize)>,
     probe_at: Instant,
     probe_delay: Duration,
     counts: Counts,
@@ -71,7 +71,7 @@ impl Delivery {
         Delivery {
             node,
             files: Vec::new(),
-            listed_revision: None,
+            listed_at: None,
             probe_at: now,
             probe_delay: MIN_PROBE_DELAY,
             counts: Counts::default(),
@@ -89,13 +89,9 @@ impl Delivery {
         connection: &mut Connection,
         replica: &mut Replica,
         now: Instant,
-    ) -> Result<DeliveryState, JournalError> {
+    ) -> Result<DeliveryState, DatabaseError> {
         let is_level = replica.sync().status(&self.node) == SyncStatus::Level;
-        let revision = replica.store().revision();
-        if is_level && self.listed_revision != Some(revision) {
-            self.listed_revision = Some(revision);
-            self.files = replica.files().unconfirmed_files(&self.node);
-            self.files.sort_by_key(|file| file.size);
+        if is_level && self.update_files(replica)? {
             self.probe_soon(now);
         }
         let sync = replica.sync();
@@ -144,6 +140,25 @@ impl Delivery {
         let probe_at = (!self.files.is_empty()).then_some(self.probe_at);
         let stalls_at = self.stalls_at().filter(|time| *time > now);
         probe_at.into_iter().chain(stalls_at).min()
+    }
+
+    /// Lists the files again if the store has changed, and returns whether it has.
+    fn update_files(&mut self, replica: &Replica) -> Result<bool, DatabaseError> {
+        let store = replica.store();
+        let history_len = replica.gatekeeper().history().len();
+        let candidates = match self.listed_at.replace((store.revision(), history_len)) {
+            Some((revision, _)) if revision == store.revision() => return Ok(false),
+            Some((revision, length)) if length == history_len => {
+                let mut added = store.file_references().added_after(revision);
+                added.extend(self.files.iter().map(|file| file.id));
+                added
+            }
+            _ => store.confirmations().files_not_at(&self.node),
+        };
+        self.files = replica.files().awaited_among(candidates, &self.node);
+        self.files.sort_by_key(|file| file.size);
+        store.check_usable()?;
+        Ok(true)
     }
 
     fn stalls_at(&self) -> Option<Instant> {

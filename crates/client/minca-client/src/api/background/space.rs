@@ -307,7 +307,7 @@ impl SyncedSpace {
         let key_count = replica.space().space_keys().count();
         match replica.sync_mirrors() {
             Ok(_) => self.has_reported_folder_error = false,
-            Err(StorageError::Journal(error)) => return Err(error.into()),
+            Err(StorageError::Database(error)) => return Err(error.into()),
             // The driver finds the removal in the folder's list of spaces.
             Err(StorageError::SpaceRemoved(_)) => {}
             Err(error) => {

@@ -17,13 +17,13 @@ use super::Replica;
 use super::succession::is_by_founder;
 use crate::space::Space;
 use crate::storage::directory::{Access, Directory};
-use crate::storage::files::{DiskFileStore, FileMirror, MirroredFileStore};
+use crate::storage::files::{DiskFileStore, FileMirror, FileStore, MirroredFileStore};
 use crate::storage::local_store::LocalStore;
-use crate::storage::open_journals::JournalLock;
 use crate::storage::registry::Registry;
+use crate::storage::space_locks::SpaceLock;
 use crate::storage::writer::WriterState;
 use crate::storage::{StorageError, Warnings};
-use files::{FileIndex, FileSources};
+use files::FileIndex;
 use segments::SegmentMirror;
 
 /// The file that distinguishes an extra mirror from the empty mount point of an unplugged drive.
@@ -139,7 +139,7 @@ pub(crate) struct MirrorConfig {
     pub(crate) warnings: Warnings,
     /// Receives the failures of the extra mirrors.
     pub(crate) extra_warnings: Warnings,
-    pub(crate) _lock: JournalLock,
+    pub(crate) _lock: SpaceLock,
 }
 
 /// A replica's mirrors.
@@ -147,7 +147,7 @@ pub(super) struct Mirrors {
     config: MirrorConfig,
     /// The data folder, followed by the extra mirrors.
     all: Vec<Mirror>,
-    /// The files that have been complete in the local cache.
+    /// The complete files in the cache, which wait to be moved to the data folder.
     cached: HashSet<FileId>,
     newly_cached: Receiver<FileId>,
 }
@@ -226,7 +226,7 @@ impl Mirror {
         // Listing the files is expensive, and they rarely change without a segment.
         let has_changed = self.segments.pull(replica, writer, pulled)? || !was_pulled;
         if has_changed {
-            self.files.scan();
+            self.files.invalidate();
         }
         self.is_pulled = true;
         Ok(has_changed)
@@ -237,16 +237,27 @@ impl Mirror {
         &mut self,
         writer: &str,
         store: &LocalStore,
-        sources: &mut FileSources,
+        files: &mut dyn FileStore,
+        cached: &mut HashSet<FileId>,
     ) -> Result<(), StorageError> {
         // A file that does not fit must not hold back the versions.
-        let files = self.files.push(writer, store, sources);
+        let moved = match self.extra_path {
+            None => self.files.move_from_cache(writer, store, files, cached),
+            Some(_) => Ok(()),
+        };
+        let copied = self.files.push(writer, store, files);
         self.segments.push(writer, store)?;
         // An unread version may reference a file again.
         if !self.segments.has_unsettled(writer) {
-            self.files.remove_superseded(writer, store)?;
+            let deleted = self.files.remove_superseded(writer, store)?;
+            // An extra mirror that misses a deletion catches up when it is next listed.
+            if self.extra_path.is_none() {
+                for file in &deleted {
+                    store.file_references().mark_deleted(file);
+                }
+            }
         }
-        files
+        moved.and(copied)
     }
 }
 
@@ -266,9 +277,13 @@ impl Mirrors {
             self.config.writer.retire(key)?;
             replica.key_to_retire = None;
             // The own files are now those under the new store writer id.
-            self.all.iter_mut().for_each(|mirror| mirror.files.scan());
+            self.all
+                .iter_mut()
+                .for_each(|mirror| mirror.files.invalidate());
         }
         let pulled = pulled?;
+        let connected = self.all.iter_mut().filter(|mirror| mirror.is_pulled);
+        files::compare(connected.map(|mirror| &mut mirror.files).collect());
         // Keys come first, so that no version is published without its key.
         let merged = self.config.registry.merge_keys(replica.space());
         self.push(replica).and(merged).map(|()| pulled)
@@ -296,7 +311,7 @@ impl Mirrors {
         for mirror in &mut self.all {
             match mirror.pull(replica, &mut self.config.writer, &mut pulled) {
                 Ok(has_changed) => any_changed |= has_changed,
-                Err(error @ StorageError::Journal(_)) => return Err(error),
+                Err(error @ StorageError::Database(_)) => return Err(error),
                 Err(error) if mirror.extra_path.is_none() => return Err(error),
                 Err(error) => {
                     let warnings = &self.config.extra_warnings;
@@ -307,6 +322,9 @@ impl Mirrors {
         }
         for file in self.newly_cached.try_iter() {
             self.cached.insert(file);
+            for extra in self.all.iter_mut().skip(1) {
+                extra.files.enqueue(file);
+            }
             any_changed = true;
         }
         if any_changed {
@@ -320,24 +338,25 @@ impl Mirrors {
         let writer = self.config.writer.ensure_id()?;
         let revision = replica.store.revision();
         let is_superseded = self.all.len() > 1 && replica.has_named_successor();
+        let deletions = replica.store.file_references().pending_deletions();
         let mut result = Ok(());
-        for position in 0..self.all.len() {
-            let (before, rest) = self.all.split_at_mut(position);
-            let [mirror, after @ ..] = rest else { break };
+        for mirror in &mut self.all {
+            if mirror.is_pulled {
+                mirror.files.enqueue_deletions(&deletions);
+            }
             if !mirror.is_pulled || mirror.pushed == Some(revision) {
                 continue;
             }
-            let others = before.iter().chain(&*after).filter(|other| other.is_pulled);
-            let mut sources = FileSources {
-                cache: replica.sync.files_mut(),
-                cached: &self.cached,
-                other_mirrors: others.map(|other| &other.files).collect(),
-            };
             // The successor needs the drive's room.
             let pushed = if is_superseded && mirror.extra_path.is_some() {
                 mirror.segments.push(&writer, &replica.store)
             } else {
-                mirror.push(&writer, &replica.store, &mut sources)
+                mirror.push(
+                    &writer,
+                    &replica.store,
+                    replica.sync.files_mut(),
+                    &mut self.cached,
+                )
             };
             match pushed {
                 Ok(()) => mirror.failure = None,
@@ -356,16 +375,6 @@ impl Mirrors {
         }
         result
     }
-
-    fn save_indexes(&mut self, replica: &Replica) {
-        for mirror in &self.all {
-            mirror
-                .segments
-                .index()
-                .set_verified_files(&mirror.files.verified);
-        }
-        replica.store.save_caches();
-    }
 }
 
 impl Replica {
@@ -377,7 +386,7 @@ impl Replica {
     /// Dropping the replica also syncs it, but cannot return an error.
     ///
     /// # Errors
-    /// [`StorageError`]. Versions that were not pushed stay in the journal for the next call.
+    /// [`StorageError`]. Versions that were not pushed stay in the database for the next call.
     pub fn sync_mirrors(&mut self) -> Result<Vec<ContentId>, StorageError> {
         let Some(mut mirrors) = self.mirrors.take() else {
             return Ok(Vec::new());
@@ -414,13 +423,20 @@ impl Replica {
     ) -> Result<(), StorageError> {
         let extra = config.extra.iter().map(|path| Some(path.as_path()));
         let paths = [None].into_iter().chain(extra);
-        let all: Vec<Mirror> = paths
+        let mut all: Vec<Mirror> = paths
             .map(|path| Mirror::open(path, self, &config))
             .collect();
-        let files = all.iter().map(|mirror| mirror.files.mirror.clone());
+        // A crash during the move of a cached file may have left a temporary file.
+        let cached = cache.file_ids().map_err(StorageError::at(&config.local))?;
+        if cached.iter().any(|file| cache.is_complete(file)) {
+            all.iter_mut()
+                .for_each(|mirror| mirror.files.request_cleanup());
+        }
+        let folder = FileMirror::new(&config.folder, self.space().id());
+        let extra = all.iter().skip(1).map(|mirror| mirror.files.mirror.clone());
         #[expect(clippy::disallowed_methods, reason = "bounded by the number of files")]
         let (completed, newly_cached) = channel();
-        let files = MirroredFileStore::new(cache, files.collect(), completed);
+        let files = MirroredFileStore::new(cache, folder, extra.collect(), completed);
         self.sync
             .set_file_store(Box::new(files.map_err(StorageError::at(&config.local))?));
         let mut mirrors = Box::new(Mirrors {
@@ -430,8 +446,8 @@ impl Replica {
             newly_cached,
         });
         match mirrors.sync(self) {
-            Ok(_) => mirrors.save_indexes(self),
-            Err(error @ StorageError::Journal(_)) => return Err(error),
+            Ok(_) => {}
+            Err(error @ StorageError::Database(_)) => return Err(error),
             Err(error) => mirrors.config.warnings.report(FOLDER_NOT_SYNCED, &error),
         }
         self.mirrors = Some(mirrors);
@@ -459,7 +475,7 @@ impl Replica {
         }
         // The next start can then read a page at once.
         self.update_record_index();
-        mirrors.save_indexes(self);
+        self.store.save_caches();
     }
 }
 

@@ -10,7 +10,7 @@ use thiserror::Error;
 /// An error reading or writing the device's database. The space must then be opened again.
 #[derive(Clone, Debug, Error)]
 #[non_exhaustive]
-pub enum JournalError {
+pub enum DatabaseError {
     /// Reading or writing failed. A full disk has the kind [`io::ErrorKind::StorageFull`].
     #[error("{path}: {error}")]
     Io {
@@ -30,28 +30,28 @@ pub enum JournalError {
     Closed,
 }
 
-impl JournalError {
-    pub(super) fn from_io(path: &Path, error: io::Error) -> JournalError {
-        JournalError::Io {
+impl DatabaseError {
+    pub(super) fn from_io(path: &Path, error: io::Error) -> DatabaseError {
+        DatabaseError::Io {
             path: path.to_owned(),
             error: Arc::new(error),
         }
     }
 
-    pub(super) fn from_sqlite(path: &Path, error: rusqlite::Error) -> JournalError {
+    pub(super) fn from_sqlite(path: &Path, error: rusqlite::Error) -> DatabaseError {
         let is_bad_value = matches!(
             error,
             rusqlite::Error::FromSqlConversionFailure(..) | rusqlite::Error::InvalidColumnType(..)
         );
         match error.sqlite_error_code() {
             Some(ErrorCode::DatabaseCorrupt | ErrorCode::NotADatabase) => {
-                JournalError::Damaged(path.to_owned())
+                DatabaseError::Damaged(path.to_owned())
             }
             Some(ErrorCode::DiskFull) => {
-                JournalError::from_io(path, rustix::io::Errno::NOSPC.into())
+                DatabaseError::from_io(path, rustix::io::Errno::NOSPC.into())
             }
-            _ if is_bad_value => JournalError::Damaged(path.to_owned()),
-            _ => JournalError::from_io(path, io::Error::other(error)),
+            _ if is_bad_value => DatabaseError::Damaged(path.to_owned()),
+            _ => DatabaseError::from_io(path, io::Error::other(error)),
         }
     }
 }

@@ -19,7 +19,7 @@ use minca_record::content_id::ContentId;
 use parking_lot::Mutex;
 use rusqlite::{Connection, OpenFlags};
 
-pub use error::JournalError;
+pub use error::DatabaseError;
 pub(crate) use files::DatabaseFiles;
 pub(crate) use space::SpaceDatabase;
 use sql::{Sql, id_column};
@@ -41,7 +41,7 @@ const SETTINGS: &str = "
     PRAGMA journal_size_limit = 8388608;";
 
 /// The first failure of one open space.
-type Failure = Arc<OnceLock<JournalError>>;
+type Failure = Arc<OnceLock<DatabaseError>>;
 
 /// An open database. Clones share the connection.
 #[derive(Clone, Debug)]
@@ -57,7 +57,7 @@ struct Shared {
     /// The spaces that have written in the open transaction.
     participants: Vec<Failure>,
     /// After a failed sync, the database shows rows that may not be on disk.
-    sync_failure: Option<JournalError>,
+    sync_failure: Option<DatabaseError>,
     /// Whether the files may still contain a deleted body.
     needs_erasure: bool,
     cache: VersionCache,
@@ -69,21 +69,21 @@ impl Database {
     pub(crate) fn open(
         mut files: DatabaseFiles,
         lock: Option<Arc<File>>,
-    ) -> Result<Database, JournalError> {
+    ) -> Result<Database, DatabaseError> {
         let path = files.database();
-        let io_error = |error| JournalError::from_io(&path, error);
-        let sqlite_error = |error| JournalError::from_sqlite(&path, error);
+        let io_error = |error| DatabaseError::from_io(&path, error);
+        let sqlite_error = |error| DatabaseError::from_sqlite(&path, error);
         let are_unchanged = files.are_unchanged();
         let was_killed = files.has_log();
         create_folder_if_missing(files.directory()).map_err(io_error)?;
         let connection = Connection::open(&path).map_err(sqlite_error)?;
         if prepare(&connection).map_err(sqlite_error)? > FORMAT {
-            return Err(JournalError::LaterFormat(path));
+            return Err(DatabaseError::LaterFormat(path));
         }
         if !are_unchanged
             && (files.is_marked_damaged() || !is_intact(Sql(&connection)).map_err(sqlite_error)?)
         {
-            return Err(JournalError::Damaged(path));
+            return Err(DatabaseError::Damaged(path));
         }
         files.accept();
         // The last commits may exist only in the page cache. If a power failure lost them, the
@@ -131,7 +131,7 @@ impl Database {
     }
 
     /// Lists the stored spaces, each with the time of its last commit.
-    pub(crate) fn spaces(&self) -> Result<Vec<(ContentId, UnixTime)>, JournalError> {
+    pub(crate) fn spaces(&self) -> Result<Vec<(ContentId, UnixTime)>, DatabaseError> {
         self.0.lock().run(|sql| {
             sql.all("SELECT id, changed_at FROM spaces", [], |row| {
                 Ok((id_column(row, 0)?, UnixTime::from_milliseconds(row.get(1)?)))
@@ -155,14 +155,14 @@ impl Shared {
     fn run<T>(
         &mut self,
         statements: impl FnOnce(Sql<'_>) -> rusqlite::Result<T>,
-    ) -> Result<T, JournalError> {
+    ) -> Result<T, DatabaseError> {
         if let Some(failure) = &self.sync_failure {
             return Err(failure.clone());
         }
         let was_writing = self.is_writing();
         statements(Sql(&self.connection)).map_err(|error| {
-            let error = JournalError::from_sqlite(&self.path(), error);
-            if let (JournalError::Damaged(_), Some(files)) = (&error, &self.files) {
+            let error = DatabaseError::from_sqlite(&self.path(), error);
+            if let (DatabaseError::Damaged(_), Some(files)) = (&error, &self.files) {
                 files.mark_damaged();
             }
             if was_writing {
@@ -176,7 +176,7 @@ impl Shared {
         !self.connection.is_autocommit()
     }
 
-    fn join_transaction(&mut self, space: &Failure) -> Result<(), JournalError> {
+    fn join_transaction(&mut self, space: &Failure) -> Result<(), DatabaseError> {
         if !self.is_writing() {
             self.compare_stamp();
             self.run(|sql| sql.execute("BEGIN", []))?;
@@ -191,7 +191,7 @@ impl Shared {
         Ok(())
     }
 
-    fn roll_back(&mut self, cause: &JournalError) {
+    fn roll_back(&mut self, cause: &DatabaseError) {
         // This fails if SQLite has already rolled back.
         let _ = self.connection.execute_batch("ROLLBACK");
         self.save_stamp();
@@ -202,7 +202,7 @@ impl Shared {
     }
 
     /// Ends the open transaction. It then survives a crash of the process, but not a power failure.
-    fn commit(&mut self) -> Result<(), JournalError> {
+    fn commit(&mut self) -> Result<(), DatabaseError> {
         if self.is_writing() {
             self.run(|sql| sql.execute("COMMIT", []))?;
             self.participants.clear();
@@ -211,16 +211,16 @@ impl Shared {
         Ok(())
     }
 
-    fn sync(&mut self) -> Result<(), JournalError> {
+    fn sync(&mut self) -> Result<(), DatabaseError> {
         self.compare_stamp();
         if let Some(Err(error)) = self.files.as_mut().map(DatabaseFiles::sync_log) {
-            self.sync_failure = Some(JournalError::from_io(&self.path(), error));
+            self.sync_failure = Some(DatabaseError::from_io(&self.path(), error));
         }
         self.sync_failure.clone().map_or(Ok(()), Err)
     }
 
     /// Overwrites the deleted bodies in the database, and empties the log (02 §4.9).
-    fn erase_deleted(&mut self) -> Result<(), JournalError> {
+    fn erase_deleted(&mut self) -> Result<(), DatabaseError> {
         if !self.needs_erasure {
             return Ok(());
         }

@@ -85,6 +85,14 @@ CREATE TABLE file_refs (
     size INTEGER NOT NULL,
     PRIMARY KEY (space, is_whole, file, version)
 ) WITHOUT ROWID;
+CREATE INDEX file_refs_by_version ON file_refs (version);
+
+-- The files that only stubs list, until this device has deleted its copy from the data folder.
+CREATE TABLE pending_file_deletions (
+    space INTEGER NOT NULL,
+    file BLOB NOT NULL,
+    PRIMARY KEY (space, file)
+) WITHOUT ROWID;
 
 -- Sorted DIDs, separated by spaces. Few sets exist, so finding what a peer lacks reads only those rows.
 CREATE TABLE peer_sets (

@@ -12,7 +12,7 @@ use minca_record::version::Version;
 use rusqlite::params;
 
 use super::sql::{Sql, version_column};
-use super::{Database, Failure, JournalError};
+use super::{Database, DatabaseError, Failure};
 
 /// The rows of one space. Queries receive the space's row number. Clones share all state.
 #[derive(Clone, Debug)]
@@ -77,7 +77,7 @@ impl SpaceDatabase {
     }
 
     /// Makes the staged writes durable.
-    pub(crate) fn commit(&self) -> Result<(), JournalError> {
+    pub(crate) fn commit(&self) -> Result<(), DatabaseError> {
         if !self.has_staged.load(Ordering::Relaxed) {
             return self.check();
         }
@@ -124,7 +124,7 @@ impl SpaceDatabase {
     }
 
     /// Deletes all of the space's rows.
-    pub(crate) fn delete(self) -> Result<(), JournalError> {
+    pub(crate) fn delete(self) -> Result<(), DatabaseError> {
         self.write(|sql, space| {
             let tables: Vec<String> = sql.all(
                 "SELECT t.name FROM sqlite_schema t, pragma_table_info(t.name) c WHERE t.type = 'table' AND c.name = 'space'",
@@ -169,7 +169,7 @@ impl SpaceDatabase {
     }
 
     /// Returns the space's first failure, if it had one.
-    pub(crate) fn check(&self) -> Result<(), JournalError> {
+    pub(crate) fn check(&self) -> Result<(), DatabaseError> {
         self.failure.get().cloned().map_or(Ok(()), Err)
     }
 
@@ -182,10 +182,10 @@ impl SpaceDatabase {
             let _ = shared.commit();
             let _ = shared.sync();
         }
-        self.failure.get_or_init(|| JournalError::Closed);
+        self.failure.get_or_init(|| DatabaseError::Closed);
     }
 
-    fn note<T>(&self, result: Result<T, JournalError>) -> Result<T, JournalError> {
+    fn note<T>(&self, result: Result<T, DatabaseError>) -> Result<T, DatabaseError> {
         result.inspect_err(|error| _ = self.failure.get_or_init(|| error.clone()))
     }
 }

@@ -4,6 +4,7 @@
 //! <id>        a complete encrypted file
 //! <id>.part   an incomplete file, with each chunk at its final offset
 //! <id>.list   the size (8 bytes, big-endian) and the chunk list; the id is the hash of these
+//! <id>.bad    an empty marker: the incomplete file is the repair of a damaged copy in a mirror
 //! new         a file that is being added
 //! ```
 //!
@@ -22,6 +23,7 @@ use durable_fs::{ignore_not_found, rename_durably};
 
 const NEW: &str = "new";
 const PART: &str = "part";
+const DAMAGED: &str = "bad";
 const LIST: &str = "list";
 
 /// Stores files in a directory. The caller must ensure that no other process uses it.
@@ -51,6 +53,11 @@ impl DiskFileStore {
             folder,
             cache: HashMap::new(),
         })
+    }
+
+    /// Makes a file that was begun count as [damaged](FileStore::is_damaged) until it is complete or removed.
+    pub(super) fn mark_damaged(&self, file: &FileId) -> io::Result<()> {
+        File::create(self.path_with_extension(file, DAMAGED)).map(drop)
     }
 
     fn complete_path(&self, file: &FileId) -> PathBuf {
@@ -152,6 +159,10 @@ impl FileStore for DiskFileStore {
         self.complete_path(file).exists()
     }
 
+    fn is_damaged(&self, file: &FileId) -> bool {
+        self.path_with_extension(file, DAMAGED).exists() && !self.is_complete(file)
+    }
+
     fn has_chunk(&mut self, file: &FileId, index: u32) -> io::Result<bool> {
         let is_complete = self.is_complete(file);
         let part = self.path_with_extension(file, PART);
@@ -225,6 +236,7 @@ impl FileStore for DiskFileStore {
 
     fn remove(&mut self, file: &FileId) -> io::Result<()> {
         self.cache.remove(file);
+        remove_if_exists(&self.path_with_extension(file, DAMAGED))?;
         remove_if_exists(&self.complete_path(file))?;
         remove_if_exists(&self.path_with_extension(file, PART))?;
         // Remove the list last, since the other files cannot be read without it.

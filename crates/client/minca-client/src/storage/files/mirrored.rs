@@ -1,18 +1,17 @@
-//! A space's files in mirrors (05 §16.6), and a [`FileStore`] that reads them on demand.
+//! A space's files in mirrors (05 §16.6).
 //!
 //! ```text
 //! files/<space id>/<store writer id>/<id>        an encrypted file
 //! files/<space id>/<store writer id>/<id>.list   its chunk list
 //! ```
 
-use std::io::{self, Write};
-use std::os::unix::fs::FileExt;
-use std::sync::mpsc::Sender;
+use std::io::Write;
+use std::os::unix::fs::{FileExt, MetadataExt};
 
 use minca_record::content_id::ContentId;
 use minca_record::files::{CHUNK_SIZE, ChunkList, FileId};
 
-use super::{DiskFileStore, FileError, FileStore, chunk_span, unknown_file_error};
+use super::{chunk_indexes, chunk_span, unknown_file_error};
 use crate::storage::StorageError;
 use crate::storage::directory::{Directory, Stamp};
 
@@ -42,6 +41,16 @@ impl FileMirror {
         root.join(FILES).remove_tree(&space.to_string(), 1)
     }
 
+    /// Deletes one writer's files of a space, and the space's directory if no other writer has one there.
+    pub(crate) fn delete_writer(
+        root: &Directory,
+        space: ContentId,
+        writer: &str,
+    ) -> Result<(), StorageError> {
+        root.join(FILES).join(space).remove_tree(writer, 0)?;
+        root.join(FILES).remove_tree(&space.to_string(), 0)
+    }
+
     /// Returns the directory with all files of `space` in the blob store `root`.
     pub(crate) fn space_path(root: &Directory, space: ContentId) -> std::path::PathBuf {
         root.join(FILES).path(&space.to_string())
@@ -55,15 +64,37 @@ impl FileMirror {
 
     /// Reads the copies of a file, and returns the stamp of the first that is intact.
     pub(crate) fn verify(&self, id: &FileId) -> Option<Stamp> {
-        self.writers().find_map(|writer| {
-            let stamp = stamp_copy(&writer, id)?;
-            let list = read_list(&writer, id)?;
-            let is_intact = indexes(&list).all(|index| read_chunk(&writer, &list, index).is_some());
-            is_intact.then_some(stamp)
+        self.writers().find_map(|writer| verify_copy(&writer, id))
+    }
+
+    /// Reads one writer's copy. If it is intact, makes it durable and returns its stamp.
+    pub(crate) fn verify_and_sync(
+        &self,
+        writer: &str,
+        id: &FileId,
+    ) -> Result<Option<Stamp>, StorageError> {
+        let own = self.writers.join(writer);
+        let stamp = verify_copy(&own, id);
+        if stamp.is_some() {
+            own.sync(names(id))?;
+        }
+        Ok(stamp)
+    }
+
+    /// Returns whether a copy has the right size and is no newer than its chunk list, which is written last.
+    /// This reads no content, so the copy may still be damaged.
+    pub(crate) fn has_unmodified_copy(&self, list: &ChunkList) -> bool {
+        self.writers().any(|writer| {
+            let metadata = |name: String| writer.open_file(&name).ok()??.metadata().ok();
+            let [Some(copy), Some(list_file)] = names(&list.id()).map(metadata) else {
+                return false;
+            };
+            copy.len() == list.size()
+                && (copy.ctime(), copy.ctime_nsec()) <= (list_file.ctime(), list_file.ctime_nsec())
         })
     }
 
-    /// Writes a copy from the chunks that `source` returns. Returns `None`, and writes nothing, if
+    /// Durably writes a copy from the chunks that `source` returns. Returns `None`, and writes nothing, if
     /// a chunk is missing or does not match the list.
     pub(crate) fn write(
         &self,
@@ -75,7 +106,7 @@ impl FileMirror {
         let id = list.id();
         let mut is_source_intact = true;
         let written = own.write_with(&id.to_string(), |out| {
-            indexes(list).try_for_each(|index| {
+            chunk_indexes(list).try_for_each(|index| {
                 let chunk = source(index).filter(|chunk| list.matches_chunk(index.into(), chunk));
                 is_source_intact = chunk.is_some();
                 out.write_all(&chunk.ok_or_else(unknown_file_error)?)
@@ -126,8 +157,12 @@ fn names(id: &FileId) -> [String; 2] {
     [id.to_string(), list_name(id)]
 }
 
-fn indexes(list: &ChunkList) -> impl Iterator<Item = u32> {
-    (0..).take_while(|index| u64::from(*index) < list.chunk_count())
+/// Reads a writer's copy, and returns its stamp if it is intact.
+fn verify_copy(writer: &Directory, id: &FileId) -> Option<Stamp> {
+    let stamp = stamp_copy(writer, id)?;
+    let list = read_list(writer, id)?;
+    let is_intact = chunk_indexes(&list).all(|index| read_chunk(writer, &list, index).is_some());
+    is_intact.then_some(stamp)
 }
 
 /// Returns a combined stamp for each pair of a file and its chunk list among `names`.
@@ -160,145 +195,4 @@ fn read_chunk(writer: &Directory, list: &ChunkList, index: u32) -> Option<Vec<u8
     let mut chunk = vec![0; length];
     file.read_exact_at(&mut chunk, offset).ok()?;
     list.matches_chunk(index.into(), &chunk).then_some(chunk)
-}
-
-/// A local file cache that reads missing and damaged chunks from mirrors.
-#[derive(Debug)]
-pub(crate) struct MirroredFileStore {
-    cache: DiskFileStore,
-    mirrors: Vec<FileMirror>,
-    /// The chunk list of the file that was last read. The cache has this list too.
-    reading: Option<ChunkList>,
-    completed: Sender<FileId>,
-}
-
-impl MirroredFileStore {
-    /// Sends the id of each file that is or becomes complete in the cache to `completed`.
-    pub(crate) fn new(
-        cache: DiskFileStore,
-        mirrors: Vec<FileMirror>,
-        completed: Sender<FileId>,
-    ) -> io::Result<MirroredFileStore> {
-        let store = MirroredFileStore {
-            cache,
-            mirrors,
-            reading: None,
-            completed,
-        };
-        for file in store.cache.file_ids()? {
-            store.report_if_complete(&file);
-        }
-        Ok(store)
-    }
-
-    fn report_if_complete(&self, file: &FileId) {
-        if self.cache.is_complete(file) {
-            // The receiver is gone once the mirrors are closed.
-            let _ = self.completed.send(*file);
-        }
-    }
-
-    fn mirrored_chunk(&self, list: &ChunkList, index: u32) -> Option<Vec<u8>> {
-        self.mirrors
-            .iter()
-            .find_map(|mirror| mirror.chunk(list, index))
-    }
-
-    fn mirrored_list(&self, file: &FileId) -> Option<ChunkList> {
-        self.mirrors
-            .iter()
-            .find_map(|mirror| mirror.chunk_list(file))
-    }
-}
-
-impl FileStore for MirroredFileStore {
-    fn add(
-        &mut self,
-        chunks: &mut dyn Iterator<Item = io::Result<Vec<u8>>>,
-    ) -> Result<ChunkList, FileError> {
-        let list = self.cache.add(chunks)?;
-        self.report_if_complete(&list.id());
-        Ok(list)
-    }
-
-    fn begin(&mut self, list: &ChunkList) -> io::Result<()> {
-        self.cache.begin(list)
-    }
-
-    fn chunk_list(&self, file: &FileId) -> io::Result<Option<ChunkList>> {
-        Ok(self
-            .cache
-            .chunk_list(file)?
-            .or_else(|| self.mirrored_list(file)))
-    }
-
-    fn is_complete(&self, file: &FileId) -> bool {
-        self.cache.is_complete(file) || self.mirrored_list(file).is_some()
-    }
-
-    fn ensure_local(&mut self, file: &FileId) -> io::Result<bool> {
-        if !self.cache.is_complete(file)
-            && let Some(list) = self.mirrored_list(file)
-        {
-            for index in indexes(&list) {
-                if !self.has_chunk(file, index)? {
-                    break;
-                }
-            }
-        }
-        Ok(self.cache.is_complete(file))
-    }
-
-    fn has_chunk(&mut self, file: &FileId, index: u32) -> io::Result<bool> {
-        let was_complete = self.cache.is_complete(file);
-        if self.cache.has_chunk(file, index)? {
-            // Verifying the chunks of an interrupted download can complete it.
-            if !was_complete {
-                self.report_if_complete(file);
-            }
-            return Ok(true);
-        }
-        if self.reading.as_ref().is_none_or(|list| list.id() != *file) {
-            let Some(list) = self.mirrored_list(file) else {
-                return Ok(false);
-            };
-            self.cache.begin(&list)?;
-            self.reading = Some(list);
-        }
-        let read = |list| self.mirrored_chunk(list, index);
-        let Some(chunk) = self.reading.as_ref().and_then(read) else {
-            return Ok(false);
-        };
-        self.put_chunk(file, index, &chunk)?;
-        Ok(true)
-    }
-
-    fn put_chunk(&mut self, file: &FileId, index: u32, chunk: &[u8]) -> io::Result<()> {
-        self.cache.put_chunk(file, index, chunk)?;
-        self.report_if_complete(file);
-        Ok(())
-    }
-
-    fn chunk(&mut self, file: &FileId, index: u32) -> io::Result<Option<Vec<u8>>> {
-        if !self.has_chunk(file, index)? {
-            return Ok(None);
-        }
-        if self.reading.as_ref().is_none_or(|list| list.id() != *file) {
-            self.reading = self.cache.chunk_list(file)?;
-        }
-        let cached = self.cache.chunk(file, index)?;
-        Ok(self.reading.as_ref().and_then(|list| {
-            let intact = cached.filter(|chunk| list.matches_chunk(index.into(), chunk));
-            intact.or_else(|| self.mirrored_chunk(list, index))
-        }))
-    }
-
-    fn file_ids(&self) -> io::Result<Vec<FileId>> {
-        self.cache.file_ids()
-    }
-
-    fn remove(&mut self, file: &FileId) -> io::Result<()> {
-        self.reading = None;
-        self.cache.remove(file)
-    }
 }

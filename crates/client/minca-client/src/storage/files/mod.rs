@@ -1,5 +1,6 @@
 //! Local storage of encrypted files and their chunk lists (05 §16.6).
 
+mod cached;
 mod decrypt;
 mod disk;
 mod encrypt;
@@ -17,12 +18,13 @@ use minca_record::files::{CHUNK_SIZE, ChunkList, FileId, MAX_FILE_SIZE, chunk_le
 use minca_record::hash::sha256;
 use thiserror::Error;
 
+pub(crate) use cached::MirroredFileStore;
 pub(crate) use decrypt::open_range;
 pub use decrypt::{OpenError, chunks_for_range, content_length};
 pub use disk::DiskFileStore;
 pub(crate) use encrypt::seal_into;
 pub(crate) use memory::MemoryFileStore;
-pub(crate) use mirrored::{FileMirror, MirroredFileStore};
+pub(crate) use mirrored::FileMirror;
 pub use sealed_file::{SealedFile, files_entry};
 
 use crate::identity::randomness::RandomnessError;
@@ -70,8 +72,13 @@ pub trait FileStore: Debug + Send {
     /// Returns whether every chunk of a file is stored.
     fn is_complete(&self, file: &FileId) -> bool;
 
-    /// Like [`is_complete`](FileStore::is_complete), but first copies a file that only a mirror
-    /// has, so that a damaged mirror does not count.
+    /// Returns whether a file is incomplete because a read found its copy damaged.
+    fn is_damaged(&self, _file: &FileId) -> bool {
+        false
+    }
+
+    /// Like [`is_complete`](FileStore::is_complete), but first verifies the data folder's copy. If that copy is
+    /// damaged or missing, this takes the intact chunks from the mirrors.
     ///
     /// # Errors
     /// The store cannot be read or written.
@@ -79,8 +86,7 @@ pub trait FileStore: Debug + Send {
         Ok(self.is_complete(file))
     }
 
-    /// Returns whether a chunk is stored. The first call after a restart reads and verifies the
-    /// chunk.
+    /// Returns whether a chunk is stored. A chunk of a complete file may be verified only when it is read.
     ///
     /// # Errors
     /// The store cannot be read.
@@ -133,6 +139,10 @@ impl ChunkListBuilder {
         ChunkList::from_digests(self.size, self.digests)
             .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, message).into())
     }
+}
+
+fn chunk_indexes(list: &ChunkList) -> impl Iterator<Item = u32> {
+    (0..).take_while(|index| u64::from(*index) < list.chunk_count())
 }
 
 /// Returns a chunk's `(offset, length)` in its file, or `None` if the index is out of range.

@@ -9,7 +9,7 @@ use minca_record::files::FileId;
 use rusqlite::{Result, Row, params};
 
 use crate::storage::database::sql::{Sql, malformed};
-use crate::storage::database::{JournalError, SpaceDatabase};
+use crate::storage::database::{DatabaseError, SpaceDatabase};
 
 /// The value of the column `collection` for a file.
 const FILES: i64 = 0;
@@ -30,7 +30,7 @@ impl<'a> Confirmations<'a> {
     ///
     /// # Errors
     /// The errors of [`commit`](super::LocalStore::commit).
-    pub fn confirm(self, ids: &[ContentId], peer: Did) -> Result<(), JournalError> {
+    pub fn confirm(self, ids: &[ContentId], peer: Did) -> Result<(), DatabaseError> {
         self.stage(ids, peer);
         self.database.commit()
     }

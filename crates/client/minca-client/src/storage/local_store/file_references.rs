@@ -37,6 +37,29 @@ impl<'a> FileReferences<'a> {
         })
     }
 
+    /// Returns the files that the versions after a store's `revision` reference.
+    pub(crate) fn added_after(self, revision: u64) -> Vec<FileId> {
+        let query = "SELECT f.file FROM versions v INDEXED BY versions_by_revision
+                     CROSS JOIN file_refs f INDEXED BY file_refs_by_version USING (version)
+                     WHERE v.space = ?1 AND v.revision > ?2 AND f.is_whole";
+        self.database.read(|sql, space| {
+            sql.all(query, params![space, revision], |row| {
+                row.get(0).map(FileId::from_bytes)
+            })
+        })
+    }
+
+    /// Returns the first version to list a file in this store.
+    pub(crate) fn origin(self, file: &FileId) -> Option<ContentId> {
+        let query = "SELECT id FROM versions WHERE version =
+                     (SELECT min(+version) FROM file_refs WHERE space = ?1 AND is_whole IN (0, 1) AND file = ?2)";
+        self.database.read(|sql, space| {
+            sql.first(query, params![space, file.as_bytes()], |row| {
+                id_column(row, 0)
+            })
+        })
+    }
+
     /// Returns the referenced files, sorted.
     pub(crate) fn all(self) -> Vec<FileId> {
         let query =
@@ -54,6 +77,19 @@ impl<'a> FileReferences<'a> {
                      AND (later.rank, later.id) < (v.rank, v.id)";
         self.database
             .read(|sql, space| sql.exists(query, params![space, file.as_bytes()]))
+    }
+
+    /// Returns the files that only stubs list, and that the data folder may still have.
+    pub(crate) fn pending_deletions(self) -> Vec<FileId> {
+        let query = "SELECT file FROM pending_file_deletions WHERE space = ?1";
+        self.database
+            .read(|sql, space| sql.all(query, [space], |row| row.get(0).map(FileId::from_bytes)))
+    }
+
+    /// Records that this device has no copy of the file in the data folder.
+    pub(crate) fn mark_deleted(self, file: &FileId) {
+        self.database
+            .write_cache(|sql, space| remove_pending_deletion(sql, space, file));
     }
 
     pub(super) fn contains(self, file: &FileId) -> bool {
@@ -76,9 +112,14 @@ pub(super) fn update(sql: Sql<'_>, space: i64, row: i64, version: &Version) -> R
         )?;
         if is_whole {
             confirmations::add_file(sql, space, &file.id)?;
+            remove_pending_deletion(sql, space, &file.id)?;
         } else if !is_referenced(sql, space, &file.id)? {
             // Peers delete an unreferenced file, so they must confirm it again if a later version references it.
             confirmations::remove_file(sql, space, &file.id)?;
+            sql.execute(
+                "INSERT OR IGNORE INTO pending_file_deletions (space, file) VALUES (?1, ?2)",
+                params![space, file.id.as_bytes()],
+            )?;
         }
     }
     Ok(())
@@ -87,4 +128,10 @@ pub(super) fn update(sql: Sql<'_>, space: i64, row: i64, version: &Version) -> R
 fn is_referenced(sql: Sql<'_>, space: i64, file: &FileId) -> Result<bool> {
     let query = "SELECT 1 FROM file_refs WHERE space = ?1 AND is_whole = 1 AND file = ?2";
     sql.exists(query, params![space, file.as_bytes()])
+}
+
+fn remove_pending_deletion(sql: Sql<'_>, space: i64, file: &FileId) -> Result<()> {
+    let statement = "DELETE FROM pending_file_deletions WHERE space = ?1 AND file = ?2";
+    sql.execute(statement, params![space, file.as_bytes()])
+        .map(drop)
 }

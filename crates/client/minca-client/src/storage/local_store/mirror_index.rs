@@ -6,9 +6,9 @@
 use std::collections::BTreeMap;
 
 use minca_record::content_id::ContentId;
-use minca_record::files::FileId;
 use rusqlite::{Result, Row, params};
 
+use super::verified_files::VerifiedFiles;
 use super::watermark::Watermark;
 use crate::storage::database::SpaceDatabase;
 use crate::storage::database::sql::{Sql, id_column};
@@ -184,34 +184,8 @@ impl MirrorIndex {
         self.complete_through.set(revision);
     }
 
-    /// Returns the files that this device has written or has read in full, with the stamp of that copy.
-    pub(crate) fn verified_files(&self) -> BTreeMap<FileId, Stamp> {
-        let query = "SELECT file, stamp FROM mirrored_files WHERE space = ?1 AND mirror = ?2";
-        let files = self.database.read(|sql, space| {
-            sql.all(query, params![space, self.mirror], |row| {
-                Ok((
-                    FileId::from_bytes(row.get(0)?),
-                    i64::cast_unsigned(row.get(1)?),
-                ))
-            })
-        });
-        files.into_iter().collect()
-    }
-
-    pub(crate) fn set_verified_files(&self, files: &BTreeMap<FileId, Stamp>) {
-        if *files == self.verified_files() {
-            return;
-        }
-        self.database.write_cache(|sql, space| {
-            sql.execute("DELETE FROM mirrored_files WHERE space = ?1 AND mirror = ?2", params![space, self.mirror])?;
-            for (file, stamp) in files {
-                sql.execute(
-                    "INSERT INTO mirrored_files (space, mirror, file, stamp) VALUES (?1, ?2, ?3, ?4)",
-                    params![space, self.mirror, file.as_bytes(), stamp.cast_signed()],
-                )?;
-            }
-            Ok(())
-        });
+    pub(crate) fn verified_files(&self) -> VerifiedFiles {
+        VerifiedFiles::new(self.database.clone(), self.mirror.clone())
     }
 }
 

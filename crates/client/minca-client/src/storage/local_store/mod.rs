@@ -10,6 +10,7 @@ mod queries;
 pub(crate) mod record_index;
 mod rescue_log;
 mod rows;
+pub(crate) mod verified_files;
 mod watermark;
 
 #[cfg(test)]
@@ -29,7 +30,7 @@ use minca_record::version::Version;
 use minca_sync::negentropy::SortedItems;
 use minca_sync::sum::Sum;
 
-pub use super::database::JournalError;
+pub use super::database::DatabaseError;
 use super::database::{Database, DatabaseFiles, SpaceDatabase};
 pub use confirmations::Confirmations;
 pub use file_references::FileReferences;
@@ -81,8 +82,8 @@ impl LocalStore {
     /// Opens a database for a single space in `directory`, creating both if necessary.
     ///
     /// # Errors
-    /// [`JournalError`] if the database is in use or damaged, or cannot be read.
-    pub fn open(directory: &Path) -> Result<LocalStore, JournalError> {
+    /// [`DatabaseError`] if the database is in use or damaged, or cannot be read.
+    pub fn open(directory: &Path) -> Result<LocalStore, DatabaseError> {
         let database = Database::open(DatabaseFiles::new(directory), None)?;
         LocalStore::open_space(&database, ContentId::from_digest(SINGLE_SPACE))
     }
@@ -91,7 +92,7 @@ impl LocalStore {
     pub(crate) fn open_space(
         database: &Database,
         id: ContentId,
-    ) -> Result<LocalStore, JournalError> {
+    ) -> Result<LocalStore, DatabaseError> {
         let mut store = LocalStore::load(database, id);
         store.commit()?;
         Ok(store)
@@ -195,16 +196,16 @@ impl LocalStore {
     /// Makes all staged changes durable.
     ///
     /// # Errors
-    /// [`JournalError`], also for an earlier query. Every later commit then fails, so the store must be reopened.
-    pub fn commit(&mut self) -> Result<(), JournalError> {
+    /// [`DatabaseError`], also for an earlier query. Every later commit then fails, so the store must be reopened.
+    pub fn commit(&mut self) -> Result<(), DatabaseError> {
         self.database.commit()
     }
 
     /// Confirms that all results so far were complete.
     ///
     /// # Errors
-    /// [`JournalError`] if the store is closed, or a query or a commit has failed.
-    pub fn check_usable(&self) -> Result<(), JournalError> {
+    /// [`DatabaseError`] if the store is closed, or a query or a commit has failed.
+    pub fn check_usable(&self) -> Result<(), DatabaseError> {
         self.database.check()
     }
 
@@ -224,7 +225,7 @@ impl LocalStore {
     }
 
     /// Deletes the space from the database.
-    pub(crate) fn delete(self) -> Result<(), JournalError> {
+    pub(crate) fn delete(self) -> Result<(), DatabaseError> {
         self.database.delete()
     }
 
@@ -278,7 +279,7 @@ impl LocalStore {
     }
 
     /// Erases these versions from the rescue log, and frees their files.
-    pub(crate) fn erase_kept(&mut self, ids: &[ContentId]) -> Result<(), JournalError> {
+    pub(crate) fn erase_kept(&mut self, ids: &[ContentId]) -> Result<(), DatabaseError> {
         if !ids.is_empty() {
             self.freed_files.extend(self.rescue_log.erase(ids));
         }

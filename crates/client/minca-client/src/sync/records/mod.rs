@@ -25,7 +25,7 @@ pub(super) use wants::Wanted;
 
 use super::context::Context;
 use super::event::{Event, SyncStatus};
-use crate::storage::local_store::{JournalError, LocalStore};
+use crate::storage::local_store::{DatabaseError, LocalStore};
 use refusals::Refusals;
 use sessions::{SessionResult, Sessions};
 use wants::Wants;
@@ -116,7 +116,7 @@ impl RecordSync {
         hello: Hello,
         store: &mut LocalStore,
         cx: &mut Context,
-    ) -> Result<(), JournalError> {
+    ) -> Result<(), DatabaseError> {
         let mut names: BTreeSet<Box<str>> = hello.sums.keys().cloned().collect();
         names.extend(store.sums().map(|(name, _)| Box::from(name)));
         names.retain(|name| cx.holds.includes(name) && hello.holds.includes(name));
@@ -158,7 +158,7 @@ impl RecordSync {
         level: BTreeSet<Box<str>>,
         store: &mut LocalStore,
         cx: &mut Context,
-    ) -> Result<(), JournalError> {
+    ) -> Result<(), DatabaseError> {
         let peer = cx.peer;
         let confirmations = store.confirmations();
         let ids = level
@@ -180,7 +180,7 @@ impl RecordSync {
         ids: Vec<ContentId>,
         store: &mut LocalStore,
         cx: &mut Context,
-    ) -> Result<(), JournalError> {
+    ) -> Result<(), DatabaseError> {
         self.last_transfer_at = cx.now;
         for id in &ids {
             self.unacknowledged.remove(id);
@@ -197,7 +197,7 @@ impl RecordSync {
         response: Reconciled,
         store: &mut LocalStore,
         cx: &mut Context,
-    ) -> Result<(), JournalError> {
+    ) -> Result<(), DatabaseError> {
         if let Some(result) = self.sessions.on_response(response, cx) {
             let unconfirmed = store
                 .confirmations()
@@ -333,7 +333,7 @@ fn confirm_own(
     mut ids: Vec<ContentId>,
     store: &mut LocalStore,
     cx: &Context,
-) -> Result<Vec<ContentId>, JournalError> {
+) -> Result<Vec<ContentId>, DatabaseError> {
     let confirmations = store.confirmations();
     ids.retain(|id| store.is_own(id) && !confirmations.is_stored_by(id, &cx.peer));
     confirmations.confirm(&ids, cx.peer)?;
@@ -345,7 +345,7 @@ fn confirm_implicitly(
     ids: Vec<ContentId>,
     store: &mut LocalStore,
     cx: &mut Context,
-) -> Result<(), JournalError> {
+) -> Result<(), DatabaseError> {
     let ids = confirm_own(ids, store, cx)?;
     if !ids.is_empty() {
         cx.outbox.emit(Event::Stored { by: cx.peer, ids });

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use minca_record::json::Value;
 use tempfile::TempDir;
 
-use crate::support::cli::{json_lines, open_folder, run_err, run_ok, str_field};
+use crate::support::cli::{json_lines, open_folder, run_err, run_ok, stores_dir, str_field};
 use crate::support::fake_host::{Behavior, FakeHost};
 
 /// Two devices of one account in a hosted space, and a file to upload.
@@ -207,12 +207,7 @@ async fn put_and_get_errors_explain_the_cause() {
             .await
             .contains("no matching file")
     );
-    let state = open_folder(first).state_path().unwrap().to_owned();
-    let files = || {
-        let space = fs::read_dir(state.join("spaces")).unwrap().next();
-        let files = fs::read_dir(space.unwrap().unwrap().path().join("files"));
-        files.unwrap().count()
-    };
+    let files = || testkit::files_below(&stores_dir(first).join("spaces/files")).len();
     assert_eq!(files(), 2, "the file and its list");
     run_ok(first, &["delete", &key]).await;
     assert_eq!(files(), 0);

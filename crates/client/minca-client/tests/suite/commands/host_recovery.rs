@@ -14,6 +14,7 @@ use minca_record::content_id::ContentId;
 use crate::support::cli::{
     copy_folder, device_with_notes, json_lines, open_folder, run_err, run_ok, stores_dir, str_field,
 };
+use crate::support::folders;
 use crate::support::subscription_host::{Fault, SubscriptionHost};
 
 /// Asserts that there is exactly one subscription and that no pass was written twice.
@@ -86,7 +87,7 @@ fn truncate_journal(folder: &Path, space: &ContentId, lines: usize) {
     // Segments are written after the journal. The next command writes the remaining ones again.
     let _ = fs::remove_dir_all(stores_dir(folder).join(format!("spaces/{space}")));
     let state = open_folder(folder).state_path().unwrap().to_owned();
-    crate::support::folders::convert_to_journals(&state);
+    folders::convert_to_journals(&state);
     let path = state.join(format!("spaces/{space}/versions.jsonl"));
     let journal = fs::read_to_string(&path).unwrap();
     let remaining = journal.lines().count().checked_sub(lines).unwrap();
@@ -259,6 +260,10 @@ async fn leave_resumes_after_a_crash_at_any_write() {
         truncate_journal(&snapshot, &carry, carry_writes - written.min(carry_writes));
         let unwritten = (carry_writes + registry_writes - written).min(registry_writes);
         truncate_journal(&snapshot, &registry, unwritten);
+        // The database has erased the bodies that the removed versions superseded.
+        for (path, bytes) in folders::snapshot(&stores_dir(&before).join("spaces")) {
+            folders::plant(&snapshot.join(path.strip_prefix(&before).unwrap()), bytes);
+        }
         if written <= carry_writes {
             for entry in open_folder(&before).spaces().unwrap() {
                 open_folder(&snapshot).save_space(&entry).unwrap();

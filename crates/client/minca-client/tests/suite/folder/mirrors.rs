@@ -71,7 +71,7 @@ fn lost_or_damaged_data_is_pushed_again() {
     let mut replica = shared.replica("a");
     let (_, file) = write_film(&mut replica);
     replica.sync_mirrors().unwrap();
-    fs::remove_dir_all(shared.stored("spaces")).unwrap();
+    fs::remove_dir_all(shared.stored("spaces/{id}")).unwrap();
     drop(replica);
     let segment = shared.segments().remove(0);
     fs::write(&segment, "{\"v\":8,").unwrap();
@@ -88,7 +88,8 @@ fn lost_or_damaged_data_is_pushed_again() {
 fn zero_filled_copy_does_not_suppress_a_file() {
     let shared = SharedFolder::new();
     let (_, file) = write_film(&mut shared.replica("a"));
-    read_file(&mut shared.replica("b"), &file).unwrap();
+    shared.open("b").add_mirror(&shared.path("drive")).unwrap();
+    shared.replica("b");
     // The first round damages a copy that its reader has verified, and the second an own copy.
     for reader in ["first", "second"] {
         for (path, bytes) in snapshot(&shared.stored("spaces/files")) {
@@ -102,40 +103,20 @@ fn zero_filled_copy_does_not_suppress_a_file() {
     }
 }
 
-#[test]
-fn downloaded_file_is_pushed_without_a_new_version() {
-    let shared = SharedFolder::new();
-    let mut source = shared.replica("a");
-    let id = write_film(&mut source).1.reference.id;
-    source.sync_mirrors().unwrap();
-    fs::remove_dir_all(shared.stored("spaces/files")).unwrap();
-    let mut replica = shared.replica("b");
-    let from = source.sync_mut().files_mut();
-    let to = replica.sync_mut().files_mut();
-    to.begin(&from.chunk_list(&id).unwrap().unwrap()).unwrap();
-    for index in 0..2 {
-        let chunk = from.chunk(&id, index).unwrap().unwrap();
-        to.put_chunk(&id, index, &chunk).unwrap();
-    }
-    replica.sync_mirrors().unwrap();
-    assert_eq!(snapshot(&shared.stored("spaces/files")).len(), 2);
-}
-
 #[cfg(target_os = "linux")]
 #[test]
 fn known_segments_and_files_are_not_read_again() {
-    let bytes_read = || -> usize {
-        let counters = fs::read_to_string("/proc/thread-self/io").unwrap();
-        counters.split_whitespace().nth(1).unwrap().parse().unwrap()
-    };
+    use crate::support::folders::bytes_read;
+
     let shared = SharedFolder::new();
     let (_, file) = write_film(&mut shared.replica("a"));
-    let junk = format!(r#"{{"id":"{}"}}"#, "x".repeat(100_000));
+    let junk = format!(r#"{{"id":"{}"}}"#, "x".repeat(300_000));
     plant_segment(&shared.stored("spaces/{id}/0"), 1, &[junk.into()]);
     read_file(&mut shared.replica("b"), &file).unwrap();
     let before = bytes_read();
     shared.replica("b").sync_mirrors().unwrap();
-    assert!(bytes_read() - before < 50_000);
+    // Opening the database reads some of its pages.
+    assert!(bytes_read() - before < 200_000);
 }
 
 #[test]

@@ -1,9 +1,11 @@
 //! Tests of the data folder, the state directory and mirrors.
 
 mod accounts;
+mod file_cache;
 mod format;
 mod hostile;
 mod mirrors;
 mod recovery;
 mod rescue;
+mod scale;
 mod sharing;

@@ -219,3 +219,10 @@ pub(crate) fn restore(directory: &Path, backup: &BTreeMap<PathBuf, Vec<u8>>) {
     fs::remove_dir_all(directory).unwrap();
     backup.iter().for_each(|(path, bytes)| plant(path, bytes));
 }
+
+/// Returns the number of bytes that this thread has read so far.
+#[cfg(target_os = "linux")]
+pub(crate) fn bytes_read() -> usize {
+    let counters = fs::read_to_string("/proc/thread-self/io").unwrap();
+    counters.split_whitespace().nth(1).unwrap().parse().unwrap()
+}
