@@ -240,7 +240,7 @@ impl Front {
         Front {
             end,
             buffered: BTreeMap::new(),
-            last_dialed: 1 << 48,
+            last_dialed: socket::IDS.end,
         }
     }
 
@@ -373,8 +373,9 @@ impl Front {
         is_wanted: fn(&ToFront) -> bool,
     ) -> Option<ToFront> {
         let wanted = ConnectionId(connection);
-        let buffered = self.buffered.entry(wanted).or_default();
-        if let Some(index) = buffered.iter().position(is_wanted) {
+        if let Some(buffered) = self.buffered.get_mut(&wanted)
+            && let Some(index) = buffered.iter().position(is_wanted)
+        {
             return Some(buffered.remove(index));
         }
         let mut deadline = Instant::now() + wait;
@@ -410,7 +411,10 @@ impl Front {
             if recipient == wanted && is_wanted(&message) {
                 return Some(message);
             }
-            self.buffered.entry(recipient).or_default().push(message);
+            // Only a `Socket` reads these, so they would pile up in the tests that measure memory.
+            if !is_ticket_or_offer(&message) || socket::IDS.contains(&recipient.0) {
+                self.buffered.entry(recipient).or_default().push(message);
+            }
         }
     }
 

@@ -1,5 +1,6 @@
 //! A scripted socket that keeps its ticket, and can be parked and attached again.
 
+use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
@@ -16,9 +17,11 @@ use testkit::signer::version_id;
 
 use super::{Front, decode_sync};
 
-/// An id for a socket or a connection. These ids start above those that tests choose.
+/// The ids of sockets and their connections. They start above those that tests choose.
+pub(super) const IDS: Range<u64> = 1 << 32..1 << 48;
+
 pub(super) fn unique_id() -> u64 {
-    static NEXT: AtomicU64 = AtomicU64::new(1 << 32);
+    static NEXT: AtomicU64 = AtomicU64::new(IDS.start);
     NEXT.fetch_add(1, Ordering::SeqCst)
 }
 
