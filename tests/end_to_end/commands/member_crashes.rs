@@ -195,15 +195,13 @@ fn refresh_change_stamps(account: &Path) {
         ),
         _ => format!("{0:020} {0:020}.{0:09}\n", 0),
     };
-    let database = describe("database/store.sqlite") + &describe("database/store.sqlite-wal");
-    for (stamp, text) in [
-        ("origin.stamp", describe("origin")),
-        ("database/stamp", database),
-    ] {
-        if account.join(stamp).exists() {
-            fs::write(account.join(stamp), text).unwrap();
-        }
+    let stamp = account.join("database/stamp");
+    if stamp.exists() {
+        let text = describe("database/store.sqlite") + &describe("database/store.sqlite-wal");
+        fs::write(stamp, text).unwrap();
     }
+    // Without this file, the copy also keeps its store writer ids.
+    let _ = fs::remove_file(account.join("origin"));
 }
 
 /// Calls `check` after a complete run of the command, and then after each way of interrupting it, up
@@ -351,7 +349,11 @@ fn contents(folder: &MemberFolder) -> BTreeSet<String> {
 fn assert_no_fork(replica: &Replica) {
     let mut positions = HashSet::new();
     for version in replica.store().versions() {
-        assert!(positions.insert((version.author(), version.collection(), version.log().n)));
+        assert!(positions.insert((
+            version.author().clone(),
+            version.collection().to_owned(),
+            version.log().n
+        )));
     }
 }
 

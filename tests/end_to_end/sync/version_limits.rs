@@ -96,6 +96,6 @@ async fn assert_served(
     kit.sync(&mut reader).await;
     for version in versions {
         let served = reader.store().current(version.key()).unwrap();
-        assert_eq!(**served, *version);
+        assert_eq!(*served, *version);
     }
 }

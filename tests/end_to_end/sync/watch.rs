@@ -215,7 +215,7 @@ async fn a_write_also_reaches_the_host_that_is_not_connected() {
     let host_count = || {
         alice
             .space(space)
-            .inspect(|replica| replica.store().confirmations().stored_by(&id).count())
+            .inspect(|replica| replica.store().confirmations().stored_by(&id).len())
     };
     eventually!(host_count().unwrap() == 2);
 }

@@ -99,7 +99,7 @@ impl OutageFixture {
     pub(super) fn acknowledged_count(&self) -> usize {
         let node = self.connection.node();
         let store = self.device.store();
-        let is_stored = |id: &&ContentId| store.is_stored_by(id, &node);
+        let is_stored = |id: &&ContentId| store.confirmations().is_stored_by(id, &node);
         self.written.iter().filter(is_stored).count()
     }
 
@@ -108,7 +108,9 @@ impl OutageFixture {
         let written = &self.written;
         let driven = self.connection.drive(&mut self.device, WAIT, |device| {
             let store = device.store();
-            written.iter().all(|id| store.is_stored_by(id, &node))
+            written
+                .iter()
+                .all(|id| store.confirmations().is_stored_by(id, &node))
         });
         driven.await.unwrap();
     }

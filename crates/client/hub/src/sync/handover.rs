@@ -169,6 +169,7 @@ impl HostUploader<'_> {
         let mut on_device: HashSet<BlobId> = HashSet::new();
         if reached.is_empty() {
             failure?;
+            self.replica.files_mut().detect_damaged_files();
             only_there.retain(|pack| !self.is_complete(pack));
             on_device = contents_of(tree);
             for blob in self.store.missing_blobs(self.replica, on_device.clone())? {

@@ -40,6 +40,7 @@ impl Hosts<'_> {
         let mut exclusive = Vec::new();
         for mut entry in spaces {
             let mut replica = self.shared.claim(&entry).await?;
+            replica.lock().files_mut().detect_damaged_files();
             let lost = Box::pin(self.absent_at(&mut entry, &leaving, &mut replica)).await;
             let lost = lost.unwrap_or_default();
             let mut files = replica.lock().files().absent_files();

@@ -7,7 +7,7 @@
 //! wrap.key                          opens this device's wrap of the seed; absent with a passphrase
 //! folder                            the paths of this directory and of its data folder
 //! mirrors.json                      the extra mirror directories
-//! origin, origin.stamp              a file that never changes, and its change stamp, which reveals a copy
+//! origin                            the inode number and birth time of `lock`, which differ in a copy
 //! database/                         the versions of all spaces
 //! spaces/<space id>/spacekey%3A…    a copy of the space's sealed key ring
 //! spaces/<space id>/cache/          the files that are not yet in the data folder
@@ -18,9 +18,10 @@ use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::fs::{self, File, OpenOptions, Permissions, TryLockError};
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
+use std::time::UNIX_EPOCH;
 
 use clock::UnixTime;
 use minca_record::content_id::ContentId;
@@ -32,7 +33,6 @@ use super::entry::string_list;
 use super::vault::WrapKey;
 use super::{FolderError, migration};
 use crate::identity::randomness::{SystemRandomness, random_bytes};
-use crate::storage::change_stamp::ChangeStamp;
 use crate::storage::database::{Database, DatabaseFiles};
 use crate::storage::directory::Directory;
 use crate::storage::files::DiskFileStore;
@@ -300,11 +300,20 @@ impl DeviceState {
 /// Deletes the device key in the state directory `state`.
 fn discard_device_key(state: &Path, key: &LocalKey) -> Result<(), StorageError> {
     let origin = state.join(ORIGIN);
-    let mut stamp = ChangeStamp::load(origin.with_extension("stamp"), vec![origin.clone()]);
+    let lock = fs::metadata(state.join(LOCK)).map_err(StorageError::at(state))?;
+    let born = lock
+        .created()
+        .ok()
+        .and_then(|time| time.duration_since(UNIX_EPOCH).ok());
+    let identity = format!("{} {}\n", lock.ino(), born.unwrap_or_default().as_nanos()).into_bytes();
+    let saved_identity = read(&origin)?;
     if let Some(key) = DeviceState::device_key_at(state, key)? {
-        // A copy needs its own store writer ids. After an upgrade or a crash the device keeps
+        // A copy needs its own store writer ids. After an upgrade, a crash or a `chmod` the device keeps
         // them, because only a segment's writer compacts it.
-        if stamp.exists() && !stamp.matches() {
+        if saved_identity
+            .as_ref()
+            .is_some_and(|saved| *saved != identity)
+        {
             for id in space_directories(state)? {
                 writer(state, id, key.did())?.retire(key.did())?;
             }
@@ -313,10 +322,10 @@ fn discard_device_key(state: &Path, key: &LocalKey) -> Result<(), StorageError> 
         let removed = fs::remove_file(&path).and_then(|()| sync_parent(&path));
         removed.map_err(StorageError::at(&path))?;
     }
-    if !origin.exists() {
-        write(&origin, b"\n")?;
+    if saved_identity.as_ref() != Some(&identity) {
+        write(&origin, &identity)?;
     }
-    stamp.save().map_err(StorageError::at(&origin))
+    Ok(())
 }
 
 /// Opens the database. A damaged one is set aside, and its readable versions are copied to a new one.

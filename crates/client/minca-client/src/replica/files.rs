@@ -236,19 +236,21 @@ impl FileTransfers<'_> {
         {
             return true;
         }
-        self.replica
-            .files()
-            .unconfirmed_files(peer)
-            .iter()
-            .any(|file| {
-                let mut chunks = chunks_for_range(file.size, &(0..file.size));
-                chunks.any(|index| {
-                    !matches!(
-                        self.replica.sync.files_mut().chunk(&file.id, index),
-                        Ok(Some(_))
-                    )
-                })
-            })
+        let unconfirmed = self.replica.files().unconfirmed_files(peer);
+        unconfirmed.iter().any(|file| !self.is_intact(file))
+    }
+
+    /// Reads all of this device's files, so that each damaged one counts as absent from now on.
+    pub fn detect_damaged_files(&mut self) {
+        for file in self.replica.files().complete_files() {
+            self.is_intact(&file);
+        }
+    }
+
+    fn is_intact(&mut self, file: &FileRef) -> bool {
+        let files = self.replica.sync.files_mut();
+        let mut chunks = chunks_for_range(file.size, &(0..file.size));
+        chunks.all(|index| matches!(files.chunk(&file.id, index), Ok(Some(_))))
     }
 
     /// Records that `peer` has stored these files.

@@ -51,7 +51,11 @@ impl DatabaseError {
                 DatabaseError::from_io(path, rustix::io::Errno::NOSPC.into())
             }
             _ if is_bad_value => DatabaseError::Damaged(path.to_owned()),
-            _ => DatabaseError::from_io(path, io::Error::other(error)),
+            _ => {
+                let remedy = "if the disk is writable and this persists, rename the directory `database` to \
+                              `database.damaged`, and the next start rebuilds it";
+                DatabaseError::from_io(path, io::Error::other(format!("{error}: {remedy}")))
+            }
         }
     }
 }

@@ -57,6 +57,12 @@ impl DatabaseFiles {
         self.directory.join(DAMAGE_MARKER).exists()
     }
 
+    /// Returns whether a database that this device has written is now empty. SQLite would take it for a new one.
+    pub(super) fn is_truncated(&self) -> bool {
+        self.stamp.as_ref().is_some_and(ChangeStamp::exists)
+            && fs::metadata(self.database()).is_ok_and(|file| file.len() == 0)
+    }
+
     pub(super) fn mark_damaged(&self) {
         // If this fails, the next read of the damaged row tries again.
         let _ = File::create(self.directory.join(DAMAGE_MARKER));

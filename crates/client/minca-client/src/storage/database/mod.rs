@@ -73,6 +73,9 @@ impl Database {
         let path = files.database();
         let io_error = |error| DatabaseError::from_io(&path, error);
         let sqlite_error = |error| DatabaseError::from_sqlite(&path, error);
+        if files.is_truncated() {
+            return Err(DatabaseError::Damaged(path));
+        }
         let are_unchanged = files.are_unchanged();
         let was_killed = files.has_log();
         create_folder_if_missing(files.directory()).map_err(io_error)?;
@@ -267,6 +270,9 @@ fn prepare(connection: &Connection) -> rusqlite::Result<u32> {
     let format: u32 = connection.pragma_query_value(None, "user_version", |row| row.get(0))?;
     if format != 0 {
         return Ok(format);
+    }
+    if Sql(connection).exists("SELECT 1 FROM sqlite_schema", [])? {
+        return Err(sql::malformed());
     }
     let schema = include_str!("schema.sql");
     connection.execute_batch(&format!(

@@ -34,6 +34,8 @@ CREATE TABLE versions (
     -- The body's byte range in `json`.
     body_start INTEGER NOT NULL,
     body_length INTEGER NOT NULL,
+    -- The CRC-32C of `json`. Without it, a compaction could replace an intact segment with a damaged row.
+    checksum INTEGER NOT NULL,
     json BLOB NOT NULL
 );
 CREATE UNIQUE INDEX versions_by_id ON versions (space, id);

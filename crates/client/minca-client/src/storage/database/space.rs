@@ -11,7 +11,7 @@ use minca_record::content_id::ContentId;
 use minca_record::version::Version;
 use rusqlite::params;
 
-use super::sql::{Sql, version_column};
+use super::sql::{Sql, checked_column, version_column};
 use super::{Database, DatabaseError, Failure};
 
 /// The rows of one space. Queries receive the space's row number. Clones share all state.
@@ -150,9 +150,9 @@ impl SpaceDatabase {
         }
         let loaded = shared.run(|sql| {
             sql.first(
-                "SELECT json FROM versions WHERE space = ?1 AND id = ?2",
+                "SELECT json, checksum FROM versions WHERE space = ?1 AND id = ?2",
                 params![self.space, id.to_string()],
-                |row| version_column(row, 0),
+                |row| checked_column(row, 0).and_then(|_| version_column(row, 0)),
             )
         });
         let version = Arc::new(self.note(loaded).ok()??);

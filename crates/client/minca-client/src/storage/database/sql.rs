@@ -59,6 +59,17 @@ pub(crate) fn id_column(row: &Row<'_>, index: usize) -> Result<ContentId> {
     ContentId::parse(row.get_ref(index)?.as_str()?).map_err(|_| malformed())
 }
 
+pub(crate) fn checksum(json: &[u8]) -> u64 {
+    crc_fast::checksum(crc_fast::CrcAlgorithm::Crc32Iscsi, json)
+}
+
+/// Returns the bytes in a column if they match the checksum in the next one.
+pub(crate) fn checked_column<'a>(row: &'a Row<'_>, index: usize) -> Result<&'a [u8]> {
+    let bytes = row.get_ref(index)?.as_blob()?;
+    let is_intact = row.get(index + 1).ok() == Some(checksum(bytes));
+    is_intact.then_some(bytes).ok_or_else(malformed)
+}
+
 pub(crate) fn version_column(row: &Row<'_>, index: usize) -> Result<Version> {
     let json = from_slice(row.get_ref(index)?.as_blob()?, MAX_MESSAGE_DEPTH);
     Version::from_json(json.map_err(|_| malformed())?).map_err(|_| malformed())

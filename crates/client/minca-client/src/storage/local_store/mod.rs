@@ -27,6 +27,7 @@ use minca_record::json::{Object, Value};
 use minca_record::placement::{PlacedVersion, Placement, RecordRow, VersionForm, place};
 use minca_record::requirement::ACCESS_COLLECTIONS;
 use minca_record::version::Version;
+use minca_sync::item::Item;
 use minca_sync::negentropy::SortedItems;
 use minca_sync::sum::Sum;
 
@@ -67,8 +68,8 @@ pub struct LocalStore {
 struct Collection {
     row: i64,
     sum: Sum,
-    /// A lazily built snapshot of the items for reconciliation.
-    sorted: Option<Arc<SortedItems>>,
+    /// The items at the last reconciliation, and those that were added since.
+    snapshot: Option<(Arc<SortedItems>, Vec<Item>)>,
     /// The versions by their items, if the collection has access changes or key boxes.
     resident: BTreeMap<(u64, [u8; 32]), Arc<Version>>,
 }
@@ -159,7 +160,10 @@ impl LocalStore {
                 rows::replace(sql, space, &version, Some(revision))?;
             } else {
                 collection.sum.add(version.id().digest());
-                collection.sorted = None;
+                if let Some((_, added)) = &mut collection.snapshot {
+                    let (timestamp, id) = version.item();
+                    added.push(Item { timestamp, id });
+                }
                 collection.row =
                     rows::save_collection(sql, space, version.collection(), &collection.sum)?;
                 rows::insert(sql, space, collection.row, &version, revision, is_own)?;

@@ -11,7 +11,7 @@ use minca_sync::sum::Sum;
 use rusqlite::params;
 
 use super::LocalStore;
-use crate::storage::database::sql::id_column;
+use crate::storage::database::sql::{checked_column, id_column};
 
 impl LocalStore {
     /// Returns a stored version, which may be a stub.
@@ -21,9 +21,11 @@ impl LocalStore {
 
     /// Returns a stored version's JSON, and whether it is a stub.
     pub(crate) fn get_encoded(&self, id: &ContentId) -> Option<(Vec<u8>, bool)> {
-        let query = "SELECT json, is_stub FROM versions WHERE space = ?1 AND id = ?2";
+        let query = "SELECT json, checksum, is_stub FROM versions WHERE space = ?1 AND id = ?2";
         self.database.read(|sql, space| {
-            sql.first(query, params![space, id.to_string()], |row| row.try_into())
+            sql.first(query, params![space, id.to_string()], |row| {
+                Ok((checked_column(row, 0)?.to_vec(), row.get(2)?))
+            })
         })
     }
 
@@ -213,13 +215,17 @@ impl LocalStore {
 
     /// Returns a snapshot of a collection's items for reconciliation.
     pub fn items(&mut self, name: &str) -> Arc<SortedItems> {
-        let cached = self
-            .collections
-            .get(name)
-            .and_then(|collection| collection.sorted.clone());
-        let items = cached.unwrap_or_else(|| Arc::new(self.load_items(name).into_iter().collect()));
+        let collection = self.collections.get_mut(name);
+        let items = match collection.and_then(|collection| collection.snapshot.take()) {
+            Some((items, added)) if added.is_empty() => items,
+            Some((mut items, added)) => {
+                Arc::make_mut(&mut items).insert_all(added);
+                items
+            }
+            None => Arc::new(self.load_items(name).into_iter().collect()),
+        };
         if let Some(collection) = self.collections.get_mut(name) {
-            collection.sorted = Some(Arc::clone(&items));
+            collection.snapshot = Some((Arc::clone(&items), Vec::new()));
         }
         items
     }

@@ -1,6 +1,7 @@
 //! Caches which version readers see at each key, so that reading a page of records judges none.
 
 use std::collections::HashMap;
+use std::ops::Range;
 
 use clock::UnixTime;
 use minca_record::content_id::ContentId;
@@ -9,7 +10,7 @@ use minca_record::json::{MAX_MESSAGE_DEPTH, Value, from_slice};
 use rusqlite::{Result, Row, params};
 
 use crate::storage::database::SpaceDatabase;
-use crate::storage::database::sql::{id_column, malformed};
+use crate::storage::database::sql::{checked_column, id_column, malformed};
 
 /// The order of a collection's records. Records with equal times are ordered by key.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -149,7 +150,7 @@ fn range_query(range: RecordRange<'_>) -> String {
     };
     format!(
         "SELECT v.id, r.key, -v.rank, r.author, r.creator, r.created_at, r.updated_at, r.is_unchecked, r.has_lists,
-                substr(v.json, v.body_start + 1, v.body_length)
+                v.json, v.checksum, v.body_start, v.body_start + v.body_length
          FROM records r INDEXED BY records_by_{column} CROSS JOIN versions v USING (version)
          WHERE r.collection = (SELECT collection FROM collections WHERE space = ?1 AND name = ?2) {start}
          ORDER BY r.{column} {direction} {ties} LIMIT ?5"
@@ -180,7 +181,8 @@ fn parse_row(
         is_unchecked: row.get(7)?,
         has_lists: row.get(8)?,
     };
-    let body = match row.get_ref(9)?.as_blob()? {
+    let range: Range<usize> = row.get(11)?..row.get(12)?;
+    let body = match checked_column(row, 9)?.get(range).ok_or_else(malformed)? {
         [] => None,
         json => Some(from_slice(json, MAX_MESSAGE_DEPTH).map_err(|_| malformed())?),
     };

@@ -5,7 +5,7 @@ use minca_sync::sum::Sum;
 use rusqlite::{Result, params};
 
 use super::{confirmations, file_references, lines, mirror_index};
-use crate::storage::database::sql::{Sql, malformed};
+use crate::storage::database::sql::{Sql, checksum, malformed};
 
 /// A version's JSON, and its body's place there. Reading a record parses only the body.
 struct Encoded {
@@ -72,8 +72,8 @@ pub(super) fn insert(
     let encoded = Encoded::new(version);
     let row = sql.insert(
         "INSERT INTO versions (space, id, collection, key, rank, timestamp, line, position, is_stub,
-                               revision, body_start, body_length, json)
-         VALUES (?1, ?2, ?3, ?4, -?5, ?6, ?7, ?8, ?9, ?10, ?11, ?12, ?13)",
+                               revision, body_start, body_length, json, checksum)
+         VALUES (?1, ?2, ?3, ?4, -?5, ?6, ?7, ?8, ?9, ?10, ?11, ?12, ?13, ?14)",
         params![
             space,
             version.id().to_string(),
@@ -87,7 +87,7 @@ pub(super) fn insert(
             revision,
             encoded.body_start,
             encoded.body_length,
-            encoded.json,
+            encoded.json, checksum(&encoded.json)
         ],
     )?;
     lines::compare_with_neighbours(sql, space, line, row, version)?;
@@ -112,9 +112,9 @@ pub(super) fn replace(
     let encoded = Encoded::new(version);
     sql.execute(
         "UPDATE versions
-         SET is_stub = ?2, revision = coalesce(?3, revision), body_start = ?4, body_length = ?5, json = ?6
+         SET is_stub = ?2, revision = coalesce(?3, revision), body_start = ?4, body_length = ?5, json = ?6, checksum = ?7
          WHERE version = ?1",
-        params![row, version.is_stub(), revision, encoded.body_start, encoded.body_length, encoded.json],
+        params![row, version.is_stub(), revision, encoded.body_start, encoded.body_length, encoded.json, checksum(&encoded.json)],
     )?;
     if version.is_stub() {
         mirror_index::mark_superseded(sql, row)?;

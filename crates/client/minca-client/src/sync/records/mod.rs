@@ -202,9 +202,7 @@ impl RecordSync {
             let unconfirmed = store
                 .confirmations()
                 .versions_not_at(&cx.peer, &result.collection);
-            let unconfirmed: BTreeSet<ContentId> = unconfirmed.into_iter().collect();
-            let shared = result.shared.iter().filter(|id| unconfirmed.contains(id));
-            confirm_implicitly(shared.copied().collect(), store, cx)?;
+            confirm_implicitly(result.shared_among(unconfirmed, store), store, cx)?;
             self.transfer_differences(result, store, cx);
         }
         Ok(())

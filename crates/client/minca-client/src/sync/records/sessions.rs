@@ -4,6 +4,7 @@ use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 
 use minca_record::content_id::ContentId;
+use minca_sync::item::Item;
 use minca_sync::message::{
     Reconcile, ReconcileReply, Reconciled, RequestId, is_system, write_not_held, write_reconcile,
     write_reconciled, write_unreadable,
@@ -37,10 +38,37 @@ pub(super) struct SessionResult {
     pub(super) have: Vec<ContentId>,
     /// Versions that this device lacks.
     pub(super) need: Vec<ContentId>,
-    /// Versions that both sides have. Empty unless the whole collection was compared.
-    pub(super) shared: Vec<ContentId>,
+    /// This device's items, if the whole collection was compared. The peer has all but those in `have`.
+    compared: Option<Arc<SortedItems>>,
     /// Whether the session failed or timed out, so that the differences may be incomplete.
     pub(super) is_aborted: bool,
+}
+
+impl SessionResult {
+    /// Returns those of `ids` that the session found at the peer.
+    pub(super) fn shared_among(
+        &self,
+        mut ids: Vec<ContentId>,
+        store: &LocalStore,
+    ) -> Vec<ContentId> {
+        let Some(compared) = &self.compared else {
+            return Vec::new();
+        };
+        let lacking: HashSet<&ContentId> = self.have.iter().collect();
+        let was_compared = |(timestamp, id)| {
+            compared
+                .as_slice()
+                .binary_search(&Item { timestamp, id })
+                .is_ok()
+        };
+        ids.retain(|id| {
+            !lacking.contains(id)
+                && store
+                    .get(id)
+                    .is_some_and(|version| was_compared(version.item()))
+        });
+        ids
+    }
 }
 
 /// A session that this device initiated.
@@ -61,18 +89,15 @@ impl Session {
             collection: self.collection,
             have: self.have.order,
             need: self.need.order,
-            shared: Vec::new(),
+            compared: None,
             is_aborted: false,
         }
     }
 
     /// Finishes a session that has compared the whole collection.
     fn complete(self) -> SessionResult {
-        let ids = self.items.as_slice().iter();
-        let ids = ids.map(|item| ContentId::from_digest(item.id));
-        let shared = ids.filter(|id| !self.have.known.contains(id)).collect();
         SessionResult {
-            shared,
+            compared: Some(Arc::clone(&self.items)),
             ..self.finish()
         }
     }

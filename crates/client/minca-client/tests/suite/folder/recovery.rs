@@ -276,7 +276,10 @@ fn unreadable_row_is_an_error_and_the_next_start_repairs_it() {
     let path = database(&shared, "a").join("store.sqlite");
     rusqlite::Connection::open(&path)
         .unwrap()
-        .execute("UPDATE versions SET json = x'00'", [])
+        .execute(
+            "UPDATE versions SET json = CAST(replace(json, 'sealed', 'peeled') AS BLOB)",
+            [],
+        )
         .unwrap();
     let read = || {
         minca_client::Client::new(shared.open("a"))
@@ -417,4 +420,27 @@ fn lost_account_list_is_rebuilt_with_every_account() {
     data.open(&summary, work).unwrap();
     let list = fs::read_to_string(list).unwrap();
     assert!(list.contains("\"Ada\"") && list.contains("\"Work\""));
+}
+
+#[test]
+fn emptied_database_is_reported() {
+    let shared = SharedFolder::new();
+    write_note(&mut shared.replica("a"), "one");
+    fs::write(database(&shared, "a").join("store.sqlite"), "").unwrap();
+    assert_eq!(notes(&shared.replica("a")), ["one"]);
+    assert!(shared.take_warnings()[0].contains("rebuilt"));
+}
+
+#[test]
+fn changed_permissions_keep_the_store_writer_id() {
+    let shared = SharedFolder::new();
+    let (record, _) = write_film(&mut shared.replica("a"));
+    for path in snapshot(&shared.path("a")).keys() {
+        fs::set_permissions(path, fs::metadata(path).unwrap().permissions()).unwrap();
+    }
+    shared
+        .replica("a")
+        .delete(record.key(), UnixTime::now())
+        .unwrap();
+    assert!(snapshot(&shared.stored("spaces/files")).is_empty());
 }

@@ -211,7 +211,7 @@ pub(crate) fn convert_to_journals(state: &Path) {
         }
     }
     fs::remove_dir_all(state.join("database")).unwrap();
-    fs::remove_file(state.join("origin.stamp")).unwrap();
+    fs::remove_file(state.join("origin")).unwrap();
 }
 
 /// Replaces a directory with a [`snapshot`] of it.
