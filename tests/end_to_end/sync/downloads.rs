@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use minca_client::error::TransferError;
 use minca_client::files::{SealedFile, content_length};
-use minca_client::{Client, ClientError, ContentId, Event, SpaceHandle};
+use minca_client::{Client, ClientError, ContentId, Event, Notice, SpaceHandle};
 use testkit::tcp_proxy::TcpProxy;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
@@ -239,7 +239,7 @@ async fn a_member_resumes_a_download_after_a_lost_connection() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_file_that_is_lost_before_its_upload_is_not_reported_as_synced() {
+async fn a_file_that_is_lost_before_its_upload_causes_a_warning() {
     let kit = Kit::start_with(FREE_HOSTING).await;
     let pair = Pair::new(&[kit.http_url()]).await;
     let name = attach(&pair.alice.space(pair.space).unwrap())
@@ -253,7 +253,7 @@ async fn a_file_that_is_lost_before_its_upload_is_not_reported_as_synced() {
     }
     wait_for(&mut Watch::start(pair.alice), |event| {
         assert!(!matches!(event, Event::Synced { .. }));
-        matches!(event, Event::Stalled { files: 1, .. })
+        matches!(event, Event::Notice(notice) if matches!(**notice, Notice::FilesMissing(_, 1)))
     })
     .await;
 }

@@ -397,7 +397,7 @@ impl SpaceHandle {
         }
         self.shared.follow_device_key(&mut replica);
         self.shared.replace_reused_key(&mut replica)?;
-        match write(&mut replica, UnixTime::now()) {
+        match write(&mut replica, self.shared.write_time()) {
             Err(WriteError::KeyChangeDue) => {}
             result => return Ok(result?),
         }
@@ -406,7 +406,7 @@ impl SpaceHandle {
             .notify(Notice::Maintenance(MaintenanceEvent::KeyChanged));
         let entry = self.shared.user_space(self.id)?;
         Invites::new(&self.shared).end_links(&entry, &mut replica)?;
-        Ok(write(&mut replica, UnixTime::now())?)
+        Ok(write(&mut replica, self.shared.write_time())?)
     }
 
     /// Returns the space's replica, which is opened again if a failure has closed it.

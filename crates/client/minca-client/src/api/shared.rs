@@ -5,6 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use clock::UnixTime;
 use minca_record::content_id::ContentId;
 use minca_record::files::FileId;
 use parking_lot::{Mutex, MutexGuard};
@@ -22,11 +23,16 @@ use crate::memory_host::MemoryHost;
 use crate::replica::Replica;
 use crate::space::Space;
 
+/// How far the time of a write may be ahead of the clock. A larger difference means that the clock was set back.
+const MAX_LEAD_MS: u64 = 60_000;
+
 /// One device of an account: its folder, its open spaces and its settings.
 pub(super) struct Shared {
     spaces: OpenSpaces,
     subscribers: Arc<Subscribers>,
     timeout: Mutex<Duration>,
+    /// The last result of `write_time`, in Unix milliseconds.
+    last_write: Mutex<u64>,
     warnings: Mutex<Vec<(HostNotice, Instant)>>,
     uploaded: Sender<(u64, u64)>,
     unawaited_files: Mutex<Option<HashSet<FileId>>>,
@@ -45,6 +51,7 @@ impl Shared {
             spaces: OpenSpaces::new(Arc::clone(&subscribers)),
             subscribers,
             timeout: Mutex::new(DEFAULT_TIMEOUT),
+            last_write: Mutex::default(),
             warnings: Mutex::default(),
             uploaded: Sender::default(),
             unawaited_files: Mutex::default(),
@@ -81,6 +88,18 @@ impl Shared {
 
     pub(super) fn notify_all(&self, notices: impl IntoIterator<Item = Notice>) {
         notices.into_iter().for_each(|notice| self.notify(notice));
+    }
+
+    /// Returns the time for a new version. Each result is later than the last, so that quick writes keep their order.
+    pub(super) fn write_time(&self) -> UnixTime {
+        let now = UnixTime::now().milliseconds();
+        let mut last = self.last_write.lock();
+        *last = if (now..now + MAX_LEAD_MS).contains(&*last) {
+            *last + 1
+        } else {
+            now
+        };
+        UnixTime::from_milliseconds(*last)
     }
 
     pub(super) fn timeout(&self) -> Duration {

@@ -76,7 +76,7 @@ impl Files<'_> {
         self.standing_among(self.replica.store.file_references().all(), false)
     }
 
-    /// Returns those of `files` that `peer` must confirm before this device is in sync. That includes a file which
+    /// Returns those of `files` to ask `peer` about before this device is in sync. That includes a file which
     /// this device added and then lost before any peer had it.
     pub(crate) fn awaited_among(self, mut files: Vec<FileId>, peer: &Did) -> Vec<FileRef> {
         let store = &self.replica.store;

@@ -112,6 +112,9 @@ pub enum WriteError {
     /// The body lacks a field that `onePer` needs to derive the record key.
     #[error("the content lacks a field that the collection's `onePer` rule requires")]
     NoOnePerKey,
+    /// A plain name was used as a record key (02 §4.1).
+    #[error("a name is not a record key: derive one with `own_key` or `shared_key`")]
+    NotAKey,
     /// The collection's definition does not derive keys from a single field (02 §4.1).
     #[error("a shared key requires a collection whose `onePer` rule lists exactly one field")]
     NoSharedKeys,

@@ -22,14 +22,36 @@ pub(crate) fn merge_edit<T: Serialize + DeserializeOwned>(
     }
     let read = |body: &Value| Some(sort_arrays(to_body(&from_body::<T>(body).ok()?).ok()?));
     let expected = read(after).ok_or(EncodeError::NotReadBack)?;
-    let merge_checked = |stored: &Value| {
+    let merge_checked = |stored: &Value, after: &Value| {
         let merged = merge(stored, before, after);
         (read(&merged).as_ref() == Some(&expected)).then_some(merged)
     };
     let fits = |body: Value| from_body::<T>(&body).is_ok();
-    merge_checked(stored)
-        .or_else(|| merge_checked(&without_aliases(stored, before, &fits)))
+    merge_checked(stored, &with_omitted_objects(stored, before, after))
+        .or_else(|| merge_checked(stored, after))
+        .or_else(|| merge_checked(&without_aliases(stored, before, &fits), after))
         .ok_or(EncodeError::NotReadBack)
+}
+
+/// Adds an empty object wherever `after` omits an object with unknown members. The type may omit it only because
+/// its known members are empty (`skip_serializing_if`).
+fn with_omitted_objects(stored: &Value, before: &Value, after: &Value) -> Value {
+    let (Value::Object(stored), Value::Object(before), Value::Object(after)) =
+        (stored, before, after)
+    else {
+        return after.clone();
+    };
+    let empty = Value::from(Object::new());
+    let mut result = after.clone();
+    for (name, old) in before.iter() {
+        if let Some(member @ Value::Object(_)) = stored.get_text(name)
+            && member != old
+        {
+            let new = after.get_text(name).unwrap_or(&empty);
+            result.insert(name.clone(), with_omitted_objects(member, old, new));
+        }
+    }
+    result.into()
 }
 
 fn merge(stored: &Value, before: &Value, after: &Value) -> Value {
@@ -127,6 +149,19 @@ fn match_elements(old: &[Value], new: &[Value]) -> Vec<Option<usize>> {
     for (index, origin) in origins.iter_mut().enumerate() {
         if has_same_length && old[index] == new[index] {
             *origin = unmatched.take(&index);
+        }
+    }
+
+    // Elements can look equal although their unknown parts differ, so an insertion or a removal keeps its neighbours.
+    if !has_same_length {
+        let is_equal = |(from, to): &(usize, usize)| old[*from] == new[*to];
+        let prefix = (0..old.len()).zip(0..new.len()).take_while(is_equal);
+        let suffix = (0..old.len())
+            .rev()
+            .zip((0..new.len()).rev())
+            .take_while(is_equal);
+        for (from, to) in prefix.chain(suffix) {
+            origins[to] = origins[to].or_else(|| unmatched.take(&from));
         }
     }
 
@@ -270,5 +305,60 @@ fn sort_arrays(value: Value) -> Value {
                 .collect(),
         ),
         other => other,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde::Deserialize;
+    use serde_json::json;
+
+    use super::*;
+
+    fn edit<T: Serialize + DeserializeOwned>(
+        stored: serde_json::Value,
+        change: impl FnOnce(&mut T),
+    ) -> serde_json::Value {
+        let stored = to_body(&stored).unwrap();
+        let mut value: T = from_body(&stored).unwrap();
+        let before = to_body(&value).unwrap();
+        change(&mut value);
+        from_body(&merge_edit::<T>(&stored, &before, &to_body(&value).unwrap()).unwrap()).unwrap()
+    }
+
+    #[test]
+    fn removing_one_unknown_variant_keeps_the_other() {
+        #[derive(Serialize, Deserialize)]
+        enum Kind {
+            Photo,
+            #[serde(other)]
+            Unknown,
+        }
+        let edited = edit(json!(["Film", "Photo", "Song"]), |kinds: &mut Vec<Kind>| {
+            _ = kinds.remove(0)
+        });
+        assert_eq!(edited, json!(["Photo", "Song"]));
+    }
+
+    #[test]
+    fn an_omitted_object_keeps_its_unknown_members() {
+        #[derive(Default, Serialize, Deserialize)]
+        #[serde(default)]
+        struct Crop {
+            left: u8,
+        }
+        #[derive(Serialize, Deserialize)]
+        struct Photo {
+            #[serde(default, skip_serializing_if = "is_uncropped")]
+            crop: Crop,
+        }
+        fn is_uncropped(crop: &Crop) -> bool {
+            crop.left == 0
+        }
+        let edited = edit(
+            json!({"crop": {"left": 1, "top": 2}}),
+            |photo: &mut Photo| photo.crop.left = 0,
+        );
+        assert_eq!(edited, json!({"crop": {"top": 2}}));
     }
 }

@@ -39,6 +39,8 @@ pub(super) struct Delivery {
     files: Vec<FileRef>,
     /// The store's revision and the length of the access history when `files` was listed.
     listed_at: Option<(u64, usize)>,
+    /// The number of files that neither side has, and that are not yet reported.
+    lost_files: usize,
     probe_at: Instant,
     probe_delay: Duration,
     counts: Counts,
@@ -72,6 +74,7 @@ impl Delivery {
             node,
             files: Vec::new(),
             listed_at: None,
+            lost_files: 0,
             probe_at: now,
             probe_delay: MIN_PROBE_DELAY,
             counts: Counts::default(),
@@ -81,6 +84,11 @@ impl Delivery {
 
     pub(super) fn node(&self) -> Did {
         self.node
+    }
+
+    /// Takes the number of this device's files that were found to be neither here nor at the host.
+    pub(super) fn take_lost_files(&mut self) -> usize {
+        std::mem::take(&mut self.lost_files)
     }
 
     /// Records the host's confirmations of files, and asks about the other files if that is due.
@@ -104,6 +112,11 @@ impl Delivery {
             replica.files_mut().confirm_files(&stored, node)?;
             self.probe_soon(now);
         }
+        let sync = replica.sync();
+        let is_lost = |file: &mut FileRef| {
+            sync.peer_lacks_file(&node, &file.id) && !sync.files().is_complete(&file.id)
+        };
+        self.lost_files += self.files.extract_if(.., is_lost).count();
         if is_level && self.files.is_empty() {
             self.progress_at = None;
             return Ok(DeliveryState::Complete);

@@ -398,6 +398,10 @@ impl SyncedSpace {
         let state = delivery.check(connection, replica, now)?;
         turn.wake_by(delivery.next_check(now));
         let space = self.id;
+        let lost_files = delivery.take_lost_files();
+        if lost_files > 0 {
+            turn.shared.notify(Notice::FilesMissing(space, lost_files));
+        }
         match state {
             DeliveryState::InProgress => return Ok(false),
             DeliveryState::Complete => {

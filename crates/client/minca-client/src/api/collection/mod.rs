@@ -15,6 +15,7 @@ use std::{fmt, io};
 
 use minca_record::did::Did;
 use minca_record::json::Value;
+use minca_record::record_key::{is_shared_key, owner_part};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -317,6 +318,9 @@ impl<T: Serialize + DeserializeOwned> Collection<T> {
         key: &str,
         mut change: impl FnMut(Option<T>) -> Result<Value>,
     ) -> Result<Item<T>> {
+        if owner_part(key).is_none() && !is_shared_key(key) {
+            return Err(WriteError::NotAKey.into());
+        }
         loop {
             if let Some(item) = self.try_write(Some(key), &[], &mut change)? {
                 return Ok(item);

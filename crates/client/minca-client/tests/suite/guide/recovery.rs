@@ -21,7 +21,10 @@ async fn recover(
     let data = DataFolder::new(&directory.join("data"), &directory.join("state"))?;
     let client = Client::new(data.create("Me", account, passphrase)?);
     for outcome in client.hosts().recover(host).await? {
-        outcome.result?;
+        // One space can fail alone, for example if the account was removed from it.
+        if let Err(error) = outcome.result {
+            eprintln!("Not recovered: {}: {error}", outcome.space);
+        }
     }
     Ok(client)
 }
