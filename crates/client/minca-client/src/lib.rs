@@ -117,7 +117,8 @@ pub mod error {
 
 /// Files that are attached to records. See [`Collection::create_with_file`] and [`SpaceHandle::read_file`].
 ///
-/// A sync uploads files, but downloads only records. [`SpaceHandle::absent_files`] lists the files that this device
+/// A sync uploads files, but downloads only records unless the device has a mirror.
+/// [`SpaceHandle::absent_files`] lists the files that this device
 /// lacks, and [`SpaceHandle::download_file`] downloads one.
 ///
 /// ```no_run
@@ -146,6 +147,16 @@ pub mod files {
     pub use {
         crate::storage::files::{FileError, OpenError, SealedFile, content_length},
         minca_record::files::FileRef,
+    };
+}
+
+/// The state of an account's mirrors, and the versions that no copy has. See [`MemberFolder::add_mirror`].
+pub mod copies {
+    #[doc(inline)]
+    pub use {
+        crate::api::{Gap, IncompleteMirror},
+        crate::folder::ListedMirror,
+        crate::replica::mirrors::MirrorFailure,
     };
 }
 

@@ -1,12 +1,15 @@
 //! `holdfast member mirror`: manages the extra directories that this device syncs its spaces with.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-use anyhow::{Result, bail};
+use anyhow::{Result, bail, ensure};
 use clap::Subcommand;
 
+use super::FolderArgs;
+use super::hints::print_notices;
 use super::output::Output;
-use minca_client::MemberFolder;
+use super::sync::print_space_summaries;
+use minca_client::Client;
 use minca_client::advanced::replica::mirrors::is_available;
 
 /// `holdfast member mirror …`
@@ -14,7 +17,7 @@ use minca_client::advanced::replica::mirrors::is_available;
 pub enum MirrorCommand {
     /// Sync all spaces with a directory, now and whenever a command opens them.
     ///
-    /// A mirror contains versions and files, but no keys.
+    /// A mirror contains versions and files, but no keys. Each sync downloads every file for it.
     Add {
         /// The directory, which is created if necessary.
         directory: PathBuf,
@@ -24,22 +27,22 @@ pub enum MirrorCommand {
         /// The directory.
         directory: PathBuf,
     },
-    /// List this device's mirrors.
+    /// List this state directory's mirrors, and when each was last complete.
     List,
 }
 
-pub(super) fn run(folder: &MemberFolder, command: &MirrorCommand, out: Output<'_>) -> Result<()> {
+pub(super) async fn run(
+    location: &FolderArgs,
+    command: &MirrorCommand,
+    out: Output<'_>,
+) -> Result<()> {
     match command {
         MirrorCommand::Add { directory } => {
-            folder.add_mirror(directory)?;
-            for entry in folder.spaces()? {
-                folder.replica(&entry)?;
-            }
-            writeln!(out, "Added the mirror {}", directory.display())?;
+            add(&Client::new(location.open()?), directory, out).await?
         }
         MirrorCommand::Remove { directory } => {
             let path = directory.display();
-            if !folder.remove_mirror(directory)? {
+            if !location.open()?.remove_mirror(directory)? {
                 bail!("{path} is not a mirror: run `holdfast member mirror list` to list them");
             }
             writeln!(
@@ -48,15 +51,33 @@ pub(super) fn run(folder: &MemberFolder, command: &MirrorCommand, out: Output<'_
             )?;
         }
         MirrorCommand::List => {
-            for path in folder.mirrors()? {
-                let note = if is_available(&path) {
+            for mirror in location.mirrors()? {
+                let note = if is_available(&mirror.path) {
                     ""
                 } else {
                     " (unavailable)"
                 };
-                writeln!(out, "{}{note}", path.display())?;
+                let state = match mirror.complete_at {
+                    Some(time) => format!("last complete {}", units::format_time(time.seconds())),
+                    None => "not complete yet".to_owned(),
+                };
+                writeln!(out, "{}{note}: {state}", mirror.path.display())?;
             }
         }
     }
     Ok(())
+}
+
+async fn add(client: &Client, directory: &Path, out: Output<'_>) -> Result<()> {
+    client.folder().add_mirror(directory)?;
+    let outcomes = Box::pin(client.sync()).await;
+    print_notices(client, false, out)?;
+    let synced = print_space_summaries(client, &outcomes?, false, out);
+    let path = directory.display();
+    ensure!(
+        client.folder().mirror_complete_at(directory)?.is_some(),
+        "the mirror {path} was added, but is not complete: run `holdfast member sync` to retry"
+    );
+    writeln!(out, "Added the mirror {path}")?;
+    synced
 }

@@ -162,7 +162,7 @@ async fn dispatch(args: &MemberArgs, out: output::Output<'_>) -> Result<()> {
         Command::Init(args) => unlock::init(location, args, out),
         Command::Passphrase(args) => unlock::set_passphrase(&folder()?, args, out),
         Command::RecoveryCode(args) => unlock::recovery_code(&folder()?, args, out),
-        Command::Mirror(args) => mirrors::run(&folder()?, args, out),
+        Command::Mirror(args) => mirrors::run(location, args, out).await,
         Command::Join(args) => join::join(location, args, out).await,
         Command::Recover(args) => join::recover(location, args, out).await,
         Command::Found(args) => spaces::found(client()?, args, out),

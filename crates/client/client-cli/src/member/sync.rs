@@ -60,20 +60,24 @@ pub(super) async fn sync(client: Client, args: &SyncArgs, out: Output<'_>) -> Re
     }
     let mut outcomes = outcomes?;
     let is_local = |outcome: &SyncOutcome| matches!(outcome.result, Err(ClientError::NoHost));
-    if !outcomes.is_empty() && outcomes.iter().all(is_local) {
+    let has_mirror = !client.folder().mirrors()?.is_empty();
+    let has_spaces = !outcomes.is_empty();
+    if has_spaces && outcomes.iter().all(is_local) {
         print_notices(&client, args.json, out)?;
-        bail!(ClientError::NoHost);
+        ensure!(has_mirror, ClientError::NoHost);
     }
     for local in outcomes.extract_if(.., |outcome| is_local(outcome)) {
-        if !args.json {
-            writeln!(
-                out,
-                "Skipped {}, which has no host",
-                space_name(&client, local.space)
-            )?;
+        if args.json {
+            continue;
+        }
+        let name = space_name(&client, local.space);
+        if has_mirror {
+            writeln!(out, "{name} has no host, so it syncs only with the mirrors")?;
+        } else {
+            writeln!(out, "Skipped {name}, which has no host")?;
         }
     }
-    if outcomes.is_empty() && !args.json {
+    if !has_spaces && !args.json {
         writeln!(out, "This member has no spaces to sync.")?;
     }
     let mut last_notice = None;
@@ -209,6 +213,14 @@ async fn watch_spaces(client: Client, space: Option<ContentId>, out: Output<'_>)
         )
     };
     let version_counts = spaces.into_iter().map(version_count).collect();
+    // A watch often has its own state directory, which does not share the other commands' mirrors.
+    let mirrors = client.folder().mirrors()?;
+    if mirrors.is_empty() {
+        writeln!(out, "This state directory has no mirror.")?;
+    }
+    for mirror in mirrors {
+        writeln!(out, "Mirroring to {}", mirror.display())?;
+    }
     let events = client.events();
     match space {
         Some(space) => client.start_syncing_only(&[space])?,

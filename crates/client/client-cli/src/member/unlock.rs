@@ -12,6 +12,7 @@ use zeroize::Zeroizing;
 
 use super::output::{Output, escape_control, print_json};
 use crate::member::program::{Advice, MEMBER};
+use minca_client::copies::ListedMirror;
 use minca_client::error::FolderError;
 use minca_client::{Account, AccountSummary, DataFolder, MemberFolder, SystemRandomness};
 
@@ -114,6 +115,12 @@ impl FolderArgs {
     pub fn unlock_account(&self, out: Output<'_>) -> Result<Account> {
         let data = self.data_folder()?;
         self.unlock(&data, &self.select(&data)?, None, out)
+    }
+
+    /// Lists the selected account's mirrors, even while a watch has locked the state directory.
+    pub(super) fn mirrors(&self) -> Result<Vec<ListedMirror>> {
+        let data = self.data_folder()?;
+        Ok(data.mirrors(&self.select(&data)?)?)
     }
 
     /// Unlocks and opens the selected account.

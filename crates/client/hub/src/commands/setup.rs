@@ -5,6 +5,7 @@ use std::{fmt, fs};
 
 use anyhow::{Context, Result, bail, ensure};
 use client_cli::member::escape_control;
+use minca_client::advanced::folder::check_mirror_is_local;
 use minca_client::advanced::replica::mirrors::has_space;
 use minca_client::advanced::resolve_invite;
 use minca_client::{ClientError, Visibility};
@@ -175,6 +176,7 @@ pub(super) async fn clone(
         },
     };
     if let Some(mirror) = mirror {
+        check_mirror_is_local(mirror)?;
         ensure!(
             has_space(mirror, space),
             "{mirror:?} does not have this folder, or cannot be read: connect the drive, and name the \

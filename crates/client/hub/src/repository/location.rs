@@ -7,6 +7,7 @@ use std::{env, fs, io};
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use clap::Args;
 use client_cli::member::FolderArgs;
+use minca_client::advanced::folder::check_mirror_is_local;
 use minca_client::{Account, Client, DataFolder};
 use minca_record::content_id::ContentId;
 use serde::{Deserialize, Serialize};
@@ -148,6 +149,7 @@ impl Location {
     /// Fails unless `path` can become a mirror of this working directory. The parent of `path` must exist,
     /// because a missing parent usually means that the drive is not mounted.
     pub(crate) fn check_new_mirror(&self, path: &Path) -> Result<()> {
+        check_mirror_is_local(path)?;
         let path = std::path::absolute(path)?;
         let mut candidates = path.ancestors().take(2);
         let existing = candidates.find_map(|candidate| candidate.canonicalize().ok());

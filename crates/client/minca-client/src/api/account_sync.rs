@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use clock::UnixTime;
+use futures::FutureExt;
 use minca_hosting::constants::{CARRY_CLOSED, PASSES};
 use minca_hosting::pass::pass_key;
 use minca_hosting::status::Status;
@@ -11,6 +12,7 @@ use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 
 use super::addresses::AddressBook;
+use super::gaps::report_gaps;
 use super::host_notices::{HostWarnings, origin_of};
 use super::leaving::Leaving;
 use super::registry::record_membership;
@@ -46,7 +48,8 @@ impl<'a> AccountSync<'a> {
     /// Takes the account's lock, and [updates its hosts](AccountSync::update_hosts).
     pub(super) async fn sync_account(self) -> Result<PassAge> {
         let _lock = self.shared.lock_account().await;
-        Box::pin(self.update_hosts()).await
+        // Erasing the type keeps the callers' futures within the compiler's recursion limit.
+        self.update_hosts().boxed().await
     }
 
     /// Returns an active host that has not had its [`turn`].
@@ -300,6 +303,7 @@ impl<'a> AccountSync<'a> {
         let mut pass_age = PassAge::Established;
         // Reload the list each time: syncing the registry may reveal a host added by another device.
         let mut updated = BTreeSet::new();
+        let mut has_failed = false;
         while let Some(host) = self.next_host(&updated)? {
             // If the sync reveals that another device has replaced the subscription or the carry
             // space, the replacement gets its own turn.
@@ -308,6 +312,7 @@ impl<'a> AccountSync<'a> {
                 Ok(PassAge::New) => pass_age = PassAge::New,
                 Ok(PassAge::Established) => {}
                 Err(error) => {
+                    has_failed = true;
                     let is_refused = error.is_admission_denied()
                         || matches!(error, ClientError::SubscriptionEnded(_));
                     let mut active = AddressBook::new(self.shared).active_hosts()?.into_iter();
@@ -321,6 +326,9 @@ impl<'a> AccountSync<'a> {
                     }
                 }
             }
+        }
+        if !updated.is_empty() && !has_failed {
+            report_gaps(self.shared, &self.shared.open_registry()?.lock());
         }
         Box::pin(self.close_unused_carry_spaces()).await?;
         Ok(pass_age)

@@ -221,6 +221,9 @@ impl Client {
     /// processes' writes to the data folder, and does a member's upkeep, such as key changes. It uploads attached
     /// files, and downloads them [on request](SpaceHandle::download_file).
     ///
+    /// The client pulls from each other host every 3 to 5 minutes, and carries versions and files between the hosts.
+    /// A device with a [mirror](MemberFolder::add_mirror) downloads every file.
+    ///
     /// # Errors
     /// [`ClientError::Folder`](super::ClientError::Folder) if the spaces cannot be listed.
     ///

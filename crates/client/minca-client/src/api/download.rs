@@ -1,4 +1,4 @@
-//! Downloads an attached file from one of its space's hosts (05 §16.6).
+//! Downloads attached files from their space's hosts (05 §16.6).
 
 use std::time::Duration;
 
@@ -7,10 +7,10 @@ use minca_record::files::FileRef;
 
 use super::open_spaces::Claim;
 use super::shared::Shared;
-use super::transfers::Transfers;
-use super::{ClientError, Result, nodes_to_dial};
+use super::transfers::{PassAge, Transfers, close_after_error};
+use super::{ClientError, Notice, Result, nodes_to_dial};
 use crate::connection::reconnect::ReconnectBackoff;
-use crate::connection::{ConnectionError, FetchError};
+use crate::connection::{Connection, ConnectionError, FetchError};
 use crate::folder::FolderError;
 use crate::folder::entry::SpaceEntry;
 use crate::replica::Replica;
@@ -18,6 +18,9 @@ use crate::sync::TransferError;
 
 /// Effectively infinite. The sync state machine ends a stalled fetch itself.
 const NO_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
+
+/// The number of files that are requested at once when a whole space is downloaded.
+pub(super) const BATCH_SIZE: usize = 8;
 
 /// Downloads a file over a connection of its own.
 #[derive(Clone, Copy, Debug)]
@@ -52,6 +55,72 @@ impl<'a> Downloader<'a> {
             }
         }
         Err(ClientError::FileUnavailable(failures))
+    }
+
+    /// Asks each of `hosts` for the files that this device still lacks. A failure is a notice.
+    pub(super) async fn download_absent(
+        self,
+        entry: &mut SpaceEntry,
+        hosts: &[String],
+        replica: &mut Claim,
+    ) {
+        let mut absent = replica.lock().files().absent_files();
+        for url in hosts {
+            while !absent.is_empty() {
+                // The largest files are the likeliest not to fit.
+                absent.sort_by_key(|file| file.size);
+                let result = Box::pin(self.download_batches(entry, url, replica, &absent)).await;
+                let count = absent.len();
+                absent = replica.lock().files().absent_files();
+                match result {
+                    Ok(()) => break,
+                    Err(ClientError::Sync { .. }) if absent.len() < count => {}
+                    Err(error @ ClientError::Transfer(_)) => {
+                        return self.shared.notify(Notice::Failed(error));
+                    }
+                    Err(error) => {
+                        self.shared.notify(Notice::Failed(error));
+                        break;
+                    }
+                }
+            }
+        }
+    }
+
+    /// Skips the files that the host does not provide.
+    async fn download_batches(
+        self,
+        entry: &mut SpaceEntry,
+        url: &str,
+        replica: &mut Claim,
+        files: &[FileRef],
+    ) -> Result<()> {
+        let mut connection = Transfers::new(self.shared)
+            .pull(entry, url, replica, PassAge::Established)
+            .await?;
+        let node = connection.node();
+        for batch in files.chunks(BATCH_SIZE) {
+            for file in batch {
+                connection.queue_fetch(&mut replica.lock(), *file, None);
+            }
+            let has_ended = |replica: &Replica| {
+                !batch
+                    .iter()
+                    .any(|file| replica.sync().is_fetching(&node, &file.id))
+            };
+            if let Err(error) = connection.drive(replica, NO_TIMEOUT, has_ended).await {
+                return Err(close_after_error(connection, replica, error).await);
+            }
+            let stored = finish_batch(&mut connection, &mut replica.lock(), batch);
+            if let Err(error) = stored {
+                connection.close(replica).await;
+                return Err(error.into());
+            }
+            // This empties the cache, whose disk may be small. The sync's last exchange reports a failure.
+            let _ = replica.lock().sync_mirrors();
+        }
+        connection.close(replica).await;
+        Ok(())
     }
 
     /// Returns an error only for a local failure, with which another host would not help.
@@ -100,6 +169,28 @@ impl<'a> Downloader<'a> {
             return result;
         }
     }
+}
+
+/// Takes the results of fetches that have ended. Fails if a file could not be stored, and deletes that file's
+/// partial download, so that a full disk has room for the database again.
+pub(super) fn finish_batch(
+    connection: &mut Connection,
+    replica: &mut Replica,
+    batch: &[FileRef],
+) -> Result<(), TransferError> {
+    let mut result = Ok(());
+    for file in batch {
+        if let Some(Err(error @ TransferError::Storage(_))) = connection.take_fetch_result(&file.id)
+        {
+            let files = replica.sync_mut().files_mut();
+            // The cached chunks of a damaged file may be their only intact copies.
+            if !files.is_complete(&file.id) && !files.is_damaged(&file.id) {
+                let _ = files.remove(&file.id);
+            }
+            result = Err(error);
+        }
+    }
+    result
 }
 
 /// How the download from one host ended.

@@ -5,7 +5,7 @@ use std::fmt;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 
-use super::{ClientError, HostNotice};
+use super::{ClientError, Gap, HostNotice, IncompleteMirror};
 use crate::replica::{MaintenanceEvent, Replica, WriteError};
 
 /// An event for the user, from [`Client::take_notices`](super::Client::take_notices). Its `Display`
@@ -41,6 +41,10 @@ pub enum Notice {
     AllAddressesLeft(String),
     /// Neither a host nor this device has this many of a space's files.
     FilesMissing(ContentId, usize),
+    /// A mirror lacks versions or files after a sync.
+    MirrorIncomplete(IncompleteMirror),
+    /// No reachable host or mirror has these versions of a space. Each gap is reported once.
+    Gaps(ContentId, Vec<Gap>),
     /// A host warns of a loss of service or data.
     Host(HostNotice),
     /// A step failed without failing the call. Unless the call was forced, the next sync retries it.
@@ -50,7 +54,10 @@ pub enum Notice {
 impl Notice {
     /// Returns whether something that the user asked for did not happen.
     pub fn is_failure(&self) -> bool {
-        matches!(self, Notice::Failed(_) | Notice::JoinFailed(_))
+        matches!(
+            self,
+            Notice::Failed(_) | Notice::JoinFailed(_) | Notice::MirrorIncomplete(_)
+        )
     }
 
     /// Returns a notice for a member whose device cannot make a key change that is due.
@@ -117,6 +124,18 @@ Notice::WritesDiscarded(space, count) => write!(f, "Warning: {count} of this dev
                 "Warning: neither the host nor this device has {count} of the files in {space}. Sync \
                  the device that added them, which may have the only copy."
             ),
+            Notice::MirrorIncomplete(mirror) => mirror.fmt(f),
+            Notice::Gaps(space, gaps) => {
+                write!(
+                    f,
+                    "Warning: no reachable host or mirror has some versions of {space} (gaps: {}).",
+                    gaps.len()
+                )?;
+                if let Some(gap) = gaps.first() {
+                    write!(f, " The device {} wrote one in {:?}.", gap.author, gap.collection)?;
+                }
+                f.write_str(" Sync the devices that wrote them. This warning is not repeated.")
+            }
             Notice::Host(notice) => write!(f, "Notice from {}: {notice}", notice.origin),
             Notice::Failed(error) => write!(f, "Warning: {error}"),
         }

@@ -31,6 +31,11 @@ const FIRST_HELLO_RETRY: Duration = Duration::from_secs(2);
 /// The shortest interval between visits to a host.
 const VISIT_INTERVAL: Duration = Duration::from_secs(20);
 
+/// A host is visited after this long even if nothing has changed here, because it may have other devices' writes.
+/// Each space adds up to `MAX_PULL_OFFSET`, which spreads the connections of an account's spaces.
+const PULL_INTERVAL: Duration = Duration::from_secs(180);
+const MAX_PULL_OFFSET: Duration = Duration::from_secs(120);
+
 /// The longest delay before a host is tried again.
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(3600);
 
@@ -61,6 +66,8 @@ struct Host {
     /// The store's revision when this host last had all that it accepts.
     visited_revision: Option<u64>,
     visit_at: Instant,
+    /// When this host was last in sync, or last failed.
+    tried_at: Instant,
 }
 
 enum State {
@@ -340,30 +347,52 @@ impl Session {
         }
     }
 
-    /// Starts a move to a later host that lacks changes, or else back to an earlier one. Every host thus gets
-    /// every change, and devices meet again after a failover. Call this once the connected host has all that
-    /// it accepts. Returns when to call it again.
+    /// Starts a move to a later host that lacks changes or is due for a pull, or else back to an earlier one.
+    /// Every host thus gets every change, and devices meet again after a failover. Call this once the connected
+    /// host has all that it accepts. Returns when to call it again.
     pub(super) fn visit_other_hosts(&mut self, replica: &mut Replica) -> Option<Instant> {
         let State::Connected(link) = &mut self.state else {
             return None;
         };
         let revision = Some(replica.store().revision());
-        self.hosts.get_mut(self.current)?.visited_revision = revision;
+        let now = Instant::now();
+        let connected = self.hosts.get_mut(self.current)?;
+        connected.visited_revision = revision;
+        connected.tried_at = now;
         if link.successor.is_some() {
             return None;
         }
-        let now = Instant::now();
-        let later = (self.current + 1..self.hosts.len())
-            .filter(|index| self.hosts[*index].visited_revision != revision);
-        let (index, due_at) = later
+        let offset = MAX_PULL_OFFSET * u32::from(replica.space().id().digest()[0]) / 256;
+        let next_visit = |index: usize| {
+            let host = &self.hosts[index];
+            if index > self.current && host.visited_revision == revision {
+                host.next_visit()
+                    .max(host.tried_at + PULL_INTERVAL + offset)
+            } else {
+                host.next_visit()
+            }
+        };
+        let (index, due_at) = (self.current + 1..self.hosts.len())
             .chain(0..self.current)
-            .map(|index| (index, self.hosts[index].next_visit().max(now)))
+            .map(|index| (index, next_visit(index).max(now)))
             .min_by_key(|(_, due_at)| *due_at)?;
         if due_at > now {
             return Some(due_at);
         }
         link.successor = Some((index, dial(&self.hosts[index].url, replica)));
         None
+    }
+
+    /// Makes a visit to each host due, although no version is new.
+    pub(super) fn request_visits(&mut self) {
+        for host in &mut self.hosts {
+            host.visited_revision = None;
+        }
+    }
+
+    /// Returns whether each host has been in sync, or has failed, since `time`.
+    pub(super) fn has_tried_all_hosts_since(&self, time: Instant) -> bool {
+        self.hosts.iter().all(|host| host.tried_at >= time)
     }
 
     /// Drops the connection or the attempt, without a close frame.
@@ -461,6 +490,7 @@ impl Host {
             retry_at: now,
             visited_revision: None,
             visit_at: now,
+            tried_at: now,
         }
     }
 
@@ -468,6 +498,7 @@ impl Host {
         // The host chooses `Retry-After`, which must not overflow the clock.
         let delay = self.backoff.next_delay(reason).min(MAX_RETRY_DELAY);
         self.retry_at = Instant::now() + delay;
+        self.tried_at = Instant::now();
     }
 
     fn next_visit(&self) -> Instant {

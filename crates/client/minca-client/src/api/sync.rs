@@ -1,23 +1,29 @@
 //! Syncs spaces with their hosts and runs the maintenance that follows.
 
 use clock::UnixTime;
+use futures::FutureExt;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::version::Version;
 
 use super::account_sync::AccountSync;
 use super::addresses::check_address_in;
+use super::download::Downloader;
+use super::gaps::report_gaps;
 use super::host_notices::HostWarnings;
 use super::invites::Invites;
 use super::joining::Joining;
+use super::mirror_check::MirrorCheck;
 use super::open_spaces::Claim;
 use super::registry::record_membership;
 use super::shared::Shared;
 use super::transfers::{PassAge, Transfers, close_after_error};
 use super::{ClientError, Notice, Result, nodes_to_dial, parse_node_url};
+use crate::connection::ConnectionError;
 use crate::folder::FolderError;
 use crate::folder::entry::{Purpose, SpaceEntry, is_same_node};
 use crate::replica::Replica;
+use crate::sync::SyncStatus;
 
 /// The result of syncing one space with one host.
 #[derive(Debug)]
@@ -102,9 +108,12 @@ impl<'a> SpaceSync<'a> {
         };
         let registry_before = registry_size()?;
         let mut outcomes = Vec::new();
+        let mut mirrors = MirrorCheck::start(self.shared)?;
         for mut entry in entries {
-            let synced = self.sync_space(&mut entry, new_nodes, pass_age, &mut outcomes);
-            if let Err(error) = Box::pin(synced).await {
+            let synced =
+                self.sync_space(&mut entry, new_nodes, pass_age, &mut outcomes, &mut mirrors);
+            // Erasing the type keeps the callers' futures within the compiler's recursion limit.
+            if let Err(error) = synced.boxed().await {
                 outcomes.push(SyncOutcome {
                     space: entry.space.id(),
                     url: None,
@@ -116,6 +125,12 @@ impl<'a> SpaceSync<'a> {
         if registry_size()? != registry_before {
             AccountSync::new(self.shared).sync_account().await?;
         }
+        match mirrors.finish() {
+            Ok(found) => self
+                .shared
+                .notify_all(found.into_iter().map(Notice::MirrorIncomplete)),
+            Err(error) => self.shared.notify(Notice::Failed(error)),
+        }
         Ok(outcomes)
     }
 
@@ -125,6 +140,7 @@ impl<'a> SpaceSync<'a> {
         new_nodes: &[String],
         pass_age: PassAge,
         outcomes: &mut Vec<SyncOutcome>,
+        mirrors: &mut MirrorCheck<'_>,
     ) -> Result<()> {
         let mut replica = self.shared.claim(entry).await?;
         // An open space may lack what other processes have written. The second exchange reports a failure.
@@ -140,10 +156,14 @@ impl<'a> SpaceSync<'a> {
             }
         }
         if nodes.is_empty() {
+            if mirrors.has_mirrors() {
+                self.finish_space(entry, &mut replica, &[], mirrors).await?;
+            }
             return Err(ClientError::NoHost);
         }
         // A key change must not reach a host ahead of the closing of its links.
         Invites::new(self.shared).end_links(entry, &mut replica.lock())?;
+        let first_outcome = outcomes.len();
         for node in nodes {
             let result = self
                 .sync_with_current_key(entry, &node, &mut replica, pass_age)
@@ -169,10 +189,52 @@ impl<'a> SpaceSync<'a> {
                 result,
             });
         }
-        replica.lock().sync_mirrors().map_err(FolderError::from)?;
+        self.finish_space(entry, &mut replica, &outcomes[first_outcome..], mirrors)
+            .await?;
         self.shared
             .notify_all(Notice::for_exposed_key(&replica.lock()));
         Invites::new(self.shared).renew_links(entry, &replica).await
+    }
+
+    /// Completes the mirrors and reports gaps. `outcomes` has the result for each of the space's hosts.
+    async fn finish_space(
+        self,
+        entry: &mut SpaceEntry,
+        replica: &mut Claim,
+        outcomes: &[SyncOutcome],
+        mirrors: &mut MirrorCheck<'_>,
+    ) -> Result<()> {
+        let mut reached = Vec::new();
+        let mut is_interrupted = false;
+        for outcome in outcomes {
+            match &outcome.result {
+                // A host that refuses uploads still serves downloads.
+                Ok(_) | Err(ClientError::FilesNotStored | ClientError::DamagedFile) => {
+                    reached.extend(outcome.url.clone())
+                }
+                Err(ClientError::Sync {
+                    source:
+                        ConnectionError::TimedOut {
+                            status: SyncStatus::Unacknowledged(_),
+                            ..
+                        },
+                    ..
+                }) => reached.extend(outcome.url.clone()),
+                Err(ClientError::Sync { .. }) => is_interrupted = true,
+                Err(_) => {}
+            }
+        }
+        if mirrors.has_mirrors() && replica.lock().mirrors_files() {
+            Box::pin(Downloader::new(self.shared).download_absent(entry, &reached, replica)).await;
+            replica.lock().rescan_mirrors();
+        }
+        let mut replica = replica.lock();
+        replica.sync_mirrors().map_err(FolderError::from)?;
+        let is_current = outcomes.is_empty() || !reached.is_empty();
+        if is_current && !is_interrupted {
+            report_gaps(self.shared, &replica);
+        }
+        mirrors.add(&replica, is_current)
     }
 
     /// Syncs with one host, and starts again if the device key is replaced meanwhile.

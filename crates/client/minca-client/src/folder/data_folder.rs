@@ -6,6 +6,7 @@ use std::path::{Component, Path, PathBuf};
 use minca_record::content_id::ContentId;
 
 use super::accounts::{self, AccountSummary};
+use super::mirror_list::{self, ListedMirror};
 use super::state::DeviceState;
 use super::vault::Vault;
 use super::{FolderError, MemberFolder};
@@ -129,6 +130,14 @@ impl DataFolder {
             }
         }
         Ok(selected.clone())
+    }
+
+    /// Lists this device's mirrors for an account. This works while another process has opened the account.
+    ///
+    /// # Errors
+    /// [`FolderError::Storage`] if the list cannot be read.
+    pub fn mirrors(&self, summary: &AccountSummary) -> Result<Vec<ListedMirror>, FolderError> {
+        Ok(mirror_list::load(&self.state_of(summary))?)
     }
 
     /// Unlocks an account with this device's wrap, or else with `secret`, which is the passphrase

@@ -16,6 +16,7 @@ mod accounts;
 mod data_folder;
 pub mod entry;
 mod migration;
+mod mirror_list;
 mod monitor;
 mod spaces;
 mod state;
@@ -36,6 +37,7 @@ use thiserror::Error;
 
 pub use accounts::AccountSummary;
 pub use data_folder::DataFolder;
+pub use mirror_list::{ListedMirror, check_mirror_is_local};
 pub use monitor::FolderMonitor;
 
 use crate::identity::randomness::{Randomness, RandomnessError, SystemRandomness};
@@ -111,6 +113,12 @@ pub enum FolderError {
     /// A directory cannot be used as a mirror.
     #[error("{0}: a mirror must be outside the data folder, and its path must be valid UTF-8")]
     InvalidMirror(PathBuf),
+    /// A mirror's path is a URL or an rclone remote. The error omits it, because it may contain a password.
+    #[error(
+        "a mirror must be a local directory, not a URL or an rclone remote: to copy a mirror to a bucket, see \
+         the guide \"Keep your own copy\" (docs/own-copy.md)"
+    )]
+    RemoteMirror,
     /// A file is malformed.
     #[error("{path}: expected {expected}")]
     Malformed {
@@ -157,6 +165,8 @@ struct DiskLocation {
     data: DataFolder,
     summary: AccountSummary,
     state: DeviceState,
+    /// Held while the list of mirrors is read, changed and saved.
+    mirror_list_lock: Mutex<()>,
 }
 
 impl MemberFolder {
@@ -199,6 +209,7 @@ impl MemberFolder {
                 data: data.clone(),
                 summary: summary.clone(),
                 state,
+                mirror_list_lock: Mutex::default(),
             }),
             mirrored_successor: Mutex::default(),
         })
@@ -560,10 +571,11 @@ impl MemberFolder {
     }
 
     /// Adds a mirror for the replicas that this device opens from now on, and creates its directory
-    /// with a marker file. The mirror is skipped while that file is missing.
+    /// with a marker file. The mirror is skipped while that file is missing. Each sync then downloads every
+    /// file, or reports [`Notice::MirrorIncomplete`](crate::Notice::MirrorIncomplete).
     ///
     /// # Errors
-    /// [`FolderError::InvalidMirror`] or [`FolderError::Storage`].
+    /// [`FolderError::InvalidMirror`], [`FolderError::RemoteMirror`] or [`FolderError::Storage`].
     pub fn add_mirror(&self, path: &Path) -> Result<(), FolderError> {
         self.add_mirror_with_access(path, Access::Owner)
     }
@@ -573,23 +585,29 @@ impl MemberFolder {
     /// mirror keeps its permissions.
     ///
     /// # Errors
-    /// [`FolderError::InvalidMirror`] or [`FolderError::Storage`].
+    /// [`FolderError::InvalidMirror`], [`FolderError::RemoteMirror`] or [`FolderError::Storage`].
     pub fn add_shared_mirror(&self, path: &Path) -> Result<(), FolderError> {
         self.add_mirror_with_access(path, Access::AllUsers)
     }
 
     fn add_mirror_with_access(&self, path: &Path, access: Access) -> Result<(), FolderError> {
         let disk = self.disk()?;
+        check_mirror_is_local(path)?;
         let path = resolve(path)?;
-        let mut mirrors = self.mirrors()?;
         if path.starts_with(&disk.data.path) || path.to_str().is_none() {
             return Err(FolderError::InvalidMirror(path));
         }
         mirrors::create(&path, access)?;
-        if !mirrors.contains(&path) {
-            mirrors.push(path);
-        }
-        Ok(disk.state.set_mirrors(&mirrors)?)
+        self.edit_mirrors(
+            |mirrors| match mirrors.iter_mut().find(|mirror| mirror.path == path) {
+                // The path may now lead to another drive.
+                Some(mirror) => mirror.complete_at = None,
+                None => mirrors.push(ListedMirror {
+                    path,
+                    complete_at: None,
+                }),
+            },
+        )
     }
 
     /// Stops using a mirror, without deleting its contents. Returns whether it was in use.
@@ -598,11 +616,48 @@ impl MemberFolder {
     /// [`FolderError`] if the list cannot be read or written.
     pub fn remove_mirror(&self, path: &Path) -> Result<bool, FolderError> {
         let path = resolve(path)?;
-        let mut mirrors = self.mirrors()?;
-        let was_used = mirrors.contains(&path);
-        mirrors.retain(|mirror| *mirror != path);
-        self.disk()?.state.set_mirrors(&mirrors)?;
+        let was_used = self.mirrors()?.contains(&path);
+        self.edit_mirrors(|mirrors| mirrors.retain(|mirror| mirror.path != path))?;
         Ok(was_used)
+    }
+
+    /// Returns when a sync last left the mirror at `path` with every version and file of every space.
+    ///
+    /// # Errors
+    /// [`FolderError`] if the list cannot be read.
+    pub fn mirror_complete_at(&self, path: &Path) -> Result<Option<UnixTime>, FolderError> {
+        let path = resolve(path)?;
+        let mirrors = mirror_list::load(self.state_path()?)?;
+        let mirror = mirrors.iter().find(|mirror| mirror.path == path);
+        Ok(mirror.and_then(|mirror| mirror.complete_at))
+    }
+
+    /// Returns the mirrors that the client keeps complete, which excludes [managed](DataFolder::manage_mirrors) ones.
+    pub(crate) fn account_mirrors(&self) -> Result<Vec<PathBuf>, FolderError> {
+        match &self.disk {
+            Some(disk) if disk.data.mirrored_space.is_none() => self.mirrors(),
+            _ => Ok(Vec::new()),
+        }
+    }
+
+    pub(crate) fn mark_mirror_complete(
+        &self,
+        path: &Path,
+        time: UnixTime,
+    ) -> Result<(), FolderError> {
+        self.edit_mirrors(|mirrors| {
+            if let Some(mirror) = mirrors.iter_mut().find(|mirror| mirror.path == path) {
+                mirror.complete_at = Some(time);
+            }
+        })
+    }
+
+    fn edit_mirrors(&self, edit: impl FnOnce(&mut Vec<ListedMirror>)) -> Result<(), FolderError> {
+        let disk = self.disk()?;
+        let _lock = disk.mirror_list_lock.lock();
+        let mut mirrors = mirror_list::load(disk.state.path())?;
+        edit(&mut mirrors);
+        Ok(mirror_list::save(disk.state.path(), &mirrors)?)
     }
 
     fn is_listed(&self, entry: &SpaceEntry) -> Result<bool, StorageError> {

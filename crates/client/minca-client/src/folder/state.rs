@@ -6,7 +6,7 @@
 //! device.key                        the signing key, sealed under the local key
 //! wrap.key                          opens this device's wrap of the seed; absent with a passphrase
 //! folder                            the paths of this directory and of its data folder
-//! mirrors.json                      the extra mirror directories
+//! mirrors.json                      the extra mirror directories, and when each was last complete
 //! origin                            the inode number and birth time of `lock`, which differ in a copy
 //! database/                         the versions of all spaces
 //! spaces/<space id>/spacekey%3A…    a copy of the space's sealed key ring
@@ -26,18 +26,16 @@ use std::time::UNIX_EPOCH;
 use clock::UnixTime;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
-use minca_record::json::{Object, Value};
 use minca_record::signing::SigningKey;
 
-use super::entry::string_list;
 use super::vault::WrapKey;
-use super::{FolderError, migration};
+use super::{FolderError, migration, mirror_list};
 use crate::identity::randomness::{SystemRandomness, random_bytes};
 use crate::storage::database::{Database, DatabaseFiles};
 use crate::storage::directory::Directory;
 use crate::storage::files::DiskFileStore;
 use crate::storage::local_store::{DatabaseError, LocalStore};
-use crate::storage::registry::{LocalKey, parse_object};
+use crate::storage::registry::LocalKey;
 use crate::storage::salvage::salvage;
 use crate::storage::writer::WriterState;
 use crate::storage::{StorageError, Warnings};
@@ -50,7 +48,6 @@ const DEVICE_KEY: &str = "device.key";
 const WRAP_KEY: &str = "wrap.key";
 const FOLDER: &str = "folder";
 const SPACES: &str = "spaces";
-const MIRRORS: &str = "mirrors.json";
 const DATABASE: &str = "database";
 /// A damaged database, until its readable versions have been copied.
 const DAMAGED_DATABASE: &str = "database.damaged";
@@ -214,17 +211,8 @@ impl DeviceState {
     }
 
     pub(super) fn mirrors(&self) -> Result<Vec<PathBuf>, StorageError> {
-        let remedy = "delete it and add the mirrors again";
-        let list = read_parsed(&self.path.join(MIRRORS), remedy, parse_object)?;
-        let paths = string_list(list.unwrap_or_default().get("mirrors"));
-        Ok(paths.into_iter().map(PathBuf::from).collect())
-    }
-
-    /// Saves the mirror directories, whose paths must be valid UTF-8.
-    pub(super) fn set_mirrors(&self, paths: &[PathBuf]) -> Result<(), StorageError> {
-        let paths = Value::array(paths.iter().filter_map(|path| path.to_str()));
-        let list = Object::from([("mirrors", paths)]);
-        write(&self.path.join(MIRRORS), &list.canonical())
+        let mirrors = mirror_list::load(&self.path)?.into_iter();
+        Ok(mirrors.map(|mirror| mirror.path).collect())
     }
 
     /// Opens the local data of a space, creating it if necessary.
@@ -387,7 +375,7 @@ fn read(path: &Path) -> Result<Option<Vec<u8>>, StorageError> {
     ignore_not_found(fs::read(path)).map_err(StorageError::at(path))
 }
 
-fn read_parsed<T>(
+pub(super) fn read_parsed<T>(
     path: &Path,
     remedy: &'static str,
     parse: impl FnOnce(&[u8]) -> Option<T>,
@@ -400,6 +388,6 @@ fn read_parsed<T>(
     parsed.transpose()
 }
 
-fn write(path: &Path, bytes: &[u8]) -> Result<(), StorageError> {
+pub(super) fn write(path: &Path, bytes: &[u8]) -> Result<(), StorageError> {
     write_atomic(path, bytes, 0o600).map_err(StorageError::at(path))
 }

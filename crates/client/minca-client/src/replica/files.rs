@@ -97,12 +97,12 @@ impl Files<'_> {
     }
 
     /// Returns those of `files` that a standing version references, and that this device has or else lacks.
-    fn standing_among(self, mut files: Vec<FileId>, is_complete: bool) -> Vec<FileRef> {
+    pub(crate) fn standing_among(self, mut files: Vec<FileId>, is_complete: bool) -> Vec<FileRef> {
         files.retain(|file| self.replica.sync.files().is_complete(file) == is_complete);
         self.standing_references(files)
     }
 
-    fn standing_references(self, mut files: Vec<FileId>) -> Vec<FileRef> {
+    pub(crate) fn standing_references(self, mut files: Vec<FileId>) -> Vec<FileRef> {
         let store = &self.replica.store;
         files.sort_unstable();
         files.dedup();

@@ -142,6 +142,7 @@ impl<'a> Ingest<'a> {
             Decision::Refuse(reason) => {
                 let version = &verified.version;
                 let id = verified.version.id();
+                self.store.gaps().mark_refused(id);
                 for sender in &senders {
                     self.refuse(*sender, Some(id), version.collection().into(), reason);
                 }

@@ -213,11 +213,13 @@ impl Device {
     /// Runs `hub member` on this device's account.
     #[track_caller]
     pub fn member(&self, arguments: &[&str]) -> Vec<u8> {
-        output(
-            self.isolate(Command::new(hub_binary()))
-                .arg("member")
-                .args(arguments),
-        )
+        output(&mut self.member_command(arguments))
+    }
+
+    pub fn member_command(&self, arguments: &[&str]) -> Command {
+        let mut command = self.isolate(Command::new(hub_binary()));
+        command.arg("member").args(arguments);
+        command
     }
 
     pub fn data_folder(&self) -> PathBuf {

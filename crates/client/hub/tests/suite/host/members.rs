@@ -153,9 +153,11 @@ fn withdrawn_changes_stay_with_their_author_and_readable_for_their_receivers() {
     );
 
     // The host refuses the account, so the removal arrives through a mirror.
-    for device in [&alice, &removed] {
-        device.member(&["mirror", "add", host.path("mirror").to_str().unwrap()]);
-    }
+    let mirror = host.path("mirror");
+    let add = ["mirror", "add", mirror.to_str().unwrap()];
+    alice.member(&add);
+    let error = failure(&mut removed.member_command(&add));
+    assert!(error.contains("was added, but is not complete"), "{error}");
     let is_refused = ["record", "checkout", "sync"].map(|command| {
         let output = removed.command(&[command]).output().unwrap();
         let error = String::from_utf8(output.stderr).unwrap();

@@ -140,6 +140,14 @@ impl RegistryListener {
         self.session.set_hosts(&mut self.replica, urls);
     }
 
+    /// Carries the registry between the account's hosts. Returns when to call this again.
+    pub(super) fn visit_other_hosts(&mut self) -> Option<Instant> {
+        if self.session.status(&self.replica) != Some(SyncStatus::Level) {
+            return None;
+        }
+        self.session.visit_other_hosts(&mut self.replica)
+    }
+
     /// Is ready after each step of the session. Failures are ignored, because the account's sync reports them.
     pub(super) fn poll_step(&mut self, context: &mut Context<'_>) -> Poll<()> {
         self.session

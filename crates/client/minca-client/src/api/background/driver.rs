@@ -12,6 +12,7 @@ use tokio::time::Instant;
 
 use super::account::{AccountSchedule, RegistryListener};
 use super::downloads::Downloads;
+use super::mirrors::MirrorSchedule;
 use super::space::{SyncState, SyncedSpace, Turn};
 use crate::api::shared::Shared;
 use crate::api::transfers::PassAge;
@@ -52,6 +53,7 @@ pub(super) struct Driver {
     /// The downloads of the spaces that have any.
     downloads: BTreeMap<ContentId, Downloads>,
     account: AccountSchedule,
+    mirrors: MirrorSchedule,
     listener: Option<RegistryListener>,
     folder: FolderMonitor,
     /// Whether the folder's list of spaces, or their hosts, may have changed.
@@ -69,6 +71,7 @@ impl Driver {
             spaces: BTreeMap::new(),
             downloads: BTreeMap::new(),
             account: AccountSchedule::new(),
+            mirrors: MirrorSchedule::new(),
             listener: None,
             folder: shared.folder().monitor()?,
             is_refresh_due: false,
@@ -207,12 +210,21 @@ impl Driver {
                 Err(error) => *state = fail(*space, error, shared),
             }
         }
-        if let Some(listener) = &mut self.listener
-            && listener.poll_step(context).is_ready()
-        {
-            turn.repeat();
+        if let Some(listener) = &mut self.listener {
+            turn.wake_by(listener.visit_other_hosts());
+            if listener.poll_step(context).is_ready() {
+                turn.repeat();
+            }
         }
         let due_at = turn.account.due_at();
+        // A sync of the account may add spaces, which the mirrors need too.
+        if due_at > Some(Instant::now()) {
+            let open = self.spaces.values_mut().filter_map(|state| match state {
+                SpaceState::Open(open) => Some(&mut **open),
+                SpaceState::Closed | SpaceState::Failed(_) => None,
+            });
+            turn.wake_by(Some(self.mirrors.poll(shared, open, now)));
+        }
         turn.wake_by(due_at);
         let wake_at = turn.wake_at;
         if due_at.is_some_and(|time| time <= Instant::now()) {

@@ -7,6 +7,8 @@ mod account;
 mod delivery;
 mod downloads;
 mod driver;
+mod mirrors;
+mod replication;
 mod space;
 
 use std::fmt;

@@ -12,7 +12,10 @@ use tokio::time::Instant;
 use super::account::AccountSchedule;
 use super::delivery::{Delivery, DeliveryState};
 use super::downloads::Downloads;
+use super::replication::Replication;
+use crate::api::gaps::GapMonitor;
 use crate::api::host_notices::HostWarnings;
+use crate::api::mirror_check::MirrorCheck;
 use crate::api::open_spaces::{ReplicaGuard, SharedReplica};
 use crate::api::shared::Shared;
 use crate::api::sync::SpaceSync;
@@ -99,6 +102,8 @@ pub(super) struct SyncedSpace {
     replica: Arc<SharedReplica>,
     hosts: Vec<String>,
     delivery: Option<Delivery>,
+    replication: Replication,
+    gaps: GapMonitor,
     reported_link: ReportedLink,
     reported_sync: ReportedSync,
     /// The hosts that have denied access, and have not been in sync since.
@@ -127,6 +132,8 @@ impl SyncedSpace {
             replica: Arc::clone(&shared_replica),
             hosts,
             delivery: None,
+            replication: Replication::new(!shared.folder().account_mirrors()?.is_empty()),
+            gaps: GapMonitor::default(),
             reported_link: ReportedLink::Nothing,
             reported_sync: ReportedSync::Nothing,
             denied_by: BTreeSet::new(),
@@ -162,6 +169,41 @@ impl SyncedSpace {
         self.reported_sync == ReportedSync::Synced(replica.store().revision())
     }
 
+    /// Returns whether versions or files are expected to arrive soon.
+    pub(super) fn is_transferring(&self, now: Instant) -> bool {
+        matches!(self.state(), SyncState::Connecting | SyncState::Syncing)
+            || self.session.is_moving()
+            || self.replication.expects_files(now)
+    }
+
+    /// Brings the mirrors up to date, and adds the space to `check`.
+    pub(super) fn check_mirrors(
+        &mut self,
+        shared: &Shared,
+        check: &mut MirrorCheck<'_>,
+    ) -> Result<()> {
+        let state = self.state();
+        let shared_replica = Arc::clone(&self.replica);
+        let mut replica = shared_replica.lock();
+        let is_current = match state {
+            SyncState::NoHost | SyncState::Synced => true,
+            SyncState::Syncing | SyncState::Stalled => self.has_all_versions(&replica),
+            _ => false,
+        };
+        replica.rescan_mirrors();
+        self.sync_folder(&mut replica, shared)?;
+        self.replication.request_listing();
+        check.add(&replica, is_current && !self.has_reported_folder_error)
+    }
+
+    /// Returns whether the download of the connected host's versions has ended.
+    fn has_all_versions(&self, replica: &Replica) -> bool {
+        matches!(
+            self.session.status(replica),
+            Some(SyncStatus::Level | SyncStatus::Unacknowledged(_))
+        )
+    }
+
     /// Takes over the hosts of the folder's entry.
     pub(super) fn follow_entry(&mut self, entry: &SpaceEntry) {
         let mut replica = self.replica.lock();
@@ -171,6 +213,7 @@ impl SyncedSpace {
             self.session.expect_admission();
             self.reported_sync = ReportedSync::Nothing;
             self.hosts = hosts;
+            self.replication.request_listing();
         }
     }
 
@@ -270,9 +313,20 @@ impl SyncedSpace {
             has_downloaded = downloads.poll(context, &mut self.session, replica, turn.now);
             turn.wake_by(downloads.next_poll(turn.now));
         }
+        match self.replication.poll(&mut self.session, replica, turn.now) {
+            Ok(has_replicated) => has_downloaded |= has_replicated,
+            Err(error) => turn.shared.notify(Notice::Failed(error.into())),
+        }
+        turn.wake_by(self.replication.next_poll(turn.now));
+        if self.has_all_versions(replica) {
+            self.gaps
+                .check(turn.shared, replica, &self.session, turn.now);
+        }
         if self.check_responsive(turn) && self.check_delivery(replica, turn)? {
             // A visit would interrupt the downloads, which choose the host while they last.
-            if downloads.is_none_or(|downloads| downloads.is_empty()) {
+            if downloads.is_none_or(|downloads| downloads.is_empty())
+                && !self.replication.needs_host(turn.now)
+            {
                 turn.wake_by(self.session.visit_other_hosts(replica));
             }
             // A brief visit is not reported, but a move that lasts is.
@@ -327,11 +381,9 @@ impl SyncedSpace {
 
     /// Makes the writes that new versions call for, such as a key change, once the download has ended.
     fn maintain(&mut self, replica: &mut Replica, turn: &mut Turn<'_>) {
-        let has_downloaded = matches!(
-            self.session.status(replica),
-            Some(SyncStatus::Level | SyncStatus::Unacknowledged(_))
-        );
-        if !has_downloaded || self.maintained_revision == Some(replica.store().revision()) {
+        if !self.has_all_versions(replica)
+            || self.maintained_revision == Some(replica.store().revision())
+        {
             return;
         }
         // A failure here may concern only the folder or the registry, so it does not close the space.

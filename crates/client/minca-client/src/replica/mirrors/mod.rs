@@ -396,6 +396,23 @@ impl Replica {
         result
     }
 
+    /// Returns whether the space's files are copied to an extra mirror.
+    pub(crate) fn mirrors_files(&self) -> bool {
+        let has_extra = self
+            .mirrors
+            .as_ref()
+            .is_some_and(|mirrors| mirrors.all.len() > 1);
+        has_extra && !self.has_named_successor()
+    }
+
+    /// Makes the next [sync](Replica::sync_mirrors) list each extra mirror's files, and repeat failed writes.
+    pub(crate) fn rescan_mirrors(&mut self) {
+        let all = self.mirrors.iter_mut().flat_map(|mirrors| &mut mirrors.all);
+        for mirror in all.filter(|mirror| mirror.extra_path.is_some()) {
+            mirror.is_pulled = false;
+        }
+    }
+
     /// Returns the status of each extra mirror, without accessing it.
     pub fn mirror_statuses(&self) -> Vec<MirrorStatus> {
         let all = self.mirrors.iter().flat_map(|mirrors| &mirrors.all);

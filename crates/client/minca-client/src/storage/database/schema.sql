@@ -67,8 +67,17 @@ CREATE TABLE gaps (
     space INTEGER NOT NULL,
     missing TEXT NOT NULL,
     version INTEGER NOT NULL,
+    is_reported INTEGER NOT NULL DEFAULT 0,
     PRIMARY KEY (space, missing, version)
 ) WITHOUT ROWID;
+
+-- The latest versions that this device refused. Their gaps are not losses.
+CREATE TABLE refused_versions (
+    refusal INTEGER PRIMARY KEY,
+    space INTEGER NOT NULL,
+    id TEXT NOT NULL,
+    UNIQUE (space, id)
+);
 
 -- Pairs of versions that may prove a fork or a break in the line of `faulty` (03 §6.5).
 CREATE TABLE fork_candidates (

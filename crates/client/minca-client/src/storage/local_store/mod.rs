@@ -3,6 +3,7 @@
 
 mod confirmations;
 mod file_references;
+mod gaps;
 mod lines;
 mod lost_edits;
 pub(crate) mod mirror_index;
@@ -35,6 +36,7 @@ pub use super::database::DatabaseError;
 use super::database::{Database, DatabaseFiles, SpaceDatabase};
 pub use confirmations::Confirmations;
 pub use file_references::FileReferences;
+pub use gaps::Gap;
 pub use lines::{Lines, Signer};
 use lost_edits::LostEdits;
 use mirror_index::MirrorIndex;
@@ -236,6 +238,10 @@ impl LocalStore {
     /// Returns the peers' acknowledgements of this device's versions and of files.
     pub fn confirmations(&self) -> Confirmations<'_> {
         Confirmations::new(&self.database)
+    }
+
+    pub(crate) fn gaps(&self) -> gaps::Gaps<'_> {
+        gaps::Gaps::new(&self.database)
     }
 
     /// Returns the writers' lines (02 §4.10).

@@ -6,5 +6,6 @@ mod basic;
 mod files;
 mod host_recovery;
 mod hosts;
+mod own_copy;
 mod partial_hosts;
 mod registry;

@@ -44,7 +44,7 @@ pub(crate) struct HostedSpace {
     sync: SyncMachine,
     pub(crate) store: LocalStore,
     /// Sync messages received across all connections.
-    messages_received: usize,
+    pub(crate) messages_received: usize,
 }
 
 /// Faults that the host can simulate.
