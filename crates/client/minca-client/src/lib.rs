@@ -28,7 +28,7 @@
 //! | Found a space with several founders or other roles | [`Client::found_with`] |
 //! | Give a collection a schema and rules | [`SpaceHandle::define_collection`] |
 //! | Test an app without a host or a disk | [`Client::in_memory`] |
-//! | Restore an account on a new device | [`Account::recovery_code`], [`Account::from_recovery_code`], [`Hosts::recover`] |
+//! | Restore an account on a new device | [`Account::recovery_code`], [`Account::from_recovery_code`], [`Hosts::recover`], [`Client::restore`] |
 //!
 //! The library logs through `tracing`, and uses the proxy in `HTTPS_PROXY`, `HTTP_PROXY` or `ALL_PROXY`.
 //! The module [`advanced`] has its lower layers.
@@ -157,6 +157,15 @@ pub mod copies {
         crate::api::{Gap, IncompleteMirror},
         crate::folder::ListedMirror,
         crate::replica::mirrors::MirrorFailure,
+    };
+}
+
+/// Restoring an account from a directory. See [`Client::restore`].
+pub mod restore {
+    #[doc(inline)]
+    pub use crate::{
+        api::{Backup, RestoreReport, RestoredSpace},
+        replica::mirrors::RestoreProblem,
     };
 }
 

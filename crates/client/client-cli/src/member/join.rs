@@ -11,6 +11,7 @@ use minca_record::json::{Object, Value};
 use super::hints::print_notices;
 use super::output::{Output, display_name, escape_control, print_json, visibility_label};
 use super::program::Advice;
+use super::restore;
 use super::sync::print_space_summaries;
 use super::unlock::FolderArgs;
 use crate::member::program::MEMBER;
@@ -37,8 +38,10 @@ pub(super) struct JoinArgs {
 /// `holdfast member recover`
 #[derive(Clone, Debug, Args)]
 pub(super) struct RecoverArgs {
-    /// The URL of a host that the account subscribes to, such as `https://host.example`.
-    url: String,
+    /// The URL of a host that the account subscribes to, such as `https://host.example`, or a
+    /// directory: a mirror, a copy of a host's bucket, or a hub drive.
+    #[arg(value_name = "URL_OR_DIRECTORY")]
+    source: String,
 }
 
 pub(super) async fn join(folder: &FolderArgs, args: &JoinArgs, out: Output<'_>) -> Result<()> {
@@ -135,7 +138,10 @@ pub(super) async fn recover(
     args: &RecoverArgs,
     out: Output<'_>,
 ) -> Result<()> {
-    let info = HostInfo::fetch(&args.url).await?;
+    if restore::is_directory(&args.source)? {
+        return restore::run(folder, Path::new(&args.source), out);
+    }
+    let info = HostInfo::fetch(&args.source).await?;
     let account = folder.read_recovery_code()?;
     info.check_account(&account).await?;
     let client = Client::new(folder.open_or_create(Some(account), false, out)?);

@@ -17,7 +17,8 @@ use minca_client::advanced::replica::mirrors::is_available;
 pub enum MirrorCommand {
     /// Sync all spaces with a directory, now and whenever a command opens them.
     ///
-    /// A mirror contains versions and files, but no keys. Each sync downloads every file for it.
+    /// With the recovery code, `recover DIRECTORY` restores the account from a mirror.
+    /// Each sync downloads every file for it.
     Add {
         /// The directory, which is created if necessary.
         directory: PathBuf,

@@ -10,6 +10,7 @@ mod mirrors;
 mod output;
 mod program;
 mod records;
+mod restore;
 mod spaces;
 mod sync;
 mod unlock;
@@ -119,7 +120,7 @@ enum Command {
     Card(spaces::CardArgs),
     /// Join a space with an invite, a short link or a card.
     Join(join::JoinArgs),
-    /// Restore an account and its spaces from its recovery code and its host.
+    /// Restore an account and its spaces from its recovery code, and a host or a directory.
     Recover(join::RecoverArgs),
     /// Show a space's members, roles, invites and keys.
     Access(CommonArgs),
@@ -166,7 +167,7 @@ async fn dispatch(args: &MemberArgs, out: output::Output<'_>) -> Result<()> {
         Command::Join(args) => join::join(location, args, out).await,
         Command::Recover(args) => join::recover(location, args, out).await,
         Command::Found(args) => spaces::found(client()?, args, out),
-        Command::Spaces(args) => spaces::list(&folder()?, args, out),
+        Command::Spaces(args) => spaces::list(client()?.folder(), args, out),
         Command::Space(args) => spaces::show(&folder()?, args, out),
         Command::Card(args) => spaces::card(&folder()?, args, out),
         Command::Write(args) => records::write(&client()?, args, out),
@@ -178,14 +179,14 @@ async fn dispatch(args: &MemberArgs, out: output::Output<'_>) -> Result<()> {
         Command::Host(args) => hosts::run(client()?, args, out).await,
         Command::Access(args) => show::show(&folder()?, args, out),
         Command::Define(args) => collections::define(&folder()?, args, out),
-        Command::Role(args) => roles::run(&folder()?, args, out),
+        Command::Role(args) => roles::run(client()?.folder(), args, out),
         Command::Invite(args) => invites::run(client()?, args, out).await,
-        Command::Key(args) => keys::run(&mut folder()?, args, out),
+        Command::Key(args) => keys::run(client()?.folder(), args, out),
         Command::Relays(args) => relays_and_keepers::relays(&folder()?, args, out),
         Command::Keepers(args) => relays_and_keepers::keepers(&folder()?, args, out),
         Command::Remove(args) => membership::remove(&client()?, args, out).await,
         Command::Leave(args) => membership::leave(client()?, args, out).await,
-        Command::StepDown(args) => membership::step_down(&folder()?, args, out),
+        Command::StepDown(args) => membership::step_down(client()?.folder(), args, out),
         Command::Succeed(args) => membership::succeed(&folder()?, args, out),
         Command::Profile(args) => membership::profile(&folder()?, args, out),
     }

@@ -225,7 +225,7 @@ pub(super) async fn clone(
             Some(entry) => _ = client.manual().add_space(entry)?,
             None => drop(client.folder().space(space).context(
                 "cannot clone by id (use an invite, or first get the account's spaces with \
-                 `hub member recover HOST_URL`)",
+                 `hub member recover HOST_URL` or `hub member recover MIRROR`)",
             )?),
         }
         Ok(space)
@@ -245,7 +245,10 @@ pub(super) async fn clone(
             plural(added, "path")
         ));
     }
-    if repository.account_hosts()?.is_empty() && !synced.hosts.is_empty() {
+    if repository.account_hosts()?.is_empty()
+        && !synced.hosts.is_empty()
+        && repository.mirrors().is_empty()
+    {
         session.console.warn(
             "no host stores this account, so its recovery code cannot bring this folder back. Subscribe \
              with `hub sync --host URL`, or ask for a new invite after losing this device",

@@ -359,14 +359,12 @@ impl Login {
     /// directory's lock.
     pub(super) fn client(&self) -> Result<Client> {
         let console = self.console.clone();
-        let mut data = DataFolder::new(&self.config.folder, &self.location.state_path("state"))?
+        let data = DataFolder::new(&self.config.folder, &self.location.state_path("state"))?
             // `recover_withdrawn` rescues these records.
             .exclude_from_rescue("hub.")
-            .on_warning(move |message| console.warn(message));
-        // The space is unknown while `hub init` or `hub clone` creates the working directory.
-        if let Ok(space) = self.space() {
-            data = data.manage_mirrors(space);
-        }
+            .on_warning(move |message| console.warn(message))
+            // The space is unknown while `hub init` or `hub clone` creates the working directory.
+            .manage_mirrors(self.space().ok());
         let summary = data.select(Some(&self.config.account))?;
         Ok(Client::new(data.open(&summary, self.account.clone())?))
     }

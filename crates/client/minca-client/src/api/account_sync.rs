@@ -15,7 +15,7 @@ use super::addresses::AddressBook;
 use super::gaps::report_gaps;
 use super::host_notices::{HostWarnings, origin_of};
 use super::leaving::Leaving;
-use super::registry::record_membership;
+use super::registry::{mirror_registry, record_membership};
 use super::shared::Shared;
 use super::transfers::{PassAge, Transfers};
 use super::{ClientError, Notice, Result, Subscriber};
@@ -331,6 +331,7 @@ impl<'a> AccountSync<'a> {
             report_gaps(self.shared, &self.shared.open_registry()?.lock());
         }
         Box::pin(self.close_unused_carry_spaces()).await?;
+        mirror_registry(self.shared);
         Ok(pass_age)
     }
 

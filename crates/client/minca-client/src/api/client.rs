@@ -10,6 +10,7 @@ use tokio::sync::watch::Receiver;
 
 use super::background::{Background, Selection};
 use super::joining::Joining;
+use super::registry::mirror_registry;
 use super::shared::Shared;
 use super::sync::SpaceSync;
 use super::{ConstitutionDraft, Events, Hosts, Manual, Notice, Result, SpaceHandle, SyncOutcome};
@@ -107,9 +108,11 @@ impl Client {
 
     /// Creates a client for an account that [`DataFolder`] has created or opened.
     pub fn new(folder: MemberFolder) -> Client {
+        let shared = Arc::new(Shared::new(folder));
+        mirror_registry(&shared);
         Client {
             background: Arc::default(),
-            shared: Arc::new(Shared::new(folder)),
+            shared,
         }
     }
 
@@ -170,8 +173,14 @@ impl Client {
         self.folder()
             .add_space(&SpaceEntry::new(space, Vec::new()))?;
         let handle = self.space(id)?;
-        self.background.refresh();
+        self.refresh_spaces();
         Ok(handle)
+    }
+
+    /// Tells the mirrors and the background sync about new spaces.
+    pub(super) fn refresh_spaces(&self) {
+        mirror_registry(&self.shared);
+        self.background.refresh();
     }
 
     /// Joins a space with an invite or a short link, and syncs that space.

@@ -211,6 +211,12 @@ pub enum ClientError {
          not stored, and needs new invites to its spaces"
     )]
     AccountNotFound(String),
+    /// This directory has neither the account's registry nor a space that the account can open.
+    #[error(
+        "{0} has no data that this account can open. Check the recovery code, because a mistyped code \
+         gives another account. Name the directory whose subdirectories are space ids"
+    )]
+    AccountNotInBackup(std::path::PathBuf),
 
     /// The text is not a valid invite or link.
     #[error("invalid invite: {0}")]

@@ -17,6 +17,7 @@ use super::download::{Downloader, needs_download};
 use super::invites::Invites;
 use super::leaving::Leaving;
 use super::open_spaces::SharedReplica;
+use super::registry::mirror_registry;
 use super::shared::Shared;
 use super::sync::SpaceSync;
 use super::watchers::Watcher;
@@ -383,8 +384,30 @@ impl SpaceHandle {
         Ok(result)
     }
 
-    /// Calls `write` with a usable device key. If a key change is due, makes it and calls `write` again.
+    /// Calls `write` with usable keys. A key change reaches the mirrors and their registry before this returns.
     pub(super) fn change<T>(
+        &self,
+        mut write: impl FnMut(&mut Replica, UnixTime) -> Result<T, WriteError>,
+    ) -> Result<T> {
+        let mut first_count = None;
+        let mut has_new_key = false;
+        let result = self.with_usable_keys(|replica, now| {
+            let before = *first_count.get_or_insert(replica.space().space_keys().count());
+            let result = write(replica, now);
+            has_new_key = replica.space().space_keys().count() != before;
+            result
+        });
+        if has_new_key && matches!(self.shared.folder().has_account_mirror(), Ok(true)) {
+            match self.sync_folder() {
+                Ok(()) => mirror_registry(&self.shared),
+                Err(error) => self.shared.notify(Notice::Failed(error)),
+            }
+        }
+        result
+    }
+
+    /// Calls `write` with a usable device key. If a key change is due, makes it and calls `write` again.
+    fn with_usable_keys<T>(
         &self,
         mut write: impl FnMut(&mut Replica, UnixTime) -> Result<T, WriteError>,
     ) -> Result<T> {

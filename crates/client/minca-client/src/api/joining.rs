@@ -15,7 +15,7 @@ use minca_record::version::Version;
 use minca_sync::message::Holds;
 
 use super::addresses::AddressBook;
-use super::registry::record_membership;
+use super::registry::{mirror_registry, record_membership};
 use super::shared::Shared;
 use super::sync::SpaceSync;
 use super::transfers::close_after_error;
@@ -196,6 +196,7 @@ impl<'a> Joining<'a> {
             let mut registry = registry.lock();
             record_membership(&mut registry, &self.shared.folder().space(id)?, None)?;
         }
+        mirror_registry(self.shared);
         Ok(is_new)
     }
 

@@ -3,11 +3,16 @@
 use clock::UnixTime;
 use minca_record::derive::SpaceKey;
 
-use super::Result;
+use super::open_spaces::SharedReplica;
+use super::shared::Shared;
+use super::{ClientError, Result};
+use crate::folder::FolderError;
 use crate::folder::entry::SpaceEntry;
 use crate::hosts::memberships;
 use crate::hosts::registry::is_carrier;
 use crate::replica::Replica;
+
+const NOT_MIRRORED: &str = "the account registry in the mirrors is out of date";
 
 /// Writes a space's membership; see [`memberships::save`].
 pub(super) fn record_membership(
@@ -26,4 +31,62 @@ pub(super) fn record_membership(
         nodes,
         UnixTime::now(),
     )?)
+}
+
+/// Brings the registry in the account's mirrors up to date with this device's spaces and keys. Does nothing on a
+/// device without such a mirror. A failure is a warning, and the next call makes up for it.
+///
+/// The caller must not have locked a replica.
+pub(super) fn mirror_registry(shared: &Shared) {
+    if let Err(error) = record_all_spaces(shared) {
+        shared.folder().warn(NOT_MIRRORED, &error);
+    }
+}
+
+fn record_all_spaces(shared: &Shared) -> Result<()> {
+    if !shared.folder().has_account_mirror()? {
+        return Ok(());
+    }
+    let registry = shared.open_registry()?;
+    for entry in shared.user_spaces()? {
+        // One damaged space must not keep the others out of the mirror.
+        if let Err(error) = record_space(shared, &registry, &entry) {
+            shared.folder().warn(NOT_MIRRORED, &error);
+        }
+    }
+    registry.lock().sync_mirrors().map_err(FolderError::from)?;
+    Ok(())
+}
+
+fn record_space(shared: &Shared, registry: &SharedReplica, entry: &SpaceEntry) -> Result<()> {
+    let id = entry.space.id();
+    let record = |key: Option<&SpaceKey>| {
+        let mut registry = registry.lock();
+        // Writing the membership would undo another device's departure.
+        if memberships::is_deleted(&registry, id) {
+            return Ok(());
+        }
+        record_membership(&mut registry, entry, key)
+    };
+    let listed = memberships::find(&registry.lock(), id, UnixTime::now());
+    let listed_key = listed
+        .as_ref()
+        .and_then(|listed| listed.space.space_keys().next());
+    if listed.is_some() && listed_key == entry.space.space_keys().last() {
+        return Ok(());
+    }
+    if entry.space.space_keys().count() <= 1 {
+        return record(None);
+    }
+    // Only the access history shows which key is current.
+    let replica = match shared.open(entry) {
+        Err(ClientError::Folder(FolderError::SpaceInUse(_))) => return record(None),
+        opened => opened?,
+    };
+    let mut replica = replica.lock();
+    // The key change must reach the mirror first, because it has the earlier keys.
+    replica.sync_mirrors().map_err(FolderError::from)?;
+    let is_behind =
+        listed_key.is_some_and(|key| !replica.lists_key(&key.key_id(), &key.read_key().did()));
+    record(replica.space().current_key().filter(|_| !is_behind))
 }

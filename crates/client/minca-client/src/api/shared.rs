@@ -12,6 +12,7 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch::Sender;
 
 use super::open_spaces::{Claim, OpenSpaces, SharedReplica};
+use super::registry::mirror_registry;
 use super::subscribers::Subscribers;
 use super::{ClientError, DEFAULT_TIMEOUT, HostNotice, Notice, Result};
 use crate::folder::entry::{Purpose, SpaceEntry};
@@ -288,8 +289,11 @@ impl Shared {
         Ok(false)
     }
 
-    /// Opens the account registry. It exists once the device has used a host or created a link.
+    /// Opens the account registry. It exists once the device has used a host or a mirror, or created a link.
     pub(super) fn registry(&self) -> Result<Option<SharedReplica>> {
+        if self.folder.has_account_mirror()? {
+            return self.open_registry().map(Some);
+        }
         let id = account_spaces::registry(self.folder.account())?.id();
         self.entry(id)?.map(|_| self.open_registry()).transpose()
     }
@@ -301,6 +305,15 @@ impl Shared {
 
     pub(super) fn open_registry(&self) -> Result<SharedReplica> {
         self.open(&self.registry_entry()?)
+    }
+}
+
+impl Drop for Shared {
+    fn drop(&mut self) {
+        // The caller may have changed a key or added a mirror through the folder.
+        if !std::thread::panicking() {
+            mirror_registry(self);
+        }
     }
 }
 

@@ -24,6 +24,8 @@ pub struct DataFolder {
     pub(super) warnings: Warnings,
     /// See [`manage_mirrors`](DataFolder::manage_mirrors).
     pub(super) mirrored_space: Option<ContentId>,
+    /// Whether the extra mirrors are limited to `mirrored_space`.
+    pub(super) manages_mirrors: bool,
     /// See [`exclude_from_rescue`](DataFolder::exclude_from_rescue).
     pub(super) unrescued_prefix: Option<&'static str>,
 }
@@ -46,6 +48,7 @@ impl DataFolder {
             state,
             warnings: Warnings::default(),
             mirrored_space: None,
+            manages_mirrors: false,
             unrescued_prefix: None,
         })
     }
@@ -79,8 +82,11 @@ impl DataFolder {
 
     /// Limits the extra mirrors to one space. Their failures then cause no warnings, so the caller must
     /// report the replica's [`mirror_statuses`](crate::replica::Replica::mirror_statuses).
-    pub fn manage_mirrors(mut self, space: ContentId) -> DataFolder {
-        self.mirrored_space = Some(space);
+    ///
+    /// Such a mirror gets a sealed card of the space in place of the registry. With `None`, it gets nothing.
+    pub fn manage_mirrors(mut self, space: Option<ContentId>) -> DataFolder {
+        self.manages_mirrors = true;
+        self.mirrored_space = space;
         self
     }
 

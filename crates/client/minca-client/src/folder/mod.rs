@@ -43,7 +43,7 @@ pub use monitor::FolderMonitor;
 use crate::identity::randomness::{Randomness, RandomnessError, SystemRandomness};
 use crate::identity::{Account, Device};
 use crate::replica::Replica;
-use crate::replica::mirrors::{self, MirrorConfig};
+use crate::replica::mirrors::{self, Cards, MirrorConfig};
 use crate::replica::rescue::RescueScope;
 use crate::storage::directory::{Access, Directory};
 use crate::storage::files::FileMirror;
@@ -119,6 +119,11 @@ pub enum FolderError {
          the guide \"Keep your own copy\" (docs/own-copy.md)"
     )]
     RemoteMirror,
+    /// The directory is a hub drive, which must not get the account's registry and other spaces.
+    #[error(
+        "{0} is the mirror of a hub folder, which other members may hold: mirror the account in another directory"
+    )]
+    SharedMirror(PathBuf),
     /// A file is malformed.
     #[error("{path}: expected {expected}")]
     Malformed {
@@ -515,6 +520,7 @@ impl MemberFolder {
             replica.require_key_rotation();
         }
         let (extra, extra_warnings) = match disk.data.mirrored_space {
+            None if disk.data.manages_mirrors => (Vec::new(), Warnings::default()),
             None => (disk.state.mirrors()?, disk.data.warnings.clone()),
             Some(space) if space == id || *self.mirrored_successor.lock() == Some(id) => {
                 (disk.state.mirrors()?, Warnings::default())
@@ -524,6 +530,7 @@ impl MemberFolder {
         let config = MirrorConfig {
             folder: self.blob_store()?,
             extra,
+            writes_cards: disk.data.manages_mirrors,
             extra_warnings,
             _lock: lock,
             local: local.path,
@@ -562,6 +569,18 @@ impl MemberFolder {
         }
     }
 
+    /// Returns whether this device has a mirror of the whole account, which includes the registry.
+    pub(crate) fn has_account_mirror(&self) -> Result<bool, FolderError> {
+        Ok(!self.account_mirrors()?.is_empty())
+    }
+
+    /// Reports a problem to the [warning handler](DataFolder::on_warning).
+    pub(crate) fn warn(&self, context: &str, error: &dyn std::fmt::Display) {
+        if let Some(disk) = &self.disk {
+            disk.data.warnings.report(context, error);
+        }
+    }
+
     /// Returns whether `path` is one of this device's extra mirrors, whether or not it is connected.
     ///
     /// # Errors
@@ -596,6 +615,14 @@ impl MemberFolder {
         let path = resolve(path)?;
         if path.starts_with(&disk.data.path) || path.to_str().is_none() {
             return Err(FolderError::InvalidMirror(path));
+        }
+        if !disk.data.manages_mirrors
+            && path.is_dir()
+            && Cards::of_all_spaces(&Directory::new(&path))?
+                .iter()
+                .any(Cards::exist)
+        {
+            return Err(FolderError::SharedMirror(path));
         }
         mirrors::create(&path, access)?;
         self.edit_mirrors(
@@ -635,7 +662,7 @@ impl MemberFolder {
     /// Returns the mirrors that the client keeps complete, which excludes [managed](DataFolder::manage_mirrors) ones.
     pub(crate) fn account_mirrors(&self) -> Result<Vec<PathBuf>, FolderError> {
         match &self.disk {
-            Some(disk) if disk.data.mirrored_space.is_none() => self.mirrors(),
+            Some(disk) if !disk.data.manages_mirrors => self.mirrors(),
             _ => Ok(Vec::new()),
         }
     }

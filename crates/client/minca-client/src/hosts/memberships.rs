@@ -43,6 +43,12 @@ pub(crate) fn departures(registry: &Replica) -> Vec<(ContentId, Text)> {
         .collect()
 }
 
+/// Returns whether the current version of a space's membership is a delete.
+pub(crate) fn is_deleted(registry: &Replica, space: ContentId) -> bool {
+    let current = registry.store().current(&record_key(space));
+    current.is_some_and(|version| version.deleted())
+}
+
 /// Writes a space's membership if it is missing, or lacks `current_key` or one of the nodes.
 ///
 /// Pass a `current_key` only after a sync, so that a device that is behind, or an invite with a

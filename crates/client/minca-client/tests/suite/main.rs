@@ -15,5 +15,6 @@ mod member_order;
 mod members;
 mod memory;
 mod replica;
+mod restore;
 mod support;
 mod tutorial;

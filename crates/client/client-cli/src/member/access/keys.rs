@@ -39,7 +39,7 @@ pub(crate) struct RevokeArgs {
     common: CommonArgs,
 }
 
-pub(crate) fn run(folder: &mut MemberFolder, command: &KeyCommand, out: Output<'_>) -> Result<()> {
+pub(crate) fn run(folder: &MemberFolder, command: &KeyCommand, out: Output<'_>) -> Result<()> {
     match command {
         KeyCommand::Change(args) => change(folder, args, out),
         KeyCommand::Share(args) => share(folder, args, out),
@@ -68,7 +68,7 @@ fn share(folder: &MemberFolder, args: &CommonArgs, out: Output<'_>) -> Result<()
     editor.print_written(&message, &written, out)
 }
 
-fn revoke(folder: &mut MemberFolder, args: &RevokeArgs, out: Output<'_>) -> Result<()> {
+fn revoke(folder: &MemberFolder, args: &RevokeArgs, out: Output<'_>) -> Result<()> {
     let key = parse_did(&args.key)?;
     let mut editor = SpaceEditor::open(folder, &args.common)?;
     let account = folder.account().did();

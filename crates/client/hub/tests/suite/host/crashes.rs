@@ -4,10 +4,11 @@
 //! Each test keeps using the same device, so damage from one kill would also affect later rounds.
 
 use std::fs;
+use std::process::Command;
 
 use testkit::strace::{Threads, Trace};
 
-use super::fixture::{Device, Host, noise, packs, text};
+use super::fixture::{Device, Host, hub_binary, noise, output, packs, text};
 
 /// Calls `round` once without a kill point to list the changes, and then with points spread over
 /// all of them, until `kills` rounds were killed, or a fifth of that in a quick run.
@@ -311,4 +312,29 @@ fn a_killed_checkout_is_completed_and_never_recorded() {
     alice.assert_tree(&versions[1].1);
     alice.assert_settled();
     assert_eq!(alice.log_length(), 2);
+}
+
+#[test]
+#[ignore = "needs strace"]
+fn a_killed_recovery_from_a_drive_is_completed_by_the_next_one() {
+    let directory = tempfile::tempdir().unwrap();
+    let base = directory.path().canonicalize().unwrap();
+    let alice = Device::new(base.join("alice"));
+    let drive = base.join("drive").display().to_string();
+    let code = base.join("code").display().to_string();
+    alice.run(&["init", "--mirror", &drive]);
+    alice.write("photo", noise("photo", 600_000));
+    alice.shell(&format!("hub sync; hub member recovery-code > {code}"));
+    let space = alice.space();
+    kill_repeatedly(50, |round, kill_at| {
+        let device = Device::new(base.join(format!("new-{round}")));
+        let arguments = ["member", "recover", &drive, "--passphrase-file", &code];
+        let mut recover = device.isolate(Command::new(hub_binary()));
+        recover.current_dir(&device.root).args(arguments);
+        let trace = Trace::run(&recover, &device.home, Threads::All, kill_at);
+        output(&mut recover);
+        device.run(&["clone", &space]);
+        device.assert_tree(&alice.tree());
+        trace
+    });
 }

@@ -338,3 +338,61 @@ fn a_host_that_is_added_later_connects_its_members_with_those_of_the_drive() {
     sync_all(&[alice, &offline]);
     offline.assert_tree(&online.tree());
 }
+
+/// Deletes a device, and restores its account from the drive on the new device `name`.
+fn replace_device(setup: &Setup, lost: &Device, name: &str) -> Device {
+    let code = setup.path("code").display().to_string();
+    lost.shell(&format!("hub member recovery-code > {code}"));
+    fs::remove_dir_all(&lost.home).unwrap();
+    let device = Device::new(setup.path(name));
+    let drive = &setup.drive;
+    device.shell(&format!(
+        "hub member recover {drive} --passphrase-file {code}"
+    ));
+    let listing = device.run(&["folders"]);
+    assert_eq!(listing["folders"].as_array().unwrap().len(), 1);
+    device.run(&[
+        "clone",
+        &text(&listing["folders"][0]["name"]),
+        "--mirror",
+        drive,
+    ]);
+    device
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_code_and_the_drive_restore_the_folder_for_each_member() {
+    let setup = Setup::new();
+    let alice = &setup.alice;
+    let tree = alice.tree();
+    let bob = setup.join("bob", &alice.invite());
+    let viewer = setup.join("viewer", &text(&alice.run(&["invite", "--view"])["invite"]));
+    let viewer_account = viewer.account();
+
+    let alice = replace_device(&setup, alice, "alice-2");
+    alice.assert_tree(&tree);
+    replace_device(&setup, &viewer, "viewer-2").assert_tree(&tree);
+    let bob = replace_device(&setup, &bob, "bob-2");
+    bob.write("reply", "reply");
+    sync_all(&[&bob, &alice]);
+    alice.assert_tree(&bob.tree());
+
+    // The drive has only the marker, the space and `files`.
+    assert_eq!(fs::read_dir(&setup.drive).unwrap().count(), 3);
+    for file in files_below(Path::new(&setup.drive)) {
+        assert!(!String::from_utf8_lossy(&fs::read(file).unwrap()).contains(&viewer_account));
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_drive_restores_a_pruned_folder() {
+    let setup = Setup::new();
+    let alice = &setup.alice;
+    alice.write("photo", "smaller");
+    alice.sync();
+    assert_eq!(alice.run(&["prune", "--yes"])["pruned"], true);
+    let tree = alice.tree();
+    replace_device(&setup, alice, "alice-2").assert_tree(&tree);
+}

@@ -1,6 +1,8 @@
 //! Syncs a [`Replica`] with its data folder and with extra mirror directories (05 §14.5, §16.4).
 
+mod cards;
 mod files;
+mod import;
 mod segments;
 
 use std::collections::HashSet;
@@ -25,6 +27,10 @@ use crate::storage::writer::WriterState;
 use crate::storage::{StorageError, Warnings};
 use files::FileIndex;
 use segments::SegmentMirror;
+
+pub(crate) use cards::Cards;
+pub(crate) use import::Import;
+pub use import::RestoreProblem;
 
 /// The file that distinguishes an extra mirror from the empty mount point of an unplugged drive.
 const MARKER: &str = ".holdfast-mirror";
@@ -130,6 +136,8 @@ pub(crate) struct MirrorConfig {
     /// The data folder's blob store.
     pub(crate) folder: Directory,
     pub(crate) extra: Vec<PathBuf>,
+    /// Whether the extra mirrors get a [sealed card](cards), because they get no registry.
+    pub(crate) writes_cards: bool,
     /// The device's directory for the space.
     pub(crate) local: PathBuf,
     pub(crate) writer: WriterState,
@@ -305,6 +313,8 @@ impl Mirrors {
                 replica.sync.gatekeeper_mut().space_mut().add_key(key);
             }
             replica.key_writer().learn_keys();
+            // The cards lack these keys.
+            self.all.iter_mut().for_each(|mirror| mirror.pushed = None);
         }
         let mut pulled = Vec::new();
         let mut any_changed = false;
@@ -346,6 +356,17 @@ impl Mirrors {
             }
             if !mirror.is_pulled || mirror.pushed == Some(revision) {
                 continue;
+            }
+            if self.config.writes_cards
+                && let Some(path) = &mirror.extra_path
+            {
+                let space = replica.space();
+                let cards = Cards::new(&blob_store(path), space.id());
+                // A read-only drive can still be read.
+                if let Err(error) = cards.save(&writer, replica.device().account(), space) {
+                    let context = "the recovery code may not restore this space from a mirror";
+                    self.config.warnings.report(context, &error);
+                }
             }
             // The successor needs the drive's room.
             let pushed = if is_superseded && mirror.extra_path.is_some() {

@@ -42,7 +42,7 @@ fn may_be_unblocked(segment: &Segment, replica: &Replica) -> bool {
 }
 
 /// Lists the segments of all store writers. `skip` receives the error of each writer that cannot be listed.
-fn list(
+pub(super) fn list(
     writers: &Directory,
     mut skip: impl FnMut(&StorageError),
 ) -> Result<BTreeMap<SegmentKey, Stamp>, StorageError> {
@@ -169,7 +169,10 @@ impl SegmentMirror {
         outdated
     }
 
-    fn read(&self, (writer, name): &SegmentKey) -> Result<Option<Vec<u8>>, StorageError> {
+    pub(super) fn read(
+        &self,
+        (writer, name): &SegmentKey,
+    ) -> Result<Option<Vec<u8>>, StorageError> {
         let directory = self.writers.join(writer);
         match directory.read(name, MAX_SEGMENT_BYTES)? {
             Some(bytes) if count_values(&bytes) > MAX_SEGMENT_VALUES => {
@@ -213,7 +216,7 @@ impl SegmentMirror {
 
     /// Stores a segment's new versions. Returns those that the store has, with whether each is a stub in the
     /// segment, and the segment's status.
-    fn ingest(
+    pub(super) fn ingest(
         &self,
         key: &SegmentKey,
         bytes: &[u8],

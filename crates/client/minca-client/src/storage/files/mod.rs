@@ -141,7 +141,7 @@ impl ChunkListBuilder {
     }
 }
 
-fn chunk_indexes(list: &ChunkList) -> impl Iterator<Item = u32> {
+pub(crate) fn chunk_indexes(list: &ChunkList) -> impl Iterator<Item = u32> {
     (0..).take_while(|index| u64::from(*index) < list.chunk_count())
 }
 

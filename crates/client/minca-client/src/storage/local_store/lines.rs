@@ -63,6 +63,14 @@ impl<'a> Lines<'a> {
             .read(|sql, space| sql.exists(query, params![space, author.to_string()]))
     }
 
+    /// Counts the absent versions that a stored version names as its `log.prev`.
+    pub(crate) fn missing_predecessors(self) -> usize {
+        let query = "SELECT DISTINCT missing FROM gaps WHERE space = ?1";
+        self.database
+            .read(|sql, space| sql.all(query, [space], |_| Ok(())))
+            .len()
+    }
+
     /// Returns the versions that a key has signed.
     pub(crate) fn signed_by(self, author: &str) -> Vec<ContentId> {
         let query = "SELECT v.id FROM lines l CROSS JOIN versions v INDEXED BY versions_by_position USING (line)

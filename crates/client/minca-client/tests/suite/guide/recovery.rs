@@ -4,10 +4,11 @@ use std::path::Path;
 
 use anyhow::Result;
 use minca_client::error::FolderError;
+use minca_client::restore::Backup;
 use minca_client::{Account, Client, ClientError, DataFolder, HostInfo, Visibility};
 use testkit::host_process::RunningHost;
 
-use crate::support::clients::{admit, publish, texts};
+use crate::support::clients::{NOTES, admit, note, publish, texts};
 
 async fn recover(
     directory: &Path,
@@ -29,6 +30,19 @@ async fn recover(
     Ok(client)
 }
 
+fn restore(directory: &Path, code: &str, mirror: &Path) -> Result<Client> {
+    let account = Account::from_recovery_code(code)?;
+    // This fails for a mistyped code, before anything is written.
+    let backup = Backup::open(mirror, &account)?;
+    let data = DataFolder::new(&directory.join("data"), &directory.join("state"))?;
+    let client = Client::new(data.create("Me", account, None)?);
+    let report = client.restore(&backup)?;
+    if !report.is_complete() {
+        eprintln!("Partly restored: {report:?}");
+    }
+    Ok(client)
+}
+
 async fn complete_local_copy(client: &Client) -> Result<()> {
     for space in client.spaces()? {
         let space = client.space(space.id())?;
@@ -38,6 +52,21 @@ async fn complete_local_copy(client: &Client) -> Result<()> {
         }
         space.sync_folder()?;
     }
+    Ok(())
+}
+
+#[test]
+fn a_mirror_restores_an_account_without_a_host() -> Result<()> {
+    let root = tempfile::tempdir()?;
+    let mirror = root.path().join("mirror");
+    let client = Client::open_or_create(root.path().join("old"), None)?;
+    client.folder().add_mirror(&mirror)?;
+    let space = client.found("Notes", Visibility::Private)?;
+    space.create(NOTES, note("kept"))?;
+    space.sync_folder()?;
+    let code = client.account().recovery_code();
+    let restored = restore(&root.path().join("new"), &code, &mirror)?;
+    assert_eq!(texts(&restored.space(space.id())?), ["kept"]);
     Ok(())
 }
 

@@ -1,0 +1,193 @@
+//! Restores an account from a directory in the standard blob store layout (05 §16.2), without a host.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use clock::UnixTime;
+use minca_record::content_id::ContentId;
+
+use super::shared::Shared;
+use super::{Client, ClientError, Result};
+use crate::folder::FolderError;
+use crate::folder::entry::SpaceEntry;
+use crate::hosts::{account_spaces, memberships, retirements};
+use crate::identity::Account;
+use crate::replica::mirrors::{Cards, Import, RestoreProblem};
+use crate::space::Space;
+use crate::storage::directory::Directory;
+
+/// A directory with data of one account: a mirror, a copy of a host's bucket, or a hub drive.
+/// [`Client::restore`] reads it.
+#[derive(Debug)]
+pub struct Backup {
+    root: Directory,
+    account: Account,
+    has_registry: bool,
+    /// The spaces that the account's sealed cards open.
+    opened: Vec<Space>,
+    /// The other spaces in the directory.
+    unopened: Vec<ContentId>,
+}
+
+impl Backup {
+    /// Looks for `account` in `directory`, and writes nothing. Call this before you create a data folder, because
+    /// a mistyped recovery code gives another account. The directory needs no marker file.
+    ///
+    /// # Errors
+    /// [`ClientError::AccountNotInBackup`], or [`ClientError::Folder`] if the directory cannot be listed.
+    pub fn open(directory: impl AsRef<Path>, account: &Account) -> Result<Backup> {
+        let directory = directory.as_ref();
+        let registry = account_spaces::registry(account)?.id();
+        let mut backup = Backup {
+            root: Directory::new(directory),
+            account: account.clone(),
+            has_registry: false,
+            opened: Vec::new(),
+            unopened: Vec::new(),
+        };
+        for cards in Cards::of_all_spaces(&backup.root).map_err(FolderError::from)? {
+            backup.has_registry |= cards.space() == registry;
+            match cards.open(account) {
+                Some(space) => backup.opened.push(space),
+                None => backup.unopened.push(cards.space()),
+            }
+        }
+        if !backup.has_registry && backup.opened.is_empty() {
+            return Err(ClientError::AccountNotInBackup(directory.to_owned()));
+        }
+        Ok(backup)
+    }
+}
+
+/// The result of [`Client::restore`].
+#[derive(Debug, Default)]
+#[non_exhaustive]
+#[must_use = "a restore can be incomplete"]
+pub struct RestoreReport {
+    /// The problems of the account registry. If there are any, `spaces` may omit some of the account's spaces.
+    pub registry_problems: Vec<RestoreProblem>,
+    /// The account's spaces, sorted by id.
+    pub spaces: Vec<RestoredSpace>,
+    /// The spaces on a hub drive for which the account has no intact card. They may belong to other accounts,
+    /// so they do not make the restore incomplete.
+    pub skipped: Vec<ContentId>,
+}
+
+impl RestoreReport {
+    /// Returns whether no problem was found. A backup that lacks only the newest writes looks complete.
+    pub fn is_complete(&self) -> bool {
+        self.registry_problems.is_empty()
+            && self.spaces.iter().all(|space| space.problems.is_empty())
+    }
+}
+
+/// What this device has of one space after a restore.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct RestoredSpace {
+    /// The space.
+    pub id: ContentId,
+    /// The number of stored versions.
+    pub versions: usize,
+    /// The number of intact files.
+    pub files: usize,
+    /// Empty if the space is complete.
+    pub problems: Vec<RestoreProblem>,
+}
+
+impl Client {
+    /// Copies the account's spaces, keys and files from `backup` to this device. This needs no network, and does not
+    /// write to the backup. Versions are validated like those from a host.
+    ///
+    /// The call merges, so it can be repeated after a crash, or with another backup. It blocks the thread until
+    /// everything is copied.
+    ///
+    /// ```no_run
+    /// use minca_client::restore::Backup;
+    /// use minca_client::{Account, Client, DataFolder};
+    ///
+    /// fn restore(code: &str, data: &DataFolder) -> Result<bool, Box<dyn std::error::Error>> {
+    ///     let account = Account::from_recovery_code(code)?;
+    ///     let backup = Backup::open("/media/usb/minca", &account)?;
+    ///     let client = Client::new(data.create("Me", account, None)?);
+    ///     Ok(client.restore(&backup)?.is_complete())
+    /// }
+    /// ```
+    ///
+    /// # Errors
+    /// [`FolderError::WrongSecret`] if `backup` was opened for another account, or a local failure.
+    /// **Missing and damaged data is not an error, and is listed in the report.**
+    pub fn restore(&self, backup: &Backup) -> Result<RestoreReport> {
+        if backup.account.did() != self.account().did() {
+            return Err(FolderError::WrongSecret.into());
+        }
+        let shared = self.shared();
+        let mut report = RestoreReport::default();
+        if backup.has_registry {
+            let registry = shared.open_registry()?;
+            let mut registry = registry.lock();
+            let mut import = Import::new(&backup.root, &mut registry);
+            import.copy_versions().map_err(FolderError::from)?;
+            report.registry_problems = import.finish().map_err(FolderError::from)?;
+        } else {
+            report.skipped.clone_from(&backup.unopened);
+        }
+        let mut spaces = BTreeSet::new();
+        for entry in list_spaces(shared, backup)? {
+            spaces.insert(entry.space.id());
+            shared.add_or_merge(entry)?;
+        }
+        for id in spaces {
+            report.spaces.extend(restore_space(shared, backup, id)?);
+        }
+        self.refresh_spaces();
+        Ok(report)
+    }
+}
+
+/// Returns the spaces to restore, except those that the account has left or retired. A space may occur twice.
+fn list_spaces(shared: &Shared, backup: &Backup) -> Result<Vec<SpaceEntry>> {
+    let opened = backup.opened.iter().cloned();
+    let mut entries: Vec<SpaceEntry> = opened
+        .map(|space| SpaceEntry::new(space, Vec::new()))
+        .collect();
+    // Upstream's apps derive this space, so the registry does not list it (03 §13.1).
+    let contacts = account_spaces::derive(&backup.account, "minca/contacts", "", "Contacts")?;
+    if backup.unopened.contains(&contacts.id()) {
+        entries.push(SpaceEntry::new(contacts, Vec::new()));
+    }
+    if let Some(registry) = shared.registry()? {
+        let registry = registry.lock();
+        let mut ended: BTreeSet<ContentId> = retirements::list(&registry);
+        ended.extend(memberships::departures(&registry).iter().map(|(id, _)| *id));
+        entries.retain(|entry| !ended.contains(&entry.space.id()));
+        if backup.has_registry {
+            entries.extend(memberships::list(&registry, UnixTime::now()));
+        }
+    }
+    Ok(entries)
+}
+
+/// Returns `None` for a space that a successor on the same drive has replaced.
+fn restore_space(shared: &Shared, backup: &Backup, id: ContentId) -> Result<Option<RestoredSpace>> {
+    let replica = shared.open(&shared.user_space(id)?)?;
+    let mut replica = replica.lock();
+    // A space that was already open learns the restored keys from the folder.
+    replica.sync_mirrors().map_err(FolderError::from)?;
+    let mut import = Import::new(&backup.root, &mut replica);
+    import.copy_versions().map_err(FolderError::from)?;
+    let is_successor = |other: &Space| import.replica().is_succeeded_by(other.constitution());
+    if backup.opened.iter().any(is_successor) {
+        shared.folder().retire_space(id)?;
+        return Ok(None);
+    }
+    let files = import.copy_files().map_err(FolderError::from)?;
+    let problems = import.finish().map_err(FolderError::from)?;
+    let versions = replica.store().len();
+    Ok(Some(RestoredSpace {
+        id,
+        versions,
+        files,
+        problems,
+    }))
+}
