@@ -169,6 +169,12 @@ pub mod restore {
     };
 }
 
+/// Checks of what hosts and mirrors store. See [`Client::plan_verification`].
+pub mod verification {
+    #[doc(inline)]
+    pub use crate::api::verification::{Coverage, Loss, Place, Report, Verification};
+}
+
 /// An account's subscriptions to hosts. See [`Hosts`].
 pub mod subscription {
     #[doc(inline)]

@@ -14,6 +14,7 @@ mod restore;
 mod spaces;
 mod sync;
 mod unlock;
+mod verify;
 
 pub use access::invites::parse_lifetime;
 pub use hints::{add_hint, take_messages};
@@ -22,6 +23,7 @@ pub use mirrors::MirrorCommand;
 pub use output::{escape_control, format_error};
 pub use program::{set_default_space, set_program, set_working_state};
 pub use unlock::FolderArgs;
+pub use verify::{VerifyArgs, verify};
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
@@ -74,6 +76,14 @@ impl MemberArgs {
         }
     }
 
+    /// Returns the arguments if the command is `verify`.
+    pub fn verify_args(&self) -> Option<&VerifyArgs> {
+        match &self.command {
+            Command::Verify(args) => Some(args),
+            _ => None,
+        }
+    }
+
     /// Whether the command adds an account to the data folder, so that `--account` is a new name.
     pub fn adds_account(&self) -> bool {
         matches!(self.command, Command::Init(_) | Command::Recover(_))
@@ -113,6 +123,8 @@ enum Command {
     Define(collections::DefineCollectionArgs),
     /// Sync all spaces with their hosts, or one with --space.
     Sync(sync::SyncArgs),
+    /// Check that each host and mirror still has all spaces, or one with --space.
+    Verify(VerifyArgs),
     /// Manage this account's hosts and subscriptions.
     #[command(subcommand)]
     Host(hosts::HostCommand),
@@ -176,6 +188,7 @@ async fn dispatch(args: &MemberArgs, out: output::Output<'_>) -> Result<()> {
         Command::List(args) => records::list(&folder()?, args, out),
         Command::File(args) => files::run(&client()?, args, out).await,
         Command::Sync(args) => sync::sync(client()?, args, out).await,
+        Command::Verify(args) => verify(&client()?, args, out).await,
         Command::Host(args) => hosts::run(client()?, args, out).await,
         Command::Access(args) => show::show(&folder()?, args, out),
         Command::Define(args) => collections::define(&folder()?, args, out),

@@ -191,7 +191,7 @@ pub(super) fn print_space_summaries(
     Ok(())
 }
 
-fn space_name(client: &Client, space: ContentId) -> String {
+pub(super) fn space_name(client: &Client, space: ContentId) -> String {
     match client.folder().space(space) {
         Ok(entry) => format!("{:?}", display_name(&entry)),
         Err(_) => space.to_string(),

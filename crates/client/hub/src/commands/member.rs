@@ -2,15 +2,16 @@
 //! does not need the server binary.
 
 use std::ffi::OsString;
-use std::io::stdout;
+use std::io::{stderr, stdout};
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use clap::Parser;
 use client_cli::member::{self, FolderArgs, HostChange, MemberArgs};
+use minca_client::Client;
 
 use super::hosts::{self, Departure};
 use super::{Session, mirrors};
-use crate::repository::Location;
+use crate::repository::{Location, Login, Repository};
 
 /// Manage the account: its members, keys, hosts and recovery.
 ///
@@ -60,6 +61,15 @@ pub(super) async fn run(session: &Session<'_>, arguments: &[OsString]) -> Result
     if let (Some(command), Some(location)) = (args.mirror_command(), &location) {
         let location = location.clone();
         return Box::pin(mirrors::run(session, args.folder(), location, command)).await;
+    }
+    if let (Some(command), Some(location)) = (args.verify_args(), &location) {
+        // Only the working directory's own device knows its mirrors, and what the hosts have confirmed.
+        let account = args.folder().unlock_account(&mut stderr())?;
+        let login = Login::with_account(location.clone(), account, &session.console)?.context(
+            "this working directory belongs to another account: omit --account, or add --folder",
+        )?;
+        let verify = async |client: &Client| member::verify(client, command, &mut stdout()).await;
+        return Box::pin(Repository::with_client_only(&login, verify)).await;
     }
     match (args.host_change(), location) {
         (Some(HostChange::Use { url }), Some(location)) => {

@@ -114,6 +114,16 @@ impl Repository {
         Ok(repository)
     }
 
+    /// Waits for the lock and runs `call`, without opening the space and thus without syncing its mirrors.
+    pub(crate) async fn with_client_only(
+        login: &Login,
+        call: impl AsyncFnOnce(&Client) -> Result<()>,
+    ) -> Result<()> {
+        let _lock = Lock::acquire(login).await?;
+        let client = complete_switch(login)?.client()?;
+        call(&client).await
+    }
+
     async fn open_without_index(login: &Login) -> Result<Repository> {
         let lock = Lock::acquire(login).await?;
         let login = &complete_switch(login)?;

@@ -41,6 +41,7 @@ mod succession;
 mod sync;
 mod transfers;
 mod unsubscribe;
+pub(crate) mod verification;
 mod watchers;
 
 pub use crate::storage::local_store::Gap;

@@ -2,6 +2,7 @@
 
 mod access;
 pub(crate) mod alarm;
+pub(crate) mod audit;
 mod dial;
 mod error;
 mod files;

@@ -145,7 +145,7 @@ fn parse_stored(bytes: &[u8]) -> Option<Vec<ContentId>> {
     }
 }
 
-fn parse_sync_message(bytes: &[u8]) -> Option<SyncMessage> {
+pub(super) fn parse_sync_message(bytes: &[u8]) -> Option<SyncMessage> {
     let envelope = Envelope::parse(Frame::Binary(bytes)).ok()??;
     match envelope.kind {
         Kind::Sync => SyncMessage::from_json(envelope.payload).ok(),

@@ -102,6 +102,7 @@ impl Files<'_> {
         self.standing_references(files)
     }
 
+    /// Returns those of `files` that a standing version references.
     pub(crate) fn standing_references(self, mut files: Vec<FileId>) -> Vec<FileRef> {
         let store = &self.replica.store;
         files.sort_unstable();

@@ -33,6 +33,7 @@ use minca_record::version::Version;
 use minca_sync::message::{Holds, Message, RequestId, write_push_update};
 
 pub use event::{Effect, Event, SyncStatus, TransferError};
+pub(crate) use files::CONCLUSIVE_ANSWER_MS;
 pub use files::ServeMode;
 
 use crate::storage::files::{FileStore, MemoryFileStore};

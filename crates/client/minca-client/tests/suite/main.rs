@@ -18,3 +18,4 @@ mod replica;
 mod restore;
 mod support;
 mod tutorial;
+mod verification;

@@ -28,6 +28,8 @@ pub(super) struct FileIndex {
     unreferenced: HashSet<FileId>,
     /// Whether this writer's directory may have temporary files, or files that `unreferenced` lacks.
     needs_cleanup: bool,
+    /// The files whose verified copy has vanished or changed, unless an intact copy was then found.
+    lost: HashSet<FileId>,
 }
 
 /// Scans the mirrors that may have changed, and queues in each mirror the files that another one has.
@@ -59,7 +61,12 @@ impl FileIndex {
             queued: HashSet::new(),
             unreferenced: HashSet::new(),
             needs_cleanup: false,
+            lost: HashSet::new(),
         }
+    }
+
+    pub(super) fn take_lost(&mut self) -> Vec<FileId> {
+        self.lost.drain().collect()
     }
 
     /// Records that another program may have changed the mirror.
@@ -88,6 +95,7 @@ impl FileIndex {
         for (id, stamp) in self.verified.all() {
             if !copies.contains(&(id, stamp)) {
                 self.verified.remove(&id);
+                self.lost.insert(id);
             }
         }
         self.listed = copies.into_iter().map(|(id, _)| id).collect();
@@ -140,7 +148,10 @@ impl FileIndex {
         let result = drain_referenced(&mut queued, store, |id| {
             let stamp = match self.mirror.verify(id) {
                 None => self.write(writer, id, files)?,
-                stamp => stamp,
+                stamp => {
+                    self.lost.remove(id);
+                    stamp
+                }
             };
             if let Some(stamp) = stamp {
                 self.record_copy(*id, stamp);

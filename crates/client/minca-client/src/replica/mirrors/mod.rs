@@ -3,6 +3,7 @@
 mod cards;
 mod files;
 mod import;
+mod losses;
 mod segments;
 
 use std::collections::HashSet;
@@ -27,6 +28,7 @@ use crate::storage::writer::WriterState;
 use crate::storage::{StorageError, Warnings};
 use files::FileIndex;
 use segments::SegmentMirror;
+pub(crate) use segments::{is_valid_copy, read_versions};
 
 pub(crate) use cards::Cards;
 pub(crate) use import::Import;

@@ -72,6 +72,38 @@ pub(super) fn any_entry(writers: &Directory, mut predicate: impl FnMut(Value) ->
     })
 }
 
+/// Reads every segment, and returns the versions with a copy that satisfies `is_valid`. A value is true if
+/// such a copy is whole. Fails if a segment cannot be read, or is compacted meanwhile.
+pub(crate) fn read_versions(
+    writers: &Directory,
+    is_valid: impl Fn(&Version) -> bool,
+) -> Result<BTreeMap<ContentId, bool>, StorageError> {
+    let mut versions = BTreeMap::new();
+    for writer in writers.subdirectories()? {
+        let directory = writers.join(writer);
+        for name in directory.files()? {
+            let Some(parsed) = SegmentName::parse(&name) else {
+                continue;
+            };
+            let Some(bytes) = directory.read(&name, MAX_SEGMENT_BYTES)? else {
+                return Err(StorageError::at(&directory.path(&name))(io::Error::from(
+                    io::ErrorKind::NotFound,
+                )));
+            };
+            if !parsed.matches(&bytes) || count_values(&bytes) > MAX_SEGMENT_VALUES {
+                continue;
+            }
+            let copies = segment_versions(&bytes)
+                .into_iter()
+                .flat_map(Version::from_json);
+            for copy in copies.filter(&is_valid) {
+                *versions.entry(copy.id()).or_default() |= !copy.is_stub();
+            }
+        }
+    }
+    Ok(versions)
+}
+
 /// The segments of one space in one mirror.
 pub(super) struct SegmentMirror {
     writers: Directory,
@@ -80,6 +112,8 @@ pub(super) struct SegmentMirror {
     segments: BTreeMap<SegmentKey, Segment>,
     /// Why the last pull could not read a segment or a writer's directory.
     read_error: Option<String>,
+    /// The versions whose last copy in the mirror has vanished or changed.
+    lost: HashSet<ContentId>,
     warnings: Warnings,
 }
 
@@ -90,12 +124,17 @@ impl SegmentMirror {
             index,
             segments: BTreeMap::new(),
             read_error: None,
+            lost: HashSet::new(),
             warnings,
         }
     }
 
     pub(super) fn index(&self) -> &MirrorIndex {
         &self.index
+    }
+
+    pub(super) fn take_lost(&mut self) -> HashSet<ContentId> {
+        std::mem::take(&mut self.lost)
     }
 
     /// Makes the next pull read every segment.
@@ -114,6 +153,7 @@ impl SegmentMirror {
         pulled: &mut Vec<ContentId>,
     ) -> Result<bool, StorageError> {
         let mut has_changed = false;
+        let mut displaced = Vec::new();
         for _ in 0..MAX_PULL_PASSES {
             self.read_error = None;
             let listed = list(&self.writers.clone(), |error| {
@@ -144,6 +184,7 @@ impl SegmentMirror {
                 }
             }
             for segment in outdated {
+                displaced.extend(self.index.versions_of(&segment));
                 self.index.remove(segment);
                 has_changed = true;
             }
@@ -151,6 +192,14 @@ impl SegmentMirror {
             if !any_vanished && !segments.any(|segment| may_be_unblocked(segment, replica)) {
                 break;
             }
+        }
+        if !displaced.is_empty() && self.read_error.is_none() {
+            let missing = self.index.missing_versions();
+            self.lost.extend(
+                displaced
+                    .iter()
+                    .filter_map(|(revision, _)| missing.get(revision)),
+            );
         }
         Ok(has_changed)
     }
@@ -348,7 +397,7 @@ impl SegmentMirror {
 
 /// Returns whether `copy` is an unaltered copy of a stored version, with or without its body. This
 /// avoids verifying the signature again.
-fn is_valid_copy(copy: &Version, store: &LocalStore) -> bool {
+pub(crate) fn is_valid_copy(copy: &Version, store: &LocalStore) -> bool {
     store.get(&copy.id()).is_some_and(|stored| {
         stored.signed_part() == copy.signed_part()
             && stored.member("signature") == copy.member("signature")

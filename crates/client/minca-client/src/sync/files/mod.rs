@@ -9,6 +9,7 @@ use minca_sync::files::FileFetch;
 use minca_sync::message::{PartSelection, WantFile, write_want_file};
 
 pub(super) use download::Downloads;
+pub(crate) use probe::CONCLUSIVE_ANSWER_MS;
 pub(super) use probe::Probes;
 pub use upload::ServeMode;
 pub(super) use upload::Uploads;

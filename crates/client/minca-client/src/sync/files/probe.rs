@@ -11,7 +11,7 @@ use crate::sync::context::Context;
 
 /// A later "missing" proves nothing, because a host also gives that answer to a request that it
 /// could not handle within 20 s.
-const CONCLUSIVE_ANSWER_MS: u64 = 15_000;
+pub(crate) const CONCLUSIVE_ANSWER_MS: u64 = 15_000;
 
 /// The file probes sent to one peer and their results.
 #[derive(Debug, Default)]

@@ -109,7 +109,7 @@ pub(crate) fn copy_folder(from: &Path, to: &Path) {
     copy_tree(&state_dir(from), &state_dir(to));
 }
 
-fn copy_tree(from: &Path, to: &Path) {
+pub(crate) fn copy_tree(from: &Path, to: &Path) {
     fs::create_dir_all(to).unwrap();
     for entry in fs::read_dir(from).unwrap() {
         let entry = entry.unwrap();

@@ -1,0 +1,186 @@
+//! `holdfast member verify`: checks what each host and mirror stores.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use clap::Args;
+use indicatif::{ProgressBar, ProgressStyle};
+use minca_client::Client;
+use minca_client::verification::{Coverage, Report};
+use minca_record::json::{Object, Value};
+use units::{describe_size, plural};
+
+use super::args::SpaceSelector;
+use super::hints::print_notices;
+use super::output::{Output, escape_control, print_json};
+use super::program::default_space;
+use super::sync::space_name;
+
+/// `holdfast member verify`
+#[derive(Clone, Debug, Args)]
+pub struct VerifyArgs {
+    /// Read every version and file, instead of a random sample.
+    #[arg(long)]
+    all: bool,
+    /// Send each host and mirror what it lacks, and check that again.
+    #[arg(long)]
+    repair: bool,
+    /// Timeout for each request to a host.
+    #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = units::seconds_with_optional_unit(1..=86_400))]
+    timeout: Duration,
+    #[command(flatten)]
+    selector: SpaceSelector,
+    /// Print one line of JSON per space and place.
+    #[arg(long)]
+    json: bool,
+}
+
+/// Runs the command with `client`.
+///
+/// # Errors
+/// A loss, a place that was not checked, or a local failure.
+pub async fn verify(client: &Client, args: &VerifyArgs, out: Output<'_>) -> Result<()> {
+    client.set_timeout(args.timeout);
+    let mut space = None;
+    if args.selector.is_explicit() || default_space().is_some() {
+        space = Some(args.selector.find(client.folder())?.space.id());
+    }
+    let coverage = if args.all {
+        Coverage::All
+    } else {
+        Coverage::Sample
+    };
+    let plan = Box::pin(client.plan_verification(space, coverage)).await;
+    print_notices(client, args.json, out)?;
+    let plan = plan?;
+    if !args.json {
+        for space in plan.spaces_without_copy() {
+            writeln!(
+                out,
+                "Skipped {}, which has no host or mirror",
+                space_name(client, space)
+            )?;
+        }
+        let scope = if args.all {
+            "everything"
+        } else {
+            "a random sample"
+        };
+        writeln!(
+            out,
+            "Checking {scope}: about {} to download",
+            describe_size(plan.download_bytes())
+        )?;
+    }
+    let style = ProgressStyle::with_template("  {bar:40} {percent}%, {eta} left")?;
+    let bar = ProgressBar::new(plan.total_bytes()).with_style(style);
+    let mut reports = plan.run(|bytes| bar.inc(bytes)).await?;
+    bar.finish_and_clear();
+    ensure!(!reports.is_empty(), "there is no host or mirror to check");
+    if args.repair {
+        for report in &mut reports {
+            plan.repair(report).await?;
+        }
+    }
+    if args.json {
+        for report in &reports {
+            print_json(out, &to_json(report))?;
+        }
+    } else {
+        print_places(client, &reports, out)?;
+    }
+    let remedy = if args.repair {
+        "repeat the repair on a device that has the data, or tell the host's operator"
+    } else {
+        "run `holdfast member verify --all --repair`"
+    };
+    let has_loss =
+        |report: &Report| !report.lost.is_empty() || (!args.repair && !report.repaired.is_empty());
+    ensure!(
+        !reports.iter().any(has_loss),
+        "a host or mirror has lost data: {remedy}"
+    );
+    ensure!(
+        reports.iter().all(Report::is_intact),
+        "the check is incomplete: sync each device, and try again"
+    );
+    Ok(())
+}
+
+/// Summarizes reports by the worst of them.
+fn status(reports: &[&Report]) -> &'static str {
+    if reports.iter().any(|report| !report.lost.is_empty()) {
+        "damaged"
+    } else if reports.iter().any(|report| !report.is_intact()) {
+        "not checked"
+    } else if reports.iter().any(|report| !report.repaired.is_empty()) {
+        "repaired"
+    } else {
+        "intact"
+    }
+}
+
+fn print_places(client: &Client, reports: &[Report], out: Output<'_>) -> Result<()> {
+    let mut places: BTreeMap<String, Vec<&Report>> = BTreeMap::new();
+    for report in reports {
+        places
+            .entry(report.place.to_string())
+            .or_default()
+            .push(report);
+    }
+    for (place, reports) in places {
+        writeln!(
+            out,
+            "{}: {} ({})",
+            escape_control(&place),
+            status(&reports),
+            plural(reports.len(), "space")
+        )?;
+        for report in reports {
+            let name = space_name(client, report.space);
+            for finding in findings(report) {
+                writeln!(out, "  {name}: {}", escape_control(&finding))?;
+            }
+        }
+    }
+    Ok(())
+}
+
+fn findings(report: &Report) -> Vec<String> {
+    let mut lines = Vec::new();
+    for loss in &report.lost {
+        lines.push(format!("{loss} is missing or damaged"));
+    }
+    for loss in &report.repaired {
+        lines.push(format!("{loss} was lost, and has been replaced"));
+    }
+    for file in &report.unconfirmed {
+        lines.push(format!(
+            "file {} is absent: it is either not uploaded yet or lost",
+            file.id
+        ));
+    }
+    if report.uploaded > 0 {
+        lines.push(format!(
+            "sent {} that the host lacked",
+            plural(report.uploaded, "version")
+        ));
+    }
+    lines.extend(
+        report
+            .not_checked
+            .iter()
+            .map(|reason| format!("not checked: {reason}")),
+    );
+    lines
+}
+
+fn to_json(report: &Report) -> Object {
+    Object::from([
+        ("space", Value::from(report.space.to_string())),
+        ("place", report.place.to_string().into()),
+        ("status", status(&[report]).into()),
+        ("findings", Value::array(findings(report))),
+    ])
+}

@@ -1,0 +1,87 @@
+//! Checks one space in one mirror by reading it. The device's index of the mirror is not used.
+
+use std::path::Path;
+
+use super::sample::{Sample, chunk_bytes};
+use super::{Loss, Progress, Report};
+use crate::api::open_spaces::SharedReplica;
+use crate::replica::mirrors::{blob_store, is_available, is_valid_copy, read_versions};
+use crate::storage::StorageError;
+use crate::storage::files::FileMirror;
+
+/// Reads all segments, and the chunks in `sample`.
+pub(super) fn check(
+    replica: &SharedReplica,
+    path: &Path,
+    sample: &Sample,
+    report: &mut Report,
+    progress: Progress<'_>,
+) {
+    let mut found = report.clone();
+    let result = read(replica, path, sample, &mut found, progress);
+    // The drive may have been unplugged during the check.
+    if !is_available(path) {
+        report.not_checked = Some("the mirror is not connected".to_owned());
+    } else if let Err(error) = result {
+        report.not_checked = Some(error.to_string());
+    } else {
+        *report = found;
+    }
+}
+
+fn read(
+    replica: &SharedReplica,
+    path: &Path,
+    sample: &Sample,
+    report: &mut Report,
+    progress: Progress<'_>,
+) -> Result<(), StorageError> {
+    replica.lock().sync_mirrors()?;
+    let root = blob_store(path);
+    let stored = read_versions(&root.join(report.space), |copy| {
+        is_valid_copy(copy, replica.lock().store())
+    })?;
+    for (id, size) in &sample.versions {
+        report.lost.extend(match stored.get(id) {
+            None => Some(Loss::Version(*id)),
+            Some(false) => Some(Loss::Body(*id)),
+            Some(true) => None,
+        });
+        progress(*size);
+    }
+    // Opening the space has already synced the mirror, which may have replaced what was lost.
+    let noticed = replica.lock().take_mirror_losses(path);
+    for id in noticed.versions {
+        if stored.contains_key(&id) && !report.lost.contains(&Loss::Body(id)) {
+            report.repaired.insert(Loss::Version(id));
+        } else {
+            report.lost.insert(Loss::Version(id));
+        }
+    }
+    let files = FileMirror::new(&root, report.space);
+    for file in noticed.files {
+        match files.verify(&file.id) {
+            Some(_) => report.repaired.insert(Loss::File(file)),
+            None => report.lost.insert(Loss::File(file)),
+        };
+    }
+    for (file, chunks) in &sample.chunks {
+        let list = files.chunk_list(&file.id);
+        let is_intact = chunks.iter().all(|index| {
+            progress(chunk_bytes(*file, *index));
+            list.as_ref()
+                .is_some_and(|list| files.chunk(list, *index).is_some())
+        });
+        if !is_intact && !report.lost.contains(&Loss::File(*file)) {
+            report.add_absent_file(*file, |id| {
+                list.is_some() || noticed.indexed_files.contains(id)
+            });
+        }
+    }
+    // A mirror need not keep the files of a space that has a successor.
+    if !replica.lock().mirrors_files() {
+        report.lost.retain(|loss| !matches!(loss, Loss::File(_)));
+        report.unconfirmed.clear();
+    }
+    replica.lock().sync_mirrors().map(drop)
+}

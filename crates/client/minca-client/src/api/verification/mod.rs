@@ -1,0 +1,300 @@
+//! [`Verification`], which reads back what the hosts and mirrors store.
+
+mod host;
+mod mirror;
+mod report;
+mod sample;
+
+use std::fmt;
+use std::time::Duration;
+
+use minca_record::content_id::ContentId;
+use minca_record::files::FileRef;
+
+pub use report::{Loss, Place, Report};
+
+use super::account_sync::AccountSync;
+use super::download::Downloader;
+use super::invites::Invites;
+use super::open_spaces::SharedReplica;
+use super::shared::Shared;
+use super::transfers::PassAge;
+use super::{Client, Result, nodes_to_dial};
+use crate::folder::entry::{Purpose, SpaceEntry, is_same_node};
+use host::HostCheck;
+use sample::Sample;
+
+/// The delay before each attempt. A host needs a moment to apply a pass, or to act on a failed read.
+const ATTEMPT_DELAYS: [Duration; 3] = [
+    Duration::ZERO,
+    Duration::from_secs(1),
+    Duration::from_secs(4),
+];
+
+/// Receives the number of bytes checked since its last call.
+type Progress<'a> = &'a mut (dyn FnMut(u64) + Send);
+
+/// How much of each space a [`Verification`] reads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Coverage {
+    /// Random bodies and chunks, up to 0.5% of the space or 4 MiB, whichever is more.
+    Sample,
+    /// Every version and every chunk.
+    All,
+}
+
+/// A planned check of hosts and mirrors, from [`Client::plan_verification`]. It keeps its spaces open.
+///
+/// ```no_run
+/// # async fn example(client: minca_client::Client) -> Result<(), minca_client::ClientError> {
+/// use minca_client::verification::Coverage;
+///
+/// let plan = client.plan_verification(None, Coverage::Sample).await?;
+/// println!("downloading about {} bytes", plan.download_bytes());
+/// for mut report in plan.run(|_bytes| {}).await? {
+///     plan.repair(&mut report).await?;
+///     println!("{} is intact: {}", report.place, report.is_intact());
+/// }
+/// # Ok(()) }
+/// ```
+pub struct Verification<'a> {
+    shared: &'a Shared,
+    spaces: Vec<SpacePlan>,
+}
+
+struct SpacePlan {
+    id: ContentId,
+    replica: SharedReplica,
+    sample: Sample,
+    /// What the sync found in each place.
+    reports: Vec<Report>,
+}
+
+impl Client {
+    /// Syncs, and selects what to read back from each host and mirror. The plan covers the account's registry,
+    /// and either `space` or all of the user's spaces.
+    ///
+    /// # Errors
+    /// An unknown space or a local failure. A place's failure is in its [`Report`].
+    pub async fn plan_verification(
+        &self,
+        space: Option<ContentId>,
+        coverage: Coverage,
+    ) -> Result<Verification<'_>> {
+        let shared = self.shared();
+        let mut plan = Verification {
+            shared,
+            spaces: Vec::new(),
+        };
+        // The account's sync would resend the registry's lost versions without a report.
+        for entry in shared.folder().spaces()? {
+            if entry.purpose == Purpose::Registry {
+                Box::pin(plan.sync(entry, PassAge::Established)).await?;
+            }
+        }
+        let pass_age = AccountSync::new(shared).sync_account().await?;
+        let mut entries = shared.folder().spaces()?;
+        entries.retain(|entry| match entry.purpose {
+            Purpose::Registry => true,
+            Purpose::Records => space.is_none(),
+            Purpose::Carry => false,
+        });
+        entries.extend(space.map(|id| shared.folder().space(id)).transpose()?);
+        for entry in entries {
+            Box::pin(plan.sync(entry, pass_age)).await?;
+        }
+        for space in &mut plan.spaces {
+            let replica = space.replica.lock();
+            space.sample = Sample::of_space(&replica, coverage);
+            replica.store().check_usable()?;
+        }
+        Ok(plan)
+    }
+}
+
+impl Verification<'_> {
+    /// Estimates the bytes that [`run`](Self::run) downloads from all hosts.
+    pub fn download_bytes(&self) -> u64 {
+        self.bytes_from(|place| matches!(place, Place::Host(_)))
+    }
+
+    /// Estimates the bytes that [`run`](Self::run) reports as progress. This includes the mirrors.
+    pub fn total_bytes(&self) -> u64 {
+        self.bytes_from(|_| true)
+    }
+
+    /// Returns the spaces that have neither a host nor a mirror, and therefore get no report.
+    pub fn spaces_without_copy(&self) -> Vec<ContentId> {
+        let spaces = self.spaces.iter().filter(|space| space.reports.is_empty());
+        spaces.map(|space| space.id).collect()
+    }
+
+    /// Reads the selected items without storing them, and returns a report for each space and place.
+    /// `on_progress` receives the number of bytes checked since its last call.
+    ///
+    /// # Errors
+    /// A local failure.
+    pub async fn run(&self, mut on_progress: impl FnMut(u64) + Send) -> Result<Vec<Report>> {
+        let mut reports = Vec::new();
+        for space in &self.spaces {
+            for mut report in space.reports.iter().cloned() {
+                Box::pin(self.check(&space.sample, &mut report, &mut on_progress)).await?;
+                reports.push(report);
+            }
+        }
+        Ok(reports)
+    }
+
+    /// Sends a place what it lacks, reads those items again, and updates `report`. A file that this device
+    /// lacks is first downloaded from another place, and stays on the device.
+    ///
+    /// # Errors
+    /// A local failure. Whatever could not be repaired stays in `report`.
+    pub async fn repair(&self, report: &mut Report) -> Result<()> {
+        for delay in ATTEMPT_DELAYS {
+            let absent = report.absent();
+            if absent.is_empty() {
+                break;
+            }
+            tokio::time::sleep(delay).await;
+            let sample = Sample::of_losses(&absent);
+            let mut again = Report::new(report.space, report.place.clone());
+            Box::pin(self.resend(&sample, &mut again)).await?;
+            Box::pin(self.check(&sample, &mut again, &mut |_| {})).await?;
+            if again.not_checked.is_some() {
+                continue;
+            }
+            let remaining = again.absent();
+            report
+                .repaired
+                .extend(report.lost.extract_if(.., |loss| !remaining.contains(loss)));
+            report
+                .unconfirmed
+                .retain(|file| again.unconfirmed.contains(file));
+            report.lost.extend(again.lost);
+        }
+        Ok(())
+    }
+
+    fn bytes_from(&self, includes: impl Fn(&Place) -> bool) -> u64 {
+        let bytes = self.spaces.iter().map(|space| {
+            let places = space
+                .reports
+                .iter()
+                .filter(|report| includes(&report.place));
+            space.sample.download_bytes() * places.count() as u64
+        });
+        bytes.sum()
+    }
+
+    /// Syncs a space with each host, and adds it to the plan. The findings of an earlier sync are kept.
+    async fn sync(&mut self, entry: SpaceEntry, pass_age: PassAge) -> Result<()> {
+        let id = entry.space.id();
+        let replica = self.shared.open(&entry)?;
+        // A key change must not reach a host ahead of the closing of its links.
+        if entry.purpose == Purpose::Records {
+            Invites::new(self.shared).end_links(&entry, &mut replica.lock())?;
+        }
+        let earlier = self.spaces.extract_if(.., |space| space.id == id);
+        let earlier: Vec<Report> = earlier.flat_map(|space| space.reports).collect();
+        let urls = nodes_to_dial(&entry, &replica.lock());
+        let mut reports = Vec::new();
+        for url in urls {
+            let known = earlier.iter().find(
+                |report| matches!(&report.place, Place::Host(known) if is_same_node(known, &url)),
+            );
+            let mut report = known
+                .cloned()
+                .unwrap_or_else(|| Report::new(id, Place::Host(url.clone())));
+            for delay in ATTEMPT_DELAYS {
+                tokio::time::sleep(delay).await;
+                // The check connects again, and reports a failure that persists.
+                let synced = HostCheck::new(self.shared, &url, &mut report)
+                    .await?
+                    .sync()
+                    .await;
+                if pass_age == PassAge::Established
+                    || !synced.is_err_and(|error| error.is_not_served())
+                {
+                    break;
+                }
+            }
+            reports.push(report);
+        }
+        for mirror in replica.lock().mirror_statuses() {
+            reports.push(Report::new(id, Place::Mirror(mirror.path)));
+        }
+        self.spaces.push(SpacePlan {
+            id,
+            replica,
+            sample: Sample::default(),
+            reports,
+        });
+        Ok(())
+    }
+
+    async fn check(
+        &self,
+        sample: &Sample,
+        report: &mut Report,
+        progress: Progress<'_>,
+    ) -> Result<()> {
+        let replica = self.open(report.space)?;
+        match report.place.clone() {
+            Place::Mirror(path) => mirror::check(&replica, &path, sample, report, progress),
+            Place::Host(url) => {
+                let checked = HostCheck::new(self.shared, &url, report)
+                    .await?
+                    .check(sample, progress)
+                    .await;
+                if let Err(error) = checked {
+                    report.not_checked = Some(error.to_string());
+                }
+            }
+        }
+        // Another member may have superseded or withdrawn a version since the sample was taken.
+        let replica = replica.lock();
+        let is_needed = |file: &FileRef| {
+            !replica
+                .files()
+                .standing_references(vec![file.id])
+                .is_empty()
+        };
+        report.unconfirmed.retain(is_needed);
+        report.lost.retain(|loss| match loss {
+            Loss::Version(_) => true,
+            Loss::Body(id) => replica.needs_body(id),
+            Loss::File(file) => is_needed(file),
+        });
+        Ok(replica.store().check_usable()?)
+    }
+
+    /// Ignores failed transfers, because the check that follows shows what remains.
+    async fn resend(&self, absent: &Sample, report: &mut Report) -> Result<()> {
+        for file in absent.chunks.keys() {
+            let _ = Downloader::new(self.shared)
+                .download_file(report.space, *file)
+                .await;
+        }
+        match report.place.clone() {
+            Place::Mirror(_) => self.open(report.space)?.lock().recheck_mirrors(),
+            Place::Host(url) => {
+                let _ = HostCheck::new(self.shared, &url, report)
+                    .await?
+                    .resend(absent)
+                    .await;
+            }
+        }
+        Ok(())
+    }
+
+    fn open(&self, space: ContentId) -> Result<SharedReplica> {
+        self.shared.open(&self.shared.folder().space(space)?)
+    }
+}
+
+impl fmt::Debug for Verification<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Verification").finish_non_exhaustive()
+    }
+}
