@@ -170,7 +170,7 @@ fn a_prune_that_does_not_fit_on_the_disk_changes_nothing_as_root() {
         alice.write("slides", noise(&round.to_string(), 2_000_000));
         output(&mut command(&["record"]));
     }
-    std::fs::write(alice.home.join("other data"), noise("other", 3_000_000)).unwrap();
+    std::fs::write(alice.home.join("other data"), noise("other", 7_000_000)).unwrap();
     let before = output(&mut command(&["folders"]));
     let error = failure(&mut command(&["prune", "--yes"]));
     assert_contains(&error, "nothing was pruned");
