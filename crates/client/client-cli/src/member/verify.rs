@@ -84,6 +84,13 @@ pub async fn verify(client: &Client, args: &VerifyArgs, out: Output<'_>) -> Resu
         }
     }
     if args.json {
+        for space in plan.spaces_without_copy() {
+            let skipped = [
+                ("space", space.to_string()),
+                ("status", "no copy".to_owned()),
+            ];
+            print_json(out, &Object::from(skipped))?;
+        }
         for report in &reports {
             print_json(out, &to_json(report))?;
         }

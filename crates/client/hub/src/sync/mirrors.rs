@@ -6,6 +6,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use minca_client::advanced::hosts::account_spaces;
+use minca_client::advanced::replica::mirrors::has_space;
 use minca_client::{Client, Notice};
 
 use super::options::{Repair, SyncOptions};
@@ -27,6 +29,11 @@ pub(crate) async fn use_mirror(repository: Repository, path: Option<&Path>) -> R
 /// Makes `path` a mirror of this working directory, and exchanges the recorded changes with it.
 pub(crate) async fn add_mirror(repository: Repository, path: &Path) -> Result<Repository> {
     repository.location().check_new_mirror(path)?;
+    let registry = account_spaces::registry(repository.client.account())?.id();
+    ensure!(
+        !has_space(path, registry) || repository.client.folder().has_mirror(path)?,
+        "{path:?} is a mirror of your whole account, which other members must not hold: use another directory"
+    );
     repository.client.folder().add_shared_mirror(path)?;
     Box::pin(reopen_mirrors(repository)).await
 }

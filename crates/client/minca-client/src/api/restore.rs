@@ -6,6 +6,7 @@ use std::path::Path;
 use clock::UnixTime;
 use minca_record::content_id::ContentId;
 
+use super::addresses::AddressBook;
 use super::shared::Shared;
 use super::{Client, ClientError, Result};
 use crate::folder::FolderError;
@@ -136,6 +137,13 @@ impl Client {
         for entry in list_spaces(shared, backup)? {
             spaces.insert(entry.space.id());
             shared.add_or_merge(entry)?;
+        }
+        // Otherwise the spaces would count as having no host until one answers.
+        let addresses = AddressBook::new(shared);
+        for host in addresses.active_hosts()? {
+            if let Ok(node) = addresses.endpoint(&host) {
+                addresses.add_node_to_spaces(&node)?;
+            }
         }
         for id in spaces {
             report.spaces.extend(restore_space(shared, backup, id)?);

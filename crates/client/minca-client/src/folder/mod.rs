@@ -43,7 +43,7 @@ pub use monitor::FolderMonitor;
 use crate::identity::randomness::{Randomness, RandomnessError, SystemRandomness};
 use crate::identity::{Account, Device};
 use crate::replica::Replica;
-use crate::replica::mirrors::{self, Cards, MirrorConfig};
+use crate::replica::mirrors::{self, MirrorConfig};
 use crate::replica::rescue::RescueScope;
 use crate::storage::directory::{Access, Directory};
 use crate::storage::files::FileMirror;
@@ -616,12 +616,7 @@ impl MemberFolder {
         if path.starts_with(&disk.data.path) || path.to_str().is_none() {
             return Err(FolderError::InvalidMirror(path));
         }
-        if !disk.data.manages_mirrors
-            && path.is_dir()
-            && Cards::of_all_spaces(&Directory::new(&path))?
-                .iter()
-                .any(Cards::exist)
-        {
+        if !disk.data.manages_mirrors && mirrors::is_shared_drive(&path) {
             return Err(FolderError::SharedMirror(path));
         }
         mirrors::create(&path, access)?;

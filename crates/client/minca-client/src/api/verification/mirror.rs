@@ -78,6 +78,10 @@ fn read(
             });
         }
     }
+    if replica.lock().lacks_card(path) {
+        let cause = "the drive lacks this account's card, so the recovery code cannot restore it: sync while it is writable";
+        report.not_checked = Some(cause.to_owned());
+    }
     // A mirror need not keep the files of a space that has a successor.
     if !replica.lock().mirrors_files() {
         report.lost.retain(|loss| !matches!(loss, Loss::File(_)));

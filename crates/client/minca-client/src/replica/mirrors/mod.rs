@@ -67,6 +67,11 @@ pub fn is_available(path: &Path) -> bool {
     path.join(MARKER).is_file()
 }
 
+/// Returns whether `path` is a hub drive, by its [cards].
+pub(crate) fn is_shared_drive(path: &Path) -> bool {
+    Cards::of_all_spaces(&Directory::new(path)).is_ok_and(|spaces| spaces.iter().any(Cards::exist))
+}
+
 /// Returns the blob store of the extra mirror at `path`.
 pub(crate) fn blob_store(path: &Path) -> Directory {
     Directory::with_marker(path, MARKER)
@@ -370,8 +375,17 @@ impl Mirrors {
                     self.config.warnings.report(context, &error);
                 }
             }
-            // The successor needs the drive's room.
-            let pushed = if is_superseded && mirror.extra_path.is_some() {
+            // Another drive may have taken the place of the account's mirror.
+            let foreign_drive = mirror.extra_path.as_deref().filter(|path| {
+                !self.config.writes_cards
+                    && !has_space(path, replica.space().id())
+                    && is_shared_drive(path)
+            });
+            let pushed = if let Some(path) = foreign_drive {
+                let cause = "this is the mirror of a hub folder, which other members may hold: connect the account's mirror";
+                Err(StorageError::at(path)(io::Error::other(cause)))
+            } else if is_superseded && mirror.extra_path.is_some() {
+                // The successor needs the drive's room.
                 mirror.segments.push(&writer, &replica.store)
             } else {
                 mirror.push(
@@ -434,6 +448,15 @@ impl Replica {
         for mirror in all.filter(|mirror| mirror.extra_path.is_some()) {
             mirror.is_pulled = false;
         }
+    }
+
+    /// Returns whether the extra mirror at `path` needs a card of this account, and has no intact one.
+    pub(crate) fn lacks_card(&self, path: &Path) -> bool {
+        let cards = Cards::new(&blob_store(path), self.space().id());
+        self.mirrors
+            .as_ref()
+            .is_some_and(|mirrors| mirrors.config.writes_cards)
+            && cards.open(self.device().account()).is_none()
     }
 
     /// Returns the status of each extra mirror, without accessing it.

@@ -6,6 +6,8 @@ use minca_client::advanced::resolve_invite;
 
 use super::{Setup, contents, fill_space};
 use crate::support::cli::open_folder;
+use crate::support::folders::{plant, snapshot};
+use crate::support::subscription_host::SubscriptionHost;
 
 /// Returns the spaces that a new device restores from the mirror.
 fn restored(setup: &Setup, device: &str) -> Vec<ContentId> {
@@ -64,4 +66,33 @@ async fn a_command_adds_the_registry_to_an_existing_mirror() {
     let (new, report) = setup.restore("new", "mirror");
     assert!(report.is_complete(), "{report:?}");
     assert!(contents(&new) == contents(&setup.device("old")));
+}
+
+#[tokio::test]
+async fn a_hub_drive_in_the_place_of_the_mirror_gets_nothing() {
+    let setup = Setup::new();
+    fill_space(&setup.mirrored_device(), 1, 1);
+    let drive = setup.path("mirror");
+    std::fs::remove_dir_all(&drive).unwrap();
+    plant(&drive.join(".holdfast-mirror"), "");
+    plant(
+        &drive.join(format!("{}/writer/card", ContentId::of(b"folder"))),
+        "sealed",
+    );
+    setup.run("old", &["sync"]).await.1.unwrap_err();
+    assert_eq!(snapshot(&drive).len(), 2);
+}
+
+#[tokio::test]
+async fn a_restored_space_has_the_accounts_host() {
+    let setup = Setup::new();
+    let host = SubscriptionHost::start().await;
+    let space = fill_space(&setup.mirrored_device(), 1, 0).id();
+    setup
+        .run("old", &["host", "use", &host.url])
+        .await
+        .1
+        .unwrap();
+    let (new, _) = setup.restore("new", "mirror");
+    assert_eq!(new.folder().space(space).unwrap().nodes.len(), 1);
 }
