@@ -9,6 +9,7 @@ use minca_record::json::{Object, Text, Value};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::unknown::UnknownMembers;
 use super::{EncodeError, from_body, to_body};
 
 /// Returns the body that `T` reads as `after`, with the unknown members of `stored`.
@@ -23,14 +24,20 @@ pub(crate) fn merge_edit<T: Serialize + DeserializeOwned>(
     let read = |body: &Value| Some(sort_arrays(to_body(&from_body::<T>(body).ok()?).ok()?));
     let expected = read(after).ok_or(EncodeError::NotReadBack)?;
     let merge_checked = |stored: &Value, after: &Value| {
-        let merged = merge(stored, before, after);
-        (read(&merged).as_ref() == Some(&expected)).then_some(merged)
+        let unknown = UnknownMembers {
+            body: stored,
+            read: &read,
+        };
+        let merged = merge(stored, before, after, &unknown)?;
+        let is_read_back = read(&merged).as_ref() == Some(&expected);
+        is_read_back
+            .then_some(merged)
+            .ok_or(EncodeError::NotReadBack)
     };
     let fits = |body: Value| from_body::<T>(&body).is_ok();
     merge_checked(stored, &with_omitted_objects(stored, before, after))
-        .or_else(|| merge_checked(stored, after))
-        .or_else(|| merge_checked(&without_aliases(stored, before, &fits), after))
-        .ok_or(EncodeError::NotReadBack)
+        .or_else(|_| merge_checked(stored, after))
+        .or_else(|_| merge_checked(&without_aliases(stored, before, &fits), after))
 }
 
 /// Adds an empty object wherever `after` omits an object with unknown members. The type may omit it only because
@@ -54,21 +61,31 @@ fn with_omitted_objects(stored: &Value, before: &Value, after: &Value) -> Value 
     result.into()
 }
 
-fn merge(stored: &Value, before: &Value, after: &Value) -> Value {
-    match (stored, before, after) {
+fn merge(
+    stored: &Value,
+    before: &Value,
+    after: &Value,
+    unknown: &UnknownMembers<'_>,
+) -> Result<Value, EncodeError> {
+    Ok(match (stored, before, after) {
         (Value::Object(stored), Value::Object(before), Value::Object(after)) => {
-            merge_objects(stored, before, after).into()
+            merge_objects(stored, before, after, unknown)?.into()
         }
         (Value::Array(stored), Value::Array(before), Value::Array(after)) => {
-            merge_arrays(stored, before, after).into()
+            merge_arrays(stored, before, after, unknown)?.into()
         }
         // The type may have read the value inexactly, as an `f32` or a catch-all variant does.
         _ if before == after => stored.clone(),
         _ => after.clone(),
-    }
+    })
 }
 
-fn merge_objects(stored: &Object, before: &Object, after: &Object) -> Object {
+fn merge_objects(
+    stored: &Object,
+    before: &Object,
+    after: &Object,
+    unknown: &UnknownMembers<'_>,
+) -> Result<Object, EncodeError> {
     let mut merged = stored.clone();
     for name in before.iter().filter_map(|(name, _)| name.as_str()) {
         if !after.contains(name) {
@@ -77,34 +94,59 @@ fn merge_objects(stored: &Object, before: &Object, after: &Object) -> Object {
     }
     for (name, new) in after.iter() {
         let value = match (stored.get_text(name), before.get_text(name)) {
-            (Some(stored), Some(old)) => merge(stored, old, new),
+            (Some(stored), Some(old)) => merge(stored, old, new, unknown)?,
             // The type omits an object whose known members are empty. It may have unknown ones.
-            (Some(stored @ Value::Object(_)), None) => merge(stored, &Object::new().into(), new),
+            (Some(stored @ Value::Object(_)), None) => {
+                merge(stored, &Object::new().into(), new, unknown)?
+            }
             (None, Some(Value::Null)) if new.is_null() => continue,
             _ => new.clone(),
         };
         merged.insert(name.clone(), value);
     }
-    merged
+    Ok(merged)
 }
 
-fn merge_arrays(stored: &[Value], before: &[Value], after: &[Value]) -> Vec<Value> {
+fn merge_arrays(
+    stored: &[Value],
+    before: &[Value],
+    after: &[Value],
+    unknown: &UnknownMembers<'_>,
+) -> Result<Vec<Value>, EncodeError> {
     // A set reorders its elements when it is read.
     let sources = match_elements(&known_parts(stored, before), before);
     if before == after && (stored.len() != before.len() || sources.contains(&None)) {
-        return stored.to_vec();
+        return Ok(stored.to_vec());
     }
-    let merge_element = |(new, origin): (&Value, Option<usize>)| match origin
-        .and_then(|origin| Some((sources[origin]?, origin)))
-    {
-        Some((source, origin)) => merge(&stored[source], &before[origin], new),
-        None => new.clone(),
-    };
-    after
-        .iter()
-        .zip(match_elements(before, after))
-        .map(merge_element)
-        .collect()
+    let mut merged = Vec::new();
+    let mut added = Vec::new();
+    let mut removed: BTreeSet<usize> = (0..stored.len()).collect();
+    for (new, origin) in after.iter().zip(match_elements(before, after)) {
+        if let Some(origin) = origin
+            && let Some(source) = sources[origin]
+        {
+            removed.remove(&source);
+            merged.push(merge(&stored[source], &before[origin], new, unknown)?);
+        } else {
+            added.push(new);
+            merged.push(new.clone());
+        }
+    }
+    // A removal and an addition look the same as a change of one element.
+    for index in removed {
+        let origin = sources.iter().position(|source| *source == Some(index));
+        let known = origin.map(|origin| &before[origin]);
+        // An id counts only if it is stored and the type reads it.
+        let has_id = known.and_then(id).is_some();
+        if added
+            .iter()
+            .any(|new| !has_id || may_continue(&stored[index], new))
+            && unknown.any_in(&stored[index], known)
+        {
+            return Err(EncodeError::AmbiguousElement);
+        }
+    }
+    Ok(merged)
 }
 
 /// Returns the stored elements as the type sees them, as far as that can be derived from `before`.
@@ -188,7 +230,7 @@ fn match_elements(old: &[Value], new: &[Value]) -> Vec<Option<usize>> {
         for (value, index) in new_indexes {
             if let Some(source) = old_indexes.get(&value)
                 && origins[index].is_none()
-                && id(&old[*source]) == id(&new[index])
+                && may_continue(&old[*source], &new[index])
             {
                 origins[index] = unmatched.take(source);
             }
@@ -199,7 +241,7 @@ fn match_elements(old: &[Value], new: &[Value]) -> Vec<Option<usize>> {
         |(index, origin): (usize, &Option<usize>)| origin.is_some_and(|origin| origin != index);
     if has_same_length && !origins.iter().enumerate().any(has_moved) {
         for index in unmatched {
-            origins[index] = (id(&old[index]) == id(&new[index])).then_some(index);
+            origins[index] = may_continue(&old[index], &new[index]).then_some(index);
         }
     }
     origins
@@ -221,6 +263,11 @@ fn index_by(elements: &[Value], name: &Text) -> Option<HashMap<Vec<u8>, usize>> 
         }
     }
     Some(indexes)
+}
+
+/// Returns `false` if the ids show that `new` is another element than `old`.
+fn may_continue(old: &Value, new: &Value) -> bool {
+    id(old).is_none_or(Value::is_null) || id(old) == id(new)
 }
 
 fn id(element: &Value) -> Option<&Value> {

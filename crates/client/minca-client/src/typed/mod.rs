@@ -2,6 +2,7 @@
 
 mod finite;
 mod merge;
+mod unknown;
 
 use minca_record::json::{MAX_SAFE_INTEGER, Object, Value};
 use serde::Serialize;
@@ -25,6 +26,12 @@ pub enum EncodeError {
     /// another app added selects a different variant of an untagged enum.
     #[error("the record would not be read back as the value that was written")]
     NotReadBack,
+    /// An array element with unknown members was either changed or replaced, and no `id` shows which.
+    #[error(
+        "the edit could drop data that another app or release stored in an array element: change, add, remove \
+         and move elements in separate edits, or give each element a unique `id`"
+    )]
+    AmbiguousElement,
 }
 
 /// Converts a value to a body, with the representation that `serde_json` uses.

@@ -125,12 +125,63 @@ fn a_new_array_element_inherits_nothing() {
         r#"{"list":[{"id":2,"n":null}]}"#,
     );
     check(
-        r#"{"list":[{"n":1,"x":1},{"n":2,"x":2}]}"#,
+        r#"{"list":[{"n":1,"x":1}]}"#,
+        |node| node.list.insert(0, Node::default()),
+        r#"{"list":[{"n":null},{"n":1,"x":1}]}"#,
+    );
+}
+
+#[test]
+fn an_element_that_gets_an_id_keeps_its_unknown_members() {
+    check(
+        r#"{"list":[{"x":1}]}"#,
+        |node| node.list[0].id = Some(1),
+        r#"{"list":[{"id":1,"x":1}]}"#,
+    );
+}
+
+#[test]
+fn an_edit_that_loses_track_of_unknown_members_writes_nothing() {
+    let folder = SharedFolder::new();
+    let space = folder.handle("laptop");
+    let rearrangements: [fn(&mut Vec<Node>); 3] = [
+        |list| list.push(Node::default()),
+        |list| list.truncate(1),
+        |list| list.reverse(),
+    ];
+    for stored in [
+        r#"{"list":[{"n":1,"x":1},{"n":2}]}"#,
+        r#"{"list":[{"list":[{"x":null}]},{"n":2}]}"#,
+        r#"{"list":[{"n":1,"style":{"bold":false,"x":1}},{"n":2}]}"#,
+    ] {
+        let version = space.create(NOTES, json(stored)).unwrap();
+        for rearrange in rearrangements {
+            let result = space
+                .collection::<Node>(NOTES)
+                .update(version.key(), |node| {
+                    node.list[0].n = Some(9);
+                    rearrange(&mut node.list);
+                });
+            let error = result.map(drop).expect_err(stored);
+            assert!(error.to_string().contains("separate edits"), "{error}");
+            assert_eq!(
+                space.record(version.key()).unwrap().unwrap().id,
+                version.id()
+            );
+        }
+    }
+}
+
+#[test]
+fn an_element_without_unknown_members_can_change_and_move() {
+    // The type knows these members, although it omits or renames them.
+    check(
+        r#"{"list":[{"id":null,"title":"a","list":[],"style":{"bold":false}},{"n":2,"x":2}]}"#,
         |node| {
-            node.list.remove(0);
-            node.list.push(Node::default());
+            node.list[0].n = Some(9);
+            node.list.reverse();
         },
-        r#"{"list":[{"n":2,"x":2},{"n":null}]}"#,
+        r#"{"list":[{"n":2,"x":2},{"text":"a","n":9}]}"#,
     );
 }
 
