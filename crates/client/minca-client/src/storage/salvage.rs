@@ -1,8 +1,9 @@
-//! Copies the versions that can still be read from a damaged database into a new one.
+//! Copies the readable versions, lost edits and bodies that await a rescue from a damaged database into a new one.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::path::Path;
+use std::sync::Arc;
 
 use minca_record::content_id::ContentId;
 use minca_record::version::{self, Version};
@@ -10,26 +11,66 @@ use rusqlite::params;
 
 use super::database::sql::{Sql, version_column};
 use super::database::{Database, DatabaseError};
-use super::local_store::LocalStore;
+use super::local_store::{LocalStore, to_stub};
 
 /// The scan ends after this many unreadable rows in a row.
 const MAX_FAILURES: usize = 100_000;
+
+/// A table whose rows contain signed versions.
+#[derive(Clone, Copy)]
+enum Table {
+    Versions,
+    LostEdits,
+    KeptVersions,
+}
+
+impl Table {
+    const ALL: [Table; 3] = [Table::Versions, Table::LostEdits, Table::KeptVersions];
+
+    fn name(self) -> &'static str {
+        match self {
+            Table::Versions => "versions",
+            Table::LostEdits => "lost_edits",
+            Table::KeptVersions => "kept_versions",
+        }
+    }
+
+    /// A body outside `versions` is found through its stub, whose own row may be unreadable.
+    fn insert(self, store: &mut LocalStore, version: Version, is_own: bool) {
+        match self {
+            Table::Versions => {
+                store.stage_as(version, is_own);
+            }
+            Table::LostEdits => {
+                store.stage_own(to_stub(&version));
+                store.lost_edits().keep(&version);
+            }
+            Table::KeptVersions => {
+                store.stage_as(to_stub(&version), is_own);
+                store.rescue_log_mut().keep(Arc::new(version));
+            }
+        }
+    }
+}
 
 /// Adds each version in `directory` whose hashes and signature are correct. No space may be open.
 pub(crate) fn salvage(directory: &Path, database: &Database) -> Result<(), DatabaseError> {
     let mut stores: HashMap<ContentId, LocalStore> = HashMap::new();
     let copied = Database::read_damaged(directory, |sql| {
-        for (version, is_own) in readable_versions(sql) {
-            let is_valid =
-                |space: &ContentId| version::check(version.object().clone().into(), *space).is_ok();
-            let Some(space) = version.space().filter(is_valid) else {
-                continue;
-            };
-            let store = match stores.entry(space) {
-                Entry::Occupied(entry) => entry.into_mut(),
-                Entry::Vacant(entry) => entry.insert(LocalStore::open_space(database, space)?),
-            };
-            store.stage_as(version, is_own);
+        for table in Table::ALL {
+            for (version, is_own) in readable_versions(sql, table) {
+                let is_valid = |space: &ContentId| {
+                    version::check(version.object().clone().into(), *space).is_ok()
+                };
+                let Some(space) = version.space().filter(is_valid) else {
+                    continue;
+                };
+                let store = match stores.entry(space) {
+                    Entry::Occupied(entry) => entry.into_mut(),
+                    Entry::Vacant(entry) => entry.insert(LocalStore::open_space(database, space)?),
+                };
+                table.insert(store, version, is_own);
+            }
         }
         stores.values_mut().try_for_each(LocalStore::commit)
     });
@@ -38,14 +79,14 @@ pub(crate) fn salvage(directory: &Path, database: &Database) -> Result<(), Datab
 
 /// Returns each version, and whether this device wrote it. Each row has its own query, so that a damaged page
 /// hides only its own rows.
-fn readable_versions(sql: Sql<'_>) -> impl Iterator<Item = (Version, bool)> {
+fn readable_versions(sql: Sql<'_>, table: Table) -> impl Iterator<Item = (Version, bool)> {
+    let table = table.name();
+    let query = format!("SELECT rowid, space, json FROM {table} WHERE rowid >= ?1 ORDER BY rowid");
     let mut last_row: i64 = 0;
     std::iter::from_fn(move || {
         for _ in 0..MAX_FAILURES {
             last_row = last_row.checked_add(1)?;
-            let query =
-                "SELECT version, space, json FROM versions WHERE version >= ?1 ORDER BY version";
-            let found = sql.first(query, [last_row], |row| {
+            let found = sql.first(&query, [last_row], |row| {
                 last_row = last_row.max(row.get(0)?);
                 Ok((row.get::<_, i64>(1)?, version_column(row, 2)?))
             });

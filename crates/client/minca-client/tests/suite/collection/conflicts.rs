@@ -5,7 +5,7 @@ use minca_client::files::SealedFile;
 use minca_client::{Client, Collection, Event, LostEdit};
 
 use super::{NOTES, Note, SharedFolder, note, open};
-use crate::support::folders::exchange;
+use crate::support::folders::{exchange, force_rebuild};
 
 /// Returns a laptop and a phone, and the key of a record that both have.
 fn devices(folder: &SharedFolder) -> (Collection<Note>, Collection<Note>, String) {
@@ -124,4 +124,27 @@ async fn a_lost_edit_and_its_file_survive_restarts_until_they_are_dismissed() {
             .read_file(&file, &(0..1), &mut Vec::new())
             .is_err()
     );
+}
+
+#[tokio::test]
+async fn a_rebuilt_database_has_the_intact_lost_edits_and_their_files() {
+    let folder = SharedFolder::new();
+    let (laptop, phone, damaged_key) = devices(&folder);
+    let intact_key = laptop.create(&note(0)).unwrap().key;
+    exchange(laptop.space(), phone.space());
+    let [_, file] = [&damaged_key, &intact_key].map(|key| {
+        let file = attach(&laptop, key);
+        edit_twice(&phone, key);
+        exchange(laptop.space(), phone.space());
+        file
+    });
+    drop(laptop);
+    let damage = "UPDATE lost_edits SET json = CAST(replace(json, 'sealed', 'peeled') AS BLOB) WHERE rowid = 1";
+    force_rebuild(&folder, "laptop", damage);
+
+    let laptop = open(&folder, "laptop");
+    assert!(folder.take_warnings()[0].contains("rebuilt"));
+    only_lost_edit(&laptop).restore().unwrap();
+    assert_eq!(laptop.get(&intact_key).unwrap().unwrap().files, [file]);
+    assert_eq!(laptop.space().load_file(&file).await.unwrap(), b"receipt");
 }

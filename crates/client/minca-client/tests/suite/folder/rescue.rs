@@ -9,7 +9,9 @@ use minca_record::content_id::ContentId;
 use minca_record::json::{Object, Value};
 use minca_record::version::Version;
 
-use crate::support::folders::{SharedFolder, film, read_file, restore, snapshot, write_film};
+use crate::support::folders::{
+    SharedFolder, film, force_rebuild, read_file, restore, snapshot, write_film,
+};
 use crate::support::replicas::{
     NOTES, account, account_did, account_id, apply_change, at, definition, device,
     founder_and_editor, notes, sync_pair, write_note,
@@ -365,4 +367,23 @@ fn a_concurrent_write_outlasts_a_rescue_but_not_a_later_edit() {
         assert_idle(replica);
         assert_eq!(notes(replica), ["concurrent", "later"]);
     }
+}
+
+#[test]
+fn a_rebuilt_database_has_the_bodies_that_await_a_rescue() {
+    let shared = SharedFolder::new();
+    let mut alice = shared.replica("a");
+    let (record, file) = write_film(&mut alice);
+    let mut bob = add_editor(&mut alice, 2);
+    bob.delete(record.key(), at(21)).unwrap();
+    remove(&mut alice, &bob);
+    sync_pair(&mut alice, &mut bob);
+    drop(alice);
+    force_rebuild(&shared, "a", "");
+
+    let mut alice = shared.replica("a");
+    assert!(shared.take_warnings()[0].contains("rebuilt"));
+    maintain(&mut alice);
+    assert_eq!(alice.record(record.key()).unwrap().files, [file]);
+    assert_eq!(read_file(&mut alice, &file).unwrap(), film());
 }

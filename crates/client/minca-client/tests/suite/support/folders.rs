@@ -226,3 +226,11 @@ pub(crate) fn bytes_read() -> usize {
     let counters = fs::read_to_string("/proc/thread-self/io").unwrap();
     counters.split_whitespace().nth(1).unwrap().parse().unwrap()
 }
+
+/// Runs `damage` on a client's closed database, and makes the next start rebuild it.
+pub(crate) fn force_rebuild(shared: &SharedFolder, client: &str, damage: &str) {
+    let directory = shared.open(client).state_path().unwrap().join("database");
+    let database = rusqlite::Connection::open(directory.join("store.sqlite")).unwrap();
+    database.execute_batch(damage).unwrap();
+    plant(&directory.join("damaged"), "");
+}
