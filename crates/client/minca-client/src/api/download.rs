@@ -206,3 +206,21 @@ pub(super) fn needs_download(replica: &mut Replica, file: FileRef) -> Result<boo
     }
     Ok(!replica.sync_mut().files_mut().ensure_local(&file.id)?)
 }
+
+/// Reports a file as lost if this device added it, because the user would wait in vain for its upload.
+pub(super) fn explain_failure(replica: &Replica, file: FileRef, error: ClientError) -> ClientError {
+    let is_at_no_host = match &error {
+        ClientError::NoHost => true,
+        ClientError::FileUnavailable(failures) if !failures.is_empty() => failures
+            .iter()
+            .all(|(_, failure)| matches!(failure, ClientError::Transfer(TransferError::Missing))),
+        _ => false,
+    };
+    let store = replica.store();
+    let origin = store.file_references().origin(&file.id);
+    if is_at_no_host && origin.is_some_and(|version| store.is_own(&version)) {
+        ClientError::FileLost
+    } else {
+        error
+    }
+}

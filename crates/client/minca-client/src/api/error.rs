@@ -116,6 +116,12 @@ pub enum ClientError {
     /// background download lists only the hosts that it could ask.
     #[error("cannot download the file{}", describe_downloads(.0))]
     FileUnavailable(Vec<(String, ClientError)>),
+    /// This device added a file and has no intact copy, and the space has no host or its hosts lack the file.
+    #[error(
+        "this device added the file but no longer has it, and no host provides it: restore the file from a backup \
+         or a mirror, or attach it again"
+    )]
+    FileLost,
     /// The transfer of a file failed.
     #[error(transparent)]
     Transfer(#[from] TransferError),

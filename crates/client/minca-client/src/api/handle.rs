@@ -13,7 +13,7 @@ use minca_record::version::Version;
 use parking_lot::Mutex;
 
 use super::background::Background;
-use super::download::{Downloader, needs_download};
+use super::download::{Downloader, explain_failure, needs_download};
 use super::invites::Invites;
 use super::leaving::Leaving;
 use super::open_spaces::SharedReplica;
@@ -250,16 +250,20 @@ impl SpaceHandle {
     /// host once.
     ///
     /// # Errors
-    /// [`ClientError::FileUnavailable`], [`ClientError::NoHost`], [`ClientError::Transfer`] if no record
-    /// references the file or it cannot be stored, or a local failure.
+    /// [`ClientError::FileUnavailable`], [`ClientError::FileLost`], [`ClientError::NoHost`],
+    /// [`ClientError::Transfer`] if no record references the file or it cannot be stored, or a local failure.
     pub async fn download_file(&self, file: FileRef) -> Result<()> {
         if !needs_download(&mut self.replica()?.lock(), file)? {
             return Ok(());
         }
-        if let Some(result) = self.background.download(self.id, file).await {
-            return result;
-        }
-        Box::pin(Downloader::new(&self.shared).download_file(self.id, file)).await
+        let result = match self.background.download(self.id, file).await {
+            Some(result) => result,
+            None => Box::pin(Downloader::new(&self.shared).download_file(self.id, file)).await,
+        };
+        result.map_err(|error| match self.replica() {
+            Ok(replica) => explain_failure(&replica.lock(), file, error),
+            Err(_) => error,
+        })
     }
 
     /// Returns a file's whole content in memory, and downloads the file first if necessary.

@@ -5,11 +5,14 @@ use std::fs;
 use std::path::PathBuf;
 
 use clock::UnixTime;
+use minca_client::ClientError;
 use minca_client::advanced::replica::Replica;
 use minca_client::files::SealedFile;
 use minca_record::files::ChunkList;
 
-use crate::support::folders::{SharedFolder, film, plant, read_file, snapshot, write_film};
+use crate::support::folders::{
+    SharedFolder, film, plant, read_file, restore, snapshot, write_film,
+};
 
 /// Returns the entries of a client's file cache.
 fn cache(shared: &SharedFolder, client: &str) -> BTreeMap<PathBuf, Vec<u8>> {
@@ -248,4 +251,28 @@ fn opening_writing_reading_and_deleting_touch_no_other_file() {
     }
     assert!(reads > 0);
     assert_eq!(copies(&shared).len(), 1);
+}
+
+/// Restores a backup during which a new file moved to the data folder, and loads that file.
+async fn load_after_backup(first: &str, second: &str) -> Result<Vec<u8>, ClientError> {
+    let shared = SharedFolder::new();
+    let mut replica = shared.replica("state");
+    let (_, file) = write_film(&mut replica);
+    let mut backup = snapshot(&shared.path(first));
+    replica.sync_mirrors().unwrap();
+    backup.extend(snapshot(&shared.path(second)));
+    drop(replica);
+    restore(&shared.path(""), &backup);
+    shared.handle("state").load_file(&file).await
+}
+
+#[tokio::test]
+async fn a_backup_that_copies_the_state_first_has_a_moving_file() {
+    assert_eq!(load_after_backup("state", "folder").await.unwrap(), film());
+}
+
+#[tokio::test]
+async fn a_file_that_a_backup_missed_is_reported_as_lost() {
+    let error = load_after_backup("folder", "state").await.unwrap_err();
+    assert!(error.to_string().contains("no longer has"), "{error}");
 }
