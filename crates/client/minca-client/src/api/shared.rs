@@ -322,3 +322,16 @@ impl fmt::Debug for Shared {
         f.debug_struct("Shared").finish_non_exhaustive()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use crate::Client;
+
+    /// Whole writes are too slow in a debug build to share a millisecond.
+    #[test]
+    fn quick_writes_get_increasing_times() {
+        let client = Client::in_memory().unwrap();
+        let times = (0..1000).map(|_| client.shared().write_time());
+        assert!(times.is_sorted_by(|earlier, later| earlier < later));
+    }
+}

@@ -10,6 +10,7 @@ use tempfile::TempDir;
 use testkit::host_process::RunningHost;
 
 use crate::support::cli::{copy_tree, device_with_notes, open_folder, run_ok, run_with_output};
+use crate::support::folders::{SharedFolder, plant};
 
 /// A device with a space that has two records and two files.
 struct Fixture {
@@ -331,4 +332,46 @@ async fn a_mirror_is_read_despite_its_index_and_repaired_from_a_host() {
     assert_eq!(report.lost, fixture.files.map(Loss::File).into());
     plan.repair(&mut report).await.unwrap();
     assert!(report.is_intact(), "{report:?}");
+}
+
+#[tokio::test]
+async fn a_drive_without_an_intact_card_is_not_intact() {
+    let shared = SharedFolder::new();
+    let id = shared.entry.space.id();
+    let drive = shared.path("drive");
+    let data = shared.data("a").manage_mirrors(Some(id));
+    let folder = data.open(&data.select(None).unwrap(), shared.account.clone());
+    let client = Client::new(folder.unwrap());
+    client.folder().add_mirror(&drive).unwrap();
+    write_file(&client.space(id).unwrap(), 10);
+    let verify = async || {
+        let plan = client.plan_verification(Some(id), Coverage::All).await;
+        plan.unwrap().run(|_| {}).await.unwrap().pop().unwrap()
+    };
+    assert!(verify().await.is_intact());
+
+    // A directory in its place keeps the device from writing the card again.
+    let card = files_below(&drive)
+        .into_iter()
+        .find(|path| path.ends_with("card"))
+        .unwrap();
+    fs::remove_file(&card).unwrap();
+    plant(&card.join("obstacle"), "");
+    let report = verify().await;
+    assert!(!report.is_intact());
+    assert!(report.not_checked.unwrap().contains("card"));
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn leaving_a_host_does_not_rely_on_a_damaged_local_file() {
+    let fixture = Fixture::with_host().await;
+    let url = format!("http://{}", fixture.host.as_ref().unwrap().address);
+    let client = Client::new(open_folder(&fixture.folder));
+    let exclusive = || client.hosts().exclusive_files(&url, Default::default());
+    assert!(exclusive().await.unwrap().is_empty());
+    fixture.damage_files(&fixture.folder);
+    let mut files = exclusive().await.unwrap().remove(0).files;
+    files.sort_by_key(|file| file.size);
+    assert_eq!(files, fixture.files);
 }
