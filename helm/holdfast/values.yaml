@@ -1,6 +1,6 @@
 # Instructions: docs/operations/kubernetes.md. Complete examples: examples/.
 # The chart creates no Secrets. Changes to a mounted Secret apply without a restart, except for
-# stripe, mail and turn.
+# stripe, wallet, mail and turn.
 
 image:
   # Required, without a tag. Build it from docker/Dockerfile and push it to your registry.
@@ -54,6 +54,12 @@ stripe:
   secretKey: secret-key
   webhookSecretKey: webhook-secret
 
+# Wallet payments (docs/operations/wallet.md). Needs settings.wallet.address and settings.billing.price-per-gb.
+wallet:
+  # Holds the JSON-RPC URL of a node of the chain. Mounted in the front-ends and the workers.
+  existingSecret: ""
+  key: rpc-url
+
 # Email reminders. Needs settings.mail.from.
 mail:
   # Holds the SMTP URL, such as smtps://user:password@smtp.example.com.
@@ -90,6 +96,11 @@ settings:
   stripe:
     # The login page of Stripe's customer portal, where payers cancel a monthly payment.
     manage-url: null
+  wallet:
+    # The address that receives USDC. No other host may use it. Quote it: YAML can read 0x... as a number.
+    address: null
+    # Defaults to Base (8453). Base Sepolia is 84532. Any other chain also needs chain-name and token.
+    chain-id: null
   mail:
     # Such as "Example Hosting <hosting@example.com>".
     from: null

@@ -1045,6 +1045,39 @@ tests:
           - {labels: '{alertname="HoldfastReconciliationFailing", severity="warning", job="holdfast"}', value: 1}
       - {expr: *reconciliation, eval_time: 185m, exp_samples: []}
 
+  - name: a wallet transfer stays unmatched across a change of leader, until an operator assigns it
+    interval: 1m
+    input_series:
+      - *up
+      - *role
+      - *shards
+      - {series: 'minca_host_wallet_unmatched_transfers{job="holdfast", instance="a"}', values: 0x9 1x9 0x20}
+      - {series: 'minca_host_wallet_unmatched_transfers{job="holdfast", instance="b"}', values: 0x21 1x7 0x10}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 9m, exp_samples: []}
+      - expr: *firing
+        eval_time: 10m
+        exp_samples: &unmatched
+          - {labels: '{alertname="HoldfastWalletTransfersUnmatched", severity="warning", job="holdfast"}', value: 1}
+      - {expr: *firing, eval_time: 21m, exp_samples: *unmatched}
+      - {expr: *firing, eval_time: 36m, exp_samples: []}
+
+  - name: the leader cannot read the chain for over an hour
+    interval: 1m
+    input_series:
+      - *up
+      - *role
+      - *shards
+      - {series: 'minca_host_wallet_lag_seconds{job="holdfast", instance="a"}', values: 3000+60x30 300x10}
+      - {series: 'minca_host_wallet_lag_seconds{job="holdfast", instance="b"}', values: 0x41}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 25m, exp_samples: []}
+      - expr: *firing
+        eval_time: 26m
+        exp_samples:
+          - {labels: '{alertname="HoldfastWalletScanBehind", severity="warning", job="holdfast"}', value: 1}
+      - {expr: *firing, eval_time: 37m, exp_samples: []}
+
   - name: the leader cannot keep up
     interval: 1m
     input_series:

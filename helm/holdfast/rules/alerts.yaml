@@ -658,6 +658,28 @@ groups:
           description: "{{ $labels.job }} cannot compare its ledgers with Stripe, so lost webhooks go unnoticed and nothing is deleted."
           runbook_url: docs/operations/runbooks.md#holdfastreconciliationfailing
 
+      # Only the leader reports the wallet gauges. The range keeps this alert firing while the leader changes.
+      - alert: HoldfastWalletTransfersUnmatched
+        expr: |
+          max by (job) (max_over_time(minca_host_wallet_unmatched_transfers{job=~"holdfast.*"}[5m])) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: A wallet transfer matches no invoice
+          description: "{{ $labels.job }} has {{ $value }} transfers of at least $1 that an operator must assign or dismiss."
+          runbook_url: docs/operations/runbooks.md#holdfastwallettransfersunmatched
+
+      - alert: HoldfastWalletScanBehind
+        expr: |
+          max by (job) (max_over_time(minca_host_wallet_lag_seconds{job=~"holdfast.*"}[5m])) > 3600
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: Wallet payments are not being credited
+          description: "{{ $labels.job }} has not read the last {{ $value | humanizeDuration }} of the chain."
+          runbook_url: docs/operations/runbooks.md#holdfastwalletscanbehind
+
       # This alert and the next detect a backlog. HoldfastJobFailing detects individual failures.
       - alert: HoldfastLedgerBackupBehind
         expr: |

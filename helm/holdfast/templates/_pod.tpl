@@ -50,6 +50,13 @@ rollback restores the old values, and commands run by `kubectl exec` see them.
     {{- $_ := set $files "HOLDFAST_STRIPE_SECRET_KEY_FILE" (list $values.stripe.existingSecret $values.stripe.secretKey) -}}
     {{- $_ := set $files "HOLDFAST_STRIPE_WEBHOOK_SECRET_FILE" (list $values.stripe.existingSecret $values.stripe.webhookSecretKey) -}}
   {{- end -}}
+  {{- /* Front-ends open invoices, the leader reads the chain, and doctor tests the node. */ -}}
+  {{- if or $isServer (eq (first .args) "doctor") -}}
+    {{- $_ := set $files "HOLDFAST_WALLET_RPC_URL_FILE" (list $values.wallet.existingSecret $values.wallet.key) -}}
+  {{- else -}}
+    {{- /* An address without a URL is invalid. */ -}}
+    {{- $_ := unset $settings "wallet.address" -}}
+  {{- end -}}
   {{- /* Front-ends send confirmations, the leader sends reminders, and doctor tests the login. */ -}}
   {{- if or $isServer (eq (first .args) "doctor") -}}
     {{- $_ := set $files "HOLDFAST_MAIL_URL_FILE" (list $values.mail.existingSecret $values.mail.key) -}}

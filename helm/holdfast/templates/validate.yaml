@@ -44,6 +44,23 @@
     {{- $errors = append $errors "settings.billing.min-payment is below Stripe's minimum: set it to at least 0.50" -}}
   {{- end -}}
 {{- end -}}
+{{- if ne (empty .Values.wallet.existingSecret) (empty (get $settings "wallet.address")) -}}
+  {{- $errors = append $errors "wallet.existingSecret and settings.wallet.address need each other: set both or neither" -}}
+{{- end -}}
+{{- range $key, $address := pick $settings "wallet.address" "wallet.token" -}}
+  {{- if not (regexMatch "^0x[0-9a-fA-F]{40}$" $address) -}}
+    {{- $errors = append $errors (printf "settings.%s must be 0x and 40 hexadecimal digits: quote it, because YAML can read it as a number" $key) -}}
+  {{- end -}}
+{{- end -}}
+{{- if .Values.wallet.existingSecret -}}
+  {{- if not $price -}}
+    {{- $errors = append $errors "wallet.existingSecret needs settings.billing.price-per-gb" -}}
+  {{- end -}}
+  {{- $isKnownChain := has (get $settings "wallet.chain-id") (list "" "8453" "84532") -}}
+  {{- if not (or $isKnownChain (and (get $settings "wallet.chain-name") (get $settings "wallet.token"))) -}}
+    {{- $errors = append $errors "a chain other than Base or Base Sepolia needs settings.wallet.chain-name and settings.wallet.token" -}}
+  {{- end -}}
+{{- end -}}
 {{- if ne (empty .Values.mail.existingSecret) (empty (get $settings "mail.from")) -}}
   {{- $errors = append $errors "mail.existingSecret and settings.mail.from need each other: set both or neither" -}}
 {{- end -}}
@@ -86,7 +103,7 @@
     {{- end -}}
   {{- end -}}
   {{- range $key, $_ := include "holdfast.flatten" (list $own.settings) | fromYaml -}}
-    {{- if regexMatch "^((hosting|billing|free-tier|stripe|mail)\\.|bucket\\.url$)" $key -}}
+    {{- if regexMatch "^((hosting|billing|free-tier|stripe|wallet|mail)\\.|bucket\\.url$)" $key -}}
       {{- $errors = append $errors (printf "%s.settings.%s must be the same for both roles: move it to settings" $role $key) -}}
     {{- end -}}
   {{- end -}}
@@ -101,6 +118,7 @@
       "^bucket\\.(secret|secret-file|key-id-file)$" "use bucket.existingSecret"
       "^bucket\\.ca-file$" "use bucket.ca.existingSecret"
       "^stripe\\.(secret-key|webhook-secret)(-file)?$" "use stripe.existingSecret"
+      "^wallet\\.rpc-url(-file)?$" "use wallet.existingSecret"
       "^mailbox\\.turn-secret(-file)?$" "use turn.existingSecret"
       "^mail\\.url(-file)?$" "use mail.existingSecret"
       "^mail\\.ca-file$" "use mail.ca.existingSecret"
@@ -119,7 +137,7 @@
 {{- if hasKey $secrets "items" -}}
   {{- $data := dict -}}
   {{- range $secrets.items }}{{ $_ := set $data .metadata.name (.data | default dict) }}{{ end -}}
-  {{- range $name, $source := dict "hostKey" .Values.hostKey "postgres" .Values.postgres "postgres.ca" .Values.postgres.ca "bucket" .Values.bucket "bucket.ca" .Values.bucket.ca "stripe" .Values.stripe "mail" .Values.mail "mail.ca" .Values.mail.ca "turn" .Values.turn -}}
+  {{- range $name, $source := dict "hostKey" .Values.hostKey "postgres" .Values.postgres "postgres.ca" .Values.postgres.ca "bucket" .Values.bucket "bucket.ca" .Values.bucket.ca "stripe" .Values.stripe "wallet" .Values.wallet "mail" .Values.mail "mail.ca" .Values.mail.ca "turn" .Values.turn -}}
     {{- range $key := compact (list $source.key $source.secretKey $source.webhookSecretKey) -}}
       {{- if and $source.existingSecret (not (dig $source.existingSecret $key "" $data)) -}}
         {{- $errors = append $errors (printf "%s.existingSecret: namespace %s has no Secret %q with the key %q" $name $.Release.Namespace $source.existingSecret $key) -}}

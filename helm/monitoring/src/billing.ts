@@ -9,7 +9,7 @@ const dollars = (kind: string) => `${total("ledger_cents_total", `kind="${kind}"
 export default dashboard("holdfast-billing", "Holdfast / Billing", {
   Summary: [
     [
-      stat("Payments", "currencyUSD", "Received in the selected period, before fees. An estimate from counters: use Stripe's reports for accounting.",
+      stat("Payments", "currencyUSD", "Received in the selected period, before fees. An estimate from counters: use Stripe's reports and the wallet's history for accounting.",
         dollars("payment")),
       stat("Refunds and disputes", "currencyUSD", "Withdrawn in the selected period, including amounts that were later reinstated.",
         dollars("reversal")),
@@ -41,6 +41,14 @@ export default dashboard("holdfast-billing", "Holdfast / Billing", {
         { overdue: max(metric("reviews_overdue")) }),
       graph("Ledger entries awaiting backup", "short", "A payment is acknowledged to Stripe only after its backup.",
         { entries: max(metric("ledger_entries_awaiting_backup")) }),
+    ],
+  ],
+  "Wallet payments": [
+    [
+      graph("Unmatched transfers", "short", "Transfers of at least $1 that match no invoice. Assign or dismiss them in the console.",
+        { transfers: max(metric("wallet_unmatched_transfers")) }),
+      graph("Scan lag", "s", "The age of the block up to which the host has read the chain. It includes the time that a block takes to become safe.",
+        { lag: max(metric("wallet_lag_seconds")) }),
     ],
   ],
   "Free tier": [

@@ -12,4 +12,5 @@ mod quota;
 mod replicas;
 mod retention;
 mod space_subscriptions;
+mod wallet;
 mod wrong_clock;

@@ -31,7 +31,7 @@ pub(super) const UNKNOWN_ACTOR: &str = "unknown";
 const FAILED_LOGINS_PER_HOUR: u32 = 20;
 
 /// The routes that change accounts and spaces, and that an operator with the role `support` may call.
-const SUPPORT_PATHS: [&str; 14] = [
+const SUPPORT_PATHS: [&str; 17] = [
     "/admin/accounts/{account}",
     "/admin/spaces/{space}/takedown",
     "/admin/subscriptions/{id}/allowances",
@@ -41,11 +41,14 @@ const SUPPORT_PATHS: [&str; 14] = [
     "/admin/subscriptions/{id}/paid-until",
     "/admin/subscriptions/{id}/quota",
     "/admin/suspensions/{target}",
+    "/admin/transfers/{id}/assignment",
+    "/admin/transfers/{id}/dismissal",
     "/console/accounts",
     "/console/spaces/{space}",
     "/console/spaces/{space}/export",
     "/console/subscriptions/{id}",
     "/console/subscriptions/{id}/export",
+    "/console/transfers",
 ];
 
 /// Returns the weakest role that may call a route of the API or the console. `path` is the route's

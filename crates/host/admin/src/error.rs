@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use control_plane::explanation::ExplainError;
+use control_plane::hosting::WalletError;
 use store::{ControlError, StoreError};
 use utoipa::openapi::response::{Response as ResponseSpec, ResponseBuilder};
 use utoipa::openapi::{ContentBuilder, RefOr};
@@ -71,6 +72,19 @@ impl From<ExplainError> for AdminError {
             ExplainError::Store(error) => error.into(),
             ExplainError::NotHosted => AdminError::new(StatusCode::NOT_FOUND, error),
             ExplainError::Damaged(_) => AdminError::unavailable(error),
+        }
+    }
+}
+
+impl From<WalletError> for AdminError {
+    fn from(error: WalletError) -> AdminError {
+        match error {
+            WalletError::Store(error) => error.into(),
+            WalletError::UnknownTransfer => AdminError::new(StatusCode::NOT_FOUND, error),
+            WalletError::AlreadyAssigned(id) => AdminError::conflict(format!(
+                "{error} to {id}: to move the money, deduct it there and credit the other subscription"
+            )),
+            _ => AdminError::unavailable(format!("{error}. It is safe to repeat the request")),
         }
     }
 }

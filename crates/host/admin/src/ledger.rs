@@ -190,7 +190,7 @@ impl Admin {
         let event = AuditEvent::new("credit")
             .target(id)
             .detail(detail.trim_end());
-        // On a host without a payment provider, a credit is the only way to pay. There the whole credit may
+        // On a host that takes no payments, a credit is the only way to pay. There the whole credit may
         // pay for the time offline of spaces that the subscription did not host before.
         let purpose = PaymentPurpose {
             started_at: u64::MAX,

@@ -30,6 +30,7 @@ mod status;
 mod subscription_views;
 mod subscriptions;
 mod suspensions;
+mod transfers;
 mod usage_export;
 
 use std::ops::Deref;
@@ -72,6 +73,7 @@ pub use subscription_views::{
 };
 pub use subscriptions::{PaidUntilRequest, QuotaRequest};
 pub use suspensions::{SuspendedKind, SuspendedView, TakedownRequest};
+pub use transfers::{AssignRequest, RescanRequest, TransferView};
 
 /// The maximum number of entries in a response.
 const PAGE_SIZE: usize = 500;
@@ -221,6 +223,10 @@ fn router_and_document() -> (Router, OpenApi) {
         .routes(routes!(subscriptions::set_paid_until))
         .routes(routes!(ledger::get_ledger))
         .routes(routes!(ledger::add_credit))
+        .routes(routes!(transfers::list_transfers))
+        .routes(routes!(transfers::assign_transfer))
+        .routes(routes!(transfers::dismiss_transfer))
+        .routes(routes!(transfers::rescan))
         .routes(routes!(usage_export::export_usage))
         .routes(routes!(payers::get_top))
         .routes(routes!(payers::get_sign_ups, payers::set_sign_ups))

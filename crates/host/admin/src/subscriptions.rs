@@ -221,8 +221,9 @@ pub(super) async fn reconcile(
     Extension(admin): Extension<Arc<Admin>>,
 ) -> Result<Json<ReconcileReport>, AdminError> {
     let service = Arc::clone(admin.service()?);
-    if !service.takes_payments() {
-        let message = "this process takes no payments: set the secrets in `[stripe]`";
+    if service.provider().is_none() {
+        let message =
+            "this process takes no payments through Stripe: set the secrets in `[stripe]`";
         return Err(AdminError::not_found(message));
     }
     let reconciled = admin.audited(AuditEvent::new("reconcile"), async move {

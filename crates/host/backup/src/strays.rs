@@ -27,13 +27,14 @@ const MAX_NAMES: usize = 20;
 const MIN_ID_LENGTH: usize = 24;
 
 /// The folders below `host/` that a restore reads by listing them.
-const LISTED_FOLDERS: [&str; 11] = [
+const LISTED_FOLDERS: [&str; 12] = [
     SUBSCRIPTIONS_PREFIX,
     keys::REVISIONS,
     keys::LEDGER,
     keys::RECIPIENTS,
     keys::DECISIONS,
     keys::AUDIT_LOG,
+    keys::WALLET_RECORDS,
     keys::SPACE_METADATA,
     keys::WRITERS,
     keys::PURGE,

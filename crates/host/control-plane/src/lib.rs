@@ -2,6 +2,7 @@
 //!
 //! The operator's API and console are in the `admin` crate, which builds on this crate.
 
+pub mod chain;
 pub mod explanation;
 pub mod hosting;
 pub mod payments;

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use minca_hosting::policy::Policy;
+use minca_hosting::wallet::Receiver;
 use serde::{Deserialize, Serialize};
 use store::{Store, StoreError};
 
@@ -17,6 +18,9 @@ pub struct SharedSettings {
     /// It may differ, because each machine can mount the folder at another path.
     bucket_folder: Option<String>,
     takes_payments: bool,
+    /// `None` without wallet payments, as in every process of release 0.2.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    receiver: Option<Receiver>,
     sends_mail: bool,
 }
 
@@ -31,6 +35,7 @@ impl SharedSettings {
                 .is_none()
                 .then(|| config.bucket_folder().display().to_string()),
             takes_payments: matches!(config.payments(), Ok(Some(_))),
+            receiver: config.chain().ok().flatten().map(|chain| chain.receiver()),
             sends_mail: matches!(config.smtp(), Ok(Some(_))),
         }
     }
@@ -54,6 +59,7 @@ impl SharedSettings {
             compared.extend([
                 ("bucket.url", self.bucket_url != other.bucket_url),
                 ("stripe.*", self.takes_payments != other.takes_payments),
+                ("wallet.*", self.receiver != other.receiver),
                 ("mail.*", self.sends_mail != other.sends_mail),
                 (
                     "hosting.enabled",

@@ -5,6 +5,7 @@ use thiserror::Error;
 
 use crate::constants::HOST_FORMAT;
 use crate::json_writer::ObjectWriter;
+use crate::payment::PaymentMethod;
 use crate::policy::{FreeTier, Pricing};
 
 /// Maximum length of a host's name, in UTF-16 code units.
@@ -39,8 +40,8 @@ pub struct Description {
 pub struct FundOffer {
     /// The prices.
     pub pricing: Pricing,
-    /// Whether payments can be made on a provider's checkout page.
-    pub has_checkout: bool,
+    /// The ways to pay. Apps preselect the first.
+    pub methods: Vec<PaymentMethod>,
     /// Whether a checkout can repeat monthly.
     pub is_recurring: bool,
     /// The provider's page for cancelling a monthly payment.
@@ -52,12 +53,9 @@ impl FundOffer {
         let mut out = ObjectWriter::new();
         out.add("perGb", self.pricing.per_gb.to_string());
         out.add("min", self.pricing.min_payment.to_string());
-        let methods = if self.has_checkout {
-            r#"["checkout"]"#
-        } else {
-            "[]"
-        };
-        out.add_raw("methods", methods);
+        let methods: serde_json::Value =
+            self.methods.iter().map(|method| method.as_str()).collect();
+        out.add_raw("methods", &methods.to_string());
         out.add("recurring", self.is_recurring);
         out.add_optional("manage", self.manage_url.as_deref());
         out.finish()

@@ -11,6 +11,7 @@ use thiserror::Error;
 
 use crate::constants::HOST_FORMAT;
 use crate::description::FundOffer;
+use crate::payment::PaymentMethod;
 use crate::policy::{FreeTier, Pricing};
 
 /// A host's description, as parsed by a device.
@@ -74,14 +75,18 @@ fn parse_fund(fund: &Value) -> Option<FundOffer> {
     let string = |name| fund.get(name)?.as_str();
     let price = |name| Money::parse_price(string(name)?).ok();
     let methods = fund.get("methods").and_then(Value::as_array);
-    let is_checkout = |method: &Value| method.as_str() == Some("checkout");
+    let parse_method = |method: &Value| PaymentMethod::parse(method.as_str()?);
     let manage_url = string("manage").filter(|url| url.starts_with("https://"));
     Some(FundOffer {
         pricing: Pricing {
             per_gb: price("perGb")?,
             min_payment: price("min")?,
         },
-        has_checkout: methods.is_some_and(|methods| methods.iter().any(is_checkout)),
+        methods: methods
+            .into_iter()
+            .flatten()
+            .filter_map(parse_method)
+            .collect(),
         is_recurring: fund.get("recurring").and_then(Value::as_bool) == Some(true),
         manage_url: manage_url.map(str::to_owned),
     })

@@ -16,6 +16,7 @@
 //! - [`shared_space_limit`] decides when a shared space on the free tier must pay for itself.
 //! - [`description`] serializes the host's public description, and [`device`] parses it.
 //! - [`payment`] validates a request to pay into a balance.
+//! - [`wallet`] has the invoices for payments from a wallet, and matches transfers with them.
 //! - [`offline`] prices the time that retained spaces were offline.
 //! - [`reminder`] decides which email is due.
 //! - [`status`] builds signed status reports, and [`document`] encodes subscription backups.
@@ -48,6 +49,7 @@ pub mod reminder;
 pub mod review;
 pub mod shared_space_limit;
 pub mod subscription;
+pub mod wallet;
 
 pub use auth::{replay, request};
 pub use carry::{attach, carry_space};

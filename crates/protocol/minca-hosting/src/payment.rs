@@ -7,12 +7,39 @@ use thiserror::Error;
 use crate::policy::Policy;
 use crate::subscription::SubscriptionId;
 
+/// A way to pay.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PaymentMethod {
+    /// On a payment provider's checkout page.
+    Checkout,
+    /// With a transfer from a wallet.
+    Wallet,
+}
+
+impl PaymentMethod {
+    /// The method's name in the protocol.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            PaymentMethod::Checkout => "checkout",
+            PaymentMethod::Wallet => "request",
+        }
+    }
+
+    /// The inverse of [`PaymentMethod::as_str`].
+    pub fn parse(name: &str) -> Option<PaymentMethod> {
+        let mut methods = [PaymentMethod::Checkout, PaymentMethod::Wallet].into_iter();
+        methods.find(|method| method.as_str() == name)
+    }
+}
+
 /// A valid `pay` request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PayRequest {
     /// A whole number of cents, and at least the host's minimum.
     pub amount: Money,
-    /// Whether the payment repeats every month.
+    /// The host must still check that it offers this method.
+    pub method: PaymentMethod,
+    /// Whether the payment repeats every month. Only a checkout can.
     pub is_monthly: bool,
 }
 
@@ -20,7 +47,7 @@ pub struct PayRequest {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum PayError {
-    /// The host has no prices or no payment provider.
+    /// The host has no prices or no payment method.
     #[error("this host takes no payments")]
     NotOffered,
     /// The host has an account allowlist, so it does not accept self-funded spaces.
@@ -42,8 +69,11 @@ pub enum PayError {
     )]
     BelowDebt(Money),
     /// The method is missing or not offered.
-    #[error(r#"this host offers only the payment method "checkout""#)]
+    #[error("this host does not offer that payment method: choose one from its description")]
     Method,
+    /// The request asks for a monthly payment from a wallet.
+    #[error("a payment from a wallet cannot repeat monthly: make a single payment")]
+    MonthlyFromWallet,
 }
 
 impl PayError {
@@ -56,7 +86,8 @@ impl PayError {
             | PayError::Amount(_)
             | PayError::BelowMinimum(_)
             | PayError::BelowDebt(_)
-            | PayError::Method => 400,
+            | PayError::Method
+            | PayError::MonthlyFromWallet => 400,
         }
     }
 }
@@ -78,10 +109,17 @@ impl PayRequest {
         if amount < pricing.min_payment {
             return Err(PayError::BelowMinimum(pricing.min_payment));
         }
-        if text("method") != Some("checkout") {
-            return Err(PayError::Method);
-        }
+        let method = text("method")
+            .and_then(PaymentMethod::parse)
+            .ok_or(PayError::Method)?;
         let is_monthly = matches!(body.get("monthly"), Some(Value::Bool(true)));
-        Ok(PayRequest { amount, is_monthly })
+        if is_monthly && method == PaymentMethod::Wallet {
+            return Err(PayError::MonthlyFromWallet);
+        }
+        Ok(PayRequest {
+            amount,
+            method,
+            is_monthly,
+        })
     }
 }

@@ -6,7 +6,7 @@
 //! - Other processes: [`host_process`], [`example`], [`postgres_server`], [`smtp_server`] and [`cluster`].
 //!   [`services`] checks that a test's group declares them.
 //! - Faults: [`strace`] for crashes, and [`small_disk`].
-//! - Payments: [`stripe_server`].
+//! - Payments: [`stripe_server`] and [`evm_node`].
 //! - Network: [`port`], [`tcp_proxy`], [`tls_proxy`], [`file_client`], and [`raw_client`] for invalid
 //!   traffic.
 //! - Devices: [`sync_client`], the model of upstream's client.
@@ -21,6 +21,7 @@ use std::path::{Path, PathBuf};
 pub mod accounts;
 pub mod cgroup;
 pub mod cluster;
+pub mod evm_node;
 pub mod example;
 pub mod file_client;
 pub mod flaky_bucket;

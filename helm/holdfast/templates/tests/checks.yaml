@@ -12,5 +12,6 @@
 apiVersion: v1
 kind: Pod
 metadata: {{- include "holdfast.metadata" (dict "root" $ "name" (printf "%s-test-%s" $name $test) "labels" $pod.metadata.labels "annotations" $annotations) | nindent 2 }}
-spec: {{- toYaml $pod.spec | nindent 2 }}
+{{- /* toYaml would drop the quotes of a wallet address, which some parsers then read as a number. */}}
+spec: {{- toPrettyJson $pod.spec | nindent 2 }}
 {{- end }}

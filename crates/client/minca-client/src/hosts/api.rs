@@ -12,6 +12,7 @@ use minca_hosting::pass::pass_body;
 use minca_hosting::request::Request;
 use minca_hosting::status::{SignedStatus, Status, StatusError};
 use minca_hosting::subscription::SubscriptionId;
+use minca_hosting::wallet::WalletRequest;
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
 use minca_record::derive::SpaceKey;
@@ -69,6 +70,9 @@ pub enum CallError {
     /// The response to a payment request has no checkout page that is safe to open.
     #[error("the host did not return an https checkout page")]
     InvalidCheckout,
+    /// The response to a payment request has no link that a wallet can open.
+    #[error("the host did not return a payment request for a wallet")]
+    InvalidWalletRequest,
     /// The host's URL is invalid.
     #[error("invalid host URL")]
     InvalidUrl,
@@ -256,6 +260,17 @@ impl SubscriptionClient<'_> {
         }
         let response = self.send("POST", "/pay", &body.canonical()).await?;
         checkout_url(&response).ok_or(CallError::InvalidCheckout)
+    }
+
+    /// Starts a payment from a wallet, and returns what to send where (08 §18). The amount to send
+    /// slightly exceeds `amount`.
+    ///
+    /// # Errors
+    /// [`CallError`] if the host cannot be reached, refuses the call or gives an invalid answer.
+    pub async fn pay_from_wallet(&self, amount: Money) -> Result<WalletRequest, CallError> {
+        let body = Object::from([("amount", &*amount.to_string()), ("method", "request")]);
+        let response = self.send("POST", "/pay", &body.canonical()).await?;
+        WalletRequest::from_response(&response).ok_or(CallError::InvalidWalletRequest)
     }
 
     /// Asks for reminders at an email address, which the host then verifies (08 §20).

@@ -8,6 +8,7 @@ use minca_hosting::device::{ParsedDescription, checkout_url, peer_address};
 use minca_hosting::request::{Request, RequestAuthError};
 use minca_hosting::status::SignedStatus;
 use minca_hosting::subscription::SubscriptionId;
+use minca_hosting::wallet::WalletRequest;
 use minca_record::content_id::ContentId;
 use minca_record::derive::identity_key;
 use minca_record::hex;
@@ -41,16 +42,21 @@ fn upstream_examples_pass() {
                 let kept = reserialize(json!({ "fund": case["fund"] }));
                 assert_eq!(kept["fund"], without_bots(case["expect"].clone()));
             }
-            // The client asks only for a checkout, so it refuses wallet requests.
-            ("payAnswer", _) => assert_eq!(
-                checkout_url(case["answer"].to_string().as_bytes()).as_deref(),
-                case["expect"]["checkout"].as_str()
-            ),
+            ("payAnswer", _) => pay_answer(case),
             // Covered in the `api` and `billing` crates.
             ("accountPayCall" | "webhook" | "ledger", _) => {}
             other => panic!("unknown kind of example: {other:?}"),
         }
     }
+}
+
+fn pay_answer(case: &Value) {
+    let answer = case["answer"].to_string().into_bytes();
+    assert_eq!(json!(checkout_url(&answer)), case["expect"]["checkout"]);
+    assert_eq!(
+        json!(WalletRequest::from_response(&answer)),
+        case["expect"]["request"]
+    );
 }
 
 fn account_space(case: &Value) {
@@ -119,7 +125,6 @@ fn description(mut example: Value) {
     let ours = reserialize(example.clone());
     example["did"] = ours["did"].clone();
     example["fund"] = without_bots(example["fund"].take());
-    example["fund"]["methods"] = json!(["checkout"]);
     assert_same(&ours.to_string(), example, &["bots"]);
 }
 

@@ -15,6 +15,7 @@ mod session;
 mod spaces;
 mod subscription;
 mod subscriptions;
+mod transfers;
 mod usage;
 
 use askama::Template;
@@ -47,6 +48,7 @@ struct Layout {
     operator: String,
     role: Role,
     is_private_host: bool,
+    takes_wallet_payments: bool,
 }
 
 impl Layout {
@@ -68,7 +70,7 @@ impl Severity {
     }
 }
 
-/// A page that lists what an action deletes and asks for confirmation. The page's form posts `fields`
+/// A page that lists the effects of an action and asks for confirmation. The page's form posts `fields`
 /// to the page's own URL.
 #[derive(Template)]
 #[template(path = "console/confirm.html")]
@@ -115,6 +117,10 @@ pub(super) fn routes(authenticator: Authenticator) -> Router {
         .route(
             "/console/spaces/{space}",
             get(spaces::show).post(spaces::submit),
+        )
+        .route(
+            "/console/transfers",
+            get(transfers::show).post(transfers::submit),
         )
         .route("/console/usage", get(usage::show))
         .route(

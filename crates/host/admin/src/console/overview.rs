@@ -7,6 +7,7 @@ use askama::Template;
 use axum::Extension;
 use axum::http::StatusCode;
 use axum::response::Response;
+use control_plane::hosting::ALERT_AMOUNT;
 use control_plane::web::{FormatNumber, page};
 use minca_hosting::policy::Policy;
 use parking_lot::Mutex;
@@ -40,6 +41,7 @@ struct OverviewPage {
     is_restoring: bool,
     is_paused: bool,
     pending_accounts: u64,
+    unmatched_transfers: u64,
 }
 
 pub(super) async fn show(
@@ -68,6 +70,7 @@ pub(super) async fn show(
         is_restoring: !store.is_restore_complete().await?,
         is_paused: store.pause_state().await?.is_paused,
         pending_accounts: admin.pending_accounts().await?.len() as u64,
+        unmatched_transfers: store.count_unmatched_transfers(ALERT_AMOUNT).await?,
         totals: totals.get(&admin).await,
     };
     Ok(page(StatusCode::OK, &overview))

@@ -163,6 +163,10 @@ pub(super) async fn require_session(
         operator: admin.operator.name.clone(),
         role: admin.operator.role,
         is_private_host: admin.is_private_host(),
+        takes_wallet_payments: admin
+            .service
+            .as_ref()
+            .is_some_and(|service| service.chain().is_some()),
     };
     if let Err(error) = admin.authorize(&mut request) {
         return error_page(layout, error.status, &error.message);

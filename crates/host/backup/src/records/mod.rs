@@ -1,8 +1,8 @@
 //! The backup of host records: subscriptions, ledger entries, reminder addresses, the operators'
-//! decisions and the audit log.
+//! decisions, the audit log and the records of wallet payments.
 //!
 //! - `kind` defines what a kind of record supplies. `subscriptions`, `ledger`, `recipients`,
-//!   `decisions` and `audit` are the kinds.
+//!   `decisions`, `audit` and `wallet` are the kinds.
 //! - `history` reads and writes the objects of one record.
 //! - `comparison` compares one record's row with its backup, and resolves their difference.
 //! - `pass` compares all records, page by page. The scrub, `verify`, a restore and its rehearsal
@@ -29,6 +29,10 @@ macro_rules! with_kind {
                 type $type = $crate::records::subscriptions::Subscriptions;
                 $body
             }
+            store::RecordKind::Wallet => {
+                type $type = $crate::records::wallet::WalletRecords;
+                $body
+            }
             store::RecordKind::Recipient => {
                 type $type = $crate::records::recipients::Recipients;
                 $body
@@ -47,6 +51,7 @@ mod pass;
 mod recipient_document;
 mod recipients;
 mod subscriptions;
+mod wallet;
 
 use futures::TryStreamExt;
 use futures::future::BoxFuture;

@@ -6,7 +6,7 @@
 //! 1. `migration` converts a reference host's bucket, if that is what it finds.
 //! 2. `merge` puts the operators' decisions in force. It then registers the bucket's spaces and
 //!    schedules them for restore. `unknown` decides about those that have a tombstone.
-//! 3. `records` merges subscriptions, ledgers, reminder addresses and the audit log.
+//! 3. `records` merges subscriptions, ledgers, reminder addresses, the audit log and wallet records.
 //! 4. The host starts to serve. Each space's worker feeds the segments to the space's engine
 //!    (`worker/src/space/bucket_reader`), and then calls `reconciliation` and `adoption` to record
 //!    which segments and files the bucket has.

@@ -1,8 +1,8 @@
 //! Metrics for money and mail.
 
-use instrumentation::Registry;
+use instrumentation::{Registry, gauge_value};
 use minca_hosting::billing::Entry;
-use prometheus::IntCounterVec;
+use prometheus::{IntCounterVec, IntGauge};
 
 use super::ReconcileReport;
 use crate::smtp::SmtpError;
@@ -29,6 +29,8 @@ pub struct BillingMetrics {
     cents: IntCounterVec,
     reconciliations: IntCounterVec,
     differences: IntCounterVec,
+    unmatched_transfers: IntGauge,
+    chain_lag: IntGauge,
 }
 
 impl BillingMetrics {
@@ -70,6 +72,15 @@ impl BillingMetrics {
                  webhook and was added. An invalid one cannot be applied, and counts every time.",
                 &[("kind", &["missed", "invalid"])],
             )?,
+            unmatched_transfers: registry.gauge(
+                "minca_host_wallet_unmatched_transfers",
+                "Wallet transfers of at least $1 that match no invoice and wait for an operator. Only the \
+                 leader reports them.",
+            )?,
+            chain_lag: registry.gauge(
+                "minca_host_wallet_lag_seconds",
+                "The age of the block up to which the host has read the chain. Only the leader reports it.",
+            )?,
         })
     }
 
@@ -86,6 +97,12 @@ impl BillingMetrics {
                 self.differences.with_label_values(&[kind]).inc_by(count);
             }
         }
+    }
+
+    pub(super) fn set_wallet_state(&self, unmatched_transfers: u64, lag_seconds: u64) {
+        self.unmatched_transfers
+            .set(gauge_value(unmatched_transfers));
+        self.chain_lag.set(gauge_value(lag_seconds));
     }
 
     pub(super) fn record_mail(&self, kind: &str, result: &Result<(), SmtpError>) {

@@ -9,6 +9,7 @@ mod metrics;
 mod reminders;
 mod response;
 mod service;
+mod wallet;
 
 use std::sync::Arc;
 
@@ -34,6 +35,7 @@ pub use service::{
     BillingClock, Ledgers, Notices, Payments, Period, ReconcileReport, RecordBackups, Reviewer,
     SubscriptionService,
 };
+pub use wallet::{ALERT_AMOUNT, ChainScan, ScanProgress, Transfers, WalletError};
 
 /// The host's public description and rate limits.
 #[derive(Clone, Debug)]

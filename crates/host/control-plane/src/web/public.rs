@@ -26,8 +26,8 @@ pub struct Site {
     pub settings: Settings,
     /// The allowlist, prices and free tier.
     pub policy: Policy,
-    /// Whether users can pay in their app.
-    pub has_checkout: bool,
+    /// Whether subscribers can pay in their app.
+    pub takes_payments: bool,
     /// The page on which payers cancel a monthly payment.
     pub manage_url: Option<String>,
     /// Whether the host sends mail.

@@ -14,6 +14,8 @@ use tokio::runtime::Handle;
 use super::local_host::LocalHost;
 use super::output::format_error;
 use super::storage_checks::check_sqlite_file;
+use control_plane::chain::Chain;
+use control_plane::hosting::ALERT_AMOUNT;
 use control_plane::payments::PaymentProvider;
 use server::certificate::CertificateSource;
 use server::config::{Config, Environment, LimitReport, LoadedConfig, Resources};
@@ -43,6 +45,9 @@ const PARTITION_WARNING_BYTES: u64 = 24_000_000_000_000;
 
 /// A certificate that expires sooner is a warning, unless its lifetime is short.
 const EXPIRY_WARNING_SECONDS: u64 = 14 * units::DAY;
+
+/// An older safe block, or an older last block of the scan, is a warning.
+const CHAIN_LAG_WARNING_SECONDS: u64 = 60 * 60;
 
 /// The result of a check that did not fail.
 enum Finding {
@@ -199,6 +204,12 @@ async fn check_storage(report: &mut Report<'_>, config: Arc<Config>) -> io::Resu
     if let Ok(Some(provider)) = storage.config.payments() {
         let checked = with_timeout(Arc::clone(&storage).payments(provider)).await;
         report.line("stripe", checked)?;
+    }
+    if let Ok(Some(chain)) = storage.config.chain() {
+        report.line(
+            "wallet",
+            with_timeout(Arc::clone(&storage).wallet(chain)).await,
+        )?;
     }
     if let Some(storage) = Arc::into_inner(storage) {
         let _ = tokio::time::timeout(TIMEOUT, storage.close()).await;
@@ -592,6 +603,49 @@ impl Storage {
                 "the {mode} key works, but the ledgers were never reconciled: start the host, and \
                  give its workers the Stripe secrets"
             )),
+        })
+    }
+
+    async fn wallet(self: Arc<Self>, chain: Chain) -> Result<Finding> {
+        chain.check().await?;
+        let receiver = chain.receiver();
+        let safe = chain.safe_block().await?;
+        chain.transfers(receiver, safe.number..=safe.number).await?;
+        let works = format!(
+            "the node serves USDC on {}, for {}",
+            chain.name(),
+            receiver.address
+        );
+        let is_old = |time| clock::unix_seconds().saturating_sub(time) > CHAIN_LAG_WARNING_SECONDS;
+        if is_old(safe.timestamp) {
+            let time = units::format_time(safe.timestamp);
+            return Ok(Finding::Warn(format!(
+                "{works}, but its safe block is from {time}: check that the node is in sync"
+            )));
+        }
+        let mut cursor = None;
+        let mut unmatched = 0;
+        if let Some(database) = &self.database {
+            cursor = database.store().scan_cursor(&receiver).await?;
+            if cursor.is_some() {
+                unmatched = database
+                    .store()
+                    .count_unmatched_transfers(ALERT_AMOUNT)
+                    .await?;
+            }
+        }
+        Ok(if cursor.is_none_or(|cursor| is_old(cursor.read_until)) {
+            Finding::Warn(format!(
+                "{works}, but the host has not read the recent blocks: check that the workers run and \
+                 have the `wallet` settings"
+            ))
+        } else if unmatched > 0 {
+            let transfers = units::plural(unmatched, "transfer");
+            Finding::Warn(format!(
+                "{works}, but {transfers} matched no invoice: run `holdfast admin transfers`"
+            ))
+        } else {
+            Finding::Ok(format!("{works}, and the host reads the chain"))
         })
     }
 

@@ -19,6 +19,7 @@ const SECRETS: &[&str] = &[
     "mailbox.turn-secret",
     "stripe.secret-key",
     "stripe.webhook-secret",
+    "wallet.rpc-url",
 ];
 
 impl LoadedConfig {

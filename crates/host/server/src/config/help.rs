@@ -14,7 +14,7 @@ const HEADINGS: &[(&str, &[&str])] = &[
     ("Database", &["store."]),
     ("Bucket", &["bucket."]),
     ("Hosting", &["hosting."]),
-    ("Billing", &["billing.", "stripe."]),
+    ("Billing", &["billing.", "stripe.", "wallet."]),
     ("Free tier", &["free-tier."]),
     ("Email reminders", &["mail."]),
     ("Relay mailbox", &["mailbox."]),

@@ -41,5 +41,6 @@ pub use settings::stripe::{StripeConfig, StripeConfigError};
 pub use settings::sync::SyncConfig;
 pub use settings::tls::{TlsConfig, TlsConfigError};
 pub use settings::tracing::TracingConfig;
+pub use settings::wallet::{WalletConfig, WalletConfigError};
 pub use settings::{Config, LogConfig, LogFormat, ProxyConfig};
 pub use source::Source;

@@ -7,7 +7,7 @@ use worker::StartError;
 use crate::admin_access::TokenError;
 use crate::config::{
     ClusterConfigError, HostingConfigError, MailConfigError, StripeConfigError, TlsConfigError,
-    TurnConfigError,
+    TurnConfigError, WalletConfigError,
 };
 use crate::storage::{StorageError, is_store_outage};
 
@@ -29,6 +29,9 @@ pub enum HostError {
     /// The Stripe settings are invalid.
     #[error(transparent)]
     Stripe(#[from] StripeConfigError),
+    /// The wallet settings are invalid.
+    #[error(transparent)]
+    Wallet(#[from] WalletConfigError),
     /// A port cannot be bound.
     #[error(
         "cannot listen on {address} (see `listen`, `metrics-listen`, `admin-listen` and `link.listen`): {source}"

@@ -68,7 +68,7 @@ impl FrontRole {
             public_routes(Site {
                 settings: api.clone(),
                 policy,
-                has_checkout: provider.is_some(),
+                takes_payments: service.is_some_and(|service| service.takes_payments()),
                 manage_url: provider.and_then(|provider| provider.manage_url().map(str::to_owned)),
                 sends_reminders: service.is_some_and(|service| service.sends_reminders()),
                 has_tls: front.tls.is_some(),

@@ -135,6 +135,7 @@ impl Host {
         let tls = load_tls(config)?;
         let api = config.hosting.api();
         let payments = config.payments()?;
+        let chain = config.chain()?;
         let registry = operator.registry();
         let metrics = Metrics::register(registry, &process, config.role, config.uses_postgres())?;
         let database = services::open_database(config, &operator, &metrics).await?;
@@ -156,7 +157,7 @@ impl Host {
         operator.set_unready("waiting for the bucket");
         let smtp = config.smtp()?;
         let services = Box::pin(Services::start(
-            config, &process, database, smtp, payments, &metrics,
+            config, &process, database, smtp, payments, chain, &metrics,
         ))
         .await?;
         let token = admin_access::token(config)?;
@@ -355,6 +356,7 @@ pub fn check_settings(config: &Config) -> Result<(), HostError> {
     config.check_cluster()?;
     config.hosting()?;
     config.payments()?;
+    config.chain()?;
     config.smtp()?;
     config.turn()?;
     load_tls(config)?;

@@ -8,6 +8,7 @@ use admin::{AddressList, AdminContext, AdminToken};
 use axum::Router;
 use backup::{BucketGuard, HostBucket};
 use clock::unix_seconds;
+use control_plane::chain::Chain;
 use control_plane::hosting::{Mailer, SubscriptionService};
 use control_plane::payments::PaymentProvider;
 use control_plane::smtp::SmtpClient;
@@ -80,6 +81,7 @@ impl Services {
         database: Database,
         smtp: Option<SmtpClient>,
         payments: Option<Arc<dyn PaymentProvider>>,
+        chain: Option<Chain>,
         metrics: &Metrics,
     ) -> Result<Services, StorageError> {
         let store = database.store();
@@ -107,6 +109,7 @@ impl Services {
             )
             .with_shared_policy(shared)
             .with_payments(payments, key.did())
+            .with_chain(chain)
             .with_review_interval(config.hosting.review_interval);
             let service =
                 service.with_mailer(smtp.map(|smtp| Mailer::new(smtp, &config.hosting.api())));

@@ -23,6 +23,7 @@ mod size;
 mod space;
 mod subscription;
 mod support;
+mod wallet;
 
 pub use audit::{AUDIT_RETENTION_SECONDS, AuditEntry, AuditedCall, CallOutcome};
 pub use backup::{
@@ -69,6 +70,7 @@ pub use subscription::{AcceptedRequest, DueReview, Milestone, SubscriptionChange
 pub use support::{
     ErasurePlan, KeepReason, PlannedSpace, SpaceCondition, SpaceFacts, StalledSpace,
 };
+pub use wallet::{ScanCursor, WalletCategory, WalletContent, WalletKey, WalletRecord};
 
 pub(crate) use decision::{ErasedRecipient, ErasedSpace, ErasedSubscription};
 pub(crate) use mailbox::MailUsage;

@@ -19,18 +19,21 @@ pub enum RecordKind {
     Recipient,
     /// An entry of the audit log. The record's id is the entry's number.
     AuditEntry,
+    /// A [`WalletRecord`](super::WalletRecord). Its id is [`WalletKey::id`](super::WalletKey::id).
+    Wallet,
 }
 
 impl RecordKind {
     /// All kinds, in the order in which a restore reads them. Decisions come first, because they include
     /// the erasures, which list records that must not be restored. Ledger entries come before
     /// subscriptions, because a subscription's balance is computed from those entries.
-    pub const ALL: [RecordKind; 5] = [
+    pub const ALL: [RecordKind; 6] = [
         Self::Decision,
         Self::LedgerEntry,
         Self::Subscription,
         Self::Recipient,
         Self::AuditEntry,
+        Self::Wallet,
     ];
 
     /// The kind's name in keys, logs and reports.
@@ -41,6 +44,9 @@ impl RecordKind {
             Self::LedgerEntry => "ledger_entry",
             Self::Subscription => "subscription",
             Self::Recipient => "recipient",
+            // This name must sort last. Release 0.2.0 skips the pending backups of unknown kinds, and a page
+            // of them would hide the kinds that follow.
+            Self::Wallet => "wallet_record",
         }
     }
 }
@@ -80,6 +86,11 @@ impl RecordKey {
     /// The key of a decision.
     pub fn decision(key: &super::DecisionKey) -> RecordKey {
         RecordKey::new(RecordKind::Decision, key.id())
+    }
+
+    /// The key of a wallet record.
+    pub fn wallet(id: &ContentId) -> RecordKey {
+        RecordKey::new(RecordKind::Wallet, id)
     }
 
     pub(crate) fn parse(text: &str) -> Option<RecordKey> {

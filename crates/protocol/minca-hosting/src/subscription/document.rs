@@ -15,7 +15,7 @@ use thiserror::Error;
 use zeroize::Zeroizing;
 
 use super::lifecycle::Lifecycle;
-use super::{Carry, Invoice, JsonText, Subscription, SubscriptionId, UnknownMember};
+use super::{Carry, JsonText, ReferenceInvoice, Subscription, SubscriptionId, UnknownMember};
 use crate::constants::{BUCKET_SECRET_LABEL, SEALED_SUBSCRIPTION_LABEL};
 use crate::json_writer::ObjectWriter;
 
@@ -324,11 +324,11 @@ impl Members {
         })
     }
 
-    fn invoice(&mut self) -> Result<Option<Invoice>, DocumentError> {
+    fn invoice(&mut self) -> Result<Option<ReferenceInvoice>, DocumentError> {
         let json = self.0.get("invoice").cloned();
         let at = self.take_with("invoice", |value| value.as_object()?.get("at")?.as_u64())?;
         Ok(json
             .zip(at)
-            .map(|(json, issued_at)| Invoice { issued_at, json }))
+            .map(|(json, issued_at)| ReferenceInvoice { issued_at, json }))
     }
 }

@@ -65,7 +65,7 @@ pub struct Subscription {
     /// The pass of a self-funded space.
     pub pass: Option<JsonText>,
     /// The outstanding invoice.
-    pub invoice: Option<Invoice>,
+    pub invoice: Option<ReferenceInvoice>,
     /// Whether the service has ended, and the dates that the subscriber was given.
     pub lifecycle: Lifecycle,
     /// Unrecognized members of the backup document, preserved when it is rewritten.
@@ -83,9 +83,10 @@ pub struct Carry {
     pub invite: Box<str>,
 }
 
-/// A requested payment, as stored in the backup document.
+/// A wallet payment that the reference host requested, as stored in the backup document. Holdfast
+/// keeps it, but matches no transfer with it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Invoice {
+pub struct ReferenceInvoice {
     /// When the invoice was issued, in Unix seconds.
     pub issued_at: u64,
     /// The complete `invoice` member.
@@ -331,6 +332,18 @@ impl std::str::FromStr for SubscriptionId {
 
     fn from_str(text: &str) -> Result<SubscriptionId, SubscriptionIdError> {
         SubscriptionId::parse(text)
+    }
+}
+
+impl serde::Serialize for SubscriptionId {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
+    }
+}
+
+impl<'de> serde::Deserialize<'de> for SubscriptionId {
+    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        SubscriptionId::parse(&String::deserialize(deserializer)?).map_err(serde::de::Error::custom)
     }
 }
 

@@ -23,6 +23,10 @@ pub(crate) const STATED_DAY_SECONDS: u64 = 36 * HOUR;
 /// The longest step by which a payment attempt postpones a deletion.
 const PAYMENT_WAIT_DAYS: u64 = 14;
 
+/// How long a deletion waits for pending payments in total. This is enough for the next monthly payment
+/// and a bank debit.
+const MAX_PAYMENT_WAIT_DAYS: u64 = 42;
+
 /// Why a service ends. The first four causes concern all of a subscription's spaces.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -392,8 +396,9 @@ impl Retention {
                 None => continue,
                 Some(PaymentAttempt::Checkout) => (open.postponed_from.or(Some(due_at)), 1),
                 Some(PaymentAttempt::Retry) => (open.postponed_from.or(Some(due_at)), 14),
-                // Enough for the next monthly payment and a bank debit.
-                Some(PaymentAttempt::Payment) => (open.postponed_from.or(Some(due_at)), 42),
+                Some(PaymentAttempt::Payment) => {
+                    (open.postponed_from.or(Some(due_at)), MAX_PAYMENT_WAIT_DAYS)
+                }
                 Some(PaymentAttempt::Dispute) => (None, PAYMENT_WAIT_DAYS),
             };
             if from.is_none_or(|from| clocks.passed() < from.saturating_add(days * DAY)) {
@@ -404,6 +409,23 @@ impl Retention {
         }
         self.raise_kept_until();
         is_postponed
+    }
+
+    /// Whether a due deletion must wait, because the host has not seen all wallet payments that were made
+    /// before it came due. `unread_since` returns the earliest time at which such a payment for a
+    /// notice's data may have been made. The wait moves no date, and has the limit of pending payments.
+    pub fn waits_for_chain(
+        &self,
+        unread_since: impl Fn(&Notice) -> Option<u64>,
+        clocks: Clocks,
+    ) -> bool {
+        self.notices.iter().any(|open| {
+            let due_at = open.notice.due_at();
+            let first_due_at = open.postponed_from.unwrap_or(due_at);
+            let limit = first_due_at.saturating_add(MAX_PAYMENT_WAIT_DAYS * DAY);
+            (due_at..limit).contains(&clocks.passed())
+                && unread_since(&open.notice).is_some_and(|since| since <= due_at)
+        })
     }
 
     /// Honours every date of a copy that has diverged from this one.

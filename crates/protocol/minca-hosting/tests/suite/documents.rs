@@ -2,7 +2,7 @@
 
 use minca_hosting::document::{BucketSecret, DocumentError, decode, document_name, encode, merge};
 use minca_hosting::subscription::{
-    Carry, Invoice, JsonText, Subscription, SubscriptionId, UnknownMember,
+    Carry, JsonText, ReferenceInvoice, Subscription, SubscriptionId, UnknownMember,
 };
 use proptest::prelude::*;
 
@@ -27,7 +27,7 @@ fn full() -> Subscription {
             invite: "invite".into(),
         }),
         pass: Some(json(r#"{"v": 1,  "b": 9007199254740993}"#)),
-        invoice: Some(Invoice {
+        invoice: Some(ReferenceInvoice {
             issued_at: NOW,
             json: json(&format!(r#"{{"plan":"a","at":{NOW}}}"#)),
         }),

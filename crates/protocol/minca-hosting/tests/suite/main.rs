@@ -18,3 +18,4 @@ mod self_funded;
 mod shared_space_limit;
 mod subscriptions;
 mod vectors;
+mod wallet;

@@ -9,7 +9,7 @@ use minca_hosting::quota::QuotaReport;
 use minca_hosting::retention::{Cause, Clocks};
 use minca_hosting::status::Status;
 use minca_hosting::subscription::{
-    Carry, INVOICE_TTL_SECONDS, Invoice, JsonText, State, Subscription, SubscriptionId,
+    Carry, INVOICE_TTL_SECONDS, JsonText, ReferenceInvoice, State, Subscription, SubscriptionId,
 };
 use minca_record::json::Value;
 use proptest::prelude::*;
@@ -31,9 +31,9 @@ fn carry() -> Carry {
     }
 }
 
-fn invoice(at: u64) -> Option<Invoice> {
+fn invoice(at: u64) -> Option<ReferenceInvoice> {
     let json = JsonText::parse(r#"{"plan":"a","at":1}"#).unwrap();
-    Some(Invoice {
+    Some(ReferenceInvoice {
         issued_at: at,
         json,
     })

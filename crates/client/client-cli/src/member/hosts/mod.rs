@@ -31,7 +31,7 @@ pub(super) enum HostCommand {
     Leave(LeaveArgs),
     /// Host one space under its own subscription, independent of any account.
     KeepSpace(KeepSpaceArgs),
-    /// Add money to a prepaid balance. Prints the checkout page to open.
+    /// Add money to a prepaid balance. Prints the checkout page to open, or what to send from a wallet.
     Pay(PayArgs),
     /// Get an email before a balance runs out, hosting ends or data is deleted.
     Remind(RemindArgs),
@@ -164,6 +164,9 @@ pub(super) struct PayArgs {
     /// Pay this amount every month.
     #[arg(long)]
     monthly: bool,
+    /// Pay from a wallet. This is the default on a host that takes no cards.
+    #[arg(long, conflicts_with = "monthly")]
+    wallet: bool,
 }
 
 /// `holdfast member host remind`

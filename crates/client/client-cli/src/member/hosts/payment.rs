@@ -2,6 +2,8 @@
 //! before it runs out (08 §20).
 
 use anyhow::{Context, Result, ensure};
+use minca_hosting::description::FundOffer;
+use minca_hosting::payment::PaymentMethod;
 use minca_record::content_id::ContentId;
 
 use super::{PayArgs, RemindArgs, SubscriptionArgs};
@@ -18,18 +20,44 @@ pub(super) async fn pay(client: &Client, args: &PayArgs, out: Output<'_>) -> Res
         .description
         .fund
         .as_ref()
-        .filter(|fund| fund.has_checkout);
-    let fund = fund.context("this host takes no card payments: contact its operator")?;
+        .filter(|fund| !fund.methods.is_empty());
+    let fund =
+        fund.context("this host takes no card payments or wallet payments: contact its operator")?;
+    let is_from_wallet = args.wallet || !fund.methods.contains(&PaymentMethod::Checkout);
+    ensure!(
+        !is_from_wallet || fund.methods.contains(&PaymentMethod::Wallet),
+        "this host takes no wallet payments: omit `--wallet`"
+    );
     let min = fund.pricing.min_payment;
     ensure!(
         args.dollars >= min,
         "this host's smallest payment is ${min}"
     );
     ensure!(
-        fund.is_recurring || !args.monthly,
+        (fund.is_recurring && !is_from_wallet) || !args.monthly,
         "this host takes no monthly payments: omit `--monthly`"
     );
     let subscription = select(client, &api, &info, &args.subscription)?;
+    if is_from_wallet {
+        pay_from_wallet(&subscription, args, out).await?;
+    } else {
+        pay_by_card(&subscription, fund, args, out).await?;
+    }
+    let origin = &info.origin;
+    let next = match &args.subscription.space {
+        Some(space) => format!("keep-space {origin} --space {space}"),
+        None => format!("use {origin}"),
+    };
+    writeln!(out, "Then run `{MEMBER} host {next}`.")?;
+    Ok(())
+}
+
+async fn pay_by_card(
+    subscription: &SubscriptionClient<'_>,
+    fund: &FundOffer,
+    args: &PayArgs,
+    out: Output<'_>,
+) -> Result<()> {
     let is_renewing = args.monthly
         && subscription
             .status()
@@ -51,12 +79,34 @@ pub(super) async fn pay(client: &Client, args: &PayArgs, out: Output<'_>) -> Res
     if let Some(manage) = fund.manage_url.as_ref().filter(|_| args.monthly) {
         writeln!(out, "You can cancel at {}", escape_control(manage))?;
     }
-    let origin = &info.origin;
-    let next = match &args.subscription.space {
-        Some(space) => format!("keep-space {origin} --space {space}"),
-        None => format!("use {origin}"),
-    };
-    writeln!(out, "Then run `{MEMBER} host {next}`.")?;
+    Ok(())
+}
+
+async fn pay_from_wallet(
+    subscription: &SubscriptionClient<'_>,
+    args: &PayArgs,
+    out: Output<'_>,
+) -> Result<()> {
+    let request = subscription.pay_from_wallet(args.dollars).await;
+    let request = request.map_err(ClientError::from)?;
+    let amount = escape_control(&request.amount);
+    writeln!(
+        out,
+        "Send exactly {amount} by {}:",
+        units::format_time(request.expires)
+    )?;
+    if let Some(evm) = &request.evm {
+        writeln!(out, "  to    {}", evm.to)?;
+    }
+    writeln!(out, "  link  {}", escape_control(&request.uri))?;
+    writeln!(
+        out,
+        "The exact amount identifies your payment, so add any fee that an exchange deducts."
+    )?;
+    writeln!(
+        out,
+        "The payment counts once it is final, which takes some minutes."
+    )?;
     Ok(())
 }
 

@@ -176,13 +176,16 @@ impl Handler {
         now: u64,
     ) -> ApiError {
         let quote = Box::pin(self.service.offline().quote(subscription, attaching, now)).await;
-        let Some(amount) = quote.ok().and_then(|quote| quote.amount_due) else {
-            return AttachError::NotPaid.into();
+        let mut message = match quote.ok().and_then(|quote| quote.amount_due) {
+            Some(amount) => format!(
+                "the subscription is not paid: pay at least ${amount}, which includes any debt and the \
+                 storage of data that the host has kept offline"
+            ),
+            None => AttachError::NotPaid.to_string(),
         };
-        let message = format!(
-            "the subscription is not paid: pay at least ${amount}, which includes any debt and the \
-             storage of data that the host has kept offline"
-        );
+        if let Some(instructions) = self.manual_payment_instructions(&subscription.id) {
+            message = format!("{message}. {instructions}");
+        }
         ApiError::new(StatusCode::PAYMENT_REQUIRED, message)
     }
 

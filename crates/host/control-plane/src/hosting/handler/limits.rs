@@ -13,6 +13,7 @@ use axum::http::StatusCode;
 use limits::AddressKey;
 use limits::{KeyedRateLimiter, Millis, Quota};
 use minca_hosting::subscription::SubscriptionId;
+use minca_hosting::wallet::AmountPool;
 use parking_lot::Mutex;
 use store::RateLimit;
 use tokio::time::Instant;
@@ -37,6 +38,10 @@ const TOTAL_CHECKOUTS_PER_MINUTE: u32 = 600;
 /// The limit per address on checkout pages for subscriptions that do not exist yet. A request for such a
 /// page creates the subscription, which costs a database row and a backup.
 const FIRST_CHECKOUTS_PER_DAY: u32 = 500;
+
+/// The limit per address on new invoices. An invoice is open for a day, so at most twice as many
+/// are open.
+const INVOICES_PER_DAY: u32 = 20;
 
 const BACKUP_READS_PER_HOUR: u32 = 120;
 
@@ -163,6 +168,29 @@ impl RateLimits {
             .await
     }
 
+    /// Counts a new invoice against the daily limit of the address, or of its IPv6 /48. Each pool has its
+    /// own limit, so that newcomers on a shared network do not use up that of its subscribers.
+    pub(super) async fn charge_invoice(
+        &self,
+        client: AddressKey,
+        pool: AmountPool,
+    ) -> Result<(), ApiError> {
+        let name = format!("invoice {pool:?} {}", client.site().address());
+        let Some(wait) = self
+            .shared_wait(RateLimit::per_day(INVOICES_PER_DAY), &name)
+            .await?
+        else {
+            return Ok(());
+        };
+        let mut error = ApiError::too_many_requests(wait);
+        error.message = format!(
+            "too many wallet payments are open from this network: choose an amount that you have just \
+             asked for, use another network, or try again in {}",
+            describe_wait(wait)
+        );
+        Err(error)
+    }
+
     /// Counts a new free account against the operator's daily cap on sign-ups, if the operator has set a
     /// cap.
     pub(super) async fn charge_free_sign_up(&self) -> Result<(), ApiError> {
@@ -199,15 +227,12 @@ impl RateLimits {
         let Some(wait) = wait else {
             return Ok(());
         };
-        let minutes = wait.as_secs().div_ceil(60).max(1);
-        let time = match minutes {
-            ..=90 => minutes.counted("minute"),
-            _ => minutes.div_ceil(60).counted("hour"),
+        let time = describe_wait(wait);
+        let alternative = if self.service.takes_payments() {
+            ", or pay to start now"
+        } else {
+            ""
         };
-        let alternative = self
-            .service
-            .provider()
-            .map_or("", |_| ", or pay to start now");
         let mut error = ApiError::too_many_requests(wait);
         error.message = format!("{reason}: try again in {time}{alternative}");
         Err(error)
@@ -228,6 +253,14 @@ impl RateLimits {
         let key = self.service.secret.keyed_hash(name);
         let now = store.database_clock().await?;
         Ok(store.charge_rate_limit(&key, limit, now).await?)
+    }
+}
+
+fn describe_wait(wait: Duration) -> String {
+    let minutes = wait.as_secs().div_ceil(60).max(1);
+    match minutes {
+        ..=90 => minutes.counted("minute"),
+        _ => minutes.div_ceil(60).counted("hour"),
     }
 }
 

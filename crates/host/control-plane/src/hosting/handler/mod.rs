@@ -7,6 +7,7 @@ mod payment_page;
 mod payments;
 mod self_funded;
 mod status;
+mod webhooks;
 
 use std::sync::{Arc, Once};
 
@@ -74,7 +75,7 @@ impl Handler {
             sends_reminders: service.mailer.is_some(),
             fund: service.configured_policy.pricing.map(|pricing| FundOffer {
                 pricing,
-                has_checkout: provider.is_some(),
+                methods: service.payment_methods(),
                 is_recurring: provider.is_some(),
                 manage_url: provider.and_then(|provider| provider.manage_url().map(str::to_owned)),
             }),

@@ -16,14 +16,18 @@ use axum::response::Response;
 use limits::AddressKey;
 use minca_hosting::billing::Money;
 use minca_hosting::offline::Quote;
-use minca_hosting::payment::{PayError, PayRequest};
+use minca_hosting::payment::{PayError, PayRequest, PaymentMethod};
 use minca_hosting::retention::{self, Cause};
 use minca_hosting::subscription::{Subscription, SubscriptionId};
+use minca_hosting::wallet::WalletRequest;
 use minca_record::content_id::ContentId;
+use qrcode::QrCode;
+use qrcode::render::svg;
 use serde::Deserialize;
 
 use super::Handler;
 use super::payment_link::{open_payee, open_viewer, shareable_query};
+use super::payments::NextStep;
 use crate::hosting::response::ApiError;
 use crate::hosting::service::Forecast;
 use crate::web::{FormatMoney, FormatNumber, Notice, PriceList, describe_paid_time, page};
@@ -40,9 +44,11 @@ struct Payee {
     space: Option<String>,
 }
 
-#[derive(Deserialize)]
+#[derive(Default, Deserialize)]
 struct PaymentForm {
     amount: String,
+    /// The default is the host's first method.
+    method: Option<String>,
 }
 
 #[derive(Template)]
@@ -69,7 +75,11 @@ struct PaymentPage<'a> {
     /// bring back online.
     has_other_notices: bool,
     error: Option<String>,
-    checkout_url: Option<String>,
+    has_checkout: bool,
+    /// The chain's name, if the host takes wallet payments.
+    chain_name: Option<&'a str>,
+    /// `None` until the form is submitted.
+    next_step: Option<NextStep>,
 }
 
 /// A subscription's balance, size and estimates, as the page prints them.
@@ -84,7 +94,7 @@ struct Details {
 }
 
 impl Handler {
-    /// Shows the form on `GET`, and the link to a checkout page on `POST`.
+    /// Shows the form on `GET`, and an invoice or the link to a checkout page on `POST`.
     pub(in crate::hosting) async fn payment_page(
         &self,
         client: AddressKey,
@@ -143,7 +153,9 @@ impl Handler {
                 .notices()
                 .any(is_unaffected),
             error: None,
-            checkout_url: None,
+            has_checkout: service.provider().is_some(),
+            chain_name: service.chain().map(|chain| chain.name()),
+            next_step: None,
         };
         let mut status = StatusCode::OK;
         let mut chosen = None;
@@ -152,9 +164,9 @@ impl Handler {
                 .submit_payment(subscription.id, shown.minimum, client, request)
                 .await
             {
-                Ok((amount, url)) => {
+                Ok((amount, step)) => {
                     chosen = Some(amount);
-                    shown.checkout_url = Some(url);
+                    shown.next_step = Some(step);
                 }
                 Err(error) => {
                     status = error.status;
@@ -240,25 +252,30 @@ impl Handler {
         })
     }
 
-    /// Returns the amount in the submitted form, and the URL of a checkout page for that amount.
+    /// Returns the amount in the submitted form, and starts a payment of that amount.
     async fn submit_payment(
         &self,
         id: SubscriptionId,
         minimum: Money,
         client: AddressKey,
         request: Request,
-    ) -> Result<(Money, String), ApiError> {
+    ) -> Result<(Money, NextStep), ApiError> {
         let form = Form::<PaymentForm>::from_request(request, &()).await;
-        let amount = form.map(|Form(form)| form.amount).unwrap_or_default();
-        let amount = Money::parse_payment(amount.trim()).map_err(PayError::from)?;
+        let form = form.map(|Form(form)| form).unwrap_or_default();
+        let amount = Money::parse_payment(form.amount.trim()).map_err(PayError::from)?;
         if amount < minimum {
             return Err(PayError::BelowMinimum(minimum).into());
         }
+        let method = match &form.method {
+            Some(name) => PaymentMethod::parse(name),
+            None => self.service.payment_methods().first().copied(),
+        };
         let request = PayRequest {
             amount,
+            method: method.ok_or(PayError::Method)?,
             is_monthly: false,
         };
-        Ok((amount, self.create_checkout(id, request, client).await?))
+        Ok((amount, self.start_payment(id, request, client).await?))
     }
 
     /// Returns the subscription that the link names, if a payment would keep or restore its service.
@@ -300,6 +317,16 @@ impl Handler {
         };
         Err(ApiError::new(StatusCode::NOT_FOUND, message))
     }
+}
+
+/// Draws the link of `request` as an `svg` element, which contains none of the link's text.
+fn qr_code(request: &WalletRequest) -> Option<String> {
+    let document = QrCode::new(&request.uri)
+        .ok()?
+        .render::<svg::Color>()
+        .build();
+    let start = document.find("<svg")?;
+    Some(document[start..].to_owned())
 }
 
 /// Returns the amounts for which the page gives estimates. The first covers what the subscription owes.

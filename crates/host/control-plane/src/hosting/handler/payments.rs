@@ -1,59 +1,89 @@
-//! Starts payments, and applies the provider's webhooks (08 §18).
+//! Starts payments: on a checkout page, or with an invoice for a wallet (08 §18).
 
-use axum::extract::Request;
-use axum::http::{Method, StatusCode};
+use axum::http::StatusCode;
 use limits::AddressKey;
-use minca_hosting::billing::{Event, Money, State};
-use minca_hosting::call::RouteError;
-use minca_hosting::payment::{PayError, PayRequest};
+use minca_hosting::billing::{Money, State};
+use minca_hosting::offline::Quote;
+use minca_hosting::payment::{PayError, PayRequest, PaymentMethod};
 use minca_hosting::subscription::{Subscription, SubscriptionId};
+use minca_hosting::wallet::{AmountPool, Payee, WalletRequest};
 use serde_json::json;
 use store::{StoreError, SubscriptionChange, SuspensionTarget};
 
+use super::Handler;
 use super::limits::CheckoutBudget;
-use super::{Handler, read_body};
 use crate::hosting::response::ApiError;
-use crate::payments::{Checkout, ProviderError, Transfer, Webhook, WebhookError};
+use crate::hosting::wallet::{Invoices, WalletError};
+use crate::payments::{Checkout, ProviderError};
 use crate::web::{FormatNumber, PriceList};
 
-/// The body limit for a webhook. The provider also sends events about the operator's other products,
-/// which may be large.
-const MAX_WEBHOOK_BYTES: usize = 1 << 20;
+/// What the payer does next.
+pub(super) enum NextStep {
+    /// Opens the checkout page at this URL.
+    Checkout(String),
+    /// Sends a transfer from a wallet.
+    Transfer(WalletRequest),
+}
 
-/// Why no checkout page was opened.
-enum CheckoutError {
+/// A payment that the host accepts by any method.
+struct AcceptedPayment {
+    request: PayRequest,
+    /// The subscription to credit, with its ledger.
+    payer: Subscription,
+    /// Whether the database has the subscription.
+    exists: bool,
+    /// Has an offer only if the payment accepts that offer.
+    quote: Quote,
+    now: u64,
+}
+
+/// Why no payment was started.
+enum StartError {
     /// The host does not accept the request. This postpones no deletion.
     Request(ApiError),
     /// The host or its payment provider could not take the payment.
     Host(ApiError),
 }
 
-impl From<PayError> for CheckoutError {
-    fn from(error: PayError) -> CheckoutError {
-        CheckoutError::Request(error.into())
+impl From<PayError> for StartError {
+    fn from(error: PayError) -> StartError {
+        StartError::Request(error.into())
     }
 }
 
-impl From<StoreError> for CheckoutError {
-    fn from(error: StoreError) -> CheckoutError {
-        CheckoutError::Host(error.into())
+impl From<StoreError> for StartError {
+    fn from(error: StoreError) -> StartError {
+        StartError::Host(error.into())
     }
 }
 
-impl From<ApiError> for CheckoutError {
-    fn from(error: ApiError) -> CheckoutError {
+impl From<WalletError> for StartError {
+    fn from(error: WalletError) -> StartError {
+        if let WalletError::Store(error) = error {
+            return error.into();
+        }
+        tracing::warn!(%error, "could not open an invoice");
+        StartError::Host(match error {
+            WalletError::NoFreeAmount => ApiError::new(StatusCode::SERVICE_UNAVAILABLE, error),
+            _ => ApiError::unavailable(),
+        })
+    }
+}
+
+impl From<ApiError> for StartError {
+    fn from(error: ApiError) -> StartError {
         if error.status.is_server_error() {
-            CheckoutError::Host(error)
+            StartError::Host(error)
         } else {
-            CheckoutError::Request(error)
+            StartError::Request(error)
         }
     }
 }
 
 impl Handler {
-    /// Creates the subscription if necessary, and returns the address of a checkout page as JSON.
+    /// Creates the subscription if necessary, and returns a checkout page or an invoice as JSON.
     ///
-    /// A replayed request needs no protection, because it only creates another unpaid checkout page.
+    /// A replayed request needs no protection, because it moves no money.
     pub(super) async fn pay(
         &self,
         id: SubscriptionId,
@@ -64,30 +94,71 @@ impl Handler {
         if !self.service.takes_payments()
             && self.service.payments().payments_ended_at().await?.is_none()
         {
-            return Err(PayError::NotOffered.into());
+            return Err(self.not_offered(&id));
         }
         let request = PayRequest::parse(body, &id, &self.service.policy())?;
-        let url = self.create_checkout(id, request, client).await?;
-        Ok(json!({ "checkout": url }).to_string())
+        Ok(match self.start_payment(id, request, client).await? {
+            NextStep::Checkout(url) => json!({ "checkout": url }).to_string(),
+            NextStep::Transfer(request) => request.to_response(),
+        })
     }
 
-    /// Checks that the host accepts this payment, creates a checkout page at the payment provider, and
-    /// returns the page's URL. If the host cannot take the payment, the deletions that the payment would
-    /// have prevented wait as for a pending payment.
-    pub(super) async fn create_checkout(
+    /// Tells a subscriber how to pay a host that charges, but takes no payments itself. Apps show the text
+    /// of an error, and have no other place for this.
+    pub(super) fn manual_payment_instructions(&self, id: &SubscriptionId) -> Option<String> {
+        if self.service.takes_payments() || self.service.configured_policy.is_free {
+            return None;
+        }
+        let action = match self.settings.contact.as_str() {
+            "" => "contact the host's operator".to_owned(),
+            contact => format!("write to {contact}"),
+        };
+        Some(format!("To pay, {action} and name the subscription {id}"))
+    }
+
+    fn not_offered(&self, id: &SubscriptionId) -> ApiError {
+        let mut error = ApiError::from(PayError::NotOffered);
+        if let Some(instructions) = self.manual_payment_instructions(id) {
+            error.message = format!("{} in the app. {instructions}", error.message);
+        }
+        error
+    }
+
+    /// Checks that the host accepts this payment, and opens a checkout page or an invoice for it. If the
+    /// host cannot take the payment, the deletions that the payment would have prevented wait as for a
+    /// pending payment.
+    pub(super) async fn start_payment(
         &self,
         id: SubscriptionId,
         request: PayRequest,
         client: AddressKey,
-    ) -> Result<String, ApiError> {
+    ) -> Result<NextStep, ApiError> {
         let service = &self.service;
-        let (result, recorded) = match Box::pin(self.try_checkout(id, request, client)).await {
-            Ok(url) => (
-                Ok(url),
+        if service.takes_payments() && !service.payment_methods().contains(&request.method) {
+            return Err(PayError::Method.into());
+        }
+        let started = Box::pin(async {
+            let payment = self.accept_payment(id, request).await?;
+            match request.method {
+                PaymentMethod::Checkout => self
+                    .open_checkout(payment, client)
+                    .await
+                    .map(NextStep::Checkout),
+                PaymentMethod::Wallet => self
+                    .open_invoice(payment, client)
+                    .await
+                    .map(NextStep::Transfer),
+            }
+        });
+        let (result, recorded) = match started.await {
+            // Anyone can open an invoice, and it does not help a subscriber who could not pay by card.
+            Ok(step @ NextStep::Transfer(_)) if service.provider().is_some() => return Ok(step),
+            Ok(step) => (
+                Ok(step),
                 service.payments().clear_failed_checkouts(&id).await,
             ),
-            Err(CheckoutError::Request(error)) => return Err(error),
-            Err(CheckoutError::Host(error)) => {
+            Err(StartError::Request(error)) => return Err(error),
+            Err(StartError::Host(error)) => {
                 let recorded = Box::pin(service.payments().record_failed_checkout(&id)).await;
                 (Err(error), recorded)
             }
@@ -99,21 +170,18 @@ impl Handler {
         result
     }
 
-    async fn try_checkout(
+    async fn accept_payment(
         &self,
         id: SubscriptionId,
         request: PayRequest,
-        client: AddressKey,
-    ) -> Result<String, CheckoutError> {
+    ) -> Result<AcceptedPayment, StartError> {
         let store = &self.service.store;
-        let settings = &self.settings;
         let current = store.subscription(&id).await?;
         let carry = current.as_ref().and_then(|current| current.carry.as_ref());
-        let (payee, product) = match id {
-            SubscriptionId::Space(space) => (Some(SuspensionTarget::Space(space)), "Space hosting"),
+        let payee = match id {
+            SubscriptionId::Space(space) => Some(SuspensionTarget::Space(space)),
             SubscriptionId::Account(_) => {
-                let account = carry.map(|carry| SuspensionTarget::Account(carry.account));
-                (account, "Hosting")
+                carry.map(|carry| SuspensionTarget::Account(carry.account))
             }
         };
         let mut is_suspended = current
@@ -144,7 +212,7 @@ impl Handler {
                 .unwrap_or_else(|| Subscription::new(id, now))
         };
         let offline = self.service.offline();
-        let quote = Box::pin(offline.quote(&payer, None, now)).await?;
+        let mut quote = Box::pin(offline.quote(&payer, None, now)).await?;
         // A payment for an account must be large enough to settle the account's debt. A payment for a
         // self-funded space need not be, because several members may each pay part of the space's debt.
         if let SubscriptionId::Account(_) = id {
@@ -158,14 +226,85 @@ impl Handler {
             }
         }
         let is_enough = |(amount, _): &(_, _)| !request.is_monthly && request.amount >= *amount;
-        let offer = quote.offer.filter(is_enough);
-        let note = match &offer {
+        quote.offer = quote.offer.filter(is_enough);
+        Ok(AcceptedPayment {
+            request,
+            payer,
+            exists: current.is_some(),
+            quote,
+            now,
+        })
+    }
+
+    async fn ensure_subscription(
+        &self,
+        payment: &AcceptedPayment,
+        client: AddressKey,
+    ) -> Result<(), ApiError> {
+        if !payment.exists {
+            self.limits.charge_first_checkout(client).await?;
+            let new = Subscription::new(payment.payer.id, (self.service.clock)());
+            // Ignore a conflict, which means that a concurrent request created the subscription.
+            let change = SubscriptionChange::new(&new, None);
+            self.service.store.write_subscription(&change).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the instructions for an invoice that the bucket has.
+    async fn open_invoice(
+        &self,
+        payment: AcceptedPayment,
+        client: AddressKey,
+    ) -> Result<WalletRequest, StartError> {
+        let id = payment.payer.id;
+        let amount = payment.request.amount;
+        self.limits.charge_checkout(client)?;
+        let Some(chain) = self.service.chain() else {
+            return Err(StartError::Host(self.not_offered(&id)));
+        };
+        let payee = Payee {
+            subscription: id,
+            offer: payment.quote.offer.as_ref().map(|(amount, _)| *amount),
+        };
+        let invoices = Invoices::new(&self.service, chain.receiver());
+        if let Some(invoice) = invoices.find(payee, amount).await? {
+            return Ok(invoice.to_request(chain.name()));
+        }
+        let pool = match payment.payer.referrer_id() {
+            Some(_) => AmountPool::Subscribers,
+            None => AmountPool::Public,
+        };
+        self.limits.charge_invoice(client, pool).await?;
+        self.ensure_subscription(&payment, client).await?;
+        let (opened, backed_up) =
+            tokio::join!(invoices.open(payee, amount, pool), self.back_up(&id));
+        backed_up?;
+        Ok(opened?.to_request(chain.name()))
+    }
+
+    /// Creates a checkout page at the payment provider, and returns its URL.
+    async fn open_checkout(
+        &self,
+        payment: AcceptedPayment,
+        client: AddressKey,
+    ) -> Result<String, StartError> {
+        let settings = &self.settings;
+        let AcceptedPayment {
+            request,
+            ref payer,
+            ref quote,
+            now,
+            ..
+        } = payment;
+        let id = payer.id;
+        let note = match &quote.offer {
             Some((amount, spaces)) => Some(format!(
                 "Up to ${amount} of this payment brings back {} that you did not host \
                  before, and pays for the time that this data was offline.",
                 (spaces.len() as u64).counted("space")
             )),
-            None if request.is_monthly => second_renewal_note(&payer, request)?,
+            None if request.is_monthly => second_renewal_note(payer, request)?,
             None => None,
         };
         // The subscriber may pass the checkout page on to another payer, so that page gives only the
@@ -182,7 +321,7 @@ impl Handler {
             .into_iter()
             .flatten()
             .collect();
-        let budget = match carry {
+        let budget = match payer.carry {
             Some(_) => CheckoutBudget::Attached,
             None => CheckoutBudget::Unattached,
         };
@@ -190,24 +329,22 @@ impl Handler {
         // Other clients can use up the shared budget, so that refusal is not this client's mistake.
         self.limits
             .charge_checkout_budget(budget)
-            .map_err(CheckoutError::Host)?;
+            .map_err(StartError::Host)?;
         let Some(provider) = self.service.provider() else {
-            return Err(CheckoutError::Host(PayError::NotOffered.into()));
+            return Err(StartError::Host(self.not_offered(&id)));
         };
-        if current.is_none() {
-            self.limits.charge_first_checkout(client).await?;
-            let new = Subscription::new(id, (self.service.clock)());
-            // Ignore a conflict, which means that a concurrent request created the subscription.
-            let change = SubscriptionChange::new(&new, None);
-            store.write_subscription(&change).await?;
-        }
+        self.ensure_subscription(&payment, client).await?;
+        let product = match id {
+            SubscriptionId::Space(_) => "Space hosting",
+            SubscriptionId::Account(_) => "Hosting",
+        };
         let checkout = Checkout {
             host: self.key.did(),
             subscription: id,
             request,
             product: format!("{product} at {}", settings.name),
             note: (!sentences.is_empty()).then(|| sentences.join(" ")),
-            offer: offer.map(|(amount, _)| amount),
+            offer: quote.offer.as_ref().map(|(amount, _)| *amount),
             success_url: format!("{}/host/paid", settings.url),
             cancel_url: format!("{}/host/paid?cancelled=1", settings.url),
         };
@@ -225,94 +362,6 @@ impl Handler {
         let url = created.map_err(provider_failure)?;
         backed_up?;
         Ok(url)
-    }
-
-    /// Handles a webhook from the payment provider, which repeats a webhook until the host accepts it.
-    ///
-    /// The per-address limits on failed requests do not apply to webhooks. Other clients may share the
-    /// provider's IP address, and their failures must not block payments.
-    pub(in crate::hosting) async fn receive_webhook(
-        &self,
-        client: AddressKey,
-        request: Request,
-    ) -> Result<String, ApiError> {
-        self.limits.charge_request(client)?;
-        let provider = self.service.provider().ok_or(PayError::NotOffered)?;
-        let (parts, body) = request.into_parts();
-        if parts.method != Method::POST {
-            return Err(RouteError::MethodNotAllowed.into());
-        }
-        let webhook = Webhook {
-            host: self.key.did(),
-            headers: &parts.headers,
-            body: &read_body(body, MAX_WEBHOOK_BYTES).await?,
-            now: (self.service.clock)(),
-        };
-        let (outcome, result) = match provider.read_webhook(&webhook).await {
-            Ok(None) => ("ignored", Ok(())),
-            Ok(Some(transfer)) => match self.apply_transfer(&transfer).await {
-                Ok(true) => ("applied", Ok(())),
-                Ok(false) => ("duplicate", Ok(())),
-                Err(error) => ("failed", Err(error)),
-            },
-            Err(error @ (WebhookError::Signature | WebhookError::Stale)) => {
-                if self.limits.may_log_webhook() {
-                    tracing::warn!(%error, "rejected a webhook that could not be verified");
-                }
-                let error = ApiError::new(StatusCode::BAD_REQUEST, error);
-                ("unverified", Err(error))
-            }
-            Err(error @ WebhookError::Invalid(_)) => {
-                tracing::warn!(%error, "rejected a payment event; see the provider's delivery log");
-                let error = ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, error);
-                ("invalid", Err(error))
-            }
-            Err(WebhookError::Provider(error)) => ("failed", Err(provider_failure(error))),
-        };
-        if let Some(metrics) = &self.service.metrics {
-            metrics.record_webhook(outcome);
-        }
-        result.map(|()| json!({ "received": true }).to_string())
-    }
-
-    /// Records the ledger entries and the change of monthly payment that `transfer` reports, and backs up
-    /// the subscription. Returns `false` if the ledger already had all of the transfer's entries. A
-    /// transfer without ledger entries always returns `true`.
-    async fn apply_transfer(&self, transfer: &Transfer) -> Result<bool, ApiError> {
-        let service = &self.service;
-        let id = &transfer.subscription;
-        let record = async {
-            let mut is_new = transfer.postings.is_empty();
-            if !is_new {
-                let entries = service
-                    .ledgers()
-                    .post(id, &transfer.postings, transfer.purpose)
-                    .await?;
-                is_new = entries
-                    .iter()
-                    .any(|entry| !matches!(entry.event, Event::Usage(_)));
-            }
-            if is_new {
-                if let Some(change) = &transfer.renewal {
-                    service
-                        .ledgers()
-                        .update_lifecycle(id, |lifecycle| change.apply(&mut lifecycle.renewals))
-                        .await?;
-                }
-                // Review the subscription now, so that a payment immediately resumes both the service and
-                // the charging for that service.
-                service.reviewer().review_now(id).await?;
-            }
-            // Wait for durability even if the transfer is a duplicate. Another process may have just
-            // committed the transfer, and the database's standby may not have it yet.
-            service.store.confirm_durable().await?;
-            Ok::<_, StoreError>(is_new)
-        };
-        let is_new = (record.await)
-            .inspect_err(|error| tracing::warn!(%error, "could not record a payment event"))?;
-        // Back up a duplicate too, because the webhook's first delivery may have failed at this step.
-        self.back_up(id).await?;
-        Ok(is_new)
     }
 }
 
@@ -348,7 +397,7 @@ fn second_renewal_note(
 
 /// Logs the payment provider's `error` for the operator, and returns an error response for the client that
 /// omits the details.
-fn provider_failure(error: ProviderError) -> ApiError {
+pub(super) fn provider_failure(error: ProviderError) -> ApiError {
     tracing::warn!(%error, "a call to the payment provider failed");
     match error {
         ProviderError::AmountTooLarge => ApiError::new(

@@ -7,10 +7,12 @@
 
 mod backup;
 mod outage;
+mod pending_payments;
 mod review;
 mod scrub;
 mod shared_space_limit;
 mod sweep;
+mod wallet;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -187,7 +189,7 @@ fn spawn_hosting_jobs(runner: &Runner, service: &Arc<SubscriptionService>) -> Qu
             }
         },
     );
-    if service.takes_payments() {
+    if service.provider().is_some() {
         runner.spawn_periodic(
             job("reconcile_payments"),
             RECONCILE_INTERVAL,
@@ -195,6 +197,7 @@ fn spawn_hosting_jobs(runner: &Runner, service: &Arc<SubscriptionService>) -> Qu
             |service| async move { service.payments().reconcile(Period::Recent).await.map(drop) },
         );
     }
+    wallet::spawn(runner, service);
     super::reminders::spawn_delivery(runner, service);
     reviews
 }

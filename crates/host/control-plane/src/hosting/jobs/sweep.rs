@@ -5,18 +5,15 @@
 //! provider's records into the database, because either may hold a payment that the database lacks. The
 //! sweep then reviews the subscription again, and acts on a notice only if the notice is still due.
 
-use std::collections::BTreeMap;
-
 use backup::{DeletionKind, HostBucket, StrayScope};
 use futures::StreamExt;
 use jobs::Error;
 use minca_hosting::document::BucketSecret;
 use minca_hosting::lifecycle::MAX_CLOCK_SKEW_SECONDS;
 use minca_hosting::policy::SharedPolicy;
-use minca_hosting::retention::{Cause, Clocks, Notice, PaymentAttempt};
+use minca_hosting::retention::{Cause, Clocks, Notice};
 use minca_hosting::review::PassChange;
 use minca_hosting::subscription::{State, Subscription, SubscriptionId};
-use minca_record::content_id::ContentId;
 use serde::{Deserialize, Serialize};
 use store::{
     Control, Store, StoreError, SubscriptionChange, Topic, WriteOutcome, are_references_known,
@@ -24,12 +21,12 @@ use store::{
 use utoipa::ToSchema;
 
 use super::DeferredError;
+use super::pending_payments::{PendingPaymentSearch, PendingPayments};
 use super::review::BATCH_SIZE;
 use crate::hosting::service::{
-    BillingClock, Ledgers, OfflineCharges, PAGE_SIZE, Payments, Period, RecordBackups,
-    ReviewOutcome, Reviewer, SubscriptionService,
+    BillingClock, Ledgers, PAGE_SIZE, Payments, RecordBackups, ReviewOutcome, Reviewer,
+    SubscriptionService,
 };
-use crate::payments::PaymentAttempts;
 
 /// The outcome of a sweep.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -49,19 +46,6 @@ pub struct SweepReport {
     pub held_back: bool,
 }
 
-/// The payments that are under way, according to the payment provider.
-#[derive(Default)]
-struct Attempts {
-    by_subscription: PaymentAttempts,
-    /// For each offline space, the best evidence that someone is paying to bring it back online, which is
-    /// the greatest `PaymentAttempt`. The payment may be for a different subscription than the one that
-    /// retains the space.
-    by_space: BTreeMap<ContentId, PaymentAttempt>,
-    /// See [`Payments::payments_ended_at`]. Apps offer no way to pay a host that has lost its
-    /// provider, so such a host cannot know who would have paid.
-    payments_ended_at: Option<u64>,
-}
-
 /// Deletes, detaches or releases the data whose notices are due.
 pub struct Sweep<'a> {
     store: &'a Store,
@@ -70,11 +54,10 @@ pub struct Sweep<'a> {
     secret: &'a BucketSecret,
     policy: &'a SharedPolicy,
     clock: fn() -> u64,
-    takes_payments: bool,
     time: BillingClock<'a>,
     backups: RecordBackups<'a>,
     ledgers: Ledgers<'a>,
-    offline: OfflineCharges<'a>,
+    search: PendingPaymentSearch<'a>,
     reviewer: Reviewer<'a>,
     payments: Payments<'a>,
 }
@@ -89,11 +72,10 @@ impl Sweep<'_> {
             secret: &service.secret,
             policy: &service.policy,
             clock: service.clock,
-            takes_payments: service.takes_payments(),
             time: service.time(),
             backups: service.backups(),
             ledgers: service.ledgers(),
-            offline: service.offline(),
+            search: PendingPaymentSearch::new(service),
             reviewer: service.reviewer(),
             payments: service.payments(),
         }
@@ -224,18 +206,15 @@ impl Sweep<'_> {
             .store
             .subscriptions_to_sweep(now, None, PAGE_SIZE)
             .await?;
-        let mut attempts = Attempts {
-            payments_ended_at: self.payments.payments_ended_at().await?,
-            ..Attempts::default()
-        };
-        if !page.is_empty() && self.takes_payments {
-            attempts = self.find_attempts(now).await?;
+        if page.is_empty() {
+            return Ok(());
         }
+        let pending = Box::pin(self.search.run(now)).await?;
         // One subscription's failure must not keep the others from being swept.
         let mut result = Ok(());
         while !page.is_empty() {
             for (_, id) in &page {
-                match Box::pin(self.sweep_one(id, &attempts, report)).await {
+                match Box::pin(self.sweep_one(id, &pending, report)).await {
                     Err(error) if is_fatal(&error) => return Err(error),
                     swept => result = result.and(swept),
                 }
@@ -248,36 +227,12 @@ impl Sweep<'_> {
         result
     }
 
-    /// Reconciles the ledgers, and returns the payments that are still under way.
-    async fn find_attempts(&self, now: u64) -> Result<Attempts, Error> {
-        let by_subscription = self.payments.reconcile(Period::Recent).await?.1;
-        let mut by_space = BTreeMap::new();
-        // Record each payment under way for the offline spaces that it would bring online. This delays
-        // their deletion even if another subscription retains them. Skip disputes: the wait for a dispute
-        // has no time limit, so it could delay the deletion of another subscription's data indefinitely.
-        for (id, attempt) in by_subscription
-            .iter()
-            .filter(|(_, attempt)| **attempt != PaymentAttempt::Dispute)
-        {
-            let payer = self.store.subscription(id).await?;
-            for offline in self.offline.offline_spaces_of(payer.as_ref(), now).await? {
-                let strongest = by_space.entry(offline.space).or_insert(*attempt);
-                *strongest = (*attempt).max(*strongest);
-            }
-        }
-        Ok(Attempts {
-            by_subscription,
-            by_space,
-            payments_ended_at: None,
-        })
-    }
-
     /// Acts on the due notices of one subscription: deletes it, detaches it or releases some of its
     /// spaces. A subscription that changes concurrently is left to the next sweep.
     async fn sweep_one(
         &self,
         id: &SubscriptionId,
-        attempts: &Attempts,
+        pending: &PendingPayments,
         report: &mut SweepReport,
     ) -> Result<(), Error> {
         if let Err(error) = self.backups.merge_backup(id).await {
@@ -292,32 +247,21 @@ impl Sweep<'_> {
         let before = reviewed.subscription.clone();
         let usage = &reviewed.usage;
         let attempt = |notice: &Notice| {
-            let retained = usage
-                .retained()
-                .filter(|(_, ending)| notice.covers(*ending));
-            let all = usage
-                .passed
-                .iter()
-                .filter(|_| notice.cause.affects_all_spaces());
-            let spaces = retained
-                .map(|(space, _)| space)
-                .chain(all.map(|passed| passed.space));
-            let by_others = spaces.filter_map(|space| attempts.by_space.get(&space));
-            let reported = by_others.chain(attempts.by_subscription.get(id)).max();
-            let is_payable =
-                notice.cause.is_undone_by_payment() || notice.cause == Cause::SharedSpaceLimit;
-            let prevented = attempts
-                .payments_ended_at
-                .filter(|at| is_payable && notice.outlasts_payments(*at))
-                .map(|_| PaymentAttempt::Payment);
-            reported
-                .copied()
-                .max(prevented)
+            pending
+                .attempt(id, usage, notice)
                 .max(before.payment_attempt(notice, clocks.now))
         };
         let subscription = &mut reviewed.subscription;
         if (subscription.lifecycle.retention).wait_for_payment(attempt, clocks) {
             self.ledgers.save_subscription(subscription).await?;
+            return Ok(());
+        }
+        let unread_since = |notice: &Notice| pending.unread_since(id, usage, notice);
+        if subscription
+            .lifecycle
+            .retention
+            .waits_for_chain(unread_since, clocks)
+        {
             return Ok(());
         }
         let notices = subscription.lifecycle.retention.notices();

@@ -102,6 +102,7 @@ pub struct Reminders<'a> {
     metrics: Option<&'a BillingMetrics>,
     mailer: Option<&'a Arc<Mailer>>,
     provider: Option<&'a dyn PaymentProvider>,
+    takes_payments: bool,
     time: BillingClock<'a>,
     backups: RecordBackups<'a>,
     offline: OfflineCharges<'a>,
@@ -119,6 +120,7 @@ impl Reminders<'_> {
             metrics: service.metrics.as_ref(),
             mailer: service.mailer.as_ref(),
             provider: service.provider(),
+            takes_payments: service.takes_payments(),
             time: service.time(),
             backups: service.backups(),
             offline: service.offline(),
@@ -339,8 +341,8 @@ impl Reminders<'_> {
             space_amounts,
             over_quota,
             prices,
-            is_paid_to_operator: needs_payment && !policy.is_free && provider.is_none(),
-            payment_query: (needs_payment && provider.is_some())
+            is_paid_to_operator: needs_payment && !policy.is_free && !self.takes_payments,
+            payment_query: (needs_payment && self.takes_payments)
                 .then(query)
                 .transpose()?,
             manage_url: provider

@@ -98,7 +98,7 @@ pub(super) struct ReminderContent<'a> {
     pub(super) over_quota: Option<(Usage, u64)>,
     /// A paragraph about the price of each kind of payment that the mail asks for.
     pub(super) prices: Vec<String>,
-    /// Whether a payment would help, but the host has no payment provider.
+    /// Whether a payment would help, but the host takes no payments.
     pub(super) is_paid_to_operator: bool,
     /// The URL query string for the mail's link to the payment page. `None` if the host takes no payments,
     /// or if a payment would not help.

@@ -7,6 +7,7 @@ use jobs::Error;
 use minca_hosting::document::BucketSecret;
 use minca_hosting::policy::{Policy, SharedPolicy};
 use minca_hosting::subscription::{Subscription, SubscriptionId};
+use minca_record::content_id::ContentId;
 use store::{Control, DecisionKey, RecordKey, RecordKind, Store, StoreError, Topic};
 use tokio::time::timeout;
 
@@ -120,6 +121,21 @@ impl RecordBackups<'_> {
             self.announce_merge().await;
         }
         Ok(())
+    }
+
+    /// Like [`RecordBackups::back_up_record`], within a request's timeout.
+    pub(crate) async fn back_up_promptly(&self, key: &RecordKey) -> Result<(), Error> {
+        if self.store.pending_backup(key).await?.is_none() {
+            return Ok(());
+        }
+        with_timeout(Box::pin(self.back_up_record(key))).await
+    }
+
+    /// Merges a wallet record's backup into the database, within a request's timeout.
+    pub(crate) async fn merge_wallet_record(&self, id: &ContentId) -> Result<(), Error> {
+        let policy = self.policy.get();
+        let records = self.records(&policy).await?;
+        with_timeout(async { Ok(records.merge_wallet_record(id).await?) }).await
     }
 
     /// Merges a subscription's backup and ledger into the database.

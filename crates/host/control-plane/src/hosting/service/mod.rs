@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use ::backup::{Backup, HostBucket, RecordPass};
 use minca_hosting::document::BucketSecret;
+use minca_hosting::payment::PaymentMethod;
 use minca_hosting::policy::{Policy, SharedPolicy};
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
@@ -30,6 +31,7 @@ use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
 
 use super::{BillingMetrics, Mailer};
+use crate::chain::Chain;
 use crate::payments::PaymentProvider;
 
 pub use self::backup::RecordBackups;
@@ -76,6 +78,7 @@ pub struct SubscriptionService {
     pub(super) mailer: Option<Arc<Mailer>>,
     /// The payment provider, and the host's DID, which marks this host's payments at the provider.
     pub(super) payments: Option<(Arc<dyn PaymentProvider>, Did)>,
+    chain: Option<Arc<Chain>>,
     pub(super) secret: Arc<BucketSecret>,
     pub(super) policy: SharedPolicy,
     /// The hosting policy from this process's own settings. It is used for the host's public description
@@ -122,6 +125,7 @@ impl SubscriptionService {
             configured_policy: policy,
             mailer: None,
             payments: None,
+            chain: None,
             clock,
             metrics: None,
             last_comparison: Arc::default(),
@@ -197,6 +201,13 @@ impl SubscriptionService {
     #[must_use]
     pub fn with_payments(mut self, provider: Option<Arc<dyn PaymentProvider>>, host: Did) -> Self {
         self.payments = provider.map(|provider| (provider, host));
+        self
+    }
+
+    /// Takes wallet payments on `chain`, unless it is `None`.
+    #[must_use]
+    pub fn with_chain(mut self, chain: Option<Chain>) -> Self {
+        self.chain = chain.map(Arc::new);
         self
     }
 
@@ -283,9 +294,21 @@ impl SubscriptionService {
         self.mailer.is_some()
     }
 
-    /// Whether subscribers can pay on a checkout page.
+    /// Whether subscribers can pay without the operator's help.
     pub fn takes_payments(&self) -> bool {
-        self.payments.is_some()
+        !self.payment_methods().is_empty()
+    }
+
+    /// The ways to pay, with the preferred one first.
+    pub fn payment_methods(&self) -> Vec<PaymentMethod> {
+        let checkout = self.provider().map(|_| PaymentMethod::Checkout);
+        let wallet = self.chain().map(|_| PaymentMethod::Wallet);
+        checkout.into_iter().chain(wallet).collect()
+    }
+
+    /// The chain on which the host takes wallet payments, if there is one.
+    pub fn chain(&self) -> Option<&Chain> {
+        self.chain.as_deref()
     }
 
     /// The payment provider, if there is one.

@@ -4,13 +4,14 @@ use backup::{HostBucket, Recipient};
 use jobs::Error;
 use minca_hosting::reminder::EmailAddress;
 use minca_hosting::subscription::SubscriptionId;
+use minca_hosting::wallet::Hash;
 use store::{ErasurePlan, StoreError};
 
 use super::{PAGE_SIZE, SubscriptionService};
 
 /// The prefixes of the ledger keys by which an operator can search. After the prefix comes an id at the
-/// payment provider or, for `credit:`, the key of an operator's credit.
-const PAYMENT_PREFIXES: [&str; 4] = ["card:", "refund:", "dispute:", "credit:"];
+/// payment provider, the key of an operator's credit, or the id of a wallet transfer.
+const PAYMENT_PREFIXES: [&str; 5] = ["card:", "refund:", "dispute:", "credit:", "wallet:"];
 
 impl SubscriptionService {
     /// Finds subscriptions by `text`, which is a reminder address or a payment id, and returns their
@@ -21,6 +22,10 @@ impl SubscriptionService {
         if let Ok(address) = EmailAddress::try_from(text.to_owned()) {
             let key = Recipient::address_key(&address, &self.secret);
             ids = self.store.subscriptions_by_address(&key, PAGE_SIZE).await?;
+        } else if let Some(transaction) = Hash::parse(text) {
+            let records = self.store.transfers_in(&transaction).await?;
+            let payees = records.iter().filter_map(|record| record.content.payee());
+            ids.extend(payees.map(|payee| payee.subscription));
         } else if !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic()) {
             for prefix in PAYMENT_PREFIXES {
                 let key = format!("{prefix}{}", text.strip_prefix(prefix).unwrap_or(text));
@@ -57,7 +62,7 @@ impl SubscriptionService {
     /// The payment provider, the bucket or the database failed. Repeating the call is safe.
     pub async fn erase(&self, plan: &ErasurePlan, by: &str) -> Result<bool, Error> {
         for subscription in &plan.subscriptions {
-            if !subscription.lifecycle.renewals.is_empty() && !self.takes_payments() {
+            if !subscription.lifecycle.renewals.is_empty() && self.provider().is_none() {
                 return Err(
                     "this process cannot cancel the monthly payment: set the secrets in `[stripe]`"
                         .into(),

@@ -143,3 +143,21 @@ async fn a_request_that_found_no_stripe_key_counts_after_the_key_is_back() {
     world.run_until(93).await;
     assert_eq!(world.deleted_on(user.space), None);
 }
+
+#[tokio::test]
+async fn a_host_without_a_payment_method_says_how_to_pay() {
+    let mut world = World::start(priced()).await;
+    world.remove_stripe_key().await;
+    let user = User::new(1);
+    // This is what the app sends if the host lists no method.
+    let body = json!({ "amount": "10", "method": "checkout" });
+    let paying = user.call(&world, "POST", "/pay", body).await;
+    let attaching = user.try_attach(&world).await;
+    assert_eq!([paying.0, attaching.0], [404, 402]);
+    for (_, error) in [paying, attaching] {
+        assert!(
+            error.contains("To pay, ") && error.contains(&user.id().to_string()),
+            "{error}"
+        );
+    }
+}

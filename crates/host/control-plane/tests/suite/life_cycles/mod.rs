@@ -15,4 +15,5 @@ mod returning;
 mod strangers;
 mod support;
 mod user;
+mod wallet;
 mod world;

@@ -10,8 +10,9 @@ use axum::Router;
 use axum::body::{Body, to_bytes};
 use axum::http::Request;
 use backup::{HostBucket, restore_records};
+use control_plane::chain::Chain;
 use control_plane::hosting::{
-    Mailer, Period, Reminders, Settings, SubscriptionService, Sweep, routes,
+    ChainScan, Mailer, Period, Reminders, Settings, SubscriptionService, Sweep, routes,
 };
 use control_plane::payments::{Stripe, StripeSettings};
 use control_plane::smtp::SmtpClient;
@@ -19,14 +20,15 @@ use limits::AddressKey;
 use minca_hosting::billing::Money;
 use minca_hosting::pass::pass_key;
 use minca_hosting::policy::{FreeTier, Policy, Pricing};
+use minca_hosting::wallet::Receiver;
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
 use object_store::memory::InMemory;
 use serde_json::Value;
 use sqlx::{AssertSqlSafe, Connection, SqliteConnection};
 use store::{
-    BackedUpSpace, ChangedPass, Holder, Lease, Milestone, NewSpace, PassTarget, Shard, Store,
-    are_references_known, check_clock,
+    BackedUpSpace, ChangedPass, Holder, Lease, Middleware, Milestone, NewSpace, PassTarget, Shard,
+    Store, are_references_known, check_clock,
 };
 use tempfile::TempDir;
 use testkit::flaky_bucket::FlakyBucket;
@@ -111,6 +113,8 @@ pub(super) struct World {
     pub(super) client: Option<std::net::IpAddr>,
     /// The read key in the passes that are written from now on.
     pub(super) reader_key: Option<minca_record::did::Did>,
+    /// The receiver and the node's URL for wallet payments, from the next restart.
+    pub(super) wallet: Option<(Receiver, String)>,
     /// The spaces that have a real constitution.
     constitutions: BTreeMap<ContentId, NewSpace>,
     /// The size of each space in the bucket.
@@ -190,6 +194,7 @@ impl World {
             deleted: BTreeMap::new(),
             client: None,
             reader_key: None,
+            wallet: None,
             constitutions: BTreeMap::new(),
             stored: BTreeMap::new(),
             passes: BTreeMap::new(),
@@ -227,6 +232,7 @@ impl World {
                     self.provider.clone().map(|stripe| stripe as _),
                     key("host").did(),
                 )
+                .with_chain(self.chain())
                 .with_mailer(Some(Mailer::new(self.smtp.clone(), &settings)));
         self.service = Arc::new(service);
         // The tests are the worker, and apply no changes that a request could wait for.
@@ -236,6 +242,24 @@ impl World {
         let token = AdminToken::new(ADMIN_TOKEN);
         let api = admin::routes(admin, token);
         self.routes = routes(Arc::clone(&self.service), key("host"), &settings).merge(api);
+    }
+
+    fn chain(&self) -> Option<Chain> {
+        let (receiver, url) = self.wallet.as_ref()?;
+        Some(Chain::new(*receiver, "Local".to_owned(), url.parse().unwrap()).unwrap())
+    }
+
+    /// Another process of this host, whose database operations pass through `middleware`.
+    pub(super) fn process_with(&self, middleware: impl Middleware) -> SubscriptionService {
+        let store = self.store().with_middleware(Arc::new(middleware));
+        SubscriptionService::new(
+            store,
+            self.bucket.clone(),
+            secret(),
+            self.policy.clone(),
+            host_time,
+        )
+        .with_chain(self.chain())
     }
 
     pub(super) async fn use_stripe_key(&mut self, secret_key: &str) {
@@ -374,6 +398,10 @@ impl World {
         self.finish_restores().await;
         self.service.heartbeat().await.unwrap();
         self.review().await;
+        if let Some(scan) = ChainScan::new(&self.service) {
+            // A test may have made the node fail.
+            let _ = scan.run().await;
+        }
         self.send_mail().await;
         // An outage of Stripe fails the sweep.
         let report = Sweep::new(&self.service).run().await.unwrap_or_default();

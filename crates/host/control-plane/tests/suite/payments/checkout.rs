@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use control_plane::payments::{Checkout, PaymentProvider, ProviderError};
 use minca_hosting::billing::Money;
-use minca_hosting::payment::PayRequest;
+use minca_hosting::payment::{PayRequest, PaymentMethod};
 use minca_hosting::policy::Pricing;
 use minca_hosting::subscription::{Carry, Subscription, SubscriptionId};
 use minca_record::content_id::ContentId;
@@ -200,6 +200,7 @@ async fn a_silent_provider_times_out_before_the_client_does() {
         host: key("host").did(),
         subscription: account(),
         request: PayRequest {
+            method: PaymentMethod::Checkout,
             amount: Money::from_cents(500),
             is_monthly: false,
         },

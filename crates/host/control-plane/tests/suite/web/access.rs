@@ -15,11 +15,12 @@ const ROLES: [&str; 3] = ["viewer", "support", "admin"];
 const OPERATIONS: [&str; 3] = [
     "list_spaces get_space explain_space list_stalled search list_accounts get_repair list_subscriptions
     get_subscription list_limited get_ledger export_usage get_top get_sign_ups list_suspensions get_cluster
-    list_audit_entries get_openapi",
+    list_audit_entries get_openapi list_transfers",
     "take_down preview_erasure erase export_account allow_account deny_account set_quota reset_quota
-    set_allowances reset_allowances set_paid_until add_credit suspend lift_suspension",
+    set_allowances reset_allowances set_paid_until add_credit suspend lift_suspension assign_transfer
+    dismiss_transfer",
     "add_space remove_space import_space flush request_repair pause_bucket resume_bucket set_sign_ups sweep
-    reconcile drain_worker undrain_worker list_operators add_operator revoke_operator",
+    reconcile drain_worker undrain_worker list_operators add_operator revoke_operator rescan",
 ];
 
 impl AdminPort {
@@ -90,6 +91,7 @@ async fn every_route_of_the_console_needs_its_role() {
             &ledger,
             "/usage",
             "/accounts",
+            "/transfers",
             "/audit",
             "/usage.csv",
         ];
@@ -114,6 +116,7 @@ async fn every_route_of_the_console_needs_its_role() {
             "/spaces/x",
             "/spaces/x/export",
             "/accounts",
+            "/transfers",
         ];
         for (path, required) in forms
             .map(|path| (path, 1))

@@ -170,7 +170,7 @@ async fn the_pages_work_in_chromium() {
             ..settings()
         },
         policy: with_free_tier(),
-        has_checkout: true,
+        takes_payments: true,
         manage_url: None,
         sends_reminders: true,
         has_tls: false,

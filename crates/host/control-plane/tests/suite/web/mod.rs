@@ -6,6 +6,7 @@ mod browser;
 mod console;
 mod public;
 mod support;
+mod transfers;
 
 use std::sync::Arc;
 

@@ -12,7 +12,7 @@ fn site(policy: Policy) -> Site {
     Site {
         settings: settings(),
         policy,
-        has_checkout: true,
+        takes_payments: true,
         manage_url: None,
         sends_reminders: true,
         has_tls: false,
@@ -28,7 +28,7 @@ async fn browse(site: Site) -> RequestBuilder {
 #[tokio::test]
 async fn the_home_page_describes_each_kind_of_host() {
     let without_checkout = Site {
-        has_checkout: false,
+        takes_payments: false,
         ..site(priced())
     };
     let private = Policy::free(Some([did(1)].into()));

@@ -6,6 +6,7 @@ mod cluster;
 mod payers;
 mod render;
 mod support;
+mod transfers;
 
 use admin::{
     AuditView, ClusterView, PaidUntilRequest, QuotaRequest, Ranking, SignUpsView, SpaceView,
@@ -153,6 +154,8 @@ enum AdminCommand {
     Sweep(ConfigArgs),
     /// Compare all ledgers with Stripe, and add the payments, refunds and disputes that they lack
     Reconcile(ConfigArgs),
+    #[command(flatten)]
+    Transfers(transfers::TransferCommand),
     /// Show the audit log of logins, changes and exports, newest first
     Audit {
         /// Maximum number of entries
@@ -176,6 +179,7 @@ pub async fn run(args: &AdminArgs, config: &Config) -> Result<()> {
     let suspension = |target| format!("suspensions/{}", url_encode(target));
     match &args.command {
         AdminCommand::Support(command) => Box::pin(support::run(&runner, command)).await,
+        AdminCommand::Transfers(command) => Box::pin(transfers::run(&runner, command)).await,
         AdminCommand::Cluster(_) => runner.call::<ClusterView>(Method::GET, "cluster").await,
         AdminCommand::Drain { worker, undo, .. } => {
             let path = format!("cluster/draining/{}", url_encode(worker));
@@ -358,6 +362,7 @@ impl CommandRunner {
         limit: usize,
     ) -> Result<()> {
         let mut path = format!("/admin/{list}");
+        let separator = if list.contains('?') { '&' } else { '?' };
         let mut remaining = limit;
         loop {
             let page: Vec<T> = self.client.get(&path).await?;
@@ -366,7 +371,9 @@ impl CommandRunner {
             }
             remaining = remaining.saturating_sub(page.len());
             match page.last() {
-                Some(last) if remaining > 0 => path = format!("/admin/{list}?{}", cursor(last)),
+                Some(last) if remaining > 0 => {
+                    path = format!("/admin/{list}{separator}{}", cursor(last))
+                }
                 _ => return Ok(()),
             }
         }

@@ -16,6 +16,7 @@ pub(super) mod stripe;
 pub(super) mod sync;
 pub(super) mod tls;
 pub(super) mod tracing;
+pub(super) mod wallet;
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -39,6 +40,7 @@ use self::mailbox::MailboxConfig;
 use self::store::StoreConfig;
 use self::stripe::StripeConfig;
 use self::sync::SyncConfig;
+use self::wallet::WalletConfig;
 
 pub(super) const DEFAULT_DATA: &str = "./holdfast-data";
 
@@ -137,6 +139,7 @@ table! {
         hosting: HostingConfig,
         billing: BillingConfig,
         stripe: StripeConfig,
+        wallet: WalletConfig,
         free_tier: FreeTierConfig,
         mail: MailConfig,
         mailbox: MailboxConfig,
@@ -247,6 +250,7 @@ impl Config {
             &self.mailbox.turn_secret_file,
             &stripe.secret_key_file,
             &stripe.webhook_secret_file,
+            &self.wallet.rpc_url_file,
             &link.certificate_file,
             &link.key_file,
             &link.ca_file,

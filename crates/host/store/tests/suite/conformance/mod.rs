@@ -40,6 +40,7 @@ pub(crate) mod space_subscriptions;
 pub(crate) mod spaces;
 pub(crate) mod subscriptions;
 pub(crate) mod suspensions;
+pub(crate) mod wallet;
 
 use std::time::Duration;
 
@@ -108,6 +109,8 @@ macro_rules! conformance_tests {
             random::a_cancelled_commit_is_atomic,
             audit::a_call_is_recorded_at_its_start_and_at_its_end,
             audit::audit_entries_older_than_a_year_are_pruned_by_new_ones,
+            wallet::an_amount_has_one_invoice_until_that_is_deleted,
+            wallet::transfers_change_by_revision_and_are_listed_by_amount,
             backup_lag::lag_is_the_age_of_the_oldest_pending_change_in_the_given_shards,
             backup_lag::unfetched_files_are_counted_in_the_given_shards,
             compaction::a_dropped_body_queues_the_space_until_it_is_compacted,

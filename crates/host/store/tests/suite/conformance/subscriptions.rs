@@ -6,7 +6,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use minca_hosting::policy::Policy;
 use minca_hosting::request::ReplayKey;
 use minca_hosting::subscription::{
-    Carry, Invoice, JsonText, State, Subscription, SubscriptionId, UnknownMember,
+    Carry, JsonText, ReferenceInvoice, State, Subscription, SubscriptionId, UnknownMember,
 };
 use minca_record::hash::sha256;
 use rand::rngs::StdRng;
@@ -64,7 +64,7 @@ fn fully_populated(number: u32) -> Subscription {
         quota: Some(1 << 40),
         carry: Some(carry(3)),
         pass: Some(json(r#"{"v": 1,  "b": 9007199254740993}"#)),
-        invoice: Some(Invoice {
+        invoice: Some(ReferenceInvoice {
             issued_at: NOW,
             json: json(r#"{"plan":"\u0000","at":1790000000}"#),
         }),
@@ -417,7 +417,7 @@ fn boundary_time(rng: &mut StdRng) -> u64 {
 }
 
 fn random_subscription(rng: &mut StdRng, number: u32, revision: u64) -> Subscription {
-    let invoice = Invoice {
+    let invoice = ReferenceInvoice {
         issued_at: boundary_time(rng),
         json: json("{}"),
     };

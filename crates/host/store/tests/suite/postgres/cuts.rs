@@ -52,6 +52,7 @@ const CLEAR_TABLES: &str = "DO $$
         DELETE FROM recipients;
         DELETE FROM audit_log;
         DELETE FROM decisions;
+        DELETE FROM wallet_records;
         DELETE FROM mail;
         DELETE FROM hosted_links;
         UPDATE mailbox SET bytes = 0;

@@ -20,6 +20,7 @@ mod shards;
 mod shared_space_limit_cuts;
 mod startup;
 mod subscription_cuts;
+mod wallet_cuts;
 
 use std::sync::Arc;
 use std::time::Duration;

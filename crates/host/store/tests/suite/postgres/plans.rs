@@ -32,6 +32,7 @@ use crate::conformance::hosting_helpers::{
 use crate::conformance::ledger::pay;
 use crate::conformance::model::{commit, did, insert_batch, stub, version, waiting_writes};
 use crate::conformance::subscriptions::{at_revision, id, request, write};
+use crate::conformance::wallet;
 use crate::conformance::{AN_HOUR, holder, host_space, new_space, space};
 use crate::conformance::{mailbox, recipients};
 use testkit::postgres_server::Server;
@@ -664,6 +665,8 @@ async fn every_data_table_is_accessed_by_index() {
     exercise_audit_log(&store, 20).await;
     exercise_mailbox(&store, 0, 20).await;
     exercise_hosting(&store, 6_000, 20).await;
+    wallet::an_amount_has_one_invoice_until_that_is_deleted(&store).await;
+    wallet::transfers_change_by_revision_and_are_listed_by_amount(&store).await;
     store.unhost_space(&lease, &space_id).await.unwrap();
     store.release_lease(&lease).await.unwrap();
     store
@@ -683,7 +686,7 @@ async fn every_data_table_is_accessed_by_index() {
     .fetch_all(&mut session.0)
     .await
     .unwrap();
-    assert_eq!(searched.len(), 49);
+    assert_eq!(searched.len(), 50);
     let counts = searched
         .iter()
         .map(|row| (row.get(0), row.get(1), row.get(2)));
@@ -699,7 +702,7 @@ fn migration_scans(table: &str) -> i64 {
     match table {
         "spaces" => 17,
         "subscriptions" => 7,
-        "mail" => 5,
+        "mail" | "wallet_records" => 5,
         "files" | "outbox" | "recipients" => 4,
         "versions" | "passes" | "hosted_links" | "decisions" | "ledger_entries" => 3,
         "carry_spaces" | "reviews" | "usage_history" | "quota_notices" | "space_users" => 2,

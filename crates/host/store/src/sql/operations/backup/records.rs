@@ -125,10 +125,13 @@ impl Store {
                     let numbers: Vec<u64> = self.read_all(sql, &[&after, &limit]).await?;
                     Ok(numbers.iter().map(ToString::to_string).collect())
                 }
-                RecordKind::Recipient | RecordKind::Decision => {
+                RecordKind::Recipient | RecordKind::Decision | RecordKind::Wallet => {
                     let sql = match kind {
                         RecordKind::Decision => {
                             "SELECT id FROM decisions WHERE id > $1 ORDER BY id LIMIT $2"
+                        }
+                        RecordKind::Wallet => {
+                            "SELECT id FROM wallet_records WHERE id > $1 ORDER BY id LIMIT $2"
                         }
                         _ => "SELECT id FROM recipients WHERE id > $1 ORDER BY id LIMIT $2",
                     };

@@ -264,7 +264,7 @@ impl Store {
     /// `delete_subscription`, `mark_backed_up`, `append_to_ledger`, `merge_into_ledger`, `admit_passes`,
     /// `change_passes`, `renew_quota_notice`, `request_all_reviews`, `record_usage`, `finish_review`,
     /// `prune_reviews`, `orphan_unclaimed_spaces`, `write_shared_space_limit`, `set_milestone`,
-    /// `track_pass_backlog` and `prune_rate_limits`.
+    /// `track_pass_backlog`, `prune_rate_limits` and the writes of wallet records.
     pub fn fenced(&self, leader: LeaderLease) -> Arc<Store> {
         self.fenced_by(*leader.lease())
     }

@@ -15,3 +15,4 @@ pub(crate) mod reviews;
 pub(crate) mod shared_space_limit;
 pub(crate) mod subscription_row;
 pub(crate) mod subscriptions;
+pub(crate) mod wallet;

@@ -1,7 +1,7 @@
 //! The mapping between a [`Subscription`] and its row.
 
 use minca_hosting::lifecycle::Lifecycle;
-use minca_hosting::subscription::{Carry, Invoice, JsonText, Subscription, UnknownMember};
+use minca_hosting::subscription::{Carry, JsonText, ReferenceInvoice, Subscription, UnknownMember};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -121,7 +121,7 @@ impl FromRow for Subscription {
         let details: Details = serde_json::from_slice(row.get(7)?)
             .map_err(|_| corrupt("a subscription's details are malformed"))?;
         let invoice = match (details.invoice, row.get(4)?) {
-            (Some(text), Some(issued_at)) => Some(Invoice {
+            (Some(text), Some(issued_at)) => Some(ReferenceInvoice {
                 issued_at,
                 json: parse_json(&text)?,
             }),

@@ -1,0 +1,141 @@
+//! The page on which an operator assigns or dismisses the wallet transfers that match no invoice.
+
+use std::sync::Arc;
+
+use askama::Template;
+use axum::extract::{Path, Query};
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Redirect, Response};
+use axum::{Extension, Form, Json};
+use control_plane::hosting::ScanProgress;
+use control_plane::web::{FormatMoney, FormatNumber, page};
+use minca_hosting::billing::Money;
+use serde::Deserialize;
+use store::WalletCategory;
+
+use super::{Admin, AdminError, ConfirmationPage, Layout, PAGE_ROWS, paginate};
+use crate::transfers::{self, AssignRequest, TransferQuery, TransferView, parse_transfer_id};
+
+const PATH: &str = "/console/transfers";
+
+#[derive(Template)]
+#[template(path = "console/transfers.html")]
+struct TransfersPage {
+    layout: Layout,
+    state: &'static str,
+    /// In seconds since 1970. `None` if the host reads no chain.
+    read_until: Option<u64>,
+    /// The cursor of the next page.
+    next: Option<String>,
+    rows: Vec<TransferView>,
+}
+
+#[derive(Clone, Copy, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Action {
+    /// Shows a page that asks the operator to confirm `Assign`.
+    Review,
+    Assign,
+    Dismiss,
+}
+
+#[derive(Deserialize)]
+pub(super) struct ActionForm {
+    action: Action,
+    transfer: String,
+    #[serde(default)]
+    subscription: String,
+}
+
+pub(super) async fn show(
+    Extension(admin): Extension<Arc<Admin>>,
+    Extension(layout): Extension<Layout>,
+    Query(query): Query<TransferQuery>,
+) -> Result<Response, AdminError> {
+    let service = admin.service()?;
+    let read_until = match service.chain() {
+        Some(chain) => {
+            ScanProgress::new(service)
+                .read_until(chain.receiver())
+                .await?
+        }
+        None => None,
+    };
+    let mut rows = admin.transfers(&query, PAGE_ROWS + 1).await?;
+    let shown = TransfersPage {
+        layout,
+        state: query.category()?.name(),
+        read_until,
+        next: paginate(&mut rows).map(|last| last.id.clone()),
+        rows,
+    };
+    Ok(page(StatusCode::OK, &shown))
+}
+
+pub(super) async fn submit(
+    admin: Extension<Arc<Admin>>,
+    Extension(layout): Extension<Layout>,
+    Form(form): Form<ActionForm>,
+) -> Result<Response, AdminError> {
+    match form.action {
+        Action::Review => return review(&admin, layout, &form).await,
+        Action::Assign => {
+            let request = AssignRequest {
+                subscription: form.subscription,
+            };
+            drop(transfers::assign_transfer(admin, Path(form.transfer), Json(request)).await?);
+        }
+        Action::Dismiss => drop(transfers::dismiss_transfer(admin, Path(form.transfer)).await?),
+    }
+    Ok(Redirect::to(PATH).into_response())
+}
+
+/// Shows the subscription's earlier invoices, which are the evidence that the transfer is its payment.
+async fn review(admin: &Admin, layout: Layout, form: &ActionForm) -> Result<Response, AdminError> {
+    let transfer = admin.transfer(parse_transfer_id(&form.transfer)?).await?;
+    let id = admin.resolve_payee(&transfer, &form.subscription).await?;
+    let mut effects = vec![format!(
+        "Credits the {} that arrived at {} UTC to {id}.",
+        transfer.amount.dollars(6),
+        transfer.at.time()
+    )];
+    let mut warnings = vec!["An assignment cannot be undone.".to_owned()];
+    let records = admin
+        .store
+        .invoices_of(&id, Money::ZERO, 0, PAGE_ROWS)
+        .await?;
+    let invoices = records
+        .iter()
+        .filter_map(|record| record.content.as_invoice());
+    let earlier: Vec<_> = invoices
+        .filter(|invoice| invoice.created_at <= transfer.at)
+        .collect();
+    for invoice in &earlier {
+        let time = invoice.created_at.time();
+        effects.push(format!(
+            "The subscription got an invoice for ${} at {time} UTC.",
+            invoice.amount
+        ));
+    }
+    if earlier.is_empty() {
+        warnings.push(
+            "The subscription has no invoice from before this transfer. Anyone can read a transaction \
+             hash on the chain, so ask for proof that the sender's wallet is theirs."
+                .to_owned(),
+        );
+    }
+    let confirmation = ConfirmationPage {
+        layout,
+        title: "Assign this transfer?",
+        effects,
+        warnings,
+        fields: vec![
+            ("action", "assign".to_owned()),
+            ("transfer", transfer.id),
+            ("subscription", id.to_string()),
+        ],
+        button: "Assign",
+        back: PATH.to_owned(),
+    };
+    Ok(page(StatusCode::OK, &confirmation))
+}

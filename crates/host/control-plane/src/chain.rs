@@ -1,0 +1,346 @@
+//! Reads blocks and USDC transfers from a node of an EVM chain, over JSON-RPC. It sends no transaction.
+
+use std::ops::RangeInclusive;
+use std::time::Duration;
+use std::{fmt, io};
+
+use minca_hosting::billing::Money;
+use minca_hosting::wallet::{Address, Hash, Receiver, TokenTransfer};
+use minca_record::hex;
+use reqwest::{StatusCode, Url};
+use serde::de::{DeserializeOwned, Error as _};
+use serde::{Deserialize, Deserializer};
+use serde_json::{Value, json};
+
+const TIMEOUT: Duration = Duration::from_secs(15);
+
+/// The limit on the size of a response. The logs of a full block fit.
+const MAX_RESPONSE_BYTES: usize = 32 << 20;
+
+/// How much of a node's error message is kept.
+const MAX_MESSAGE_CHARS: usize = 200;
+
+/// A shorter part of the node's URL is not treated as a secret.
+const MIN_KEY_LENGTH: usize = 8;
+
+/// The first topic of the ERC-20 event `Transfer(address,address,uint256)`.
+const TRANSFER_TOPIC: &str = "0xddf252ad1be2c89b69c2b068fc378daa952ba7f163c4a11628f55a4df523b3ef";
+
+/// The selectors of the ERC-20 functions `decimals()` and `symbol()`.
+const DECIMALS_SELECTOR: &str = "0x313ce567";
+const SYMBOL_SELECTOR: &str = "0x95d89b41";
+
+/// The chain on which a host takes payments, with a client of one of its nodes.
+pub struct Chain {
+    receiver: Receiver,
+    name: String,
+    /// May contain an API key, so no message includes it.
+    url: Url,
+    client: reqwest::Client,
+}
+
+/// The header of a block.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+pub struct Block {
+    /// The block's height.
+    #[serde(deserialize_with = "quantity")]
+    pub number: u64,
+    /// Differs after a reorganisation at this height or below.
+    pub hash: Hash,
+    /// In seconds since 1970.
+    #[serde(deserialize_with = "quantity")]
+    pub timestamp: u64,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Log {
+    address: Address,
+    /// The event, the sender and the receiver.
+    topics: [Hash; 3],
+    /// The amount.
+    data: Hash,
+    #[serde(deserialize_with = "quantity")]
+    block_number: u64,
+    block_hash: Hash,
+    transaction_hash: Hash,
+    #[serde(deserialize_with = "quantity")]
+    log_index: u64,
+    #[serde(default)]
+    removed: bool,
+}
+
+#[derive(Deserialize)]
+struct Quantity(#[serde(deserialize_with = "quantity")] u64);
+
+/// The chain cannot be read. No message identifies a payer.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ChainError {
+    /// The node is unreachable or overloaded, or denies access.
+    #[error("the node at `wallet.rpc-url` is unavailable: {0}")]
+    Unavailable(String),
+    /// The node did not complete this method. A request for fewer blocks may succeed.
+    #[error("the node at `wallet.rpc-url` failed to answer {0}: {1}")]
+    Failed(&'static str, String),
+    /// The answer to this method is malformed, or contradicts the request or another answer.
+    #[error(
+        "the node at `wallet.rpc-url` gave an unusable answer to {0}: if this persists, use another node"
+    )]
+    Invalid(&'static str),
+    /// The node belongs to another chain.
+    #[error(
+        "the node at `wallet.rpc-url` serves chain {found}, but `wallet.chain-id` is {expected}: correct one of them"
+    )]
+    WrongChain {
+        /// The configured chain id.
+        expected: u64,
+        /// The node's chain id.
+        found: u64,
+    },
+    /// The configured contract is not USDC, for this reason.
+    #[error(
+        "`wallet.token` is not USDC on this chain, because {0}: set it to the address that Circle publishes"
+    )]
+    WrongToken(&'static str),
+}
+
+impl Chain {
+    /// Creates a client without contacting the node at `url`. Payers see `name`.
+    ///
+    /// # Errors
+    /// If TLS cannot be configured.
+    pub fn new(receiver: Receiver, name: String, url: Url) -> io::Result<Chain> {
+        let client = outbound::client_builder(&[])?.timeout(TIMEOUT).build();
+        let client = client.map_err(io::Error::other)?;
+        Ok(Chain {
+            receiver,
+            name,
+            url,
+            client,
+        })
+    }
+
+    /// The destination of new invoices.
+    pub fn receiver(&self) -> Receiver {
+        self.receiver
+    }
+
+    /// The chain's name for payers, such as `Base`.
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// Checks that the node serves the configured chain, and that the token calls itself USDC and has
+    /// six decimals.
+    ///
+    /// # Errors
+    /// A check or the node failed.
+    pub async fn check(&self) -> Result<(), ChainError> {
+        let expected = self.receiver.chain_id;
+        let Quantity(found) = self.call("eth_chainId", json!([])).await?;
+        if found != expected {
+            return Err(ChainError::WrongChain { expected, found });
+        }
+        let decimals = self.call_token(DECIMALS_SELECTOR).await?;
+        if decimals.is_empty() {
+            return Err(ChainError::WrongToken("the address has no token contract"));
+        }
+        if saturating_integer(&decimals) != 6 {
+            return Err(ChainError::WrongToken("it does not have 6 decimals"));
+        }
+        // The text of a returned string follows its offset and its length.
+        let symbol = self.call_token(SYMBOL_SELECTOR).await?;
+        if !symbol
+            .get(64..)
+            .is_some_and(|text| text.starts_with(b"USDC"))
+        {
+            return Err(ChainError::WrongToken("it has another symbol"));
+        }
+        Ok(())
+    }
+
+    /// Returns the latest block that the chain does not expect to replace.
+    ///
+    /// # Errors
+    /// The node failed, or reports no such block.
+    pub async fn safe_block(&self) -> Result<Block, ChainError> {
+        self.call("eth_getBlockByNumber", json!(["safe", false]))
+            .await
+    }
+
+    pub(crate) async fn block(&self, number: u64) -> Result<Block, ChainError> {
+        let method = "eth_getBlockByNumber";
+        let block: Block = self
+            .call(method, json!([format!("{number:#x}"), false]))
+            .await?;
+        if block.number != number {
+            return Err(ChainError::Invalid(method));
+        }
+        Ok(block)
+    }
+
+    /// Returns the last block up to `head` that is older than `time`, or else the chain's first block.
+    pub(crate) async fn last_block_before(
+        &self,
+        time: u64,
+        head: Block,
+    ) -> Result<Block, ChainError> {
+        // Search backwards in growing steps first, because a node may have discarded its oldest blocks.
+        let mut older = head;
+        let mut newer = head;
+        let mut step = 1_u64;
+        while older.timestamp >= time && older.number > 0 {
+            newer = older;
+            older = self.block(older.number.saturating_sub(step)).await?;
+            step = step.saturating_mul(2);
+        }
+        while newer.number - older.number > 1 {
+            let middle = self.block(older.number.midpoint(newer.number)).await?;
+            if middle.timestamp < time {
+                older = middle;
+            } else {
+                newer = middle;
+            }
+        }
+        Ok(older)
+    }
+
+    /// Returns the transfers in `blocks` that brought money to `receiver`. Empty transfers and the
+    /// receiver's transfers to itself bring none.
+    ///
+    /// # Errors
+    /// The node failed, or returned a log that was not asked for or is not on its chain.
+    pub async fn transfers(
+        &self,
+        receiver: Receiver,
+        blocks: RangeInclusive<u64>,
+    ) -> Result<Vec<TokenTransfer>, ChainError> {
+        let method = "eth_getLogs";
+        let own_topic = receiver.address.to_topic();
+        let filter = json!({
+            "address": receiver.token,
+            "topics": [TRANSFER_TOPIC, null, own_topic],
+            "fromBlock": format!("{:#x}", blocks.start()),
+            "toBlock": format!("{:#x}", blocks.end()),
+        });
+        let logs: Vec<Log> = self.call(method, json!([filter])).await?;
+        let mut transfers = Vec::new();
+        let mut previous: Option<Block> = None;
+        for log in logs {
+            let [event, from, to] = log.topics;
+            let is_requested = log.address == receiver.token
+                && event.to_string() == TRANSFER_TOPIC
+                && to == own_topic
+                && blocks.contains(&log.block_number);
+            if !is_requested {
+                return Err(ChainError::Invalid(method));
+            }
+            let amount = Money::from_micros(saturating_integer(&log.data.0));
+            if log.removed || from == own_topic || amount == Money::ZERO {
+                continue;
+            }
+            let block = match previous {
+                Some(block) if block.number == log.block_number => block,
+                _ => self.block(log.block_number).await?,
+            };
+            previous = Some(block);
+            if block.hash != log.block_hash {
+                return Err(ChainError::Invalid(method));
+            }
+            transfers.push(TokenTransfer {
+                receiver,
+                transaction: log.transaction_hash,
+                log_index: log.log_index,
+                block: block.hash,
+                block_time: block.timestamp,
+                amount,
+            });
+        }
+        Ok(transfers)
+    }
+
+    /// Shortens a node's error message, and removes the parts of the URL that could be an API key.
+    fn redact(&self, mut message: String) -> String {
+        let parts = self.url.as_str().split(['/', '?', '&', '=', ':', '@']);
+        for part in parts.filter(|part| part.len() >= MIN_KEY_LENGTH) {
+            message = message.replace(part, "…");
+        }
+        message.chars().take(MAX_MESSAGE_CHARS).collect()
+    }
+
+    async fn call_token(&self, selector: &str) -> Result<Vec<u8>, ChainError> {
+        let params = json!([{ "to": self.receiver.token, "data": selector }, "latest"]);
+        let text: String = self.call("eth_call", params).await?;
+        let bytes = text
+            .to_ascii_lowercase()
+            .strip_prefix("0x")
+            .and_then(hex::decode);
+        bytes.ok_or(ChainError::Invalid("eth_call"))
+    }
+
+    async fn call<T: DeserializeOwned>(
+        &self,
+        method: &'static str,
+        params: Value,
+    ) -> Result<T, ChainError> {
+        let transport_error = |error: reqwest::Error| {
+            let is_timeout = error.is_timeout();
+            let cause = outbound::describe(&error.without_url());
+            if is_timeout {
+                ChainError::Failed(method, cause)
+            } else {
+                ChainError::Unavailable(cause)
+            }
+        };
+        let request = json!({ "jsonrpc": "2.0", "id": 1, "method": method, "params": params });
+        let sent = self.client.post(self.url.clone()).json(&request).send();
+        let mut response = sent.await.map_err(transport_error)?;
+        let status = response.status();
+        if matches!(
+            status,
+            StatusCode::UNAUTHORIZED | StatusCode::TOO_MANY_REQUESTS
+        ) {
+            return Err(ChainError::Unavailable(format!("HTTP {status}")));
+        }
+        let body = outbound::read_body(&mut response, MAX_RESPONSE_BYTES).await;
+        let Some(body) = body.map_err(transport_error)? else {
+            return Err(ChainError::Failed(
+                method,
+                "the response is too large".to_owned(),
+            ));
+        };
+        let answer: Value = serde_json::from_slice(&body).unwrap_or_default();
+        if !answer["error"].is_null() {
+            let message = self.redact(answer["error"].to_string());
+            return Err(ChainError::Failed(method, message));
+        }
+        if !status.is_success() {
+            return Err(ChainError::Failed(method, format!("HTTP {status}")));
+        }
+        T::deserialize(&answer["result"]).map_err(|_| ChainError::Invalid(method))
+    }
+}
+
+impl fmt::Debug for Chain {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter
+            .debug_struct("Chain")
+            .field("name", &self.name)
+            .finish_non_exhaustive()
+    }
+}
+
+fn quantity<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u64, D::Error> {
+    let text = String::deserialize(deserializer)?;
+    let number = text
+        .strip_prefix("0x")
+        .and_then(|digits| u64::from_str_radix(digits, 16).ok());
+    number.ok_or_else(|| D::Error::custom("expected a hexadecimal number"))
+}
+
+/// Reads an unsigned big-endian integer of any length.
+fn saturating_integer(bytes: &[u8]) -> i64 {
+    let append =
+        |number: i64, byte: &u8| number.saturating_mul(256).saturating_add(i64::from(*byte));
+    bytes.iter().fold(0, append)
+}

@@ -1,0 +1,55 @@
+//! Payments from a wallet (08 §18, decision 0050).
+//!
+//! - `invoices` reserves an amount for a subscription.
+//! - `scan` reads the chain in the leader, and `progress` tracks how far it has read.
+//! - `transfers` gives each transfer one payee, and credits that payee.
+//! - `records` stores the records of all three, in the database and the bucket.
+
+mod invoices;
+mod progress;
+mod records;
+mod scan;
+mod transfers;
+
+use minca_hosting::billing::Money;
+use minca_hosting::subscription::SubscriptionId;
+use store::StoreError;
+
+use crate::chain::ChainError;
+
+pub(super) use invoices::Invoices;
+pub use progress::ScanProgress;
+pub use scan::ChainScan;
+pub use transfers::Transfers;
+
+/// The smallest unmatched transfer that raises an alert. Anyone can send less at almost no cost.
+pub const ALERT_AMOUNT: Money = Money::from_cents(100);
+
+/// An operation on wallet payments failed. Repeating it is safe.
+#[derive(Debug, thiserror::Error)]
+pub enum WalletError {
+    /// The database failed.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    /// The node failed.
+    #[error(transparent)]
+    Chain(#[from] ChainError),
+    /// A backup could not be read or written.
+    #[error("the backup of a wallet payment failed: {0}")]
+    Backup(jobs::Error),
+    /// Another process or a rollback of the database interfered.
+    #[error("a wallet record changed concurrently: try again")]
+    Conflict,
+    /// All amounts that were tried are reserved.
+    #[error("too many wallet payments of this amount are open: choose another amount")]
+    NoFreeAmount,
+    /// The system has no random numbers.
+    #[error("the random number generator failed: {0}")]
+    Random(getrandom::Error),
+    /// The host has recorded no such transfer.
+    #[error("transfer not found: the host lists a transfer once its block is safe")]
+    UnknownTransfer,
+    /// The transfer already belongs to this subscription.
+    #[error("the transfer is already assigned")]
+    AlreadyAssigned(SubscriptionId),
+}

@@ -1,0 +1,94 @@
+//! Deletions while a wallet payment may be under way.
+//!
+//! The lapsed customer's data is due for deletion on day 92, and pending payments count for 42 days.
+
+use testkit::evm_node::NodeFault;
+
+use super::*;
+use crate::life_cycles::deletion::lapsed_customer;
+use crate::life_cycles::world::{DAY, HOUR, MB};
+
+/// Returns an hour before the deletion, with the chain read up to then.
+async fn last_hour() -> (World, User, EvmNode) {
+    let (mut world, user) = lapsed_customer().await;
+    world.run_until(91).await;
+    world.advance(DAY - HOUR).await;
+    let node = enable_wallet(&mut world).await;
+    world.run_jobs().await;
+    (world, user, node)
+}
+
+#[tokio::test]
+#[ignore = "needs Anvil"]
+async fn a_transfer_in_the_last_hour_keeps_the_data_through_an_outage_of_the_node_and_a_restore() {
+    let (mut world, user, node) = last_hour().await;
+    node.send(invoice(&world, &user, 50).await).await;
+    node.set_fault(Some(NodeFault::Unavailable));
+    world.run_until(100).await;
+    world.restore().await;
+    world.run_until(120).await;
+    node.set_fault(None);
+    settle_and_scan(&world, &node).await;
+    world.run_until(121).await;
+    assert!(world.deleted.is_empty() && world.is_hosted(user.space).await);
+}
+
+#[tokio::test]
+#[ignore = "needs Anvil"]
+async fn a_strangers_unpaid_invoices_keep_the_data_only_until_the_chain_is_read() {
+    let (mut world, user, node) = last_hour().await;
+    space_invoice(&world, user.space, 50).await.unwrap();
+    world.advance(2 * HOUR).await;
+    world.run_jobs().await;
+    assert_eq!(world.deleted_on(user.space), None);
+    space_invoice(&world, user.space, 60).await.unwrap();
+    node.settle().await;
+    world.run_jobs().await;
+    assert_eq!(world.deleted_on(user.space), Some(92));
+}
+
+#[tokio::test]
+#[ignore = "needs Anvil"]
+async fn an_unreachable_node_keeps_only_invoiced_data_and_for_a_bounded_time() {
+    let mut world = World::start(priced()).await;
+    let ada = User::sign_up(&mut world, 1, 5, MB).await;
+    let bob = User::sign_up(&mut world, 2, 5, MB).await;
+    world.run_until(80).await;
+    let node = enable_wallet(&mut world).await;
+    invoice(&world, &bob, 50).await;
+    world.run_until(85).await;
+    settle_and_scan(&world, &node).await;
+    node.set_fault(Some(NodeFault::Unavailable));
+    invoice(&world, &ada, 50).await;
+    world.run_until(141).await;
+    assert_eq!(world.deleted_on(bob.space), Some(92));
+    assert_eq!(world.deleted_on(ada.space), Some(92 + 42));
+}
+
+#[tokio::test]
+#[ignore = "needs Anvil"]
+async fn an_invoice_does_not_end_the_wait_after_a_failed_card_payment() {
+    let (mut world, user, node) = last_hour().await;
+    world.stripe.refuse_checkouts(Some("account_invalid"));
+    assert_eq!(user.checkout(&world, 50, false).await, Err(502));
+    invoice(&world, &user, 50).await;
+    world.advance(DAY).await;
+    node.settle().await;
+    world.run_jobs().await;
+    assert_eq!(world.deleted_on(user.space), None);
+}
+
+#[tokio::test]
+#[ignore = "needs Anvil"]
+async fn a_transfer_from_which_a_fee_was_deducted_keeps_the_data_until_an_operator_assigns_it() {
+    let (mut world, user, node) = last_hour().await;
+    node.send(invoice(&world, &user, 50).await - 250_000).await;
+    world.advance(5 * DAY).await;
+    node.settle().await;
+    world.run_jobs().await;
+    assert_eq!(
+        assign(&world, &unmatched(&world).await[0].id, &user).await,
+        200
+    );
+    assert!(world.deleted.is_empty() && world.is_hosted(user.space).await);
+}

@@ -1,0 +1,66 @@
+//! Transfers that pay no invoice, and what an operator does with them.
+
+use control_plane::hosting::ALERT_AMOUNT;
+
+use super::*;
+use crate::life_cycles::world::DAY;
+
+#[tokio::test]
+#[ignore = "needs Anvil"]
+async fn wrong_and_late_transfers_wait_for_an_operator() {
+    let (mut world, node) = wallet_host().await;
+    let ada = User::new(1);
+    let bob = User::new(2);
+    let units = invoice(&world, &ada, 10).await;
+    invoice(&world, &bob, 20).await;
+    node.send(999_999).await;
+    let hash = node.send(units - 1_000_000).await;
+    world.advance(DAY + 1).await;
+    node.send(units).await;
+    settle_and_scan(&world, &node).await;
+    let alerts = async || {
+        world
+            .store()
+            .count_unmatched_transfers(ALERT_AMOUNT)
+            .await
+            .unwrap()
+    };
+    assert_eq!(alerts().await, 2);
+    let [late, short, dust] = unmatched(&world).await.try_into().unwrap();
+    assert_eq!(late.expired_invoice_of, Some(ada.id().to_string()));
+    assert_eq!(dust.amount, 999_999);
+    assert!(payments(&world, ada.id()).await.is_empty());
+
+    assert_eq!(assign(&world, &late.id, &User::new(3)).await, 404);
+    for _ in 0..2 {
+        assert_eq!(assign(&world, &late.id, &ada).await, 200);
+    }
+    let dismiss = async |id: &str| {
+        world
+            .try_admin("PUT", &format!("transfers/{id}/dismissal"), Value::Null)
+            .await
+            .0
+    };
+    assert_eq!(dismiss(&late.id).await, 409);
+    assert_eq!(dismiss(&short.id).await, 200);
+    assert_eq!(alerts().await, 0);
+    assert_eq!(payments(&world, ada.id()).await, [units]);
+
+    let statuses = tokio::join!(
+        assign(&world, &short.id, &ada),
+        assign(&world, &short.id, &bob)
+    );
+    let winner = match statuses {
+        (200, 409) => ada.id(),
+        (409, 200) => bob.id(),
+        other => panic!("{other:?}"),
+    };
+    assert_eq!(
+        world.service.find_subscriptions(&hash).await.unwrap(),
+        [winner]
+    );
+    assert_eq!(
+        payments(&world, ada.id()).await.len() + payments(&world, bob.id()).await.len(),
+        2
+    );
+}

@@ -1,0 +1,108 @@
+//! The commands that list and resolve wallet transfers.
+
+use admin::{AssignRequest, RescanRequest, TransferView};
+use anyhow::Result;
+use clap::Subcommand;
+use hyper::Method;
+use minca_hosting::billing::Money;
+use server::config::ConfigArgs;
+use store::WalletCategory;
+use units::{format_time, plural};
+
+use super::render::Render;
+use super::{CommandRunner, url_encode};
+
+#[derive(Subcommand)]
+pub(super) enum TransferCommand {
+    /// List the wallet transfers that match no invoice, largest first
+    Transfers {
+        /// List the transfers in this state
+        #[arg(long, default_value = "unmatched", value_parser = WalletCategory::TRANSFERS.map(WalletCategory::name))]
+        state: String,
+        #[command(flatten)]
+        config: ConfigArgs,
+    },
+    /// Credit a wallet transfer that matches no invoice to a subscription. This cannot be undone
+    AssignTransfer {
+        /// The transfer's id, as `admin transfers` prints it
+        transfer: String,
+        /// The subscription's id, its account's DID or a reminder address
+        subscription: String,
+        #[command(flatten)]
+        config: ConfigArgs,
+    },
+    /// Mark a wallet transfer as no payment for hosting. It can still be assigned later
+    DismissTransfer {
+        /// The transfer's id, as `admin transfers` prints it
+        transfer: String,
+        #[command(flatten)]
+        config: ConfigArgs,
+    },
+    /// Read the chain again, to find wallet transfers that a node has left out
+    Rescan {
+        /// How far to go back, up to 30
+        days: u64,
+        #[command(flatten)]
+        config: ConfigArgs,
+    },
+}
+
+pub(super) async fn run(runner: &CommandRunner, command: &TransferCommand) -> Result<()> {
+    match command {
+        TransferCommand::Transfers { state, .. } => {
+            let after = |last: &TransferView| format!("after={}", url_encode(&last.id));
+            runner
+                .list(&format!("transfers?state={state}"), after, usize::MAX)
+                .await
+        }
+        TransferCommand::AssignTransfer {
+            transfer,
+            subscription,
+            ..
+        } => {
+            let path = format!("transfers/{}/assignment", url_encode(transfer));
+            let subscription = subscription.clone();
+            runner
+                .put::<TransferView>(&path, AssignRequest { subscription })
+                .await
+        }
+        TransferCommand::DismissTransfer { transfer, .. } => {
+            let path = format!("transfers/{}/dismissal", url_encode(transfer));
+            runner.call::<TransferView>(Method::PUT, &path).await
+        }
+        TransferCommand::Rescan { days, .. } => {
+            let body = serde_json::to_vec(&RescanRequest { days: *days })?;
+            let accepted: RescanRequest = runner
+                .client
+                .call(Method::POST, "/admin/transfers/rescan", body)
+                .await?;
+            runner.print(&accepted)
+        }
+    }
+}
+
+impl Render for TransferView {
+    fn render(&self) -> String {
+        let amount = Money::from_micros(self.amount);
+        let line = format!(
+            "{}  {}  ${amount}  {}",
+            self.id,
+            format_time(self.at),
+            self.state
+        );
+        match (&self.subscription, &self.expired_invoice_of) {
+            (Some(id), _) => format!("{line} to {id}"),
+            (None, Some(id)) => format!("{line}; an expired invoice of {id} has this amount"),
+            (None, None) => line,
+        }
+    }
+}
+
+impl Render for RescanRequest {
+    fn render(&self) -> String {
+        format!(
+            "The leader will read the last {} of the chain again. New payments wait until it has finished.",
+            plural(self.days, "day")
+        )
+    }
+}

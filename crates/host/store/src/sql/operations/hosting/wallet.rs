@@ -1,0 +1,286 @@
+//! The invoices, transfers and scan checkpoints of wallet payments.
+
+use minca_hosting::billing::Money;
+use minca_hosting::subscription::SubscriptionId;
+use minca_hosting::wallet::{Hash, Receiver, TokenTransfer};
+use minca_record::content_id::ContentId;
+
+use crate::error::{StoreFuture, StoreResult, corrupt};
+use crate::middleware::Operation;
+use crate::model::{
+    BackupState, RecordKey, ScanCursor, WalletCategory, WalletContent, WalletRecord,
+};
+use crate::sql::Store;
+use crate::sql::operations::backup::records;
+use crate::sql::param::Params;
+use crate::sql::row::{FromRow, Row};
+use crate::sql::transaction::Transaction;
+
+const INSERT: &str = "INSERT INTO wallet_records
+    (id, revision, content, category, receiver, amount, subscription, invoiced_at, transaction_hash)
+    VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9) ON CONFLICT (id) DO NOTHING";
+
+/// Replaces a record if its revision is still `$10`.
+const UPDATE: &str = "UPDATE wallet_records
+    SET revision = $2, content = $3, category = $4, receiver = $5, amount = $6, subscription = $7,
+        invoiced_at = $8, transaction_hash = $9
+    WHERE id = $1 AND revision = $10";
+
+const PAGE: &str = "SELECT id, revision, content FROM wallet_records
+    WHERE category = $1 AND (amount, id) < ($2, $3) ORDER BY amount DESC, id DESC LIMIT $4";
+
+const INVOICES_OF: &str = "SELECT id, revision, content FROM wallet_records
+    WHERE subscription = $1 AND amount >= $2 AND invoiced_at >= $3 ORDER BY amount LIMIT $4";
+
+const INVOICED_SUBSCRIPTIONS: &str = "SELECT DISTINCT subscription FROM wallet_records
+    WHERE receiver = $1 AND invoiced_at >= $2";
+
+const PROBABLE_PAYERS: &str = "SELECT DISTINCT subscription FROM wallet_records
+    WHERE receiver = $1 AND invoiced_at <= $2 AND (amount - $3) % 10000 = 0";
+
+const OLDEST_INVOICES: &str = "SELECT id, invoiced_at FROM wallet_records
+    WHERE receiver = $1 AND invoiced_at < $2 ORDER BY invoiced_at LIMIT $3";
+
+/// Wallet payments (08 §18). Times are in seconds since 1970.
+impl Store {
+    /// Inserts the first of `candidates` whose key has no record, and queues its backup. Returns the new
+    /// record, or `None` if all keys are taken.
+    pub fn insert_wallet_record<'a>(
+        &'a self,
+        candidates: &'a [WalletContent],
+    ) -> StoreFuture<'a, Option<WalletRecord>> {
+        self.run(operation("insert_wallet_record"), async move {
+            let mut tx = self.begin_hosting().await?;
+            for &content in candidates {
+                let key = RecordKey::wallet(&content.key().id());
+                let deleted = records::deleted_revision(&mut tx, &key).await?;
+                let revision = deleted.map_or(0, |revision| revision + 1);
+                let record = WalletRecord { revision, content };
+                if write(&mut tx, &record, None, BackupState::NeedsBackup).await? {
+                    tx.commit().await?;
+                    return Ok(Some(record));
+                }
+            }
+            tx.roll_back().await?;
+            Ok(None)
+        })
+    }
+
+    /// Stores `record` if the row has the revision `replaces`. If `replaces` is `None`, there must be no
+    /// row. Returns whether the record was stored.
+    pub fn write_wallet_record<'a>(
+        &'a self,
+        record: &'a WalletRecord,
+        replaces: Option<u64>,
+        backup: BackupState,
+    ) -> StoreFuture<'a, bool> {
+        self.run(operation("write_wallet_record"), async move {
+            let mut tx = self.begin_hosting().await?;
+            let is_written = write(&mut tx, record, replaces, backup).await?;
+            tx.commit().await?;
+            Ok(is_written)
+        })
+    }
+
+    /// Returns the record with this [id](crate::WalletKey::id), or `None` if there is none.
+    pub fn wallet_record<'a>(&'a self, id: &'a ContentId) -> StoreFuture<'a, Option<WalletRecord>> {
+        self.run(operation("wallet_record"), async move {
+            let sql = "SELECT id, revision, content FROM wallet_records WHERE id = $1";
+            self.read_optional(sql, &[id]).await
+        })
+    }
+
+    /// Returns a record's revision, even if its content is damaged.
+    pub fn wallet_record_revision<'a>(&'a self, id: &'a ContentId) -> StoreFuture<'a, Option<u64>> {
+        self.run(operation("wallet_record_revision"), async move {
+            let sql = "SELECT revision FROM wallet_records WHERE id = $1";
+            self.read_optional(sql, &[id]).await
+        })
+    }
+
+    /// Returns at most `limit` records of `category` that follow `after`, from the largest amount to the
+    /// smallest. In this order, tiny transfers cannot hide a payment.
+    pub fn wallet_records<'a>(
+        &'a self,
+        category: WalletCategory,
+        after: Option<&'a WalletRecord>,
+        limit: usize,
+    ) -> StoreFuture<'a, Vec<WalletRecord>> {
+        self.run(operation("wallet_records"), async move {
+            let amount = after.map_or(i64::MAX, |record| record.content.amount().micros());
+            let id = after.map_or([0xff; 32], |record| *record.content.key().id().digest());
+            self.read_all(PAGE, &[&category.name(), &amount, &id, &limit])
+                .await
+        })
+    }
+
+    /// Counts the unmatched transfers of at least `minimum`.
+    pub fn count_unmatched_transfers(&self, minimum: Money) -> StoreFuture<'_, u64> {
+        self.run(operation("count_unmatched_transfers"), async move {
+            let sql = "SELECT count(*) FROM wallet_records WHERE category = $1 AND amount >= $2";
+            self.read_one(sql, &[&WalletCategory::Unmatched.name(), &minimum.micros()])
+                .await
+        })
+    }
+
+    /// Returns the recorded transfers of one transaction, in no order.
+    pub fn transfers_in<'a>(&'a self, transaction: &'a Hash) -> StoreFuture<'a, Vec<WalletRecord>> {
+        self.run(operation("transfers_in"), async move {
+            let sql =
+                "SELECT id, revision, content FROM wallet_records WHERE transaction_hash = $1";
+            self.read_all(sql, &[&transaction.0]).await
+        })
+    }
+
+    /// Returns at most `limit` of a subscription's intact invoices that were created at or after `since`,
+    /// from the amount `minimum` upwards.
+    pub fn invoices_of<'a>(
+        &'a self,
+        id: &'a SubscriptionId,
+        minimum: Money,
+        since: u64,
+        limit: usize,
+    ) -> StoreFuture<'a, Vec<WalletRecord>> {
+        self.run(operation("invoices_of"), async move {
+            self.read_intact(INVOICES_OF, &[id, &minimum.micros(), &since, &limit])
+                .await
+        })
+    }
+
+    /// Returns the payees of the invoices for `receiver` that were created at or after `since`.
+    pub fn invoiced_subscriptions<'a>(
+        &'a self,
+        receiver: &'a Receiver,
+        since: u64,
+    ) -> StoreFuture<'a, Vec<SubscriptionId>> {
+        self.run(operation("invoiced_subscriptions"), async move {
+            self.read_all(INVOICED_SUBSCRIPTIONS, &[&receiver.to_string(), &since])
+                .await
+        })
+    }
+
+    /// Returns the subscriptions with an invoice that precedes `transfer` and differs from its amount by
+    /// whole cents. The transfer may be their payment, which arrived late or without an exchange's fee.
+    pub fn probable_payers<'a>(
+        &'a self,
+        transfer: &'a TokenTransfer,
+    ) -> StoreFuture<'a, Vec<SubscriptionId>> {
+        self.run(operation("probable_payers"), async move {
+            let params: Params = &[
+                &transfer.receiver.to_string(),
+                &transfer.block_time,
+                &transfer.amount.micros(),
+            ];
+            self.read_all(PROBABLE_PAYERS, params).await
+        })
+    }
+
+    /// Returns when the oldest stored invoice for `receiver` was created, or `None` if it has no invoice.
+    pub fn oldest_invoice_time<'a>(
+        &'a self,
+        receiver: &'a Receiver,
+    ) -> StoreFuture<'a, Option<u64>> {
+        self.run(operation("oldest_invoice_time"), async move {
+            let params: Params = &[&receiver.to_string(), &i64::MAX, &1_usize];
+            let oldest: Option<(ContentId, u64)> =
+                self.read_optional(OLDEST_INVOICES, params).await?;
+            Ok(oldest.map(|(_, time)| time))
+        })
+    }
+
+    /// Deletes up to `limit` invoices for `receiver` that were created before `before`, which frees their
+    /// amounts. Queues the deletion of their backups.
+    pub fn delete_invoices<'a>(
+        &'a self,
+        receiver: &'a Receiver,
+        before: u64,
+        limit: usize,
+    ) -> StoreFuture<'a, ()> {
+        self.run(operation("delete_invoices"), async move {
+            let params: Params = &[&receiver.to_string(), &before, &limit];
+            let ids: Vec<ContentId> = self.read_all(OLDEST_INVOICES, params).await?;
+            if ids.is_empty() {
+                return Ok(());
+            }
+            let mut tx = self.begin_hosting().await?;
+            for id in &ids {
+                let sql = "DELETE FROM wallet_records WHERE id = $1 AND invoiced_at < $2 RETURNING revision";
+                if let Some(revision) = tx.fetch_optional(sql, &[id, &before]).await? {
+                    records::queue_deletion(&mut tx, &RecordKey::wallet(id), revision).await?;
+                }
+            }
+            tx.commit().await
+        })
+    }
+
+    /// Returns the cursor of `receiver`, or `None` if it has no readable one.
+    pub async fn scan_cursor(&self, receiver: &Receiver) -> StoreResult<Option<ScanCursor>> {
+        let text = self.host_property(&cursor_property(receiver)).await?;
+        Ok(text.and_then(|text| serde_json::from_str(&text).ok()))
+    }
+
+    /// Replaces the cursor of `receiver`. The write needs no fence, because a former leader's cursor
+    /// only makes the scan repeat some blocks.
+    pub async fn set_scan_cursor(
+        &self,
+        receiver: &Receiver,
+        cursor: &ScanCursor,
+    ) -> StoreResult<()> {
+        let text =
+            serde_json::to_string(cursor).map_err(|_| corrupt("a scan cursor is not JSON"))?;
+        self.set_host_property(&cursor_property(receiver), Some(&text))
+            .await
+    }
+}
+
+/// Implements [`Store::write_wallet_record`] within a transaction.
+async fn write(
+    tx: &mut Transaction<'_>,
+    record: &WalletRecord,
+    replaces: Option<u64>,
+    backup: BackupState,
+) -> StoreResult<bool> {
+    let content = &record.content;
+    let id = content.key().id();
+    let json = serde_json::to_vec(content).map_err(|_| corrupt("a wallet record is not JSON"))?;
+    let params: Params = &[
+        &id,
+        &record.revision,
+        &json,
+        &content.category().name(),
+        &content.receiver().to_string(),
+        &content.amount().micros(),
+        &content.payee().map(|payee| payee.subscription),
+        &content.as_invoice().map(|invoice| invoice.created_at),
+        &content
+            .as_transfer()
+            .map(|(transfer, _)| transfer.transaction.0),
+        &replaces,
+    ];
+    let sql = if replaces.is_some() { UPDATE } else { INSERT };
+    let is_written = tx.execute(sql, params).await? > 0;
+    if is_written && backup == BackupState::NeedsBackup {
+        records::queue_backup(tx, &RecordKey::wallet(&id), record.revision, replaces).await?;
+    }
+    Ok(is_written)
+}
+
+fn cursor_property(receiver: &Receiver) -> String {
+    format!("scan_cursor {receiver}")
+}
+
+fn operation(name: &'static str) -> Operation {
+    Operation::new(name, "subscriptions")
+}
+
+impl FromRow for WalletRecord {
+    fn from_row(row: Row) -> StoreResult<WalletRecord> {
+        let id: ContentId = row.get(0)?;
+        let content = serde_json::from_slice::<WalletContent>(row.get(2)?).ok();
+        let content = content.filter(|content| content.key().id() == id);
+        Ok(WalletRecord {
+            revision: row.get(1)?,
+            content: content.ok_or_else(|| corrupt("a wallet record is damaged"))?,
+        })
+    }
+}
