@@ -296,7 +296,12 @@ async fn decide<K: Kind>(
                 Backup::Deleted(deleted) if *deleted >= revision => {
                     Action::MergeTombstone(row.clone(), *deleted)
                 }
-                Backup::Unreadable(latest) if *latest > Some(revision) => Action::Keep,
+                Backup::Unreadable(Some(latest)) if *latest > revision => {
+                    match K::supersede_unreadable(row, *latest) {
+                        Some(raised) if is_pending => Action::Replace(raised, revision),
+                        _ => Action::Keep,
+                    }
+                }
                 Backup::Missing | Backup::Deleted(_) | Backup::Unreadable(_) => write,
             }
         }

@@ -108,6 +108,12 @@ pub(super) trait Kind: Send + Sync + 'static {
         Ok((Self::revision(backup) >= Self::revision(row)).then(|| backup.clone()))
     }
 
+    /// Handles a changed row whose backup has the later, unreadable `revision`. Returns the row with a still
+    /// higher revision if this kind can do without that backup. The unreadable object stays in the bucket.
+    fn supersede_unreadable(_row: &Self::Value, _revision: u64) -> Option<Self::Value> {
+        None
+    }
+
     /// Handles a row whose backup has a tombstone at `revision`, which is at least the row's revision. An
     /// implementation either deletes the row, or raises the row's revision above the tombstone's.
     async fn merge_tombstone(

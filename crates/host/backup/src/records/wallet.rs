@@ -96,6 +96,15 @@ impl Kind for WalletRecords {
         }))
     }
 
+    /// The scan rebuilds a record from the chain and the ledgers, and cannot continue until the bucket
+    /// has that record.
+    fn supersede_unreadable(row: &WalletRecord, revision: u64) -> Option<WalletRecord> {
+        Some(WalletRecord {
+            revision: revision.checked_add(1)?,
+            content: row.content,
+        })
+    }
+
     /// Keeps the row, which may be a new invoice for the deleted invoice's amount. If it is the old
     /// invoice, the next scan deletes it again.
     async fn merge_tombstone(

@@ -637,7 +637,7 @@ impl Storage {
         Ok(if cursor.is_none_or(|cursor| is_old(cursor.read_until)) {
             Finding::Warn(format!(
                 "{works}, but the host has not read the recent blocks: check that the workers run and \
-                 have the `wallet` settings"
+                 have the `wallet` settings, and look for the job `wallet_scan` in their logs"
             ))
         } else if unmatched > 0 {
             let transfers = units::plural(unmatched, "transfer");

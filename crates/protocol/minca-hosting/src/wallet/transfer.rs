@@ -89,13 +89,12 @@ impl TokenTransfer {
         }
     }
 
-    /// Whether this is the transfer `earlier`, which a reorganisation of the chain has moved to another
-    /// block. The move can change the log index, and with it the id.
-    pub fn is_moved_from(&self, earlier: &TokenTransfer) -> bool {
-        self.receiver == earlier.receiver
-            && self.transaction == earlier.transaction
-            && self.amount == earlier.amount
-            && self.block != earlier.block
+    /// Whether both transfers move the same amount in the same transaction. Unlike the id, this survives
+    /// a reorganisation, and a change to a node that numbers logs differently.
+    pub fn resembles(&self, other: &TokenTransfer) -> bool {
+        self.receiver == other.receiver
+            && self.transaction == other.transaction
+            && self.amount == other.amount
     }
 }
 

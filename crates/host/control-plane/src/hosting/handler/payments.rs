@@ -263,6 +263,15 @@ impl Handler {
         let Some(chain) = self.service.chain() else {
             return Err(StartError::Host(self.not_offered(&id)));
         };
+        if self
+            .service
+            .store
+            .is_receiver_refuted(&chain.receiver())
+            .await?
+        {
+            let message = "this host's wallet settings are wrong, so a transfer could be lost: contact its operator";
+            return Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, message).into());
+        }
         let payee = Payee {
             subscription: id,
             offer: payment.quote.offer.as_ref().map(|(amount, _)| *amount),

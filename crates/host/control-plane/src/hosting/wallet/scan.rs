@@ -1,6 +1,6 @@
 //! Reads the chain up to its safe block, and records the transfers to the host.
 
-use minca_hosting::wallet::Invoice;
+use minca_hosting::wallet::{Invoice, Receiver};
 use store::{ScanCursor, Store};
 
 use super::WalletError;
@@ -11,6 +11,10 @@ use crate::hosting::service::{PAGE_SIZE, SubscriptionService};
 
 /// The most blocks in one request for logs. A scan halves the number until its node accepts it.
 const MAX_BLOCKS_PER_REQUEST: u64 = 2_000;
+
+/// A scan reads each block a second time, this many blocks later. A provider's server that lags behind
+/// its others reports no logs for the blocks that it lacks, and no error.
+const SECOND_READ_DISTANCE: u64 = 300;
 
 /// Finds and credits wallet payments. Several scans may run at once, and a scan may stop at any point.
 pub struct ChainScan<'a> {
@@ -68,7 +72,7 @@ impl ChainScan<'_> {
     }
 
     async fn read(&self, position: &Position, safe: Block) -> Result<(), WalletError> {
-        self.chain.check().await?;
+        self.check_settings(position.receiver).await?;
         if position
             .cursor
             .is_some_and(|cursor| cursor.block > safe.number)
@@ -83,19 +87,12 @@ impl ChainScan<'_> {
             let blocks = max_blocks.min(safe.number - cursor.block);
             // Read the hash before the logs, so that the next scan detects a reorganisation in between.
             let last = self.chain.block(cursor.block + blocks).await?;
-            let transfers = match self
-                .chain
-                .transfers(receiver, cursor.block + 1..=last.number)
-                .await
-            {
-                Err(ChainError::Failed(..)) if blocks > 1 => {
+            match Box::pin(self.read_blocks(position, cursor.block + 1, last.number)).await {
+                Err(WalletError::Chain(ChainError::Failed(..))) if blocks > 1 => {
                     max_blocks = blocks / 2;
                     continue;
                 }
-                transfers => transfers?,
-            };
-            for transfer in transfers {
-                Box::pin(self.transfers.record(transfer)).await?;
+                read => read?,
             }
             // The failure that shortened the requests may have been temporary.
             max_blocks = (max_blocks + max_blocks.div_ceil(8)).min(MAX_BLOCKS_PER_REQUEST);
@@ -112,6 +109,44 @@ impl ChainScan<'_> {
             .store
             .delete_invoices(&receiver, reserved_since, PAGE_SIZE)
             .await?)
+    }
+
+    /// Checks the chain id and the token, and tells the front-ends whether the node contradicts them.
+    async fn check_settings(&self, receiver: Receiver) -> Result<(), WalletError> {
+        let checked = self.chain.check().await;
+        let is_refuted = match checked {
+            Ok(()) => false,
+            Err(ChainError::WrongChain { .. } | ChainError::WrongToken(_)) => true,
+            Err(error) => return Err(error.into()),
+        };
+        if self.store.is_receiver_refuted(&receiver).await? != is_refuted {
+            self.store
+                .set_receiver_refuted(&receiver, is_refuted)
+                .await?;
+        }
+        Ok(checked?)
+    }
+
+    /// Records the transfers from the block `first` to `last`, and in the blocks whose second read is due.
+    async fn read_blocks(
+        &self,
+        position: &Position,
+        first: u64,
+        last: u64,
+    ) -> Result<(), WalletError> {
+        let found = self
+            .chain
+            .transfers(position.receiver, first..=last)
+            .await?;
+        self.transfers.record(&found).await?;
+        if let Some(end) = last.checked_sub(SECOND_READ_DISTANCE) {
+            let earlier = first.saturating_sub(SECOND_READ_DISTANCE)..=end;
+            let mut found = self.chain.transfers(position.receiver, earlier).await?;
+            // Older transfers may predate the host's use of the address.
+            found.retain(|transfer| transfer.block_time >= position.checkpoint_time);
+            self.transfers.record(&found).await?;
+        }
+        Ok(())
     }
 
     /// Returns the stored cursor if its block is still on the chain, and otherwise one at the checkpoint.

@@ -79,17 +79,53 @@ impl Transfers<'_> {
         }
     }
 
-    /// Stores and backs up a transfer from a safe block, unless it is known.
-    pub(super) async fn record(&self, transfer: TokenTransfer) -> Result<(), WalletError> {
-        let key = WalletKey::Transfer(transfer.id());
-        if self.records.latest(key).await?.is_some() {
-            return self.records.back_up(key).await.map(drop);
+    /// Stores and backs up the transfers that are not known yet. `found` must have all transfers of some
+    /// safe blocks.
+    pub(super) async fn record(&self, found: &[TokenTransfer]) -> Result<(), WalletError> {
+        for transfer in found {
+            match self
+                .records
+                .latest(WalletKey::Transfer(transfer.id()))
+                .await?
+            {
+                Some(known) => self.check_known(&known).await?,
+                None => self.record_new(*transfer, found).await?,
+            }
         }
-        let recorded = self.store.transfers_in(&transfer.transaction).await?;
-        let mut recorded = recorded
+        Ok(())
+    }
+
+    /// Completes a transfer's backup. Has the transfer credited again if its ledger entry was lost.
+    async fn check_known(&self, record: &WalletRecord) -> Result<(), WalletError> {
+        if let WalletContent::Transfer(transfer, TransferState::Credited(payee)) = record.content
+            && self.ledger_with(&transfer).await?.is_none()
+        {
+            tracing::warn!("a ledger lacks a wallet payment; crediting it again");
+            let content = WalletContent::Transfer(transfer, TransferState::Assigned(payee));
+            return self.records.revise(record, content).await.map(drop);
+        }
+        self.records.back_up(record.content.key()).await.map(drop)
+    }
+
+    async fn record_new(
+        &self,
+        transfer: TokenTransfer,
+        found: &[TokenTransfer],
+    ) -> Result<(), WalletError> {
+        // A known transfer can return with another log index, so count the transfers that resemble it.
+        let records = self.store.transfers_in(&transfer.transaction).await?;
+        let recorded = records
             .iter()
             .filter_map(|record| record.content.as_transfer());
-        if recorded.any(|(earlier, _)| transfer.is_moved_from(&earlier)) {
+        let recorded = recorded
+            .filter(|(other, _)| transfer.resembles(other))
+            .count();
+        if recorded
+            >= found
+                .iter()
+                .filter(|other| transfer.resembles(other))
+                .count()
+        {
             return Ok(());
         }
         let state = self.first_state(&transfer).await?;
@@ -145,17 +181,27 @@ impl Transfers<'_> {
         self.records.revise(&record, content).await.map(drop)
     }
 
-    async fn first_state(&self, transfer: &TokenTransfer) -> Result<TransferState, WalletError> {
-        // A ledger has the first key if the bucket has lost the transfer's record. It has the second key
-        // if the reference host credited the transfer before a migration.
+    /// Returns the subscription whose ledger has the transfer.
+    async fn ledger_with(
+        &self,
+        transfer: &TokenTransfer,
+    ) -> Result<Option<SubscriptionId>, StoreError> {
+        // The reference host's payments were imported with the second key.
         for key in [transfer.posting().key, transfer.transaction.to_string()] {
-            if let Some(subscription) = self.store.subscriptions_by_ledger_key(&key, 1).await?.pop()
-            {
-                return Ok(TransferState::Credited(Payee {
-                    subscription,
-                    offer: None,
-                }));
+            if let Some(id) = self.store.subscriptions_by_ledger_key(&key, 1).await?.pop() {
+                return Ok(Some(id));
             }
+        }
+        Ok(None)
+    }
+
+    async fn first_state(&self, transfer: &TokenTransfer) -> Result<TransferState, WalletError> {
+        // The bucket may have lost the record of a credited transfer.
+        if let Some(subscription) = self.ledger_with(transfer).await? {
+            return Ok(TransferState::Credited(Payee {
+                subscription,
+                offer: None,
+            }));
         }
         Ok(match self.invoice_for(transfer).await? {
             Some(invoice) if invoice.is_paid_by(transfer) => TransferState::Assigned(invoice.payee),

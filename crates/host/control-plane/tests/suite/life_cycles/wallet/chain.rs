@@ -94,6 +94,7 @@ async fn a_wrong_chain_or_token_creates_no_credit() {
         node.settle().await;
         let error = scan(&world).await.unwrap_err().to_string();
         assert!(error.contains(expected), "{error}");
+        assert_eq!(space_invoice(&world, user.space, 10).await, Err(503));
     }
     assert!(payments(&world, user.id()).await.is_empty());
 }
@@ -158,4 +159,41 @@ async fn an_invoice_can_be_paid_after_the_operator_has_changed_the_address() {
     node.transfer(node.token(), PAYER, &address, later).await;
     settle_and_scan(&world, &node).await;
     assert_eq!(payments(&world, user.id()).await, [earlier, later]);
+}
+
+#[tokio::test]
+#[ignore = "needs Anvil"]
+async fn a_second_read_finds_what_a_lagging_node_left_out() {
+    let (world, node) = wallet_host().await;
+    let user = User::new(1);
+    let units = invoice(&world, &user, 10).await;
+    node.set_fault(Some(NodeFault::NoLogs));
+    node.send(units).await;
+    settle_and_scan(&world, &node).await;
+    node.set_fault(None);
+    node.mine(300).await;
+    scan(&world).await.unwrap();
+    assert_eq!(payments(&world, user.id()).await, [units]);
+}
+
+#[tokio::test]
+#[ignore = "needs Anvil"]
+async fn invoices_resume_once_the_node_confirms_the_settings() {
+    let (mut world, node) = wallet_host().await;
+    let mark = node.mark().await;
+    let token = node.deploy("Dollar").await.parse().unwrap();
+    node.fork_at(mark).await;
+    use_receiver(
+        &mut world,
+        &node,
+        Receiver {
+            token,
+            ..receiver(&node)
+        },
+    )
+    .await;
+    scan(&world).await.unwrap_err();
+    node.deploy("Dollar").await;
+    scan(&world).await.unwrap();
+    space_invoice(&world, User::new(1).space, 10).await.unwrap();
 }

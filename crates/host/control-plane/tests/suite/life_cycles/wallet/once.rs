@@ -4,8 +4,11 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use async_trait::async_trait;
 use control_plane::hosting::Transfers;
+use futures::TryStreamExt;
 use minca_hosting::billing::Money;
 use minca_hosting::migration::spent_payment;
+use object_store::path::Path;
+use object_store::{ObjectStore, ObjectStoreExt};
 use store::{BackupState, Middleware, Next, Operation, StoreError, StoreResult, WalletCategory};
 
 use super::*;
@@ -197,4 +200,51 @@ async fn a_transfer_that_the_reference_host_credited_is_not_offered_again() {
             .amount(now()),
         Money::ZERO
     );
+}
+
+async fn objects_in(world: &World, folder: &str) -> Vec<Path> {
+    let listing = world.objects.list(Some(&folder.into()));
+    let paths: Vec<_> = listing
+        .map_ok(|object| object.location)
+        .try_collect()
+        .await
+        .unwrap();
+    assert!(!paths.is_empty());
+    paths
+}
+
+#[tokio::test]
+#[ignore = "needs Anvil"]
+async fn damaged_backups_of_wallet_records_neither_stop_nor_repeat_payments() {
+    let (mut world, node) = wallet_host().await;
+    scan(&world).await.unwrap();
+    world.advance(3 * DAY).await;
+    let user = User::new(1);
+    let first = invoice(&world, &user, 10).await;
+    node.send(first).await;
+    settle_and_scan(&world, &node).await;
+    for path in objects_in(&world, "host/wallet").await {
+        world.objects.put(&path, "damaged".into()).await.unwrap();
+    }
+    world.execute("DELETE FROM wallet_records").await;
+    let second = invoice(&world, &user, 20).await;
+    node.send(second).await;
+    settle_and_scan(&world, &node).await;
+    assert_eq!(payments(&world, user.id()).await, [first, second]);
+    assert!(unmatched(&world).await.is_empty());
+}
+
+#[tokio::test]
+#[ignore = "needs Anvil"]
+async fn a_restore_credits_a_transfer_again_if_the_bucket_has_lost_its_ledger() {
+    let (mut world, node) = wallet_host().await;
+    let user = User::new(1);
+    let units = invoice(&world, &user, 10).await;
+    node.send(units).await;
+    settle_and_scan(&world, &node).await;
+    for path in objects_in(&world, "host/ledger").await {
+        world.objects.delete(&path).await.unwrap();
+    }
+    world.restore().await;
+    assert_eq!(payments(&world, user.id()).await, [units]);
 }

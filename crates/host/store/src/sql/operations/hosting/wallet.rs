@@ -213,6 +213,24 @@ impl Store {
         })
     }
 
+    /// Whether the leader's last check found that its node has another chain or token than `receiver`.
+    pub async fn is_receiver_refuted(&self, receiver: &Receiver) -> StoreResult<bool> {
+        Ok(self
+            .host_property(&refuted_property(receiver))
+            .await?
+            .is_some())
+    }
+
+    /// Sets the result of [`Store::is_receiver_refuted`].
+    pub async fn set_receiver_refuted(
+        &self,
+        receiver: &Receiver,
+        is_refuted: bool,
+    ) -> StoreResult<()> {
+        self.set_host_property(&refuted_property(receiver), is_refuted.then_some("true"))
+            .await
+    }
+
     /// Returns the cursor of `receiver`, or `None` if it has no readable one.
     pub async fn scan_cursor(&self, receiver: &Receiver) -> StoreResult<Option<ScanCursor>> {
         let text = self.host_property(&cursor_property(receiver)).await?;
@@ -263,6 +281,10 @@ async fn write(
         records::queue_backup(tx, &RecordKey::wallet(&id), record.revision, replaces).await?;
     }
     Ok(is_written)
+}
+
+fn refuted_property(receiver: &Receiver) -> String {
+    format!("refuted_receiver {receiver}")
 }
 
 fn cursor_property(receiver: &Receiver) -> String {
