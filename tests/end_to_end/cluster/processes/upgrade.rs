@@ -1,12 +1,16 @@
 //! A cluster under load moves to another release and back. The scripts in `tests/upgrade` build the
 //! other releases.
 
+mod credits;
 mod hub;
+mod member;
+mod wallet;
 
 use std::path::{Path, PathBuf};
 
 use testkit::cluster::{Cluster, NodeId};
 
+use self::credits::Credits;
 use super::{flush, reattachments, restart_in_turn, start};
 use crate::cluster::audit::Audit;
 use crate::cluster::device::{Device, assert_never_disconnected, idle_during, settle};
@@ -78,14 +82,23 @@ async fn release_0_2_0_is_upgraded_in_either_order_and_rolled_back() {
 }
 
 async fn mix_with_previous_release() {
-    // No lease can expire during the test, so every shard must be handed over.
-    let mut cluster = Cluster::new(previous_release(), &["--lease-ttl=120s"]);
+    let flags = [
+        // No lease can expire during the test, so every shard must be handed over.
+        "--lease-ttl=120s",
+        // Ledgers need a price, and the load subscribes without paying.
+        "--hosting-free=false",
+        "--billing-price-per-gb=1",
+        "--free-tier-enabled=true",
+        "--free-tier-account-size=10GB",
+    ];
+    let mut cluster = Cluster::new(previous_release(), &flags);
     let audit = Audit::install(&mut cluster);
     let (fronts, workers) = start(&mut cluster).await;
     let workers = &workers[..3];
     let mut team = Team::create(&cluster, fronts).await;
     let mut load = Load::start(&cluster, &fronts, 600).await;
     load.until_progress(SPACES).await;
+    let credits = Credits::start(&cluster, [fronts[0], workers[0]]).await;
 
     log("upgrade: the workers first, so that new workers serve old front-ends");
     cluster.set_binary(BINARY);
@@ -136,6 +149,7 @@ async fn mix_with_previous_release() {
     Box::pin(team.cycle()).await;
     restart_in_turn(&mut cluster, &mut load, workers).await;
 
+    credits.finish(&cluster, workers[0]).await;
     let (total, _) = load.finish().await;
     log(format_args!("{} disconnects", disconnects(&total)));
     assert_eq!(total.connections.refused_handshakes, 0, "{total}");

@@ -128,5 +128,18 @@ fn hub_0_2_0_shares_a_folder_with_this_release_and_is_upgraded() {
         expected.insert(format!("{stem}.txt"), format!("{stem}\n"));
     }
     assert_eq!(exchange(&old, &new), expected);
+
+    // Each release finds a change that the other has recorded in the migrated folder, but not sent.
+    let old_hub = previous_release().with_file_name("hub");
+    for (stem, next) in [
+        ("before-downgrade", &old_hub),
+        ("before-upgrade", &new.program),
+    ] {
+        old.write(&format!("{stem}.txt"), stem);
+        old.run("record");
+        old.program.clone_from(next);
+        expected.insert(format!("{stem}.txt"), stem.to_owned());
+        assert_eq!(exchange(&old, &new), expected);
+    }
     assert!(host.stop());
 }
