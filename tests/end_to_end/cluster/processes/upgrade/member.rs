@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use super::previous_release;
-use crate::support::{BINARY, RunningHost, expect_success};
+use crate::support::{BINARY, RunningHost, expect_failure, expect_success};
 
 fn member(program: &Path, home: &Path, line: &str) -> Command {
     fs::create_dir_all(home).unwrap();
@@ -61,10 +61,16 @@ fn both_releases_write_to_one_state_directory_without_losing_an_unsent_record_or
         }
     };
     for (turn, program) in [&old, &new, &old, &new, &old].into_iter().enumerate() {
+        assert_complete(program, &home, &file_keys);
+        if turn > 0 && *program == old {
+            // Release 0.2.0 takes this release's writes for those of a copy of the device.
+            let refusal = expect_failure(&mut member(&old, &home, "write app.note 0"));
+            assert!(refusal.contains("Run `holdfast member sync`"), "{refusal}");
+            run(&old, "sync");
+        }
         run(program, &format!("write app.note \"note-{turn}\""));
         fs::write(home.join("attachment"), format!("file-{turn}")).unwrap();
         file_keys.push(word_after(&run(program, "file put attachment"), "Wrote"));
-        assert_complete(program, &home, &file_keys);
     }
     run(&new, "sync");
     run(&old, "sync");
