@@ -33,7 +33,15 @@ FROM dependencies AS build
 COPY Cargo.toml Cargo.lock ./
 COPY migrations migrations
 COPY crates crates
-RUN cargo build --release --locked --package holdfast --package hub --bins
+COPY packaging/compile packaging/train packaging/
+# packaging/release sets this, and adds the programs that packaging/compile needs to RUST_IMAGE.
+ARG PROFILE_GUIDED=false
+RUN if [ "$PROFILE_GUIDED" = true ]; then \
+        packaging/compile target/release \
+        && cargo build --release --locked --package holdfast --package hub --bin hub; \
+    else \
+        cargo build --release --locked --package holdfast --package hub --bins; \
+    fi
 COPY packaging/notices packaging/
 # The image gets the shared libraries that the binary loads, and no other part of Debian.
 RUN packaging/notices /release \

@@ -39,6 +39,9 @@ const GROUPS: [(&str, &[&str]); 5] = [
 /// What `--version` prints after the program's name.
 const VERSION: &str = if cfg!(debug_assertions) {
     concat!(env!("CARGO_PKG_VERSION"), " (development build)")
+} else if option_env!("PROFILE_GUIDED_BUILD").is_some() {
+    // `packaging/compile` sets the variable.
+    concat!(env!("CARGO_PKG_VERSION"), " (profile-guided build)")
 } else {
     env!("CARGO_PKG_VERSION")
 };
