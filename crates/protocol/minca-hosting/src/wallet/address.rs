@@ -15,6 +15,7 @@ pub struct Address([u8; 20]);
 
 /// Why a text is not an [`Address`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[non_exhaustive]
 pub enum AddressError {
     /// The prefix, the length or a digit is wrong.
     #[error("expected 0x and 40 hexadecimal digits")]
