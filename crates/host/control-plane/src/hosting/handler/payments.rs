@@ -113,7 +113,9 @@ impl Handler {
             "" => "contact the host's operator".to_owned(),
             contact => format!("write to {contact}"),
         };
-        Some(format!("To pay, {action} and name the subscription {id}"))
+        Some(format!(
+            "To pay, {action} and give {id} as your subscription"
+        ))
     }
 
     fn not_offered(&self, id: &SubscriptionId) -> ApiError {
