@@ -84,6 +84,8 @@ async fn payments_count_once_across_an_outage_of_the_node_a_rollback_and_a_resto
             .contains("minca_host_wallet_unmatched_transfers 0")
     );
     assert!(doctor(&kit, true).contains("ok    wallet"));
+    let rescan = Operator::new(&kit).run(&["rescan", "1w"]).await.unwrap();
+    assert!(rescan.contains("7 days"), "{rescan}");
 
     roll_back(&mut kit).await;
     node.send(units).await;

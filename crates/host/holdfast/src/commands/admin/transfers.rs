@@ -41,7 +41,8 @@ pub(super) enum TransferCommand {
     /// Read the chain again, to find wallet transfers that a node has left out
     Rescan {
         /// How far to go back, up to 30
-        days: u64,
+        #[arg(value_parser = units::days(1..=30))]
+        days: u32,
         #[command(flatten)]
         config: ConfigArgs,
     },
@@ -71,7 +72,9 @@ pub(super) async fn run(runner: &CommandRunner, command: &TransferCommand) -> Re
             runner.call::<TransferView>(Method::PUT, &path).await
         }
         TransferCommand::Rescan { days, .. } => {
-            let body = serde_json::to_vec(&RescanRequest { days: *days })?;
+            let body = serde_json::to_vec(&RescanRequest {
+                days: u64::from(*days),
+            })?;
             let accepted: RescanRequest = runner
                 .client
                 .call(Method::POST, "/admin/transfers/rescan", body)
