@@ -18,6 +18,7 @@ fn example_arguments(
     worker: &str,
 ) -> (String, Value) {
     let id = space.id().to_string();
+    let transfer = format!("1:0x{}:0", "1".repeat(64));
     match operation {
         "add_space" | "import_space" => {
             let text = String::from_utf8(space.constitution_json().canonical());
@@ -45,6 +46,10 @@ fn example_arguments(
             SUBSCRIPTION.to_owned(),
             json!({ "amount": "5", "key": "one" }),
         ),
+        "list_transfers" => (String::new(), Value::Null),
+        "assign_transfer" => (transfer, json!({ "subscription": SUBSCRIPTION })),
+        "dismiss_transfer" => (transfer, Value::Null),
+        "rescan" => (String::new(), json!({ "days": 1 })),
         "set_sign_ups" => (String::new(), json!({ "per_day": 5 })),
         "set_quota" => (SUBSCRIPTION.to_owned(), json!({ "bytes": 5 })),
         "set_paid_until" => (
@@ -161,17 +166,18 @@ async fn every_operation_matches_the_openapi_document_and_mutations_are_audited(
                 "drain_worker" | "erase" | "list_accounts" | "allow_account" | "deny_account" => {
                     409..410
                 }
-                "reconcile" => 404..405,
+                "reconcile" | "assign_transfer" | "dismiss_transfer" | "rescan" => 404..405,
                 _ => 200..300,
             };
             assert!(expected.contains(&response.status), "{id}: {text}");
-            let may_be_empty = matches!(id, "list_stalled" | "list_limited");
+            let may_be_empty = matches!(id, "list_stalled" | "list_limited" | "list_transfers");
             assert!(may_be_empty || text != "[]", "{id} returned an empty list");
             assert_documented(&document, operation, &response);
             let added = audit_count().await - before;
+            let audits_failure = matches!(id, "drain_worker" | "dismiss_transfer");
             assert_eq!(
                 added,
-                usize::from(method != "get" && (response.status < 300 || id == "drain_worker")),
+                usize::from(method != "get" && (response.status < 300 || audits_failure)),
                 "{id}"
             );
         }
