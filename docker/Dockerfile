@@ -23,8 +23,15 @@ WORKDIR /src
 ENV CARGO_PROFILE_RELEASE_STRIP=symbols
 COPY .cargo/config.toml .cargo/
 COPY --from=skeleton /skeleton ./
+# packaging/release sets this, and adds the programs that packaging/compile needs to RUST_IMAGE. That script
+# compiles the host's dependencies with its own flags, so this layer then has only hub's.
+ARG PROFILE_GUIDED=false
 # Cleaning is required: Cargo compares modification times and could reuse the empty libraries.
-RUN cargo build --release --locked --package holdfast --package hub \
+RUN if [ "$PROFILE_GUIDED" = true ]; then \
+        cargo build --release --locked --package hub; \
+    else \
+        cargo build --release --locked --package holdfast --package hub; \
+    fi \
     && cargo clean --release --locked --workspace \
     && rm -r crates
 
@@ -34,11 +41,10 @@ COPY Cargo.toml Cargo.lock ./
 COPY migrations migrations
 COPY crates crates
 COPY packaging/compile packaging/train packaging/
-# packaging/release sets this, and adds the programs that packaging/compile needs to RUST_IMAGE.
 ARG PROFILE_GUIDED=false
 RUN if [ "$PROFILE_GUIDED" = true ]; then \
         packaging/compile target/release \
-        && cargo build --release --locked --package holdfast --package hub --bin hub; \
+        && cargo build --release --locked --package hub --bin hub; \
     else \
         cargo build --release --locked --package holdfast --package hub --bins; \
     fi
