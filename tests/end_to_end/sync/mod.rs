@@ -5,6 +5,7 @@ mod confidentiality;
 mod downloads;
 mod first_download;
 mod long_histories;
+mod many_collections;
 mod membership;
 mod offline;
 mod random_devices;

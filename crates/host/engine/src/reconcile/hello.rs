@@ -297,11 +297,10 @@ impl PeerSync {
             hellos.announce_at = io.now() + HELLO_INTERVAL;
             hellos.has_news = false;
         }
-        // A peer that initiates learns of collections only from hellos, so it gets all pages at
-        // first.
+        // A new peer gets all pages. Otherwise it could count as synced before it knew every collection.
         let is_first = hellos.greeted_at.is_none();
         hellos.greeted_at.get_or_insert(io.now());
-        let pages = if is_first && !initiates { MAX_PAGES } else { 1 };
+        let pages = if is_first { MAX_PAGES } else { 1 };
         let holds = ingest.filter().holds();
         let collections = sets.collections();
         let total = collections.len();

@@ -219,19 +219,18 @@ fn hellos_are_capped_and_rotate_through_all_collections() {
         host.settle();
     }
     host.take_sent(1);
-    let mut named = std::collections::BTreeSet::new();
     for peer in 20..24 {
+        let mut named = std::collections::BTreeSet::new();
         host.join(peer, key(peer).did());
         let messages = host.take_sent(peer);
         let hellos = hellos(&messages);
-        let pages = if key(peer).did() < host.node { 2 } else { 1 };
-        assert_eq!(hellos.len(), pages);
+        assert_eq!(hellos.len(), 2);
         for hello in hellos {
             assert!(hello.sums.len() <= 1_000);
             named.extend(hello.sums.keys().map(ToString::to_string));
         }
+        assert_eq!(named.len(), 1_100);
     }
-    assert_eq!(named.len(), 1_100);
 }
 
 /// Answers each pending `reconcile` as a peer that holds `items`. Returns whether there was one.

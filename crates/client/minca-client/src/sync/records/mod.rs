@@ -3,6 +3,9 @@
 //! The two sides exchange hellos with a sum per collection. The side with the lower DID then
 //! reconciles each differing collection ([`sessions`]), sends the versions that the peer lacks
 //! ([`batches`]) and requests those that it lacks itself ([`wants`]).
+//!
+//! If the collections do not fit in one hello, a hello is only one page of them. Neither side can
+//! then rely on the other to see a difference, so this device reconciles in either order of the DIDs.
 
 mod batches;
 mod refusals;
@@ -33,6 +36,12 @@ use wants::Wants;
 /// If no `stored` message arrives within this time, the peer is assumed to have finished ingesting
 /// the versions sent to it.
 const ACK_TIMEOUT_MS: u64 = 5_000;
+
+/// The memory limit for the collections that only earlier pages have named, which the peer can invent.
+const MAX_EARLIER_NAME_BYTES: usize = 4 << 20;
+
+/// The memory that a collection name takes in addition to its bytes.
+const NAME_OVERHEAD_BYTES: usize = 64;
 
 /// The state of record sync with one peer.
 #[derive(Debug, Default)]
@@ -119,7 +128,10 @@ impl RecordSync {
     ) -> Result<(), DatabaseError> {
         let mut names: BTreeSet<Box<str>> = hello.sums.keys().cloned().collect();
         names.extend(store.sums().map(|(name, _)| Box::from(name)));
+        let is_page = hello.sums.len() >= MAX_HELLO_COLLECTIONS;
+        let has_dropped_names = is_page && !self.add_earlier_names(&mut names);
         names.retain(|name| cx.holds.includes(name) && hello.holds.includes(name));
+        let initiates = cx.local < cx.peer || names.len() >= MAX_HELLO_COLLECTIONS;
         let pending = cx.pending.sent_by(cx.peer);
         let if_stored = self.refusals.sums_if_stored(store, pending);
         let (level, differing): (BTreeSet<_>, _) = names.into_iter().partition(|name| {
@@ -142,7 +154,8 @@ impl RecordSync {
         self.aborted
             .retain(|name| self.differing.contains(name) && self.in_progress.contains(name));
         self.has_dropped &= !self.in_progress.is_empty();
-        if self.differing.is_empty() || cx.local < cx.peer {
+        self.has_dropped |= has_dropped_names;
+        if self.differing.is_empty() || initiates {
             let unstarted = self.differing.difference(&self.in_progress);
             self.sessions.set_queue(unstarted.cloned());
             self.start_sessions(store, cx);
@@ -150,6 +163,21 @@ impl RecordSync {
             send_hello(true, store, cx);
         }
         Ok(())
+    }
+
+    /// Adds the collections that earlier hellos found to differ. Returns whether all of them fit.
+    fn add_earlier_names(&self, names: &mut BTreeSet<Box<str>>) -> bool {
+        let mut bytes = 0;
+        for name in &self.differing {
+            if !names.contains(name) {
+                bytes += name.len() + NAME_OVERHEAD_BYTES;
+                if bytes > MAX_EARLIER_NAME_BYTES {
+                    return false;
+                }
+                names.insert(name.clone());
+            }
+        }
+        true
     }
 
     /// Treats equal sums as an acknowledgement of everything in those collections (05 §9).

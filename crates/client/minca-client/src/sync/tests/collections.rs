@@ -1,5 +1,9 @@
 //! Tests of sync with many differing collections.
 
+use std::collections::BTreeSet;
+
+use minca_sync::message::{MAX_HELLO_COLLECTIONS, write_hello, write_not_held};
+
 use super::*;
 use crate::replica::access;
 
@@ -43,4 +47,55 @@ fn collections_reconcile_concurrently_and_share_one_final_hello() {
         assert_eq!(link.count("reconcile"), 50);
         assert!(link.count("hello") <= 4, "{}", link.count("hello"));
     }
+}
+
+/// Sends a hello for each page of names, and then ends every session that the device starts.
+/// Returns the collections of those sessions.
+fn announce(device: &mut Replica, host: Did, names: &[String]) -> BTreeSet<String> {
+    let mut effects = device.on_connected(host);
+    for page in names.chunks(MAX_HELLO_COLLECTIONS) {
+        let sums = page.iter().map(|name| (name.as_str(), [1; 16]));
+        effects.extend(receive(device, host, |out| {
+            write_hello(out, &Holds::All, sums, false);
+        }));
+    }
+    let mut reconciled = BTreeSet::new();
+    while let Some(effect) = effects.pop() {
+        if let Effect::Send { payload, .. } = effect
+            && let Ok(Message::Reconcile(round)) =
+                Message::from_json(from_slice(&payload, MAX_MESSAGE_DEPTH).unwrap())
+        {
+            reconciled.insert(round.collection.unwrap().into());
+            effects.extend(receive(device, host, |out| write_not_held(out, round.id)));
+        }
+    }
+    reconciled
+}
+
+fn two_pages_of_names(padding: usize) -> Vec<String> {
+    let numbers = 0..2 * MAX_HELLO_COLLECTIONS;
+    let name = |number| format!("app.note{number:04}{}", "x".repeat(padding));
+    numbers.map(name).collect()
+}
+
+#[test]
+fn the_collections_of_every_page_are_reconciled_in_either_did_order() {
+    let names = two_pages_of_names(0);
+    for side in 0..2 {
+        let mut pair = two_devices(Visibility::Public);
+        let host = pair[1 - side].device().did();
+        let reconciled = announce(&mut pair[side], host, &names);
+        assert_eq!(reconciled.len(), names.len());
+        assert_eq!(sync_status(&pair, side), SyncStatus::Level);
+    }
+}
+
+#[test]
+fn a_peer_is_not_level_if_the_names_of_its_pages_exceed_the_memory_limit() {
+    let names = two_pages_of_names(5_000);
+    let mut pair = two_devices(Visibility::Public);
+    let host = pair[1].device().did();
+    let reconciled = announce(&mut pair[0], host, &names);
+    assert!(reconciled.len() < names.len());
+    assert_eq!(sync_status(&pair, 0), SyncStatus::InProgress);
 }

@@ -18,13 +18,6 @@ fn last_round(effects: &[Effect]) -> Option<RequestId> {
     })
 }
 
-fn receive(replica: &mut Replica, from: Did, write: impl FnOnce(&mut Vec<u8>)) -> Vec<Effect> {
-    let mut payload = Vec::new();
-    write(&mut payload);
-    let payload = from_slice(&payload, MAX_MESSAGE_DEPTH).unwrap();
-    replica.on_message(from, payload).unwrap()
-}
-
 #[test]
 fn a_first_sync_completes_if_more_versions_than_fit_precede_their_access_change() {
     let [mut founder, reader] = two_devices(Visibility::Public);

@@ -133,6 +133,13 @@ impl TestLink {
     }
 }
 
+fn receive(replica: &mut Replica, from: Did, write: impl FnOnce(&mut Vec<u8>)) -> Vec<Effect> {
+    let mut payload = Vec::new();
+    write(&mut payload);
+    let payload = from_slice(&payload, MAX_MESSAGE_DEPTH).unwrap();
+    replica.on_message(from, payload).unwrap()
+}
+
 fn sums(replica: &Replica) -> Vec<(String, [u8; 16])> {
     replica
         .store()

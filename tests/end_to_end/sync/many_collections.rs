@@ -1,0 +1,46 @@
+//! A space with more collections than fit in one hello (05 §4).
+
+use std::time::Duration;
+
+use minca_record::constitution::Visibility;
+use minca_sync::message::MAX_HELLO_COLLECTIONS;
+
+use crate::support::{Initiator, Kit, body, new_account_with_space, now};
+
+/// Ends a hung test. Each collection needs its own reconciliation, so a sync takes long.
+const WAIT: Duration = Duration::from_secs(180);
+
+async fn exchange_collections(initiator: Initiator) {
+    let mut kit = Kit::start().await;
+    let (account, space) = new_account_with_space(Visibility::Private);
+    kit.host_space(&space).await;
+    let mut devices = [(); 2].map(|()| kit.device(&account, &space, initiator));
+    let mut ids = Vec::new();
+    // In the second round, the new collections sort after all that fit in a hello.
+    let count = MAX_HELLO_COLLECTIONS + 20;
+    for numbers in [0..count, count..count + 2] {
+        for number in numbers {
+            let collection = format!("app.note{number:04}");
+            let version = devices[0].create(&collection, body("text"), now());
+            ids.push(version.unwrap().id());
+        }
+        for device in &mut devices {
+            let mut connection = kit.connect(device).await;
+            connection.sync_until_level(device, WAIT).await.unwrap();
+            connection.close(device).await;
+            let missing = ids.iter().filter(|id| !device.store().contains(id));
+            assert_eq!(missing.count(), 0);
+        }
+    }
+    kit.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn every_collection_syncs_when_the_device_initiates() {
+    exchange_collections(Initiator::Device).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn every_collection_syncs_when_the_host_initiates() {
+    exchange_collections(Initiator::Host).await;
+}
