@@ -10,6 +10,10 @@ use minca_client::advanced::replica::RecordRange;
 
 use crate::support::folders::{SharedFolder, bytes_read, new_space, write_note};
 
+/// Keys are random, so each record that is read can be on a database page of its own. The smaller space must have
+/// far more pages than that. Otherwise its records would share pages, and it would read less without any scan.
+const PAGE_SIZE: usize = 10;
+
 /// Returns the bytes that it takes to open a space, read a page in each order, write, and close the space.
 fn cost_of_a_visit(shared: &SharedFolder) -> usize {
     let before = bytes_read();
@@ -19,9 +23,9 @@ fn cost_of_a_visit(shared: &SharedFolder) -> usize {
             order,
             is_descending: true,
             after: Some((UnixTime::now(), "z")),
-            limit: 50,
+            limit: PAGE_SIZE,
         };
-        assert_eq!(replica.records_in("app.note", range).len(), 50);
+        assert_eq!(replica.records_in("app.note", range).len(), PAGE_SIZE);
     }
     write_note(&mut replica, "one more");
     replica.maintain(UnixTime::now()).unwrap();
@@ -33,7 +37,7 @@ fn cost_of_a_visit(shared: &SharedFolder) -> usize {
 #[ignore = "slow"]
 fn opening_reading_and_writing_do_not_scan_the_space() {
     let shared = SharedFolder::new();
-    let [small, large] = [500, 9_500].map(|count| {
+    let [small, large] = [2_000, 8_000].map(|count| {
         let mut replica = shared.replica("a");
         for _ in 0..count {
             write_note(&mut replica, "note");
