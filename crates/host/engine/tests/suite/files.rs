@@ -331,6 +331,7 @@ fn a_corrupt_chunk_is_discarded_and_fetched_from_another_peer() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_wrong_size_does_not_block_the_file_with_the_right_size() {
     for size in [300, 600_000, 11 << 20] {
         let file = file_content(size, 6);

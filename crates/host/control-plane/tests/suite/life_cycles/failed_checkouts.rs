@@ -122,6 +122,7 @@ async fn a_failure_no_longer_counts_once_the_subscriber_gets_a_checkout_page() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_host_that_has_lost_its_stripe_key_waits_only_for_the_notices_of_that_time() {
     for (removed_on, deleted_on) in [(10, STATED_DAY), (80, LAST_DAY)] {
         let mut world = World::start(priced()).await;

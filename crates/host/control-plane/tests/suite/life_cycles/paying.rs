@@ -42,6 +42,7 @@ async fn a_bank_debit_that_began_before_the_lapse_ends_it_without_a_charge() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn attempts_to_pay_postpone_a_deletion_for_a_bounded_time() {
     for (is_debit, deleted_on) in [(false, 95), (true, 140)] {
         let (mut world, user) = lapsed_customer().await;

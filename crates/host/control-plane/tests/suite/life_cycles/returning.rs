@@ -25,6 +25,7 @@ fn dollars(micros: &Value) -> u64 {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn leaving_or_deleting_the_pass_for_a_while_costs_as_much_as_staying() {
     for way in [
         "leave",

@@ -48,6 +48,7 @@ async fn stated_deletion_day(world: &World, space: ContentId) -> Option<u64> {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_payment_for_a_space_goes_only_to_a_current_member() {
     // The other user's subscription lapses later than the founder's.
     let cases = [

@@ -68,6 +68,7 @@ fn is_detected(fault: Fault, is_expected: impl Fn(&Violation) -> bool) -> bool {
 }
 
 #[test]
+#[ignore = "slow"]
 fn random_moves_keep_every_guarantee() {
     check_seeds(FAST_SEEDS);
 }

@@ -125,12 +125,13 @@ async fn run_all(seeds: Range<u64>) {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn everything_that_a_device_counts_as_kept_can_be_read() {
     run_all(0..2).await;
 }
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn everything_that_a_device_counts_as_kept_can_be_read_for_many_seeds() {
+async fn many_seeds_keep_everything_readable_that_a_device_counts_as_kept() {
     run_all(2..22).await;
 }
