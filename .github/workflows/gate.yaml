@@ -27,5 +27,5 @@ jobs:
       - uses: actions/cache@v4
         with:
           path: ~/.cache/holdfast
-          key: libraries-${{ hashFiles('Cargo.toml', 'Cargo.lock', '.cargo/config.toml', 'crates/support/workspace-hack/Cargo.toml', '.github/workflows/gate.yaml') }}
+          key: libraries-${{ hashFiles('Cargo.toml', 'Cargo.lock', 'fuzz/Cargo.lock', '.cargo/config.toml', 'crates/support/workspace-hack/Cargo.toml', '.github/workflows/gate.yaml') }}
       - run: .ci/run
