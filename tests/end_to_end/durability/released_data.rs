@@ -2,7 +2,10 @@
 //!
 //! `tests/upgrade/fixtures` has one archive per release and database. With `WRITE_FIXTURES=1`, these tests
 //! add those of the current version. The clients remember their host's URL and their own paths, so each
-//! database's test has a fixed port and a fixed folder.
+//! database's test has a fixed port and a fixed folder. Writing an archive needs `tests/evm/install`.
+
+mod devices;
+mod wallet;
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -100,8 +103,14 @@ impl Site {
 
     /// Restores an account on a new device, with the recovery code in the file `code`.
     fn recover(&self, device: &str, code: &str) {
-        let mut recover = self.command(device, &format!("holdfast member recover {}", self.url()));
-        expect_success(recover.stdin(File::open(self.root.join(code)).unwrap()));
+        let line = format!("holdfast member recover {}", self.url());
+        self.run_with_input(device, &line, code);
+    }
+
+    /// Like [`Site::run`], with the file `input` as the standard input.
+    fn run_with_input(&self, device: &str, line: &str, input: &str) -> String {
+        let input = File::open(self.root.join(input)).unwrap();
+        expect_success(self.command(device, line).stdin(input))
     }
 
     /// `owner` invites `guest` to the hub folder `source`, and `guest` clones it to `target`.
@@ -162,6 +171,7 @@ impl Site {
         self.run("bob", "hub -C tree record");
         self.populate_accounts();
         self.populate_pruned_folder();
+        self.populate_devices();
 
         self.run(
             "host",
@@ -176,6 +186,7 @@ impl Site {
             "holdfast admin operator add sam support --days 3650",
         );
         assert!(host.stop());
+        self.populate_wallet(&flags);
         std::fs::remove_file(self.root.join(LOG)).unwrap();
         if let Some(server) = &self.postgres {
             server.dump_to(&self.root.join("dump.sql"));
@@ -349,6 +360,10 @@ impl Site {
 
         let name = archive.file_name().unwrap().to_string_lossy();
         let is_after_first_release = !name.starts_with("0.1.0-");
+        if is_after_first_release && !name.starts_with("0.2.0-") {
+            self.check_devices();
+            self.check_wallet();
+        }
         if is_after_first_release {
             self.check_accounts();
             self.check_pruned_folder();

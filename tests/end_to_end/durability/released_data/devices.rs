@@ -1,0 +1,131 @@
+//! What devices store since 0.3.0: restorable mirrors, lost edits and ignore rules that stay in force.
+
+use minca_client::{Client, MemberFolder};
+
+use super::{Site, word_after};
+
+const COMPETING_EDITS: [(&str, &str); 2] = [("ivy", "from-desk"), ("ivy-phone", "from-phone")];
+
+impl Site {
+    pub(super) fn populate_devices(&self) {
+        self.populate_account_mirror();
+        self.populate_lost_edit();
+        self.populate_hub_drive();
+        self.populate_former_ignore_rule();
+    }
+
+    /// Reads the mirrors first, because a sync would repair them.
+    pub(super) fn check_devices(&self) {
+        self.check_account_mirror();
+        self.check_hub_drive();
+        self.check_lost_edit();
+        self.check_former_ignore_rule();
+    }
+
+    fn populate_account_mirror(&self) {
+        let ivy = |line: &str| self.run("ivy", &format!("holdfast member {line}"));
+        self.write(
+            "ivy-recovery-code",
+            &word_after(&ivy("init"), "Recovery code:"),
+        );
+        ivy("found journal");
+        ivy(&format!("host use {}", self.url()));
+        ivy(r#"write app.note "mirrored""#);
+        self.write(
+            "ivy-file-key",
+            &word_after(&ivy("file put attachment"), "Wrote"),
+        );
+        ivy("mirror add account-mirror");
+    }
+
+    fn check_account_mirror(&self) {
+        let recover = "holdfast member recover account-mirror";
+        self.run_with_input("ivy-laptop", recover, "ivy-recovery-code");
+        let laptop = |line: &str| self.run("ivy-laptop", &format!("holdfast member {line}"));
+        let records = laptop("list");
+        assert!(records.contains("mirrored"), "{records}");
+        laptop(&format!("file get {} restored", self.read("ivy-file-key")));
+        assert_eq!(self.read("restored"), self.read("attachment"));
+    }
+
+    fn populate_lost_edit(&self) {
+        let written = self.run("ivy", r#"holdfast member write app.draft "base""#);
+        let key = word_after(&written, "Wrote");
+        self.run("ivy", "holdfast member sync");
+        self.recover("ivy-phone", "ivy-recovery-code");
+        for (device, text) in COMPETING_EDITS {
+            self.run(device, &format!(r#"holdfast member edit {key} "{text}""#));
+        }
+        for device in ["ivy", "ivy-phone", "ivy"] {
+            self.run(device, "holdfast member sync");
+        }
+    }
+
+    /// No command shows a lost edit, so this check uses the library.
+    fn check_lost_edit(&self) {
+        let mut losers = 0;
+        for (device, text) in COMPETING_EDITS {
+            let home = self.root.join(device);
+            let (data, state) = (
+                home.join("data/holdfast/member"),
+                home.join("state/holdfast"),
+            );
+            let client = Client::new(MemberFolder::open(&data, &state, None).unwrap());
+            let space = client.space(client.spaces().unwrap()[0].id()).unwrap();
+            for lost in space
+                .collection::<String>("app.draft")
+                .lost_edits()
+                .unwrap()
+            {
+                assert_eq!(lost.item().unwrap().unwrap().value, text);
+                losers += 1;
+            }
+        }
+        assert_eq!(losers, 1);
+    }
+
+    fn populate_hub_drive(&self) {
+        self.run("jan", "hub init carried");
+        self.write("carried/photo.txt", "carried\n");
+        let drive = self.root.join("hub-drive");
+        self.run(
+            "jan",
+            &format!("hub -C carried sync --mirror {}", drive.display()),
+        );
+        let code = self.run("jan", "hub member recovery-code");
+        self.write("jan-recovery-code", &word_after(&code, "Recovery code:"));
+    }
+
+    fn check_hub_drive(&self) {
+        let recover = "hub member recover hub-drive";
+        self.run_with_input("jan-laptop", recover, "jan-recovery-code");
+        self.run(
+            "jan-laptop",
+            "hub clone carried carried-copy --mirror hub-drive",
+        );
+        assert_eq!(self.read("carried-copy/photo.txt"), "carried\n");
+    }
+
+    fn populate_former_ignore_rule(&self) {
+        self.run("kim", &format!("hub init guarded --host {}", self.url()));
+        self.write("guarded/.hubignore", "*.key\n*.log\n");
+        self.write("guarded/private.key", "private\n");
+        self.run("kim", "hub -C guarded sync");
+        self.share("kim", "guarded", "lee", "unguarded");
+        self.write("unguarded/.hubignore", "*.log\n");
+        self.run("lee", "hub -C unguarded sync");
+        self.run("kim", "hub -C guarded sync");
+        assert_eq!(self.read("guarded/.hubignore"), "*.log\n");
+    }
+
+    fn check_former_ignore_rule(&self) {
+        let is_shared = || {
+            self.run("kim", "hub -C guarded sync");
+            self.run("lee", "hub -C unguarded sync");
+            self.root.join("unguarded/private.key").exists()
+        };
+        assert!(!is_shared());
+        self.run("kim", "hub -C guarded unignore *.key");
+        assert!(is_shared());
+    }
+}
