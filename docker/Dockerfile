@@ -20,7 +20,6 @@ RUN set -e; for crate in crates/*/*; do \
 
 FROM ${RUST_IMAGE} AS dependencies
 WORKDIR /src
-ENV CARGO_PROFILE_RELEASE_STRIP=symbols
 COPY .cargo/config.toml .cargo/
 COPY --from=skeleton /skeleton ./
 # packaging/release sets this, and adds the programs that packaging/compile needs to RUST_IMAGE. That script
@@ -50,8 +49,9 @@ RUN if [ "$PROFILE_GUIDED" = true ]; then \
     fi
 COPY packaging/notices packaging/
 # The image gets the shared libraries that the binary loads, and no other part of Debian.
+# Cargo's own `strip` setting has no effect on a package with a profile override, such as `holdfast`.
 RUN packaging/notices /release \
-    && install -D -t /release/bin target/release/holdfast target/release/hub \
+    && install -D --strip -t /release/bin target/release/holdfast target/release/hub \
     && install -D -t /rootfs/usr/local/bin /release/bin/holdfast \
     && ldd /release/bin/holdfast >/libraries \
     && sed -i -n 's|^[^/]*\(/[^ ]*\) .*|\1|p' /libraries \
