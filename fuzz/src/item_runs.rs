@@ -67,7 +67,8 @@ pub fn run(data: &[u8]) {
         let sum: Sum = state.applied.iter().map(|item| &item.id).collect();
         assert_eq!(state.set.total(), sum);
     }
-    state.load(&[0..state.applied.len()]);
+    let everything = 0..state.applied.len();
+    state.load(&[everything]);
     let mut all = Vec::new();
     let visited = state
         .set
