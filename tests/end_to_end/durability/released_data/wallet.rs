@@ -32,6 +32,7 @@ impl Site {
             let unmatched = node.send(UNMATCHED_UNITS).await;
             node.settle().await;
             eventually!(self.transfers("unmatched").contains(&unmatched));
+            eventually!(self.transfers("credited").contains("$10.0"));
             self.write("unmatched-transfer", &unmatched);
         });
         assert!(host.stop());
