@@ -66,10 +66,8 @@ impl Site {
         let mut losers = 0;
         for (device, text) in COMPETING_EDITS {
             let home = self.root.join(device);
-            let (data, state) = (
-                home.join("data/holdfast/member"),
-                home.join("state/holdfast"),
-            );
+            let data = home.join("data/holdfast/member");
+            let state = home.join("state/holdfast");
             let client = Client::new(MemberFolder::open(&data, &state, None).unwrap());
             let space = client.space(client.spaces().unwrap()[0].id()).unwrap();
             for lost in space
