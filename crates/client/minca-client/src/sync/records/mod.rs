@@ -134,11 +134,15 @@ impl RecordSync {
         let initiates = cx.local < cx.peer || names.len() >= MAX_HELLO_COLLECTIONS;
         let pending = cx.pending.sent_by(cx.peer);
         let if_stored = self.refusals.sums_if_stored(store, pending);
-        let (level, differing): (BTreeSet<_>, _) = names.into_iter().partition(|name| {
+        let (mut level, mut differing): (BTreeSet<_>, _) = names.into_iter().partition(|name| {
             let sums = [Some(store.sum(name)), if_stored.get(&**name).copied()];
             let mut sums = sums.into_iter().flatten().filter(|sum| sum.count() > 0);
             sums.any(|sum| hello.sums.get(name) == Some(&Some(sum.fingerprint())))
         });
+        if initiates && is_page && self.holds.is_none() && differing.is_empty() {
+            // More pages may be in transit. The peer's answer to a session arrives after all of them.
+            differing.extend(level.pop_first());
+        }
         self.confirm_level(level, store, cx)?;
         self.not_held = store
             .sums()

@@ -59,6 +59,11 @@ fn announce(device: &mut Replica, host: Did, names: &[String]) -> BTreeSet<Strin
             write_hello(out, &Holds::All, sums, false);
         }));
     }
+    end_sessions(device, host, effects)
+}
+
+/// Ends the sessions in `effects`, and those that follow them. Returns their collections.
+fn end_sessions(device: &mut Replica, host: Did, mut effects: Vec<Effect>) -> BTreeSet<String> {
     let mut reconciled = BTreeSet::new();
     while let Some(effect) = effects.pop() {
         if let Effect::Send { payload, .. } = effect
@@ -98,4 +103,24 @@ fn a_peer_is_not_level_if_the_names_of_its_pages_exceed_the_memory_limit() {
     let reconciled = announce(&mut pair[0], host, &names);
     assert!(reconciled.len() < names.len());
     assert_eq!(sync_status(&pair, 0), SyncStatus::InProgress);
+}
+
+#[test]
+fn a_full_first_page_with_equal_sums_is_level_only_after_a_round_trip() {
+    let mut pair = two_devices(Visibility::Public);
+    for name in &two_pages_of_names(0)[..MAX_HELLO_COLLECTIONS] {
+        pair[1].create(name, text("one"), at(1)).unwrap();
+    }
+    let page = sums(&pair[1]);
+    assert_eq!(page.len(), MAX_HELLO_COLLECTIONS);
+    let host = pair[0].device().did();
+    pair[1].on_connected(host);
+    let effects = receive(&mut pair[1], host, |out| {
+        let sums = page.iter().map(|(name, sum)| (name.as_str(), *sum));
+        write_hello(out, &Holds::All, sums, false);
+    });
+    assert_eq!(sync_status(&pair, 1), SyncStatus::InProgress);
+
+    assert_eq!(end_sessions(&mut pair[1], host, effects).len(), 1);
+    assert_eq!(sync_status(&pair, 1), SyncStatus::Level);
 }
