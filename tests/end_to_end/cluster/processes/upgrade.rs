@@ -96,7 +96,7 @@ async fn mix_with_previous_release() {
     let (fronts, workers) = start(&mut cluster).await;
     let workers = &workers[..3];
     let mut team = Team::create(&cluster, fronts).await;
-    let mut load = Load::start(&cluster, &fronts, 600).await;
+    let mut load = Load::start(&cluster, &fronts, 900).await;
     load.until_progress(SPACES).await;
     let credits = Credits::start(&cluster, [fronts[0], workers[0]]).await;
 
