@@ -27,9 +27,12 @@ struct Cli {
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Progress {
+    /// Whole seconds since the start.
+    at: u64,
     sent: u64,
     stored: u64,
     disconnected: u64,
+    oldest_unacknowledged: Option<Duration>,
 }
 
 pub struct Load {
@@ -54,9 +57,11 @@ impl Load {
         let report = move |second: IntervalReport| {
             sender.send_modify(|progress| {
                 let live = second.live.unwrap();
+                progress.at = second.at;
                 progress.sent += live.sent;
                 progress.stored += live.stored;
                 progress.disconnected = second.disconnected;
+                progress.oldest_unacknowledged = second.oldest_unacknowledged;
                 if second.at.is_multiple_of(10) {
                     log(format_args!("{progress:?}, median {:?} ms", live.p50_ms));
                 }
@@ -94,11 +99,11 @@ impl Load {
 
     /// Waits until all devices are connected and no version has been waiting since before this call.
     pub async fn until_served(&mut self) {
-        let Progress { sent, stored, .. } = *self.progress.borrow();
+        let Progress { at, sent, .. } = *self.progress.borrow();
         let waiting = self.progress.wait_for(|now| {
-            now.stored > sent.max(stored)
-                && now.sent <= now.stored + RATE as u64 / 4
-                && now.disconnected == 0
+            let oldest = now.oldest_unacknowledged;
+            let has_backlog = oldest.is_some_and(|due| due.as_secs() <= at);
+            now.stored > sent && !has_backlog && now.disconnected == 0
         });
         let is_served = matches!(tokio::time::timeout(TIMEOUT, waiting).await, Ok(Ok(_)));
         assert!(

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::time::Duration;
 
 use serde::Serialize;
 
@@ -28,6 +29,9 @@ pub struct IntervalReport {
     pub bulk: Option<Summary>,
     /// Devices that lost their connection and have not reconnected.
     pub disconnected: u64,
+    /// The scheduled time of the oldest version in flight, relative to the start. It is not printed.
+    #[serde(skip)]
+    pub oldest_unacknowledged: Option<Duration>,
 }
 
 /// The statistics of the whole run.
@@ -226,7 +230,7 @@ mod tests {
             let second = Duration::from_secs(1);
             let live = stats.for_kind(PushKind::Live);
             live.plan(3);
-            live.sent(sent, 1000, Duration::ZERO);
+            live.sent(sent, 1000, Duration::ZERO, Duration::ZERO);
             (0..stored).for_each(|_| live.stored(Duration::ZERO, second));
             let mut total = stats.total(second, second, interrupted);
             assert!(!total.is_success(), "nothing was read back yet");

@@ -1,5 +1,6 @@
 //! Throughput, latency and connection statistics of a run.
 
+use std::collections::btree_map::{BTreeMap, Entry};
 use std::time::Duration;
 
 use minca_client::advanced::connection::{ConnectError, ConnectionError, DialError};
@@ -59,11 +60,13 @@ impl Stats {
                 .is_used()
                 .then(|| stats.take_interval(Duration::from_secs(1)))
         });
+        let oldest = [&self.live, &self.bulk].map(WriteStats::oldest_unacknowledged);
         IntervalReport {
             at,
             live,
             bulk,
             disconnected: self.disconnected,
+            oldest_unacknowledged: oldest.into_iter().flatten().min(),
         }
     }
 
@@ -98,6 +101,8 @@ pub(super) struct WriteStats {
     reported: Counts,
     /// Time of the last acknowledgement, relative to the start.
     last_stored: Duration,
+    /// The number of unacknowledged versions for each scheduled time.
+    in_flight: BTreeMap<Duration, u64>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -114,8 +119,9 @@ impl WriteStats {
         self.planned += versions;
     }
 
-    /// Records the first send of a message, `lag` after its scheduled time.
-    pub(super) fn sent(&mut self, versions: u64, bytes: u64, lag: Duration) {
+    /// Records the first send of a message, `lag` after its scheduled time `due`.
+    pub(super) fn sent(&mut self, versions: u64, bytes: u64, due: Duration, lag: Duration) {
+        *self.in_flight.entry(due).or_default() += versions;
         self.total.sent += versions;
         self.total.bytes += bytes;
         self.total.max_send_lag = self.total.max_send_lag.max(lag);
@@ -129,6 +135,16 @@ impl WriteStats {
             .push(u32::try_from(latency).unwrap_or(u32::MAX));
         self.total.stored += 1;
         self.last_stored = self.last_stored.max(at);
+        if let Entry::Occupied(mut versions) = self.in_flight.entry(due) {
+            *versions.get_mut() -= 1;
+            if *versions.get() == 0 {
+                versions.remove();
+            }
+        }
+    }
+
+    fn oldest_unacknowledged(&self) -> Option<Duration> {
+        self.in_flight.keys().next().copied()
     }
 
     /// Whether any version is scheduled.
@@ -239,19 +255,35 @@ mod tests {
     }
 
     #[test]
+    fn later_acknowledgements_do_not_hide_an_unacknowledged_version() {
+        let mut stats = Stats::default();
+        stats.bulk.sent(2, 100, SECOND, Duration::ZERO);
+        stats.live.sent(2, 100, 2 * SECOND, Duration::ZERO);
+        stats.bulk.stored(SECOND, 3 * SECOND);
+        stats.live.stored(2 * SECOND, 3 * SECOND);
+        assert_eq!(stats.second(3).oldest_unacknowledged, Some(SECOND));
+
+        stats.bulk.stored(SECOND, 4 * SECOND);
+        assert_eq!(stats.second(4).oldest_unacknowledged, Some(2 * SECOND));
+
+        stats.live.stored(2 * SECOND, 5 * SECOND);
+        assert_eq!(stats.second(5).oldest_unacknowledged, None);
+    }
+
+    #[test]
     fn intervals_report_deltas_and_the_total_reports_everything() {
         let ms = Duration::from_millis;
         let mut live = WriteStats::default();
         live.plan(5);
-        live.sent(1, 100, ms(3));
-        live.sent(1, 100, ms(1));
+        live.sent(1, 100, ms(0), ms(3));
+        live.sent(1, 100, ms(500), ms(1));
         live.stored(ms(0), ms(40));
         let first = live.take_interval(SECOND);
         assert_eq!((first.sent, first.stored, first.bytes), (2, 1, 200));
         assert_eq!((first.unacknowledged, first.max_ms), (1, Some(40.0)));
         assert_eq!(first.max_send_lag_ms, 3.0);
 
-        live.sent(1, 100, ms(2));
+        live.sent(1, 100, ms(1_000), ms(2));
         live.stored(ms(500), ms(1_200));
         let second = live.take_interval(SECOND);
         assert_eq!((second.sent, second.stored), (1, 1));

@@ -175,7 +175,7 @@ async fn send_until_announced(
             run.stats
                 .lock()
                 .for_kind(script.kind)
-                .sent(versions, bytes, due.elapsed());
+                .sent(versions, bytes, signed.due, due.elapsed());
             progress.send_modify(|state| {
                 state.sent += 1;
                 state
