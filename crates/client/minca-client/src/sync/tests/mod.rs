@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 use super::*;
 use crate::identity::randomness::SeededRandomness;
 use crate::identity::{Account, Device};
-use crate::replica::{Replica, Write};
+use crate::replica::{Edit, Record, Replica, Write};
 use crate::space::{OpenedBody, Space, Visibility};
 use clock::UnixTime;
 use minca_record::json::{MAX_MESSAGE_DEPTH, Object, from_slice};
@@ -600,8 +600,12 @@ proptest! {
                     if records.is_empty() {
                         continue;
                     }
-                    let key = &index.get(&records).key;
+                    let Record { key, body, .. } = index.get(&records);
                     let version = match step {
+                        // A stub can arrive before its successor, and hides the links that an edit keeps.
+                        Step::Edit(..) if *body == OpenedBody::Stub => {
+                            pair[side].edit(key, Edit::new().body(text("edited")).links([]), at(second))
+                        }
                         Step::Edit(..) => pair[side].edit(key, text("edited"), at(second)),
                         _ => pair[side].delete(key, at(second)),
                     };
