@@ -11,7 +11,7 @@ use std::fmt::Write;
 use counters::{COUNTER_NAMES, Counts};
 
 /// The upper bounds per operation. Lower a bound when its operation becomes cheaper. The statements
-/// and rows of a download have a wide margin, because background jobs add more than the download does.
+/// and rows of a download have a wide margin, because the periodic jobs are subtracted only approximately.
 #[rustfmt::skip]
 const BOUNDS: [(Operation, Counts); 6] = [
     //                                        allocations  polls  statements  rows

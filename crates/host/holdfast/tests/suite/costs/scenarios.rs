@@ -1,7 +1,7 @@
 //! Performs each operation several times in sequence, and takes the minimum of the host's counts.
 
 use std::collections::HashMap;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use clock::UnixTime;
 use minca_client::advanced::connection::{Connection, Options};
@@ -229,6 +229,7 @@ impl Fixture {
                 create_record(&mut replica, &mut self.sum);
             }
             let url = self.host.url();
+            let started = Instant::now();
             let before = self.host.totals().await;
             let opened = Connection::open(&url, &mut replica, Options::default()).await;
             let mut connection = opened.unwrap();
@@ -238,9 +239,20 @@ impl Fixture {
             let synced = connection.sync_until_level(&mut replica, TIMEOUT).await;
             synced.unwrap();
             connection.close(&mut replica).await;
-            samples.push((self.host.totals().await - before) / records);
+            let download = self.host.totals().await - before;
+            // On a busy machine, every download lasts long enough to include periodic jobs.
+            let background = self.measure_idle(started.elapsed()).await;
+            samples.push((download - background) / records);
         }
         Counts::minimum(&samples)
+    }
+
+    /// Measures the periodic jobs that the host runs during `period`.
+    async fn measure_idle(&mut self, period: Duration) -> Counts {
+        tokio::time::sleep(ANNOUNCEMENT_PAUSE).await;
+        let before = self.host.totals().await;
+        tokio::time::sleep(period).await;
+        self.host.totals().await - before
     }
 }
 
