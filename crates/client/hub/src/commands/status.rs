@@ -123,7 +123,10 @@ impl Display for Status {
                 plural(self.unsynced, "record")
             )?;
         }
-        writeln!(f, "{}", describe_sizes(self.sizes))?;
+        // A summary that 0.2.0 has saved has no sizes.
+        if self.sizes != Sizes::default() {
+            writeln!(f, "{}", describe_sizes(self.sizes))?;
+        }
         if self.changes.is_empty() {
             writeln!(f, "Nothing to record.")?;
         }
