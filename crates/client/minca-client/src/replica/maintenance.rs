@@ -150,7 +150,11 @@ impl Replica {
     pub fn maintain(&mut self, now: UnixTime) -> Result<Maintenance, DatabaseError> {
         let mut outcome = Maintenance::default();
         let account = self.device.account().did();
-        if self.needs_key_rotation() || !self.gatekeeper().history().is_member(&account) {
+        if self.needs_key_rotation() {
+            return Ok(outcome);
+        }
+        if !self.gatekeeper().history().is_member(&account) {
+            rescue::report_without_rescue(self, &mut outcome.events)?;
             return Ok(outcome);
         }
         outcome.add(

@@ -108,6 +108,21 @@ pub(super) fn run(
     Ok(())
 }
 
+/// Reports this device's withdrawn writes for an account that is not a member, and therefore cannot rescue.
+pub(super) fn report_without_rescue(
+    replica: &mut Replica,
+    events: &mut Vec<MaintenanceEvent>,
+) -> Result<(), DatabaseError> {
+    let conditions = replica.gatekeeper().verdict_inputs().to_string();
+    let watermark = replica.store.watermark("withdrawn writes", conditions);
+    let changed = changed_records(replica, watermark.get());
+    report_withdrawn_writes(replica, &changed, events);
+    replica.store.commit()?;
+    watermark.set(replica.store.revision());
+    replica.store.save_caches();
+    Ok(())
+}
+
 /// Returns the keys of the records that have changed after `revision`, unless nothing can be withdrawn.
 fn changed_records(replica: &Replica, revision: u64) -> Vec<String> {
     let has_reductions = !replica.gatekeeper().history().reductions().is_empty();
