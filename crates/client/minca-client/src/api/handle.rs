@@ -14,7 +14,6 @@ use parking_lot::Mutex;
 
 use super::background::Background;
 use super::download::{Downloader, explain_failure, needs_download};
-use super::invites::Invites;
 use super::leaving::Leaving;
 use super::open_spaces::SharedReplica;
 use super::registry::mirror_registry;
@@ -431,8 +430,6 @@ impl SpaceHandle {
         replica.key_writer().change_key(UnixTime::now())?;
         self.shared
             .notify(Notice::Maintenance(MaintenanceEvent::KeyChanged));
-        let entry = self.shared.user_space(self.id)?;
-        Invites::new(&self.shared).end_links(&entry, &mut replica)?;
         Ok(write(&mut replica, self.shared.write_time())?)
     }
 

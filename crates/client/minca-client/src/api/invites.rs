@@ -154,7 +154,7 @@ impl<'a> Invites<'a> {
         Ok(CreatedInvite { text, key })
     }
 
-    /// See [`Members::close_invite`](super::Members::close_invite).
+    /// See [`Members::close_invite_without_sync`](super::Members::close_invite_without_sync).
     pub(super) fn close_invite(self, space: ContentId, invite: &str) -> Result<Closing> {
         let invite = invite.trim();
         let (key, topic) = match parse_any_invite(invite) {
@@ -191,6 +191,8 @@ impl<'a> Invites<'a> {
 
     /// Closes the invites of the links that expired or whose key was replaced, and deletes their
     /// records. Returns the space's new versions.
+    ///
+    /// A closing undoes every join that `replica` lacks (03 §4.3), so the replica must just have synced.
     pub(super) fn end_links(
         self,
         entry: &SpaceEntry,

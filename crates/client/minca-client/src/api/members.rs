@@ -9,14 +9,15 @@ use minca_record::version::Version;
 
 use super::invites::Invites;
 use super::shared::Shared;
-use super::{ClientError, Closing, CreatedInvite, Result, SpaceHandle};
+use super::{ClientError, Closing, CreatedInvite, Result, SpaceHandle, SyncOutcome};
 use crate::replica::access::{self, RoleDraft};
 use crate::replica::{Member, OpenInvite, Profile, Replica, Role, cutoff};
 
 /// Options for [`Members::remove`] and [`Members::unassign`]. The default keeps all of the member's work.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Removal {
-    /// Do not sync first. The member's writes that have not reached this device are then withdrawn.
+    /// Do not sync first. The member's writes that have not reached this device are then withdrawn. A removal
+    /// also undoes other accounts' joins with the member's invite, if this device lacks them.
     pub skip_sync: bool,
     /// Also withdraw the member's writes that this device has. Records that the member has edited then lose
     /// their content, unless their earlier versions were retained.
@@ -164,11 +165,30 @@ impl<'a> Members<'a> {
         Box::pin(Invites::new(self.shared).invite_link(self.space.id(), role, lifetime)).await
     }
 
-    /// Closes an invite, given as its text, its short link or its key.
+    /// Closes an invite, given as its text, its short link or its key. The call syncs first, so that the accounts
+    /// that have joined with the invite stay members.
     ///
     /// # Errors
-    /// [`ClientError::Write`] if the account may not close it, or an error about `invite`.
-    pub fn close_invite(self, invite: &str) -> Result<Closing> {
+    /// A sync error if the space has hosts, and this device cannot download the versions of any of them. Otherwise
+    /// the errors of [`close_invite_without_sync`](Members::close_invite_without_sync).
+    pub async fn close_invite(self, invite: &str) -> Result<Closing> {
+        let outcomes = self.space.sync().await?;
+        if !outcomes.iter().any(SyncOutcome::has_all_versions) {
+            for outcome in outcomes {
+                if !matches!(outcome.result, Err(ClientError::NoHost)) {
+                    outcome.result?;
+                }
+            }
+        }
+        self.close_invite_without_sync(invite)
+    }
+
+    /// Closes an invite without a network. **This undoes every join with the invite that this device has not
+    /// received**, and withdraws those accounts' writes (03 §4.3).
+    ///
+    /// # Errors
+    /// [`ClientError::Write`] if the account may not close the invite, or an error about `invite`.
+    pub fn close_invite_without_sync(self, invite: &str) -> Result<Closing> {
         Invites::new(self.shared).close_invite(self.space.id(), invite)
     }
 
@@ -212,7 +232,7 @@ impl<'a> Members<'a> {
         })
     }
 
-    /// Changes a private space's key, which ends all viewers' access and all short links.
+    /// Changes a private space's key, which ends all viewers' access. The next sync closes this account's short links.
     ///
     /// # Errors
     /// The errors of [`SpaceHandle::write`].

@@ -36,6 +36,25 @@ pub struct SyncOutcome {
     pub result: Result<SyncStats>,
 }
 
+impl SyncOutcome {
+    /// Returns whether the device has downloaded all of the host's versions, even if the upload failed.
+    pub(super) fn has_all_versions(&self) -> bool {
+        matches!(
+            self.result,
+            Ok(_)
+                | Err(ClientError::FilesNotStored
+                    | ClientError::DamagedFile
+                    | ClientError::Sync {
+                        source: ConnectionError::TimedOut {
+                            status: SyncStatus::Unacknowledged(_),
+                            ..
+                        },
+                        ..
+                    })
+        )
+    }
+}
+
 /// The counts of a completed sync.
 #[derive(Clone, Copy, Debug)]
 pub struct SyncStats {
@@ -157,12 +176,11 @@ impl<'a> SpaceSync<'a> {
         }
         if nodes.is_empty() {
             if mirrors.has_mirrors() {
+                Invites::new(self.shared).end_links(entry, &mut replica.lock())?;
                 self.finish_space(entry, &mut replica, &[], mirrors).await?;
             }
             return Err(ClientError::NoHost);
         }
-        // A key change must not reach a host ahead of the closing of its links.
-        Invites::new(self.shared).end_links(entry, &mut replica.lock())?;
         let first_outcome = outcomes.len();
         for node in nodes {
             let result = self
@@ -189,11 +207,50 @@ impl<'a> SpaceSync<'a> {
                 result,
             });
         }
-        self.finish_space(entry, &mut replica, &outcomes[first_outcome..], mirrors)
+        let outcomes = &mut outcomes[first_outcome..];
+        Box::pin(self.end_links(entry, &mut replica, outcomes)).await?;
+        self.finish_space(entry, &mut replica, outcomes, mirrors)
             .await?;
         self.shared
             .notify_all(Notice::for_exposed_key(&replica.lock()));
         Invites::new(self.shared).renew_links(entry, &replica).await
+    }
+
+    /// Ends the links that are due, and sends the closings to the hosts. This follows the sync with every host,
+    /// because a join may have reached only one of them.
+    async fn end_links(
+        self,
+        entry: &mut SpaceEntry,
+        replica: &mut Claim,
+        outcomes: &mut [SyncOutcome],
+    ) -> Result<()> {
+        if !outcomes.iter().any(SyncOutcome::has_all_versions) {
+            return Ok(());
+        }
+        let closings = Invites::new(self.shared).end_links(entry, &mut replica.lock())?;
+        if closings.is_empty() {
+            return Ok(());
+        }
+        for outcome in outcomes {
+            let Some(node) = outcome.url.as_ref().filter(|_| outcome.has_all_versions()) else {
+                continue;
+            };
+            let transfers = Transfers::new(self.shared);
+            match transfers
+                .pull(entry, node, replica, PassAge::Established)
+                .await
+            {
+                Ok(connection) => connection.close(replica).await,
+                Err(error) => outcome.result = Err(error),
+            }
+            if let Ok(stats) = &mut outcome.result {
+                let replica = replica.lock();
+                stats.versions = replica.store().len();
+                stats.written += closings.len();
+                stats.unconfirmed = replica.unconfirmed_writes().len();
+            }
+        }
+        Ok(())
     }
 
     /// Completes the mirrors and reports gaps. `outcomes` has the result for each of the space's hosts.
@@ -207,21 +264,10 @@ impl<'a> SpaceSync<'a> {
         let mut reached = Vec::new();
         let mut is_interrupted = false;
         for outcome in outcomes {
-            match &outcome.result {
-                // A host that refuses uploads still serves downloads.
-                Ok(_) | Err(ClientError::FilesNotStored | ClientError::DamagedFile) => {
-                    reached.extend(outcome.url.clone())
-                }
-                Err(ClientError::Sync {
-                    source:
-                        ConnectionError::TimedOut {
-                            status: SyncStatus::Unacknowledged(_),
-                            ..
-                        },
-                    ..
-                }) => reached.extend(outcome.url.clone()),
-                Err(ClientError::Sync { .. }) => is_interrupted = true,
-                Err(_) => {}
+            if outcome.has_all_versions() {
+                reached.extend(outcome.url.clone());
+            } else if matches!(outcome.result, Err(ClientError::Sync { .. })) {
+                is_interrupted = true;
             }
         }
         if mirrors.has_mirrors() && replica.lock().mirrors_files() {
@@ -316,7 +362,6 @@ impl<'a> SpaceSync<'a> {
         written.extend(maintenance.written);
         let events = maintenance.events.into_iter();
         self.shared.notify_all(events.map(Notice::Maintenance));
-        written.extend(Invites::new(self.shared).end_links(entry, replica)?);
         if entry.purpose == Purpose::Records
             && let Some(registry) = self.shared.registry()?
         {

@@ -10,6 +10,7 @@ mod folder;
 mod guide;
 mod host_vectors;
 mod in_memory;
+mod invites;
 mod library;
 mod member_order;
 mod members;

@@ -10,7 +10,7 @@ use crate::member::args::CommonArgs;
 use crate::member::hints::print_notices;
 use crate::member::output::{Output, SAVED_LOCALLY, print_json};
 use crate::member::program::{Advice, MEMBER};
-use minca_client::{Client, Closing, DEFAULT_LINK_LIFETIME};
+use minca_client::{Client, ClientError, Closing, DEFAULT_LINK_LIFETIME};
 
 /// `holdfast member invite`
 #[derive(Clone, Debug, Subcommand)]
@@ -25,7 +25,7 @@ pub(crate) enum InviteCommand {
     },
     /// Print a view-only invite. It cannot be closed, but ends when a private space's key changes.
     View(CreateArgs),
-    /// Close an invite.
+    /// Sync, and then close an invite.
     Close(CloseArgs),
 }
 
@@ -49,6 +49,9 @@ pub(crate) struct CloseArgs {
     /// The invite or link, or its key as listed by `member access`.
     #[arg(allow_hyphen_values = true)]
     invite: String,
+    /// Do not sync first. An account whose join this device lacks loses its role and its writes.
+    #[arg(long)]
+    no_sync: bool,
     #[command(flatten)]
     common: CommonArgs,
 }
@@ -57,7 +60,7 @@ pub(crate) async fn run(client: Client, command: &InviteCommand, out: Output<'_>
     match command {
         InviteCommand::Open { role, args } => create(&client, Some(role), args, out).await,
         InviteCommand::View(args) => create(&client, None, args, out).await,
-        InviteCommand::Close(args) => close(&client, args, out),
+        InviteCommand::Close(args) => close(&client, args, out).await,
     }
 }
 
@@ -106,18 +109,32 @@ async fn create(
     Ok(writeln!(out, "{}", invite.text)?)
 }
 
-fn close(client: &Client, args: &CloseArgs, out: Output<'_>) -> Result<()> {
+async fn close(client: &Client, args: &CloseArgs, out: Output<'_>) -> Result<()> {
     let space = args.common.selector.find(client.folder())?.space;
     let still_readable = Advice(if space.is_private() {
         "\nIts holders can still read the space until you run `holdfast member key change`."
     } else {
         ""
     });
-    let (outcome, message) = match client
-        .space(space.id())?
-        .members()
-        .close_invite(&args.invite)?
-    {
+    let handle = client.space(space.id())?;
+    let closing = if args.no_sync {
+        handle.members().close_invite_without_sync(&args.invite)
+    } else {
+        Box::pin(handle.members().close_invite(&args.invite)).await
+    };
+    print_notices(client, args.common.json, out)?;
+    let closing = closing.map_err(|error| match error {
+        ClientError::InvalidInvite(_)
+        | ClientError::OtherSpace
+        | ClientError::UnknownInvite
+        | ClientError::ViewOnlyInvite
+        | ClientError::Write(_) => anyhow::Error::from(error),
+        error => anyhow::Error::from(error).context(
+            "the invite was not closed: try again, or pass --no-sync, which undoes the joins that \
+             this device has not received",
+        ),
+    })?;
+    let (outcome, message) = match closing {
         Closing::Closed(key) => (
             "closed",
             format!("Closed the invite {key}{still_readable}\n{SAVED_LOCALLY}"),

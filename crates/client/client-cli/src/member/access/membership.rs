@@ -75,7 +75,7 @@ pub(crate) async fn remove(client: &Client, args: &RemoveArgs, out: Output<'_>) 
     let result = match removed {
         Ok(removed) => {
             if !removed.was_synced && !args.no_sync {
-                editor.warn(["This device could not sync first, so the account's writes that it lacks are withdrawn".to_owned()]);
+                editor.warn(["This device could not sync first, so the account's writes that it lacks are withdrawn. So are the joins with that account's invite that it lacks".to_owned()]);
             }
             Ok(removed.written)
         }

@@ -15,7 +15,6 @@ pub use report::{Loss, Place, Report};
 
 use super::account_sync::AccountSync;
 use super::download::Downloader;
-use super::invites::Invites;
 use super::open_spaces::SharedReplica;
 use super::shared::Shared;
 use super::transfers::PassAge;
@@ -191,10 +190,6 @@ impl Verification<'_> {
     async fn sync(&mut self, entry: SpaceEntry, pass_age: PassAge) -> Result<()> {
         let id = entry.space.id();
         let replica = self.shared.open(&entry)?;
-        // A key change must not reach a host ahead of the closing of its links.
-        if entry.purpose == Purpose::Records {
-            Invites::new(self.shared).end_links(&entry, &mut replica.lock())?;
-        }
         let earlier = self.spaces.extract_if(.., |space| space.id == id);
         let earlier: Vec<Report> = earlier.flat_map(|space| space.reports).collect();
         let urls = nodes_to_dial(&entry, &replica.lock());

@@ -65,7 +65,7 @@ async fn a_member_joins_changes_roles_and_is_removed() -> Result<()> {
 
     members.invite(Some("author"))?;
     for invite in members.open_invites()? {
-        members.close_invite(&invite.key)?;
+        members.close_invite(&invite.key).await?;
     }
     members.remove(&account, Removal::default()).await?;
     album.until_synced().await?;

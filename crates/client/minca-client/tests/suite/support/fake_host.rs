@@ -136,6 +136,10 @@ impl FakeHost {
         *self.space.lock().await = Some(HostedSpace::new(constitution, self.node));
     }
 
+    pub(crate) async fn forget_space(&self) {
+        *self.space.lock().await = None;
+    }
+
     /// Makes the host sync only `sys.*` from the next connection on, as it does for a carry space.
     pub(crate) async fn hold_only_the_access_history(&self) {
         let mut hosted = self.space.lock().await;
