@@ -42,7 +42,13 @@ async fn share_record_only(pair: &mut Pair) -> SealedFile {
     let source = pair.alice.space(pair.space).unwrap();
     let file = attach(&source);
     drop(source);
-    let handle = pair.bob.space(pair.space).unwrap();
+    publish_reference(&pair.bob, pair.space, &file).await;
+    file
+}
+
+/// Sends the hosts a record that references a file that `member` lacks.
+async fn publish_reference(member: &Client, space: ContentId, file: &SealedFile) {
+    let handle = member.space(space).unwrap();
     let record = minca_client::Write {
         collection: "app.file".to_owned(),
         body: Some(file.to_body_json()),
@@ -51,8 +57,7 @@ async fn share_record_only(pair: &mut Pair) -> SealedFile {
     };
     handle.write(record).unwrap();
     drop(handle);
-    sync(&pair.bob).await;
-    file
+    sync(member).await;
 }
 
 fn start_download(
@@ -141,9 +146,20 @@ async fn a_file_that_a_watch_attaches_reaches_another_watch() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_file_that_no_host_has_is_an_error_that_names_the_host() {
     let kit = Kit::start_with(FREE_HOSTING).await;
-    let mut pair = Box::pin(Pair::new(&[kit.http_url()])).await;
+    let pair = Box::pin(Pair::new(&[kit.http_url()])).await;
     let space = pair.space;
-    let file = Box::pin(share_record_only(&mut pair)).await;
+    let stranger = Client::in_memory().unwrap();
+    let file = attach(
+        &stranger
+            .found("Films", minca_client::Visibility::Private)
+            .unwrap(),
+    );
+    publish_reference(&pair.alice, space, &file).await;
+    sync(&pair.bob).await;
+    let on_alice = pair.alice.space(space).unwrap();
+    let result = on_alice.download_file(file.reference).await;
+    assert!(matches!(result, Err(ClientError::FileLost)), "{result:?}");
+
     let result = pair
         .bob
         .space(space)

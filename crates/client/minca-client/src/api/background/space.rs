@@ -15,7 +15,6 @@ use super::downloads::Downloads;
 use super::replication::Replication;
 use crate::api::gaps::GapMonitor;
 use crate::api::host_notices::HostWarnings;
-use crate::api::invites::Invites;
 use crate::api::mirror_check::MirrorCheck;
 use crate::api::open_spaces::{ReplicaGuard, SharedReplica};
 use crate::api::shared::Shared;
@@ -113,8 +112,6 @@ pub(super) struct SyncedSpace {
     polled_revision: u64,
     /// The store's revision after the last maintenance. `None` if maintenance is due regardless.
     maintained_revision: Option<u64>,
-    /// The store's revision after the last search for links that have ended.
-    links_checked_revision: Option<u64>,
     /// The id of the space's key after the last maintenance.
     key_id: Option<String>,
     is_folder_due: bool,
@@ -142,7 +139,6 @@ impl SyncedSpace {
             denied_by: BTreeSet::new(),
             polled_revision: replica.store().revision(),
             maintained_revision: None,
-            links_checked_revision: None,
             key_id: key_id(&replica),
             is_folder_due: false,
             has_reported_exposed_key: false,
@@ -347,10 +343,9 @@ impl SyncedSpace {
                         turn.account.retry_now();
                     }
                     self.delivery = None;
-                    self.links_checked_revision = None;
                     self.report_connected(turn);
                 }
-                SessionEvent::Progress => self.end_links(replica, turn),
+                SessionEvent::Progress => {}
                 SessionEvent::Disconnected(lost) => self.report_disconnected(lost, turn),
             }
         }
@@ -410,32 +405,11 @@ impl SyncedSpace {
         let written = SpaceSync::new(turn.shared).maintain(&mut entry, replica)?;
         let key_id = key_id(replica);
         if !written.is_empty() || key_id != self.key_id {
-            // The account's hosts and other devices need the new key.
+            // The account's hosts and other devices need the new key, and the ends of links.
             turn.account.request();
             self.key_id = key_id;
         }
         Ok(())
-    }
-
-    /// Ends the links that are due. This runs only after a message from the host, because a dead connection
-    /// still counts as level after a suspend.
-    fn end_links(&mut self, replica: &mut Replica, turn: &mut Turn<'_>) {
-        if !self.has_all_versions(replica)
-            || self.links_checked_revision == Some(replica.store().revision())
-        {
-            return;
-        }
-        let closings = turn.shared.entry(self.id).and_then(|entry| match entry {
-            Some(entry) => Invites::new(turn.shared).end_links(&entry, replica),
-            None => Ok(Vec::new()),
-        });
-        match closings {
-            Ok(closings) if closings.is_empty() => {}
-            // The account's hosts must stop serving the links.
-            Ok(_) => turn.account.request(),
-            Err(error) => turn.shared.notify(Notice::Failed(error)),
-        }
-        self.links_checked_revision = Some(replica.store().revision());
     }
 
     fn unresponsive_at(&mut self) -> Option<Instant> {
