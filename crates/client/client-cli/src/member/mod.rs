@@ -84,6 +84,16 @@ impl MemberArgs {
         }
     }
 
+    /// Whether the command fails unless it can first [catch up](minca_client::SpaceHandle::catch_up).
+    pub fn must_catch_up(&self) -> bool {
+        match &self.command {
+            Command::Invite(invites::InviteCommand::Close(args)) => !args.no_sync,
+            Command::Role(roles::RoleCommand::Leave(args)) => !args.options.no_sync,
+            Command::StepDown(args) => !args.no_sync,
+            _ => false,
+        }
+    }
+
     /// Whether the command adds an account to the data folder, so that `--account` is a new name.
     pub fn adds_account(&self) -> bool {
         matches!(self.command, Command::Init(_) | Command::Recover(_))
@@ -147,7 +157,7 @@ enum Command {
     /// Leave a space, and delete it from this account's devices.
     Leave(membership::LeaveArgs),
     /// Step down as a founder of a space.
-    StepDown(CommonArgs),
+    StepDown(membership::ResignArgs),
     /// Rotate or share a space's key, or revoke a device key.
     #[command(subcommand)]
     Key(keys::KeyCommand),
@@ -192,14 +202,14 @@ async fn dispatch(args: &MemberArgs, out: output::Output<'_>) -> Result<()> {
         Command::Host(args) => hosts::run(client()?, args, out).await,
         Command::Access(args) => show::show(&folder()?, args, out),
         Command::Define(args) => collections::define(&folder()?, args, out),
-        Command::Role(args) => roles::run(client()?.folder(), args, out),
+        Command::Role(args) => roles::run(&client()?, args, out).await,
         Command::Invite(args) => invites::run(client()?, args, out).await,
         Command::Key(args) => keys::run(client()?.folder(), args, out),
         Command::Relays(args) => relays_and_keepers::relays(&folder()?, args, out),
         Command::Keepers(args) => relays_and_keepers::keepers(&folder()?, args, out),
         Command::Remove(args) => membership::remove(&client()?, args, out).await,
         Command::Leave(args) => membership::leave(client()?, args, out).await,
-        Command::StepDown(args) => membership::step_down(client()?.folder(), args, out),
+        Command::StepDown(args) => membership::step_down(&client()?, args, out).await,
         Command::Succeed(args) => membership::succeed(&folder()?, args, out),
         Command::Profile(args) => membership::profile(&folder()?, args, out),
     }

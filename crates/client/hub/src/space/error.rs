@@ -174,7 +174,7 @@ impl fmt::Display for Warning {
             Warning::Withdrawn { author, batches } => write!(
                 f,
                 "head no longer includes {batches} change(s) by {author}, because the account was \
-                 removed or its device was revoked or copied"
+                 removed, its invite was closed, or its device was revoked or copied"
             ),
         }
     }

@@ -224,6 +224,9 @@ pub enum ClientError {
          release 0.2.0 has written first needs a sync from a device of the account"
     )]
     AccountNotInBackup(std::path::PathBuf),
+    /// The space has no host, and this mirror is unplugged or unreadable.
+    #[error("the mirror {0} could not be read: connect its drive")]
+    MirrorNotRead(std::path::PathBuf),
 
     /// The text is not a valid invite or link.
     #[error("invalid invite: {0}")]

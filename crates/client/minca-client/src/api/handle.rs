@@ -319,6 +319,16 @@ impl SpaceHandle {
         Box::pin(SpaceSync::new(&self.shared).sync(self.id, &[])).await
     }
 
+    /// Exchanges versions, but no files, and fails unless this device then has all versions of a host. A space
+    /// without a host needs those of all its mirrors. Call this before an access change that withdraws the
+    /// versions that it has not seen (03 §4.3).
+    ///
+    /// # Errors
+    /// A host's error, [`ClientError::MirrorNotRead`](super::ClientError::MirrorNotRead) or a local failure.
+    pub async fn catch_up(&self) -> Result<()> {
+        Box::pin(SpaceSync::new(&self.shared).catch_up(self.id)).await
+    }
+
     /// Returns once a host has all of the space's writes and files, including those made while this waits.
     ///
     /// If the space syncs in the background, this waits for as long as the device is offline or the host

@@ -156,19 +156,7 @@ impl<'a> Invites<'a> {
 
     /// See [`Members::close_invite_without_sync`](super::Members::close_invite_without_sync).
     pub(super) fn close_invite(self, space: ContentId, invite: &str) -> Result<Closing> {
-        let invite = invite.trim();
-        let (key, topic) = match parse_any_invite(invite) {
-            _ if invite.starts_with("did:key:") => (invite.to_owned(), None),
-            Ok(AnyInvite::Short(link)) => (key_of(&link.invite_secret()), Some(link.topic())),
-            Ok(AnyInvite::Long(invite)) if invite.space_id() != space.to_string() => {
-                return Err(ClientError::OtherSpace);
-            }
-            Ok(AnyInvite::Long(invite)) => (
-                key_of(invite.secret().ok_or(ClientError::ViewOnlyInvite)?),
-                None,
-            ),
-            Err(error) => return Err(error.into()),
-        };
+        let (key, topic) = identify_invite(space, invite)?;
         let replica = self.shared.open(&self.shared.user_space(space)?)?;
         let mut replica = replica.lock();
         let registry = self.shared.registry()?;
@@ -187,6 +175,21 @@ impl<'a> Invites<'a> {
             link.delete(registry, UnixTime::now())?;
         }
         Ok(closing)
+    }
+
+    /// Returns whether one of the space's links has expired or has a replaced key.
+    pub(super) fn has_due_links(self, entry: &SpaceEntry) -> Result<bool> {
+        let Some(registry) = self.shared.registry()? else {
+            return Ok(false);
+        };
+        let links = links::list(&registry.lock(), entry.space.id());
+        if links.is_empty() {
+            return Ok(false);
+        }
+        let replica = self.shared.open(entry)?;
+        let replica = replica.lock();
+        let now = UnixTime::now();
+        Ok(links.iter().any(|link| link.has_ended(&replica, now)))
     }
 
     /// Closes the invites of the links that expired or whose key was replaced, and deletes their
@@ -318,6 +321,23 @@ impl<'a> Invites<'a> {
             Ok((places, refusals))
         }
     }
+}
+
+/// Returns the key of an invite that is given as its text, its short link or its key, and a link's topic.
+pub(super) fn identify_invite(space: ContentId, invite: &str) -> Result<(String, Option<String>)> {
+    let invite = invite.trim();
+    Ok(match parse_any_invite(invite) {
+        _ if invite.starts_with("did:key:") => (invite.to_owned(), None),
+        Ok(AnyInvite::Short(link)) => (key_of(&link.invite_secret()), Some(link.topic())),
+        Ok(AnyInvite::Long(invite)) if invite.space_id() != space.to_string() => {
+            return Err(ClientError::OtherSpace);
+        }
+        Ok(AnyInvite::Long(invite)) => (
+            key_of(invite.secret().ok_or(ClientError::ViewOnlyInvite)?),
+            None,
+        ),
+        Err(error) => return Err(error.into()),
+    })
 }
 
 /// Closes an invite. Returns `None` if it is already closed.

@@ -7,9 +7,9 @@ use minca_record::did::Did;
 use minca_record::json::Object;
 use minca_record::version::Version;
 
-use super::invites::Invites;
+use super::invites::{Invites, identify_invite};
 use super::shared::Shared;
-use super::{ClientError, Closing, CreatedInvite, Result, SpaceHandle, SyncOutcome};
+use super::{ClientError, Closing, CreatedInvite, Notice, Result, SpaceHandle};
 use crate::replica::access::{self, RoleDraft};
 use crate::replica::{Member, OpenInvite, Profile, Replica, Role, cutoff};
 
@@ -166,21 +166,19 @@ impl<'a> Members<'a> {
     }
 
     /// Closes an invite, given as its text, its short link or its key. The call syncs first, so that the accounts
-    /// that have joined with the invite stay members.
+    /// that have joined with the invite stay members. It then syncs again to send the closing, and reports a
+    /// failure of that sync as a [notice](crate::Notice).
     ///
     /// # Errors
-    /// A sync error if the space has hosts, and this device cannot download the versions of any of them. Otherwise
-    /// the errors of [`close_invite_without_sync`](Members::close_invite_without_sync).
+    /// The errors of [`SpaceHandle::catch_up`] and of [`close_invite_without_sync`](Members::close_invite_without_sync).
     pub async fn close_invite(self, invite: &str) -> Result<Closing> {
-        let outcomes = self.space.sync().await?;
-        if !outcomes.iter().any(SyncOutcome::has_all_versions) {
-            for outcome in outcomes {
-                if !matches!(outcome.result, Err(ClientError::NoHost)) {
-                    outcome.result?;
-                }
-            }
+        identify_invite(self.space.id(), invite)?;
+        self.space.catch_up().await?;
+        let closing = self.close_invite_without_sync(invite)?;
+        if let Err(error) = self.space.catch_up().await {
+            self.shared.notify(Notice::Failed(error));
         }
-        self.close_invite_without_sync(invite)
+        Ok(closing)
     }
 
     /// Closes an invite without a network. **This undoes every join with the invite that this device has not

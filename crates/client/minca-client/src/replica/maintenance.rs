@@ -58,8 +58,8 @@ pub enum MaintenanceEvent {
         /// The record keys, sorted.
         keys: Vec<String>,
     },
-    /// This device's writes to these records do not count, because its key was revoked or its account had lost
-    /// access. They are not written again. This is reported once.
+    /// This device's writes to these records do not count, because its key was revoked, its account had lost
+    /// access, or its join was undone. They are not written again. This is reported once.
     WritesWithdrawn {
         /// The record keys, sorted.
         keys: Vec<String>,
@@ -107,7 +107,7 @@ impl fmt::Display for MaintenanceEvent {
             ),
             MaintenanceEvent::WritesWithdrawn { keys } => write!(
                 f,
-                "This device's changes to {} do not count, because it had lost access when it made them: {}",
+                "This device's changes to {} do not count, because a removal, a revocation or the closing of its invite withdrew them: {}",
                 plural(keys.len(), "record"),
                 keys.join(", ")
             ),

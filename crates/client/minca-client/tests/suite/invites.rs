@@ -1,6 +1,7 @@
 //! The closing of an invite, which undoes every join that the closing device has not received (03 §4.3).
 
 use minca_client::{Client, DEFAULT_LINK_LIFETIME, SpaceHandle};
+use testkit::eventually;
 
 use crate::support::clients::{founder, publish, texts};
 
@@ -64,6 +65,7 @@ async fn the_background_sync_keeps_the_guests_of_an_ended_link() {
     let on_phone = fixture.open_on_phone();
     on_phone.members().change_key().unwrap();
     fixture.phone.start_syncing().unwrap();
+    eventually!(on_phone.members().open_invites().unwrap().is_empty());
     on_phone.until_synced().await.unwrap();
     fixture.assert_closed_with_the_guest_kept(&on_phone).await;
 }
@@ -77,7 +79,6 @@ async fn closing_an_invite_keeps_its_guests() {
         .close_invite(&fixture.link)
         .await
         .unwrap();
-    on_phone.until_synced().await.unwrap();
     fixture.assert_closed_with_the_guest_kept(&on_phone).await;
 }
 

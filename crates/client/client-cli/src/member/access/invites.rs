@@ -25,7 +25,7 @@ pub(crate) enum InviteCommand {
     },
     /// Print a view-only invite. It cannot be closed, but ends when a private space's key changes.
     View(CreateArgs),
-    /// Sync, and then close an invite.
+    /// Close an invite, with a sync before and after.
     Close(CloseArgs),
 }
 
@@ -51,7 +51,7 @@ pub(crate) struct CloseArgs {
     invite: String,
     /// Do not sync first. An account whose join this device lacks loses its role and its writes.
     #[arg(long)]
-    no_sync: bool,
+    pub(crate) no_sync: bool,
     #[command(flatten)]
     common: CommonArgs,
 }
@@ -134,17 +134,22 @@ async fn close(client: &Client, args: &CloseArgs, out: Output<'_>) -> Result<()>
              this device has not received",
         ),
     })?;
+    let reminder = if args.no_sync || !handle.unconfirmed_writes()?.is_empty() {
+        format!("\n{SAVED_LOCALLY}")
+    } else {
+        String::new()
+    };
     let (outcome, message) = match closing {
         Closing::Closed(key) => (
             "closed",
-            format!("Closed the invite {key}{still_readable}\n{SAVED_LOCALLY}"),
+            format!("Closed the invite {key}{still_readable}{reminder}"),
         ),
         Closing::AlreadyClosed => ("alreadyClosed", "The invite was already closed.".to_owned()),
         Closing::LinkWithdrawn => (
             "linkWithdrawn",
             format!(
                 "Withdrew the link. Its copies in mailboxes work until it expires or you run \
-                     `{MEMBER} key change`.\n{SAVED_LOCALLY}"
+                     `{MEMBER} key change`.{reminder}"
             ),
         ),
     };

@@ -11,13 +11,21 @@ use crate::member::args::{CommonArgs, parse_account, parse_space_id};
 use crate::member::hints::print_notices;
 use crate::member::output::{Output, display_name, print_json};
 use minca_client::advanced::replica::cutoff;
-use minca_client::{Client, ClientError, MemberFolder, Removal, access};
+use minca_client::error::WriteError;
+use minca_client::{Client, ClientError, MemberFolder, Members, Removal, Removed, Version, access};
 
 /// `holdfast member remove`
 #[derive(Clone, Debug, Args)]
 pub(crate) struct RemoveArgs {
     /// The account's DID.
     account: String,
+    #[command(flatten)]
+    options: RemovalArgs,
+}
+
+/// The options of a command that takes access from another account.
+#[derive(Clone, Debug, Args)]
+pub(super) struct RemovalArgs {
     /// Also withdraw everything that the account wrote before seeing this change.
     #[arg(long)]
     without_cutoff: bool,
@@ -28,6 +36,43 @@ pub(crate) struct RemoveArgs {
     common: CommonArgs,
 }
 
+impl RemovalArgs {
+    /// Calls `reduce` on the selected space. Returns the space, opened for the report, and the new versions.
+    pub(super) async fn apply(
+        &self,
+        client: &Client,
+        reduce: impl AsyncFnOnce(Members<'_>, Removal) -> Result<Removed, ClientError>,
+        out: Output<'_>,
+    ) -> Result<(SpaceEditor, Result<Vec<Version>, WriteError>)> {
+        let folder = client.folder();
+        let space = client.space(self.common.selector.find(folder)?.space.id())?;
+        let options = Removal {
+            skip_sync: self.no_sync,
+            withdraw_all_writes: self.without_cutoff,
+        };
+        let removed = reduce(space.members(), options).await;
+        drop(space);
+        print_notices(client, self.common.json, out)?;
+        let mut editor = SpaceEditor::open(folder, &self.common)?;
+        let result = match removed {
+            Ok(removed) => {
+                if !removed.was_synced && !self.no_sync {
+                    editor.warn([NOT_SYNCED.to_owned()]);
+                }
+                Ok(removed.written)
+            }
+            Err(ClientError::Write(error)) => Err(error),
+            Err(error) => {
+                return Err(error).context("nothing was changed: try again, or pass --no-sync");
+            }
+        };
+        Ok((editor, result))
+    }
+}
+
+const NOT_SYNCED: &str = "This device could not sync first, so the account's writes that it lacks are \
+    withdrawn. A removal also undoes the joins with that account's invite that this device lacks";
+
 /// `holdfast member leave`
 #[derive(Clone, Debug, Args)]
 pub(crate) struct LeaveArgs {
@@ -36,6 +81,32 @@ pub(crate) struct LeaveArgs {
     force: bool,
     #[command(flatten)]
     common: CommonArgs,
+}
+
+/// The options of a command with which the account gives up a role or its founder status.
+#[derive(Clone, Debug, Args)]
+pub(crate) struct ResignArgs {
+    /// Do not sync first. The writes of the account's other devices that this device lacks are withdrawn.
+    #[arg(long)]
+    pub(crate) no_sync: bool,
+    #[command(flatten)]
+    common: CommonArgs,
+}
+
+impl ResignArgs {
+    /// Syncs the space, unless the options forbid that, and opens it.
+    pub(super) async fn open(&self, client: &Client, out: Output<'_>) -> Result<SpaceEditor> {
+        if !self.no_sync {
+            let space = self.common.selector.find(client.folder())?.space.id();
+            let synced = client.space(space)?.catch_up().await;
+            print_notices(client, self.common.json, out)?;
+            synced.context(
+                "nothing was changed: try again, or pass --no-sync, which withdraws the account's \
+                 writes that this device has not received",
+            )?;
+        }
+        SpaceEditor::open(client.folder(), &self.common)
+    }
 }
 
 /// `holdfast member succeed`
@@ -58,32 +129,13 @@ pub(crate) struct ProfileArgs {
 
 pub(crate) async fn remove(client: &Client, args: &RemoveArgs, out: Output<'_>) -> Result<()> {
     let folder = client.folder();
-    let space = client.space(args.common.selector.find(folder)?.space.id())?;
     let account = parse_account(folder, &args.account)?;
     ensure!(
         account != folder.account().did(),
         "cannot remove your own account: use `holdfast member leave`"
     );
-    let options = Removal {
-        skip_sync: args.no_sync,
-        withdraw_all_writes: args.without_cutoff,
-    };
-    let removed = space.members().remove(&account, options).await;
-    drop(space);
-    print_notices(client, args.common.json, out)?;
-    let mut editor = SpaceEditor::open(folder, &args.common)?;
-    let result = match removed {
-        Ok(removed) => {
-            if !removed.was_synced && !args.no_sync {
-                editor.warn(["This device could not sync first, so the account's writes that it lacks are withdrawn. So are the joins with that account's invite that it lacks".to_owned()]);
-            }
-            Ok(removed.written)
-        }
-        Err(ClientError::Write(error)) => Err(error),
-        Err(error) => {
-            return Err(error).context("the account was not removed: try again, or pass --no-sync");
-        }
-    };
+    let remove = async |members: Members<'_>, options| members.remove(&account, options).await;
+    let (mut editor, result) = args.options.apply(client, remove, out).await?;
     let written = result.as_deref().unwrap_or_default();
     editor.warn(warnings::for_removal(&editor.state(), written));
     editor.report(&Action::new("Removed", "removing", account), result, out)
@@ -112,8 +164,9 @@ pub(crate) async fn leave(client: Client, args: &LeaveArgs, out: Output<'_>) -> 
     Ok(())
 }
 
-pub(crate) fn step_down(folder: &MemberFolder, args: &CommonArgs, out: Output<'_>) -> Result<()> {
-    let mut editor = SpaceEditor::open(folder, args)?;
+pub(crate) async fn step_down(client: &Client, args: &ResignArgs, out: Output<'_>) -> Result<()> {
+    let folder = client.folder();
+    let mut editor = args.open(client, out).await?;
     let account = folder.account().did();
     let state = editor.state();
     editor.warn(warnings::for_departing_founder(&state, &account));

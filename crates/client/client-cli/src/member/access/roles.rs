@@ -2,19 +2,19 @@
 
 use anyhow::{Context, Result, ensure};
 use clap::{Args, Subcommand};
-use clock::UnixTime;
 use minca_record::command::is_command;
 use minca_record::constitution::is_role_name;
-use minca_record::json::{MAX_MESSAGE_DEPTH, Object, Value, from_slice};
+use minca_record::json::{MAX_MESSAGE_DEPTH, Value, from_slice};
 use minca_record::policy::Policy;
 
 use super::editor::{Action, SpaceEditor};
+use super::membership::{RemovalArgs, ResignArgs};
 use super::warnings;
 use crate::member::args::{CommonArgs, parse_account};
 use crate::member::output::Output;
 use minca_client::access::{self, Grant, RoleDraft};
 use minca_client::advanced::replica::cutoff;
-use minca_client::{MemberFolder, SystemRandomness};
+use minca_client::{Client, MemberFolder, Members, SystemRandomness};
 
 /// `holdfast member role`
 #[derive(Clone, Debug, Subcommand)]
@@ -66,11 +66,8 @@ pub(crate) struct UnassignArgs {
     account: String,
     /// The role.
     role: String,
-    /// Also withdraw everything that the account wrote before seeing this change.
-    #[arg(long)]
-    without_cutoff: bool,
     #[command(flatten)]
-    common: CommonArgs,
+    options: RemovalArgs,
 }
 
 /// `holdfast member role leave`
@@ -79,15 +76,16 @@ pub(crate) struct LeaveRoleArgs {
     /// The role.
     role: String,
     #[command(flatten)]
-    common: CommonArgs,
+    pub(crate) options: ResignArgs,
 }
 
-pub(crate) fn run(folder: &MemberFolder, command: &RoleCommand, out: Output<'_>) -> Result<()> {
+pub(crate) async fn run(client: &Client, command: &RoleCommand, out: Output<'_>) -> Result<()> {
+    let folder = client.folder();
     match command {
         RoleCommand::Define(args) => define(folder, args, out),
         RoleCommand::Assign(args) => assign(folder, args, out),
-        RoleCommand::Unassign(args) => unassign(folder, args, out),
-        RoleCommand::Leave(args) => leave(folder, args, out),
+        RoleCommand::Unassign(args) => unassign(client, args, out).await,
+        RoleCommand::Leave(args) => leave(client, args, out).await,
     }
 }
 
@@ -154,19 +152,11 @@ fn assign(folder: &MemberFolder, args: &AssignArgs, out: Output<'_>) -> Result<(
     editor.apply(&action, write, out)
 }
 
-fn unassign(folder: &MemberFolder, args: &UnassignArgs, out: Output<'_>) -> Result<()> {
-    let mut editor = SpaceEditor::open(folder, &args.common)?;
-    let account = parse_account(folder, &args.account)?;
-    let cutoff = if args.without_cutoff {
-        Object::new()
-    } else {
-        cutoff::for_account(&editor.replica, &account)
-    };
-    let result =
-        editor
-            .replica
-            .reductions()
-            .unassign_role(&account, &args.role, cutoff, UnixTime::now());
+async fn unassign(client: &Client, args: &UnassignArgs, out: Output<'_>) -> Result<()> {
+    let account = parse_account(client.folder(), &args.account)?;
+    let unassign =
+        async |members: Members<'_>, options| members.unassign(&account, &args.role, options).await;
+    let (mut editor, result) = args.options.apply(client, unassign, out).await?;
     let action = Action::new(
         "Unassigned",
         "unassigning",
@@ -175,9 +165,9 @@ fn unassign(folder: &MemberFolder, args: &UnassignArgs, out: Output<'_>) -> Resu
     editor.report(&action, result, out)
 }
 
-fn leave(folder: &MemberFolder, args: &LeaveRoleArgs, out: Output<'_>) -> Result<()> {
-    let mut editor = SpaceEditor::open(folder, &args.common)?;
-    let account = folder.account().did();
+async fn leave(client: &Client, args: &LeaveRoleArgs, out: Output<'_>) -> Result<()> {
+    let mut editor = args.options.open(client, out).await?;
+    let account = client.account().did();
     let cutoff = cutoff::for_account(&editor.replica, &account);
     let write = access::unassign(&account.to_string(), &args.role, cutoff);
     let action = Action::new("Left", "leaving", format!("the role {}", args.role));

@@ -396,3 +396,20 @@ fn a_drive_restores_a_pruned_folder() {
     let tree = alice.tree();
     replace_device(&setup, alice, "alice-2").assert_tree(&tree);
 }
+
+#[test]
+fn closing_an_invite_keeps_a_member_whose_join_is_only_on_the_drive() {
+    let setup = Setup::new();
+    let alice = &setup.alice;
+    let invite = alice.invite();
+    let bob = setup.join("bob", &invite);
+    bob.write("work", "work");
+    bob.sync();
+    let close = ["member", "invite", "close", &invite];
+    setup.unplug();
+    assert_contains(&failure(&mut alice.command(&close)), "connect its drive");
+    setup.plug_in();
+    alice.run(&close);
+    sync_all(&[alice, &bob]);
+    assert_eq!(alice.read("work").unwrap(), "work");
+}

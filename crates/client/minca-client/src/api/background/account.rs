@@ -1,4 +1,4 @@
-//! The account's part of the background task: its list of spaces, its passes and its hosts' notices.
+//! The account's part of the background task: its list of spaces, its passes, its links and its hosts' notices.
 
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -12,6 +12,7 @@ use tokio::time::Instant;
 use crate::api::account_sync::AccountSync;
 use crate::api::host_notices::HostWarnings;
 use crate::api::shared::Shared;
+use crate::api::sync::SpaceSync;
 use crate::api::transfers::PassAge;
 use crate::api::{Notice, Result, Session};
 use crate::folder::entry::SpaceEntry;
@@ -108,13 +109,19 @@ impl AccountSchedule {
 
 async fn sync(shared: &Shared, open: Vec<(ContentId, Vec<String>)>) -> Result<PassAge> {
     let pass_age = Box::pin(AccountSync::new(shared).sync_account()).await?;
+    let mut has_ended_links = false;
     for (space, nodes) in open {
-        let Some(entry) = shared.entry(space)? else {
+        let Some(mut entry) = shared.entry(space)? else {
             continue;
         };
         for node in nodes {
             Box::pin(HostWarnings::new(shared).check_space(&entry, &node)).await?;
         }
+        has_ended_links |= Box::pin(SpaceSync::new(shared).end_due_links(&mut entry)).await?;
+    }
+    if has_ended_links {
+        // The account's hosts must stop serving the links.
+        Box::pin(AccountSync::new(shared).sync_account()).await?;
     }
     Ok(pass_age)
 }

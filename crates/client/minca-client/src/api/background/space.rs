@@ -405,7 +405,7 @@ impl SyncedSpace {
         let written = SpaceSync::new(turn.shared).maintain(&mut entry, replica)?;
         let key_id = key_id(replica);
         if !written.is_empty() || key_id != self.key_id {
-            // The account's hosts and other devices need the new key, and the ends of links.
+            // The account's hosts and other devices need the new key. The account's sync also ends the links.
             turn.account.request();
             self.key_id = key_id;
         }

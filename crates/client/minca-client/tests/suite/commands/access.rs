@@ -172,7 +172,6 @@ async fn invite_admits_members_until_it_is_closed() {
 
     let output = group.run(0, &["invite", "close", &invite]).await;
     assert!(output.contains(&key));
-    group.sync(&[0]).await;
     let late = group.join(&invite).await;
     let (output, result) = run_with_output(&group.folders[late], &["sync"]).await;
     assert!(result.is_err());

@@ -51,18 +51,6 @@ async fn repeated_change_prints_a_warning() {
 }
 
 #[tokio::test]
-async fn an_invite_is_closed_without_a_sync_only_on_request() {
-    let group = TestGroup::found(&["--public"]).await;
-    let (_, key) = group.invite(0, "editor").await;
-    group.host.forget_space().await;
-    let close = ["invite", "close", &key, "--no-sync"];
-    let output = group.run_err(0, &close[..3]).await;
-    assert!(output.contains("pass --no-sync"), "{output}");
-    let output = group.run(0, &close).await;
-    assert!(output.contains("Closed the invite"), "{output}");
-}
-
-#[tokio::test]
 async fn ineffective_role_definition_prints_a_warning() {
     let group = TestGroup::found(&["--public"]).await;
     let define = ["role", "define", "a", "--grant"];

@@ -9,3 +9,4 @@ mod hosts;
 mod own_copy;
 mod partial_hosts;
 mod registry;
+mod sync_first;
