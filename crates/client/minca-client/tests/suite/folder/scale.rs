@@ -22,7 +22,8 @@ fn cost_of_a_visit(shared: &SharedFolder) -> usize {
         let range = RecordRange {
             order,
             is_descending: true,
-            after: Some((UnixTime::now(), "z")),
+            // The cursor sorts after every key. A random key can start with `z`.
+            after: Some((UnixTime::now(), "~")),
             limit: PAGE_SIZE,
         };
         assert_eq!(replica.records_in("app.note", range).len(), PAGE_SIZE);
