@@ -6,7 +6,7 @@ use tempfile::TempDir;
 use testkit::eventually;
 
 use crate::support::{
-    FREE_HOSTING, Kit, create_link, member, recover, register_secrets, try_member,
+    FREE_HOSTING, Kit, create_link, member, recover, register_secrets, run_member, try_member,
 };
 
 #[path = "../../../crates/client/minca-client/examples/share_notes.rs"]
@@ -149,6 +149,30 @@ async fn key_changes_after_a_guest_leaves() {
     assert!(member(owner, &["list"]).await.contains("goodbye"));
     assert_eq!(access(owner).await["keys"].as_array().unwrap().len(), 2);
     assert_eq!(open_invites(owner).await, 0);
+    fixture.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_only_subscriber_leaves_only_by_force_and_the_others_learn_the_remedy() {
+    let fixture = Box::pin(Fixture::start(&[])).await;
+    let owner = &fixture.owner;
+    let guest = fixture.folder("guest");
+    join(&guest, &create_link(owner, &["open", "editor"]).await).await;
+    for command in ["leave", "step-down"] {
+        let error = try_member(owner, &[command]).await.unwrap_err().to_string();
+        assert!(error.contains("last host"), "{error}");
+    }
+    member(owner, &["leave", "--force"]).await;
+
+    let url = fixture.kit.http_url();
+    let sync = async || {
+        let mut out = Vec::new();
+        let result = run_member(&guest, &["sync"], &mut out).await;
+        result.is_err() && String::from_utf8_lossy(&out).contains(&format!("host use {url}"))
+    };
+    eventually!(sync().await);
+    member(&guest, &["host", "use", &url]).await;
+    member(&guest, &["sync"]).await;
     fixture.finish().await;
 }
 

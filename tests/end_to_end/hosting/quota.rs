@@ -1,15 +1,17 @@
 //! An account exceeds its storage quota and recovers by deleting records.
 
 use std::path::Path;
+use std::time::Duration;
 
 use holdfast::admin_client::AdminClient;
 use hyper::Method;
+use minca_client::Client;
 use serde_json::{Value, json};
 use testkit::eventually;
 
 use crate::support::{
-    FREE_HOSTING, Kit, Operator, member, open_folder, output_text, recover, register_secrets,
-    restart_after_sql, run_holdfast, run_member, try_member,
+    FREE_HOSTING, Kit, Operator, create_link, member, open_folder, output_text, recover,
+    register_secrets, restart_after_sql, run_holdfast, run_member, try_member,
 };
 
 /// The subscription's status, as signed by the host.
@@ -141,6 +143,54 @@ async fn an_account_at_its_ceiling_is_told_and_syncs_once_there_is_room() {
 
     set_quota(&kit, subscription, 2_000_000).await;
     member(&device, &["sync", "--timeout", "60"]).await;
+    kit.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_who_has_filled_the_ceiling_and_keeps_writing_can_be_removed() {
+    let mut kit = Kit::start_with(&[FREE_HOSTING, &["--space-idle-timeout=1s"]].concat()).await;
+    let temporary = tempfile::tempdir().unwrap();
+    let [owner, hostile] = ["owner", "hostile"].map(|name| temporary.path().join(name));
+    member(&owner, &["init"]).await;
+    member(&owner, &["found", "Notes"]).await;
+    member(&owner, &["host", "use", &kit.http_url()]).await;
+    member(
+        &hostile,
+        &["join", &create_link(&owner, &["open", "editor"]).await],
+    )
+    .await;
+    member(&hostile, &["sync"]).await;
+    register_secrets(&mut kit, &owner);
+    let subscription = status(&owner).await["subscription"].take();
+    set_quota(&kit, subscription.as_str().unwrap(), 1_000_000).await;
+    eventually!(kit.metrics().await.contains("minca_host_open_spaces 0\n"));
+
+    let client = Client::new(open_folder(&hostile));
+    let space = client.space(client.spaces().unwrap()[0].id()).unwrap();
+    client.set_timeout(Duration::from_secs(3));
+    // Smaller and smaller records take the remaining room.
+    for (length, count) in [(400_000, 10), (10_000, 60), (1, 40)] {
+        for _ in 0..count {
+            space.create("app.note", "x".repeat(length).into()).unwrap();
+        }
+        space.until_synced().await.ok();
+    }
+    assert!(!space.unconfirmed_writes().unwrap().is_empty());
+    client.start_syncing().unwrap();
+    let flood = async {
+        loop {
+            space.create("app.note", "more".into()).unwrap();
+            tokio::task::yield_now().await;
+        }
+    };
+    let account = client.account().did().to_string();
+    let remove = ["remove", &account, "--force"];
+    let output = tokio::select! {
+        output = member(&owner, &remove) => output,
+        () = flood => unreachable!(),
+    };
+    assert!(output.contains("Confirmed by"), "{output}");
+    drop((space, client));
     kit.finish().await;
 }
 

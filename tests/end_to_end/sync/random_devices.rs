@@ -13,7 +13,7 @@ use std::time::Duration;
 use minca_client::files::content_length;
 use minca_client::json::Object;
 use minca_client::{
-    Client, ContentId, DataFolder, Edit, HostInfo, Record, Removal, SpaceHandle, Visibility,
+    Client, ContentId, DataFolder, Edit, HostInfo, Record, ReduceOptions, SpaceHandle, Visibility,
 };
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
@@ -258,9 +258,9 @@ impl World {
         }
         let mut guest = self.devices.remove(GUEST);
         guest.sync().await;
-        let options = Removal {
+        let options = ReduceOptions {
             skip_sync: self.rng.random_bool(0.7),
-            ..Removal::default()
+            ..ReduceOptions::default()
         };
         let members = self.devices[LAPTOP].space().members();
         members

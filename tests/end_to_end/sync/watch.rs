@@ -6,7 +6,7 @@ use std::time::Duration;
 use holdfast::admin_client::AdminClient;
 use hyper::Method;
 use minca_client::{
-    Account, Client, DataFolder, Event, Events, HostInfo, MemberFolder, Notice, Removal,
+    Account, Client, DataFolder, Event, Events, HostInfo, MemberFolder, Notice, ReduceOptions,
     SpaceHandle, SyncState, SystemRandomness, Visibility,
 };
 use minca_record::content_id::ContentId;
@@ -327,7 +327,7 @@ async fn a_removed_member_is_told_and_the_others_continue() {
     alice
         .space(space)
         .members()
-        .remove(&guest, Removal::default())
+        .remove(&guest, ReduceOptions::default())
         .await
         .unwrap();
     write(&alice, space, "not for Bob");

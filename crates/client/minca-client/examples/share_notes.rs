@@ -6,7 +6,7 @@ use std::path::Path;
 
 use anyhow::{Result, ensure};
 use minca_client::{
-    Account, Client, DEFAULT_LINK_LIFETIME, DataFolder, HostInfo, Removal, SyncOutcome,
+    Account, Client, DEFAULT_LINK_LIFETIME, DataFolder, HostInfo, ReduceOptions, SyncOutcome,
     SystemRandomness, Visibility,
 };
 use serde::{Deserialize, Serialize};
@@ -57,7 +57,10 @@ pub(crate) async fn share_notes(url: &str) -> Result<usize> {
 
     // Removing Bob first fetches his note, and then changes the space's key.
     let guest = bob.account().did();
-    notes.members().remove(&guest, Removal::default()).await?;
+    notes
+        .members()
+        .remove(&guest, ReduceOptions::default())
+        .await?;
     notes.collection(NOTES).create(&note("not for Bob"))?;
     notes.until_synced().await?;
     ensure!(

@@ -22,7 +22,8 @@
 //! | Attach and download [`files`] | [`Collection::create_with_file`], [`SpaceHandle::add_file`], [`SpaceHandle::load_file`] |
 //! | Share a space | [`Members::invite_link`], [`Client::join`], [`Members::close_invite`] |
 //! | Show members, their names and open invites | [`Members::list`], [`Members::open_invites`], [`Members::set_profile`], [`Members::profiles`], [`Record::author`] |
-//! | End a membership | [`SpaceHandle::leave`], [`Members::remove`] |
+//! | End a membership | [`SpaceHandle::leave`], [`Members::remove`], [`Members::step_down`] |
+//! | Revoke a lost device's key | [`Members::revoke_key`] |
 //! | Manage roles | [`Members::roles`], [`Members::define_role`], [`Members::assign`], [`Members::unassign`] |
 //! | Ask whether this account may do something | [`SpaceHandle::may`] |
 //! | Found a space with several founders or other roles | [`Client::found_with`] |
@@ -80,15 +81,15 @@ pub use {
     },
     api::{
         Client, ClientError, Closing, CreatedInvite, DEFAULT_LINK_LIFETIME, Event, Events,
-        HostInfo, Hosts, Members, Notice, Removal, Removed, SpaceHandle, SyncOutcome, SyncState,
-        SyncStats,
+        HostInfo, Hosts, Members, Notice, Obstacle, ReduceOptions, Reduced, SpaceHandle,
+        SyncOutcome, SyncState, SyncStats,
     },
     clock::UnixTime,
     folder::{AccountSummary, DataFolder, MemberFolder},
     identity::Account,
     identity::randomness::{Randomness, SystemRandomness},
     minca_record::{content_id::ContentId, did::Did, json, version::Version},
-    replica::{Edit, MaintenanceEvent, Order, Profile, Record, Write, access},
+    replica::{Edit, LossCause, MaintenanceEvent, Order, Profile, Record, Write, access},
     space::{OpenedBody, Space, Visibility},
     typed::{from_body, to_body},
 };

@@ -33,6 +33,13 @@ impl SpaceSelector {
         self.space.is_some()
     }
 
+    /// Returns whether the command applies to the space `id`, if that is the default space.
+    pub(super) fn selects(&self, id: &str) -> bool {
+        self.space
+            .as_ref()
+            .is_none_or(|prefix| id.starts_with(prefix))
+    }
+
     pub(super) fn find(&self, folder: &MemberFolder) -> Result<SpaceEntry> {
         let mut spaces = folder.spaces()?;
         match self.space.as_ref().or(default_space()) {
@@ -61,7 +68,7 @@ impl SpaceSelector {
 
 /// The arguments that most commands share.
 #[derive(Clone, Debug, Args)]
-pub(super) struct CommonArgs {
+pub(crate) struct CommonArgs {
     #[command(flatten)]
     pub(super) selector: SpaceSelector,
     /// Print the result as JSON.

@@ -7,7 +7,7 @@ use super::program::Advice;
 use minca_client::advanced::connection::{ConnectError, DialError};
 use minca_client::advanced::hosts::api::CallError;
 use minca_client::subscription::{HostNotice, Subscriber, Warning};
-use minca_client::{Client, ClientError, Notice};
+use minca_client::{Client, ClientError, MaintenanceEvent, Notice, Obstacle};
 use minca_hosting::retention::Cause;
 
 const CHECK_URL: &str = "Check that the URL is that of a host that accepts subscriptions";
@@ -59,6 +59,14 @@ pub(super) fn describe_notice(notice: &Notice) -> String {
                  `holdfast member host leave {url}`"
             );
             escape_control(&format!("{notice} {}.", Advice(&remedy)))
+        }
+        Notice::Maintenance(
+            MaintenanceEvent::WritesWithdrawn { .. } | MaintenanceEvent::ContentKept { .. },
+        ) => format!("{notice}. {}", Advice("See `holdfast member lost list`.")),
+        Notice::LinkStillOpen(_) => {
+            let remedy =
+                Advice("To close it now, run `holdfast member invite close <link> --force`.");
+            escape_control(&format!("{notice} {remedy}"))
         }
         Notice::Failed(error) => with_hint(&notice.to_string(), error),
         _ => escape_control(&notice.to_string()),
@@ -148,10 +156,14 @@ fn remedy_for(cause: Cause, url: &str, space: Option<String>) -> String {
             )
         }
         (Cause::Removed, _) => format!(
-            "The copy on this device remains readable. Ask a member for a new invite. If the space is \
-             offline, that member first runs `holdfast member host use {url}`"
+            "The account that subscribed is no longer a member. To keep the space there, one of its members \
+             runs `holdfast member host use {url}`. A former member needs a new invite, and the copy on its \
+             device remains readable"
         ),
-        (Cause::PassDeleted, _) => "To keep it, join the space again".to_owned(),
+        (Cause::PassDeleted, _) => format!(
+            "The account that subscribed has left the space. To keep it there, one of its members runs \
+             `holdfast member host use {url}`"
+        ),
     }
 }
 
@@ -202,9 +214,7 @@ fn hint(error: &ClientError) -> Option<String> {
             "It is paid until {}: use `--give-up-paid-time` to leave anyway",
             units::format_date(*until)
         ),
-        ClientError::DepartureUnconfirmed(cause) if cause.is_admission_denied() => {
-            "The account may already have been removed. Use `--force` to leave anyway".to_owned()
-        }
+        ClientError::Obstructed(obstacles) => obstacle_hint(obstacles),
         ClientError::NoOtherAddressAnswers(_) => {
             "To end the subscription, use `--all-addresses`. To remove only this address, use `--force`".to_owned()
         }
@@ -232,7 +242,6 @@ fn hint(error: &ClientError) -> Option<String> {
             format!("{retry}. Use `--force` to leave anyway")
         }
         ClientError::FilesNotStored => "See `holdfast member host status`".to_owned(),
-        ClientError::SoleMember => "Use `--force` to leave anyway".to_owned(),
         ClientError::ViewOnlyInvite => "Run `holdfast member key change`".to_owned(),
         ClientError::InvalidInvite(_) | ClientError::UnknownInvite => {
             "Pass the invite, its link, or its key (did:key:zDn…) from `holdfast member access`".to_owned()
@@ -246,6 +255,33 @@ fn hint(error: &ClientError) -> Option<String> {
         error if error.is_not_served() => NOT_HELD.to_owned(),
         _ => return None,
     })
+}
+
+/// Returns each obstacle's remedy once, and then the option that overrides them.
+fn obstacle_hint(obstacles: &[Obstacle]) -> String {
+    let mut sentences = Vec::new();
+    for obstacle in obstacles {
+        let remedy = match obstacle {
+            Obstacle::HostNotRead { cause, .. } | Obstacle::UploadFailed { cause, .. } => {
+                hint(cause).unwrap_or_else(|| "Try again later".to_owned())
+            }
+            Obstacle::MirrorNotRead(_) => "Connect the mirror's drive".to_owned(),
+            Obstacle::LostEdits(_) => "See `holdfast member lost list`".to_owned(),
+            Obstacle::LastHost => {
+                "First ask another member to subscribe with `holdfast member host use <url>`"
+                    .to_owned()
+            }
+            Obstacle::LastFounder => {
+                "First give another member a role that can run the space".to_owned()
+            }
+            _ => continue,
+        };
+        if !sentences.contains(&remedy) {
+            sentences.push(remedy);
+        }
+    }
+    sentences.push("Use `--force` to make the change anyway".to_owned());
+    sentences.join(". ")
 }
 
 /// Quotes a URL for a shell if necessary. A stranger may have chosen its path.

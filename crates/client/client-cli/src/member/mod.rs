@@ -6,6 +6,7 @@ mod files;
 mod hints;
 mod hosts;
 mod join;
+mod lost_edits;
 mod mirrors;
 mod output;
 mod program;
@@ -25,11 +26,11 @@ pub use program::{set_default_space, set_program, set_working_state};
 pub use unlock::FolderArgs;
 pub use verify::{VerifyArgs, verify};
 
-use anyhow::Result;
+use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
 use futures::future::BoxFuture;
 
-use access::{collections, invites, keys, membership, relays_and_keepers, roles, show};
+use access::{collections, invites, keys, membership, reduction, relays_and_keepers, roles, show};
 use args::{CommonArgs, SpaceSelector};
 use minca_client::Client;
 
@@ -84,14 +85,20 @@ impl MemberArgs {
         }
     }
 
-    /// Whether the command fails unless it can first [catch up](minca_client::SpaceHandle::catch_up).
-    pub fn must_catch_up(&self) -> bool {
-        match &self.command {
-            Command::Invite(invites::InviteCommand::Close(args)) => !args.no_sync,
-            Command::Role(roles::RoleCommand::Leave(args)) => !args.options.no_sync,
-            Command::StepDown(args) => !args.no_sync,
-            _ => false,
-        }
+    /// Whether the command takes access away in the default space `id`, and first reads its mirrors.
+    /// [`run_reduction`] runs such a command on another device.
+    pub fn reads_mirrors_to_reduce(&self, id: &str) -> bool {
+        let reduce = match &self.command {
+            Command::Leave(args) => return args.common.selector.selects(id),
+            Command::Remove(args) => &args.options.reduce,
+            Command::StepDown(args) => args,
+            Command::Invite(invites::InviteCommand::Close(args)) => &args.options,
+            Command::Key(keys::KeyCommand::Revoke(args)) => &args.options.reduce,
+            Command::Role(roles::RoleCommand::Leave(args)) => &args.options,
+            Command::Role(roles::RoleCommand::Unassign(args)) => &args.options.reduce,
+            _ => return false,
+        };
+        !reduce.no_sync && reduce.common.selector.selects(id)
     }
 
     /// Whether the command adds an account to the data folder, so that `--account` is a new name.
@@ -126,6 +133,9 @@ enum Command {
     Delete(records::DeleteArgs),
     /// List the records of a space.
     List(records::ListArgs),
+    /// Show, restore or dismiss the lost edits: content that only this device has, and that readers do not see.
+    #[command(subcommand)]
+    Lost(lost_edits::LostCommand),
     /// Upload and download files attached to records.
     #[command(subcommand)]
     File(files::FileCommand),
@@ -157,7 +167,7 @@ enum Command {
     /// Leave a space, and delete it from this account's devices.
     Leave(membership::LeaveArgs),
     /// Step down as a founder of a space.
-    StepDown(membership::ResignArgs),
+    StepDown(reduction::ReduceArgs),
     /// Rotate or share a space's key, or revoke a device key.
     #[command(subcommand)]
     Key(keys::KeyCommand),
@@ -175,6 +185,31 @@ enum Command {
 pub fn run(args: MemberArgs, out: &mut (dyn std::io::Write + Send)) -> BoxFuture<'_, Result<()>> {
     // Boxed, so that the commands are compiled here and not in each binary.
     Box::pin(async move { dispatch(&args, out).await.map_err(hints::add_hint) })
+}
+
+/// Like [`run`], with `client` as the device. The command must be one that
+/// [takes access away](MemberArgs::reads_mirrors_to_reduce).
+pub fn run_reduction<'a>(
+    client: &'a Client,
+    args: &'a MemberArgs,
+    out: &'a mut (dyn std::io::Write + Send),
+) -> BoxFuture<'a, Result<()>> {
+    Box::pin(async move {
+        let result = change_access(client, &args.command, out).await;
+        result.map_err(hints::add_hint)
+    })
+}
+
+async fn change_access(client: &Client, command: &Command, out: output::Output<'_>) -> Result<()> {
+    match command {
+        Command::Role(args) => roles::run(client, args, out).await,
+        Command::Invite(args) => invites::run(client, args, out).await,
+        Command::Key(args) => keys::run(client, args, out).await,
+        Command::Remove(args) => membership::remove(client, args, out).await,
+        Command::Leave(args) => membership::leave(client, args, out).await,
+        Command::StepDown(args) => membership::step_down(client, args, out).await,
+        _ => bail!("this command does not change access"),
+    }
 }
 
 async fn dispatch(args: &MemberArgs, out: output::Output<'_>) -> Result<()> {
@@ -196,20 +231,21 @@ async fn dispatch(args: &MemberArgs, out: output::Output<'_>) -> Result<()> {
         Command::Edit(args) => records::edit(&client()?, args, out),
         Command::Delete(args) => records::delete(&client()?, args, out),
         Command::List(args) => records::list(&folder()?, args, out),
+        Command::Lost(args) => lost_edits::run(&client()?, args, out),
         Command::File(args) => files::run(&client()?, args, out).await,
         Command::Sync(args) => sync::sync(client()?, args, out).await,
         Command::Verify(args) => verify(&client()?, args, out).await,
         Command::Host(args) => hosts::run(client()?, args, out).await,
         Command::Access(args) => show::show(&folder()?, args, out),
         Command::Define(args) => collections::define(&folder()?, args, out),
-        Command::Role(args) => roles::run(&client()?, args, out).await,
-        Command::Invite(args) => invites::run(client()?, args, out).await,
-        Command::Key(args) => keys::run(client()?.folder(), args, out),
+        Command::Role(_)
+        | Command::Invite(_)
+        | Command::Key(_)
+        | Command::Remove(_)
+        | Command::Leave(_)
+        | Command::StepDown(_) => change_access(&client()?, &args.command, out).await,
         Command::Relays(args) => relays_and_keepers::relays(&folder()?, args, out),
         Command::Keepers(args) => relays_and_keepers::keepers(&folder()?, args, out),
-        Command::Remove(args) => membership::remove(&client()?, args, out).await,
-        Command::Leave(args) => membership::leave(client()?, args, out).await,
-        Command::StepDown(args) => membership::step_down(&client()?, args, out).await,
         Command::Succeed(args) => membership::succeed(&folder()?, args, out),
         Command::Profile(args) => membership::profile(&folder()?, args, out),
     }

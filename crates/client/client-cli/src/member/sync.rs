@@ -136,6 +136,10 @@ fn print_outcome(client: &Client, outcome: &SyncOutcome, out: Output<'_>) -> Res
             "  pending  {pending} (written here, not yet confirmed by enough hosts)"
         )?;
     }
+    if let lost @ 1.. = stats.lost_edits {
+        let advice = Advice("edits that only this device keeps: see `holdfast member lost list`");
+        writeln!(out, "  lost     {lost} ({advice})")?;
+    }
     Ok(())
 }
 
@@ -150,6 +154,7 @@ fn to_json(outcome: &SyncOutcome, messages: Vec<String>) -> Object {
             json.insert("node", stats.node.to_string());
             for (name, count) in [
                 ("versions", stats.versions),
+                ("lostEdits", stats.lost_edits),
                 ("received", stats.received),
                 ("unconfirmed", stats.unconfirmed),
                 ("written", stats.written),

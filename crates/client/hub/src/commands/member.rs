@@ -71,14 +71,15 @@ pub(super) async fn run(session: &Session<'_>, arguments: &[OsString]) -> Result
         let verify = async |client: &Client| member::verify(client, command, &mut stdout()).await;
         return Box::pin(Repository::with_client_only(&login, verify)).await;
     }
-    if args.must_catch_up()
-        && let Some(location) = &location
+    if let Some(location) = &location
+        && args.reads_mirrors_to_reduce(&location.config()?.space)
     {
+        // The embedded client is another device, which does not know the folder's drives.
         let account = args.folder().unlock_account(&mut stderr())?;
         if let Some(login) = Login::with_account(location.clone(), account, &session.console)? {
-            Box::pin(read_mirrors(&login))
-                .await
-                .context("nothing was changed: try again, or pass --no-sync")?;
+            let reduce =
+                async |client: &Client| member::run_reduction(client, &args, &mut stdout()).await;
+            return Box::pin(Repository::with_client_only(&login, reduce)).await;
         }
     }
     match (args.host_change(), location) {
@@ -105,18 +106,4 @@ pub(super) async fn run(session: &Session<'_>, arguments: &[OsString]) -> Result
         }
         _ => member::run(args, &mut stdout()).await,
     }
-}
-
-/// Copies the versions of a folder without a host from its mirrors to the data folder. The embedded client is
-/// another device, which does not know those mirrors.
-async fn read_mirrors(login: &Login) -> Result<()> {
-    let read = async |client: &Client| {
-        let space = login.space()?;
-        let entry = client.folder().space(space)?;
-        if entry.nodes.is_empty() && entry.invited_nodes.is_empty() {
-            client.space(space)?.catch_up().await?;
-        }
-        Ok(())
-    };
-    Repository::with_client_only(login, read).await
 }

@@ -14,7 +14,7 @@ use minca_record::version::Version;
 use super::format::{COLLECTION, Manifest};
 use super::pack::PackFile;
 use super::receive::signed_with_own_key;
-use super::{Batch, RecordId, SpaceError, Store};
+use super::{Batch, RecordId, SpaceError, Store, check_writable};
 
 /// The reason that a batch was withdrawn.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,7 +23,7 @@ pub enum WithdrawalCause {
     Fork,
     /// The device key was revoked.
     Revocation,
-    /// The account was removed or lost its role.
+    /// The account was removed, lost a role or stepped down, or its join was undone.
     Removal,
 }
 
@@ -38,11 +38,16 @@ pub struct RescuePlan {
 }
 
 impl RescuePlan {
-    /// Reduces the plan to the batches that a fork withdrew. A revocation or a removal is deliberate, so
-    /// the batches that it withdrew are restored only on request.
-    pub fn only_forks(mut self) -> RescuePlan {
-        self.batches
-            .retain(|(_, _, cause)| *cause == WithdrawalCause::Fork);
+    /// Reduces the plan to the batches that this device may restore without asking the user. The list is empty while
+    /// the device cannot write.
+    pub fn unasked(mut self, replica: &mut Replica) -> RescuePlan {
+        self.batches.retain(|(id, _, _)| {
+            let version = replica.store().get(&id.version());
+            version.is_some_and(|version| replica.may_restore_unasked(&version))
+        });
+        if !self.batches.is_empty() && check_writable(replica).is_err() {
+            self.batches.clear();
+        }
         self
     }
 }

@@ -707,7 +707,10 @@ fn a_copied_device_rescues_both_branches_and_their_labels() {
                 .checkpoints(peer.store.history())
                 .is_empty()
         );
-        let plan = peer.store.rescue_plan(&peer.replica).only_forks();
+        let plan = peer
+            .store
+            .rescue_plan(&peer.replica)
+            .unasked(&mut peer.replica);
         assert!(plan.needs_new_key);
         assert_eq!(plan.batches.len(), 3);
         peer.replica.rotate_device_key().unwrap();
@@ -741,7 +744,7 @@ fn a_revoked_device_is_rescued_only_on_request() {
     assert!(
         matches!(plan.batches[..], [(_, 2, WithdrawalCause::Revocation)]) && plan.needs_new_key
     );
-    assert_eq!(plan.clone().only_forks().batches, []);
+    assert_eq!(plan.clone().unasked(&mut lost.replica).batches, []);
     lost.replica.rotate_device_key().unwrap();
     lost.store.rescue(&mut lost.replica, &plan, now()).unwrap();
     kept.pull(&mut lost);

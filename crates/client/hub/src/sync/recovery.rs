@@ -1,4 +1,4 @@
-//! Restores the changes that were withdrawn because a copy of this device wrote with the same key.
+//! Restores this device's changes that a fork or an access change has withdrawn.
 
 use anyhow::Result;
 use clock::UnixTime;
@@ -7,6 +7,7 @@ use minca_record::version::Version;
 use units::plural;
 
 use crate::repository::Repository;
+use crate::space::WithdrawalCause;
 
 /// Returns whether the device key must be replaced because a copy of this device has written with it.
 /// Returns `false` for a revoked key, which is replaced only on request because the revocation was
@@ -22,8 +23,8 @@ pub(crate) fn is_key_forked(repository: &Repository) -> bool {
     needs_new_key && history.revoked(&key, &account.did()).is_empty()
 }
 
-/// Recovers from a fork, in which a copy of this device wrote with the same key. Replaces the key, and
-/// restores the batches of changes that the fork withdrew. Also attaches the file contents of withdrawn
+/// Replaces the device key if a copy of this device wrote with it, and restores the withdrawn batches of
+/// changes that need no decision by the user. Also attaches the file contents of withdrawn
 /// batches that the folder still needs to a new record. Returns the number of restored batches and the
 /// new records. If the key is forked, the caller must disconnect first.
 pub(crate) fn recover_withdrawn(repository: &mut Repository) -> Result<(usize, Vec<Version>)> {
@@ -41,14 +42,20 @@ pub(crate) fn recover_withdrawn(repository: &mut Repository) -> Result<(usize, V
     }
     let plan = repository.store.rescue_plan(&repository.replica);
     let now = UnixTime::now();
-    let plan = plan.only_forks();
+    let plan = plan.unasked(&mut repository.replica);
     let mut records = repository
         .store
         .rescue(&mut repository.replica, &plan, now)?;
     records.extend(repository.store.adopt(&mut repository.replica, now)?);
     if !plan.batches.is_empty() {
         let changes = plural(plan.batches.len(), "change");
-        let notice = format!("Restored {changes} withdrawn because this device was copied.");
+        let mut causes = plan.batches.iter().map(|(_, _, cause)| *cause);
+        let reason = if causes.all(|cause| cause == WithdrawalCause::Fork) {
+            "this device was copied"
+        } else {
+            "this account's roles have changed"
+        };
+        let notice = format!("Restored {changes} withdrawn because {reason}.");
         repository.console().notify(&notice);
     }
     Ok((plan.batches.len(), records))

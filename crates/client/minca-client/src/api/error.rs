@@ -8,8 +8,8 @@ use minca_record::url::{RelayUrl, UrlError};
 use minca_sync::close::Close;
 use thiserror::Error;
 
-use super::Unfit;
 use super::host_notices::describe;
+use super::{Obstacle, Unfit};
 use crate::connection::mailbox::MailboxError;
 use crate::connection::reconnect::DisconnectReason;
 use crate::connection::{ConnectError, ConnectionError};
@@ -20,7 +20,7 @@ use crate::replica::WriteError;
 use crate::space::SpaceError;
 use crate::storage::files::{FileError, OpenError};
 use crate::storage::local_store::DatabaseError;
-use crate::sync::TransferError;
+use crate::sync::{SyncStatus, TransferError};
 use crate::typed::EncodeError;
 
 /// An error of a [`Client`](super::Client) call.
@@ -224,9 +224,6 @@ pub enum ClientError {
          release 0.2.0 has written first needs a sync from a device of the account"
     )]
     AccountNotInBackup(std::path::PathBuf),
-    /// The space has no host, and this mirror is unplugged or unreadable.
-    #[error("the mirror {0} could not be read: connect its drive")]
-    MirrorNotRead(std::path::PathBuf),
 
     /// The text is not a valid invite or link.
     #[error("invalid invite: {0}")]
@@ -262,9 +259,10 @@ pub enum ClientError {
     #[error("invalid link: {0}")]
     InvalidLink(#[source] OpenLinkError),
 
-    /// Leaving would discard a space that no other account can read.
-    #[error("the space has no other members, so leaving it discards its records for good")]
-    SoleMember,
+    /// A change that takes access away could lose something, so nothing was changed. See
+    /// [`ReduceOptions::force`](super::ReduceOptions::force).
+    #[error("nothing was changed, because {}", describe_obstacles(.0))]
+    Obstructed(Vec<Obstacle>),
     /// No host confirmed the change that removes the account.
     #[error("could not tell the other members that this account leaves: {0}")]
     DepartureUnconfirmed(#[source] Box<ClientError>),
@@ -318,6 +316,22 @@ impl ClientError {
             && self.disconnect_reason() == Some(DisconnectReason::Closed(1000))
     }
 
+    /// Returns whether a sync failed only after it had downloaded all of the host's versions.
+    pub(super) fn has_downloaded_all(&self) -> bool {
+        matches!(
+            self,
+            ClientError::FilesNotStored
+                | ClientError::DamagedFile
+                | ClientError::Sync {
+                    source: ConnectionError::TimedOut {
+                        status: SyncStatus::Unacknowledged(_),
+                        ..
+                    },
+                    ..
+                }
+        )
+    }
+
     /// Classifies a failed connection for reconnecting. Returns `None` for other errors.
     pub fn disconnect_reason(&self) -> Option<DisconnectReason> {
         match self {
@@ -338,6 +352,11 @@ impl From<CallError> for ClientError {
             source,
         }
     }
+}
+
+pub(super) fn describe_obstacles(obstacles: &[Obstacle]) -> String {
+    let clauses: Vec<String> = obstacles.iter().map(Obstacle::to_string).collect();
+    clauses.join("; ")
 }
 
 fn describe_incomplete(unacknowledged: usize) -> String {

@@ -29,7 +29,7 @@ pub enum Event {
         /// The keys of those records, except for system collections.
         keys: ChangedKeys,
     },
-    /// Writes by this device have lost to concurrent ones. [`Collection::lost_edits`](crate::Collection::lost_edits)
+    /// The device has new [lost edits](crate::LostEdit). [`Collection::lost_edits`](crate::Collection::lost_edits)
     /// returns them. While any are kept, this is repeated when the space starts to sync in the background.
     #[non_exhaustive]
     EditsLost {

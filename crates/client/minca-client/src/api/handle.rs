@@ -20,7 +20,9 @@ use super::registry::mirror_registry;
 use super::shared::Shared;
 use super::sync::SpaceSync;
 use super::watchers::Watcher;
-use super::{ClientError, Collection, Members, Notice, Result, SyncOutcome, SyncState};
+use super::{
+    ClientError, Collection, LostEdit, Members, Notice, Reduced, Result, SyncOutcome, SyncState,
+};
 use crate::folder::FolderError;
 use crate::replica::{Action, Edit, MaintenanceEvent, Record, Replica, Write, WriteError, access};
 use crate::space::Space;
@@ -117,6 +119,14 @@ impl SpaceHandle {
         self.inspect(|replica| replica.record(key))
     }
 
+    /// Returns the [lost edits](LostEdit) of all collections, oldest first. [`LostEdit::record`] has their content.
+    ///
+    /// # Errors
+    /// A local failure.
+    pub fn lost_edits(&self) -> Result<Vec<LostEdit>> {
+        LostEdit::list(self, |_| true)
+    }
+
     /// Creates a record, and attaches the [added](SpaceHandle::add_file) files whose keys are in `body`.
     /// [`Version::key`] is the record's generated key.
     ///
@@ -172,7 +182,8 @@ impl SpaceHandle {
     }
 
     /// Writes a whole version, such as a record with links and files, or a change from [`access`]. To change
-    /// part of a record, use [`edit`](SpaceHandle::edit).
+    /// part of a record, use [`edit`](SpaceHandle::edit). To take access away, use [`Members`], because this call
+    /// does not download first.
     ///
     /// # Errors
     /// [`ClientError::Write`] if the version is invalid or the account may not write it,
@@ -319,16 +330,6 @@ impl SpaceHandle {
         Box::pin(SpaceSync::new(&self.shared).sync(self.id, &[])).await
     }
 
-    /// Exchanges versions, but no files, and fails unless this device then has all versions of a host. A space
-    /// without a host needs those of all its mirrors. Call this before an access change that withdraws the
-    /// versions that it has not seen (03 §4.3).
-    ///
-    /// # Errors
-    /// A host's error, [`ClientError::MirrorNotRead`](super::ClientError::MirrorNotRead) or a local failure.
-    pub async fn catch_up(&self) -> Result<()> {
-        Box::pin(SpaceSync::new(&self.shared).catch_up(self.id)).await
-    }
-
     /// Returns once a host has all of the space's writes and files, including those made while this waits.
     ///
     /// If the space syncs in the background, this waits for as long as the device is offline or the host
@@ -376,11 +377,12 @@ impl SpaceHandle {
     /// Leaves the space: uploads this device's writes and the account's removal, deletes the local copy and
     /// keys, and has the account's other devices and hosts drop the space.
     ///
-    /// With `force`, the space is dropped even if no host confirms the removal or no other account can read it.
+    /// This takes the path that [`ReduceOptions`](crate::ReduceOptions) describes. `force` overrides the obstacles, and drops
+    /// the space even if no host confirms the removal. The space's lost edits are deleted with it.
     ///
     /// # Errors
-    /// [`ClientError::SoleMember`] or [`ClientError::DepartureUnconfirmed`]. The space is kept.
-    pub async fn leave(&self, force: bool) -> Result<()> {
+    /// [`ClientError::Obstructed`] or [`ClientError::DepartureUnconfirmed`]. The space is kept.
+    pub async fn leave(&self, force: bool) -> Result<Reduced> {
         Box::pin(Leaving::new(&self.shared).leave(self.id, force)).await
     }
 
@@ -395,6 +397,18 @@ impl SpaceHandle {
         let result = read(&replica);
         replica.store().check_usable()?;
         Ok(result)
+    }
+
+    /// Switches to a new device key if the space has revoked the current one.
+    pub(super) fn replace_revoked_key(&self) -> Result<()> {
+        let shared = self.replica()?;
+        let mut replica = shared.lock();
+        self.shared.follow_device_key(&mut replica);
+        if replica.is_revoked(&replica.device().did()) {
+            self.shared.replace_device_key(&mut replica)?;
+            self.shared.notify(Notice::DeviceKeyReplaced);
+        }
+        Ok(())
     }
 
     /// Calls `write` with usable keys. A key change reaches the mirrors and their registry before this returns.

@@ -12,24 +12,29 @@ use minca_record::derive::{SpaceKey, invite_key, invite_link_secret};
 use minca_record::did::Did;
 use minca_record::json::{MAX_SAFE_INTEGER, Object, Text};
 use minca_record::url::{MAX_URLS, NodeUrl, RelayUrl};
-use minca_record::version::Version;
 
 use super::addresses::AddressBook;
-use super::open_spaces::{Claim, SharedReplica};
+use super::open_spaces::Claim;
+use super::reduction::Reducer;
 use super::shared::Shared;
 use super::sync::SpaceSync;
-use super::{ClientError, Notice, Result, nodes_to_dial};
+use super::transfers::PassAge;
+use super::{ClientError, Notice, ReduceOptions, Result, nodes_to_dial};
 use crate::connection::mailbox;
 use crate::connection::mailbox::MailboxError;
 use crate::folder::entry::{Purpose, SpaceEntry};
 use crate::hosts::links;
 use crate::hosts::links::LinkRecord;
 use crate::identity::randomness::{SystemRandomness, random_bytes};
+use crate::replica::reduction::Reduction;
 use crate::replica::{Replica, WriteError, access};
 use crate::space::SpaceError;
 
 /// The usual lifetime of a short link.
 pub const DEFAULT_LINK_LIFETIME: Duration = Duration::from_secs(7 * 24 * 3600);
+
+/// For this long after a link's expiry, its closing waits until every host and mirror can be read.
+const CLOSING_PATIENCE_MS: u64 = 7 * 24 * 3600 * 1000;
 
 /// A new invite or short link.
 #[derive(Clone)]
@@ -154,85 +159,101 @@ impl<'a> Invites<'a> {
         Ok(CreatedInvite { text, key })
     }
 
-    /// See [`Members::close_invite_without_sync`](super::Members::close_invite_without_sync).
-    pub(super) fn close_invite(self, space: ContentId, invite: &str) -> Result<Closing> {
-        let (key, topic) = identify_invite(space, invite)?;
-        let replica = self.shared.open(&self.shared.user_space(space)?)?;
-        let mut replica = replica.lock();
-        let registry = self.shared.registry()?;
-        let mut registry = registry.as_ref().map(SharedReplica::lock);
-        let links = registry
-            .iter()
-            .flat_map(|registry| links::list(registry, space));
-        let link = { links }
-            .find(|link| link.invite.as_ref() == Some(&key) || Some(link.topic()) == topic);
+    /// Closes the invite with this key, or withdraws the link with this topic, and deletes the link's record.
+    pub(super) fn close_invite(
+        self,
+        reducer: &mut Reducer<'_>,
+        space: ContentId,
+        (key, topic): (String, Option<String>),
+    ) -> Result<Closing> {
+        let mut links = self.links(space)?.into_iter();
+        let link =
+            links.find(|link| link.invite.as_ref() == Some(&key) || Some(link.topic()) == topic);
         let closing = match &link {
             Some(link) if link.invite.is_none() => Closing::LinkWithdrawn,
-            _ if close(&mut replica, &key)?.is_some() => Closing::Closed(key),
+            _ if close(reducer, &key)? => Closing::Closed(key),
             _ => Closing::AlreadyClosed,
         };
-        if let Some((link, registry)) = link.zip(registry.as_mut()) {
-            link.delete(registry, UnixTime::now())?;
+        if let Some(link) = link {
+            link.delete(&mut self.shared.open_registry()?.lock(), UnixTime::now())?;
         }
         Ok(closing)
     }
 
-    /// Returns whether one of the space's links has expired or has a replaced key.
-    pub(super) fn has_due_links(self, entry: &SpaceEntry) -> Result<bool> {
-        let Some(registry) = self.shared.registry()? else {
-            return Ok(false);
-        };
-        let links = links::list(&registry.lock(), entry.space.id());
-        if links.is_empty() {
-            return Ok(false);
-        }
-        let replica = self.shared.open(entry)?;
-        let replica = replica.lock();
-        let now = UnixTime::now();
-        Ok(links.iter().any(|link| link.has_ended(&replica, now)))
+    fn links(self, space: ContentId) -> Result<Vec<LinkRecord>> {
+        let registry = self.shared.registry()?;
+        Ok(registry.map_or_else(Vec::new, |registry| links::list(&registry.lock(), space)))
     }
 
-    /// Closes the invites of the links that expired or whose key was replaced, and deletes their
-    /// records. Returns the space's new versions.
-    ///
-    /// A closing undoes every join that `replica` lacks (03 §4.3), so the replica must just have synced.
-    pub(super) fn end_links(
-        self,
-        entry: &SpaceEntry,
-        replica: &mut Replica,
-    ) -> Result<Vec<Version>> {
-        let mut written = Vec::new();
-        if entry.purpose != Purpose::Records {
-            return Ok(written);
+    /// Returns the space's links that had expired at `now`, or whose key is replaced.
+    fn due_links(self, entry: &SpaceEntry, now: UnixTime) -> Result<Vec<LinkRecord>> {
+        let mut links = self.links(entry.space.id())?;
+        if !links.is_empty() {
+            let replica = self.shared.open(entry)?;
+            let replica = replica.lock();
+            links.retain(|link| link.has_ended(&replica, now));
         }
-        let Some(registry) = self.shared.registry()? else {
-            return Ok(written);
-        };
-        let mut registry = registry.lock();
+        Ok(links)
+    }
+
+    /// Returns whether one of the space's links has expired or has a replaced key.
+    pub(super) fn has_due_links(self, entry: &SpaceEntry) -> Result<bool> {
+        Ok(!self.due_links(entry, UnixTime::now())?.is_empty())
+    }
+
+    /// Closes the invites of the links that are due, unless that could undo a join, and deletes those links' records.
+    /// Returns the number of the space's new versions.
+    pub(super) async fn end_due_links(
+        self,
+        entry: &mut SpaceEntry,
+        replica: &mut Claim,
+    ) -> Result<usize> {
+        // A link that expires during the download can still admit a join that the download misses.
         let now = UnixTime::now();
-        for link in links::list(&registry, entry.space.id()) {
-            if !link.has_ended(replica, now) {
-                continue;
+        let mut due = self.due_links(entry, now)?;
+        if due.is_empty() {
+            return Ok(0);
+        }
+        let options = ReduceOptions::default();
+        let read = Reducer::read(self.shared, entry, replica, options, PassAge::Established);
+        let mut reducer = Box::pin(read).await?;
+        let unread = std::mem::take(reducer.obstacles());
+        let is_overdue = |link: &LinkRecord| {
+            link.until.is_some_and(|until| {
+                until.saturating_add(CLOSING_PATIENCE_MS) <= now.milliseconds()
+            })
+        };
+        if !unread.is_empty() {
+            let count = due.len();
+            let has_read_a_place = reducer.has_read_a_place();
+            due.retain(|link| link.invite.is_none() || (has_read_a_place && is_overdue(link)));
+            if due.len() < count {
+                self.shared.notify(Notice::LinkStillOpen(unread));
             }
-            match link
-                .invite
-                .as_ref()
-                .map(|key| close(replica, key))
-                .transpose()
-            {
-                Ok(closing) => written.extend(closing.flatten()),
+        }
+        for link in due {
+            match link.invite.as_ref().map(|key| close(&mut reducer, key)) {
+                None | Some(Ok(_)) => {}
                 // The invite has not reached this device yet.
-                Err(ClientError::UnknownInvite) => continue,
+                Some(Err(ClientError::UnknownInvite)) => continue,
+                Some(Err(ClientError::Obstructed(obstacles))) => {
+                    self.shared.notify(Notice::LinkStillOpen(obstacles));
+                    continue;
+                }
                 // The account has lost the permission, which a join also needs (03 §4.5).
-                Err(ClientError::Write(
+                Some(Err(ClientError::Write(
                     WriteError::ChangeNotGranted { .. } | WriteError::ChangeRefused(_),
-                )) => {}
-                Err(error) => return Err(error),
+                ))) => {}
+                Some(Err(error)) => return Err(error),
             }
-            link.delete(&mut registry, now)?;
+            link.delete(&mut self.shared.open_registry()?.lock(), now)?;
             self.shared.notify(Notice::LinkEnded);
         }
-        Ok(written)
+        let reduced = Box::pin(reducer.upload()).await;
+        let failures = reduced.unconfirmed_by.into_iter();
+        self.shared
+            .notify_all(failures.map(|(_, cause)| Notice::Failed(cause)));
+        Ok(reduced.written.len())
     }
 
     /// Stores the space's links again where a mailbox has lost them. This is unnecessary if a host
@@ -340,16 +361,21 @@ pub(super) fn identify_invite(space: ContentId, invite: &str) -> Result<(String,
     })
 }
 
-/// Closes an invite. Returns `None` if it is already closed.
-fn close(replica: &mut Replica, key: &str) -> Result<Option<Version>> {
-    let state = replica.gatekeeper().history().current();
-    let invite = state.invites.get(&Text::from(key));
-    let invite = invite.ok_or(ClientError::UnknownInvite)?;
-    if !invite.open {
-        return Ok(None);
+/// Closes an invite. Returns `false` if it is already closed.
+fn close(reducer: &mut Reducer<'_>, key: &str) -> Result<bool> {
+    let state = reducer.inspect(|replica| replica.gatekeeper().history().current());
+    let Some(invite) = state.invites.get(&Text::from(key)) else {
+        // A place that was not read may have the invite.
+        reducer.check()?;
+        return Err(ClientError::UnknownInvite);
+    };
+    if invite.open {
+        reducer.write(&Reduction::CloseInvite {
+            key: key.to_owned(),
+            role: invite.role.as_str().unwrap_or_default().to_owned(),
+        })?;
     }
-    let closing = access::invite(key, invite.role.as_str().unwrap_or_default(), false);
-    Ok(Some(replica.write(closing, UnixTime::now())?))
+    Ok(invite.open)
 }
 
 fn key_of(secret: &[u8; 32]) -> String {

@@ -8,13 +8,16 @@ use minca_sync::message::is_system;
 use super::account_sync::AccountSync;
 use super::host_notices::HostWarnings;
 use super::open_spaces::Claim;
+use super::reduction::{Reducer, is_former_member};
 use super::registry::record_membership;
 use super::shared::Shared;
-use super::transfers::{PassAge, Transfers, close_after_error};
-use super::{ClientError, Notice, Result, nodes_to_dial};
-use crate::folder::entry::{Purpose, SpaceEntry, is_same_node};
+use super::sync::SpaceSync;
+use super::transfers::PassAge;
+use super::{ClientError, Notice, Obstacle, ReduceOptions, Reduced, Result, nodes_to_dial};
+use crate::folder::entry::{Purpose, SpaceEntry};
 use crate::hosts::{links, memberships};
-use crate::replica::{Replica, access, cutoff};
+use crate::replica::reduction::Reduction;
+use crate::replica::{LossCause, Replica};
 
 /// Removes the account from spaces.
 #[derive(Clone, Copy, Debug)]
@@ -28,21 +31,31 @@ impl<'a> Leaving<'a> {
     }
 
     /// See [`SpaceHandle::leave`](super::SpaceHandle::leave).
-    pub(super) async fn leave(self, space: ContentId, force: bool) -> Result<()> {
+    pub(super) async fn leave(self, space: ContentId, force: bool) -> Result<Reduced> {
         self.shared.user_space(space)?;
+        let options = ReduceOptions {
+            force,
+            ..ReduceOptions::default()
+        };
         let _lock = self.shared.lock_account().await;
-        Box::pin(AccountSync::new(self.shared).update_hosts()).await?;
+        let update_hosts =
+            || options.bound(self.shared, AccountSync::new(self.shared).update_hosts());
+        let pass_age = Box::pin(update_hosts()).await.transpose()?;
         let Some(mut entry) = self.shared.entry(space)? else {
-            return Ok(());
+            return Ok(Reduced::default());
         };
         let mut replica = self.shared.claim(&entry).await?;
-        if let Err(error) = Box::pin(self.resign(&mut entry, &mut replica)).await {
-            match error {
-                _ if !force => return Err(error),
-                ClientError::SoleMember => {}
-                error => self.shared.notify(Notice::Failed(error)),
-            }
-        }
+        let pass_age = pass_age.unwrap_or(PassAge::Established);
+        let mut reducer =
+            Box::pin(self.prepare(&mut entry, &mut replica, options, pass_age)).await?;
+        let obstacles = reducer.inspect(departure_obstacles);
+        reducer.obstacles().extend(obstacles);
+        let reduced = Box::pin(resign(reducer)).await?;
+        let reduced = if force {
+            reduced
+        } else {
+            require_confirmation(reduced)?
+        };
         if let Some(registry) = self.shared.registry()? {
             let mut registry = registry.lock();
             let now = UnixTime::now();
@@ -56,9 +69,8 @@ impl<'a> Leaving<'a> {
         let nodes = nodes_to_dial(&entry, &replica.lock());
         replica.remove_from(self.shared.folder())?;
         Box::pin(HostWarnings::new(self.shared).report_renewals(space, &nodes)).await;
-        Box::pin(AccountSync::new(self.shared).update_hosts())
-            .await
-            .map(drop)
+        Box::pin(update_hosts()).await.transpose()?;
+        Ok(reduced)
     }
 
     /// Drops a space whose membership was deleted at `left_at`. Returns `false` if the account has
@@ -76,122 +88,125 @@ impl<'a> Leaving<'a> {
         if has_rejoined {
             return Ok(false);
         }
-        // The other device may not have been able to deliver the removal.
-        match self.resign(&mut entry, &mut replica).await {
-            // The only member leaves only by force.
-            Ok(()) | Err(ClientError::SoleMember) => {}
-            Err(ClientError::DepartureUnconfirmed(cause))
-                if cause.is_admission_denied() || matches!(*cause, ClientError::NoHost) => {}
-            Err(error) => return Err(error),
+        // The user has decided on the other device, which may not have been able to deliver the removal.
+        let options = ReduceOptions::FORCED;
+        let prepared = self.prepare(&mut entry, &mut replica, options, PassAge::Established);
+        let mut reducer = Box::pin(prepared).await?;
+        let has_read_a_place = reducer.has_read_a_place();
+        for obstacle in std::mem::take(reducer.obstacles()) {
+            match obstacle {
+                Obstacle::HostNotRead { cause, .. }
+                    if has_read_a_place || cause.is_admission_denied() => {}
+                // The next sync tries again, so that this device's writes can still reach a host.
+                Obstacle::HostNotRead { cause, .. } | Obstacle::UploadFailed { cause, .. } => {
+                    return Err(ClientError::DepartureUnconfirmed(Box::new(cause)));
+                }
+                _ => {}
+            }
+        }
+        if has_read_a_place {
+            require_confirmation(Box::pin(resign(reducer)).await?)?;
         }
         let unsent = count_unsent(&replica.lock());
+        let withdrawn = count_withdrawn(&replica.lock());
         replica.remove_from(self.shared.folder())?;
         self.shared.notify(Notice::SpaceLeft(space));
-        if unsent > 0 {
-            self.shared.notify(Notice::WritesDiscarded(space, unsent));
+        // A withdrawn write can also be unsent, so the sum could count it twice.
+        if let count @ 1.. = unsent.max(withdrawn) {
+            self.shared.notify(Notice::WritesDiscarded(space, count));
         }
         Ok(true)
     }
 
-    /// Writes the account's removal and delivers it, unless the account is not a member.
-    async fn resign(self, entry: &mut SpaceEntry, replica: &mut Claim) -> Result<()> {
-        replica.begin_leaving();
-        let account = self.shared.folder().account().did();
-        let unconfirmed = |error| ClientError::DepartureUnconfirmed(Box::new(error));
-        // Sync with every host first: the removal withdraws the account's versions that it has not
-        // seen, and the list of members may be outdated.
-        let mut reached = Vec::new();
-        let mut failure = ClientError::NoHost;
-        let nodes = nodes_to_dial(entry, &replica.lock());
-        for node in nodes {
-            match Transfers::new(self.shared)
-                .pull(entry, &node, replica, PassAge::Established)
-                .await
-            {
-                Ok(connection) => {
-                    // The other members lose access to files that only this device has.
-                    Transfers::new(self.shared)
-                        .push(connection, replica)
-                        .await
-                        .map_err(unconfirmed)?;
-                    reached.push(node);
-                }
-                Err(error) if knows_of_removal(&error, &replica.lock()) => return Ok(()),
-                Err(error) => failure = error,
-            }
-        }
-        if is_sole_member(&replica.lock()) {
-            return Err(ClientError::SoleMember);
-        }
-        // The other members may not use this account's own hosts.
-        let is_shared = |node: &String| {
-            entry.invited_nodes.is_empty()
-                || entry
-                    .invited_nodes
-                    .iter()
-                    .any(|invited| is_same_node(invited, node))
-        };
-        let is_member = replica.lock().keys().readers().contains(&account);
-        let is_viewer = !is_member && was_never_member(&replica.lock());
-        let has_failed = !matches!(failure, ClientError::NoHost);
-        if !is_viewer && (reached.is_empty() || (has_failed && !reached.iter().any(is_shared))) {
-            return Err(unconfirmed(failure));
-        }
-        if !is_member {
-            return Ok(());
-        }
-        let removal = access::remove(
-            &account.to_string(),
-            cutoff::for_account(&replica.lock(), &account),
-        );
-        let removal = replica.lock().write(removal, UnixTime::now())?;
-        for node in reached {
-            let delivered = self.deliver(entry, &node, replica, removal.id()).await;
-            delivered.map_err(unconfirmed)?;
-        }
-        Ok(())
-    }
-
-    /// Waits only for the acknowledgement, because a former member never becomes level with a host.
-    async fn deliver(
+    /// Reads every place, and uploads what only this device has.
+    async fn prepare<'r>(
         self,
-        entry: &mut SpaceEntry,
-        node: &str,
-        replica: &mut Claim,
-        removal: ContentId,
-    ) -> Result<()> {
-        let mut connection = Transfers::new(self.shared)
-            .connect(entry, node, replica)
-            .await?;
-        let node = connection.node();
-        let is_stored = |replica: &Replica| {
-            replica
-                .store()
-                .confirmations()
-                .is_stored_by(&removal, &node)
-        };
-        if let Err(error) = connection
-            .drive(replica, self.shared.timeout(), is_stored)
-            .await
-        {
-            let error = close_after_error(connection, replica, error).await;
-            return if knows_of_removal(&error, &replica.lock()) {
-                Ok(())
-            } else {
-                Err(error)
-            };
+        entry: &'r mut SpaceEntry,
+        replica: &'r mut Claim,
+        options: ReduceOptions,
+        pass_age: PassAge,
+    ) -> Result<Reducer<'r>>
+    where
+        'a: 'r,
+    {
+        replica.begin_leaving();
+        let has_host = !nodes_to_dial(entry, &replica.lock()).is_empty();
+        let mut reducer = Reducer::read(self.shared, entry, replica, options, pass_age).await?;
+        if !has_host && reducer.inspect(must_resign) {
+            reducer.obstacles().push(Obstacle::NoHost);
         }
-        connection.close(replica).await;
-        Ok(())
+        let sync = SpaceSync::new(self.shared);
+        reducer
+            .upload_everything(|entry, replica| sync.maintain(entry, replica))
+            .await?;
+        let is_viewer = reducer.inspect(is_viewer);
+        let is_former_member = reducer.inspect(is_former_member);
+        // Such a host already treats the account as a former member.
+        let knows_of_removal = |cause: &ClientError| {
+            cause.is_former_member() || (is_former_member && cause.is_admission_denied())
+        };
+        reducer.obstacles().retain(|obstacle| match obstacle {
+            Obstacle::HostNotRead { cause, .. } | Obstacle::UploadFailed { cause, .. } => {
+                !is_viewer && !knows_of_removal(cause)
+            }
+            _ => !is_viewer,
+        });
+        Ok(reducer)
     }
 }
 
-/// Returns whether a failed sync shows that the host treats the account as a former member.
-fn knows_of_removal(error: &ClientError, replica: &Replica) -> bool {
-    let account = replica.device().account().did();
-    error.is_former_member()
-        || (error.is_admission_denied()
-            && replica.gatekeeper().history().is_former_member(&account))
+/// Writes the account's removal if it needs one, and uploads it.
+async fn resign(mut reducer: Reducer<'_>) -> Result<Reduced> {
+    if reducer.inspect(must_resign) {
+        reducer.write(&Reduction::Leave)?;
+    } else {
+        reducer.check()?;
+    }
+    Ok(reducer.upload().await)
+}
+
+/// Fails if a host lacks the removal, because nothing sends it once the space is deleted.
+fn require_confirmation(mut reduced: Reduced) -> Result<Reduced> {
+    // A host that denies admission serves none of the members.
+    let mut failures = reduced.unconfirmed_by.iter();
+    let Some(index) = failures.position(|(_, cause)| !cause.is_admission_denied()) else {
+        return Ok(reduced);
+    };
+    let (_, cause) = reduced.unconfirmed_by.swap_remove(index);
+    Err(ClientError::DepartureUnconfirmed(Box::new(cause)))
+}
+
+/// Returns the obstacles that only a departure has.
+fn departure_obstacles(replica: &Replica) -> Vec<Obstacle> {
+    if is_sole_member(replica) {
+        return vec![Obstacle::SoleMember];
+    }
+    let mut obstacles = Vec::new();
+    let founders = replica.gatekeeper().history().current().founders;
+    if founders.len() == 1 && replica.is_founder(&replica.device().account().did()) {
+        obstacles.push(Obstacle::LastFounder);
+    }
+    if let unsent @ 1.. = count_unsent(replica) {
+        obstacles.push(Obstacle::UnsentWrites(unsent));
+    }
+    if let lost @ 1.. = count_withdrawn(replica) {
+        obstacles.push(Obstacle::LostEdits(lost));
+    }
+    obstacles
+}
+
+/// Counts the lost edits other than conflicts, which an app need not resolve.
+fn count_withdrawn(replica: &Replica) -> usize {
+    let edits = replica.lost_edits().into_iter();
+    edits
+        .filter(|edit| replica.loss_cause(edit) != LossCause::Conflict)
+        .count()
+}
+
+/// Returns whether the account is one of several members (03 §6.2).
+fn must_resign(replica: &Replica) -> bool {
+    let members = replica.keys().readers();
+    members.len() > 1 && members.contains(&replica.device().account().did())
 }
 
 /// Counts this device's versions outside the system collections that no peer has confirmed.
@@ -221,8 +236,9 @@ fn was_assigned_after(replica: &Replica, time: &Text) -> bool {
     versions.any(|version| version.created_at().as_str() > time.as_str())
 }
 
-/// Returns whether a replica that has synced shows no former membership of its account.
-fn was_never_member(replica: &Replica) -> bool {
+/// Returns whether a replica that has synced shows no present or former membership of its account.
+fn is_viewer(replica: &Replica) -> bool {
     let account = replica.device().account().did();
-    !replica.store().is_empty() && !replica.gatekeeper().history().is_former_member(&account)
+    let is_member = replica.gatekeeper().history().is_member(&account);
+    !replica.store().is_empty() && !is_member && !is_former_member(replica)
 }

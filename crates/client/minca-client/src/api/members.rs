@@ -4,47 +4,21 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use minca_record::did::Did;
-use minca_record::json::Object;
 use minca_record::version::Version;
 
+use super::account_sync::AccountSync;
 use super::invites::{Invites, identify_invite};
+use super::reduction::Reducer;
+use super::registry::{mirror_registry, record_membership};
 use super::shared::Shared;
-use super::{ClientError, Closing, CreatedInvite, Notice, Result, SpaceHandle};
+use super::transfers::PassAge;
+use super::{Closing, CreatedInvite, Notice, ReduceOptions, Reduced, Result, SpaceHandle};
 use crate::replica::access::{self, RoleDraft};
-use crate::replica::{Member, OpenInvite, Profile, Replica, Role, cutoff};
+use crate::replica::reduction::Reduction;
+use crate::replica::{Member, OpenInvite, Profile, Role};
 
-/// Options for [`Members::remove`] and [`Members::unassign`]. The default keeps all of the member's work.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Removal {
-    /// Do not sync first. The member's writes that have not reached this device are then withdrawn. A removal
-    /// also undoes other accounts' joins with the member's invite, if this device lacks them.
-    pub skip_sync: bool,
-    /// Also withdraw the member's writes that this device has. Records that the member has edited then lose
-    /// their content, unless their earlier versions were retained.
-    pub withdraw_all_writes: bool,
-}
-
-impl Removal {
-    fn cutoff(self, replica: &Replica, account: &Did) -> Object {
-        if self.withdraw_all_writes {
-            Object::new()
-        } else {
-            cutoff::for_account(replica, account)
-        }
-    }
-}
-
-/// The result of [`Members::remove`] and [`Members::unassign`].
-#[derive(Clone, Debug)]
-#[non_exhaustive]
-pub struct Removed {
-    /// The new versions in order: closed invites, the change itself, and a key change.
-    pub written: Vec<Version>,
-    /// Whether a sync with a host succeeded first. If not, the member's latest writes may be withdrawn.
-    pub was_synced: bool,
-}
-
-/// The members of one space, from [`SpaceHandle::members`]. A change reaches the others with the next sync.
+/// The members of one space, from [`SpaceHandle::members`]. A change that takes access away is uploaded at
+/// once, as [`ReduceOptions`] describes. Any other change reaches the others with the next sync.
 #[derive(Clone, Copy, Debug)]
 pub struct Members<'a> {
     space: &'a SpaceHandle,
@@ -142,7 +116,7 @@ impl<'a> Members<'a> {
     /// The invite lists the space's hosts, so sync a new space once before this call.
     ///
     /// # Errors
-    /// [`ClientError::Write`] if the account may not assign the role or lacks the current key.
+    /// [`ClientError::Write`](crate::ClientError::Write) if the account may not assign the role or lacks the current key.
     pub fn invite(self, role: Option<&str>) -> Result<CreatedInvite> {
         Invites::new(self.shared).invite(self.space.id(), role)
     }
@@ -155,7 +129,7 @@ impl<'a> Members<'a> {
     /// one after a member's removal, ends all viewers' access**, and they then need a new link.
     ///
     /// # Errors
-    /// The errors of [`invite`](Members::invite), a sync error, or [`ClientError::NoMailbox`] if none
+    /// The errors of [`invite`](Members::invite), a sync error, or [`ClientError::NoMailbox`](crate::ClientError::NoMailbox) if none
     /// of the space's hosts and relays stores the link.
     pub async fn invite_link(
         self,
@@ -165,69 +139,67 @@ impl<'a> Members<'a> {
         Box::pin(Invites::new(self.shared).invite_link(self.space.id(), role, lifetime)).await
     }
 
-    /// Closes an invite, given as its text, its short link or its key. The call syncs first, so that the accounts
-    /// that have joined with the invite stay members. It then syncs again to send the closing, and reports a
-    /// failure of that sync as a [notice](crate::Notice).
+    /// Closes an invite, given as its text, its short link or its key. The accounts that have joined with it stay
+    /// members, unless only a place that was not read has their join (03 §4.3).
     ///
     /// # Errors
-    /// The errors of [`SpaceHandle::catch_up`] and of [`close_invite_without_sync`](Members::close_invite_without_sync).
-    pub async fn close_invite(self, invite: &str) -> Result<Closing> {
-        identify_invite(self.space.id(), invite)?;
-        self.space.catch_up().await?;
-        let closing = self.close_invite_without_sync(invite)?;
-        if let Err(error) = self.space.catch_up().await {
-            self.shared.notify(Notice::Failed(error));
-        }
-        Ok(closing)
-    }
-
-    /// Closes an invite without a network. **This undoes every join with the invite that this device has not
-    /// received**, and withdraws those accounts' writes (03 §4.3).
-    ///
-    /// # Errors
-    /// [`ClientError::Write`] if the account may not close the invite, or an error about `invite`.
-    pub fn close_invite_without_sync(self, invite: &str) -> Result<Closing> {
-        Invites::new(self.shared).close_invite(self.space.id(), invite)
+    /// The errors of [`remove`](Members::remove), or an error about `invite`.
+    pub async fn close_invite(
+        self,
+        invite: &str,
+        options: ReduceOptions,
+    ) -> Result<(Closing, Reduced)> {
+        let space = self.space.id();
+        let invite = identify_invite(space, invite)?;
+        let invites = Invites::new(self.shared);
+        Box::pin(self.reduce_with(options, |reducer| {
+            invites.close_invite(reducer, space, invite)
+        }))
+        .await
     }
 
     /// Removes an account, closes the invites that it joined with, and changes a private space's key.
     ///
-    /// The call syncs first, because the member's writes that this device lacks are withdrawn. It continues
-    /// if no host answers. If a withdrawn write has displaced a record's content, a later sync on this device
-    /// writes that content again, and **this account becomes its author**. A [notice](crate::Notice) names
-    /// the records that stay without content.
+    /// The member's records stay. Its writes that have not reached this device are withdrawn, and become
+    /// [lost edits](crate::LostEdit) on the devices that made them.
     ///
     /// # Errors
-    /// [`ClientError::Sync`] if a host answers but the download does not complete: repeat the call, or set
-    /// [`Removal::skip_sync`]. Otherwise the errors of [`SpaceHandle::write`].
-    pub async fn remove(self, account: &Did, options: Removal) -> Result<Removed> {
-        let was_synced = self.sync_first(options).await?;
-        let written = self.space.change(|replica, now| {
-            let cutoff = options.cutoff(replica, account);
-            replica.reductions().remove_member(account, cutoff, now)
-        })?;
-        Ok(Removed {
-            written,
-            was_synced,
-        })
+    /// [`ClientError::Obstructed`](crate::ClientError::Obstructed), or the errors of [`SpaceHandle::write`]. Nothing is
+    /// changed. **A failed upload is no error**, and is listed in [`Reduced::unconfirmed_by`].
+    pub async fn remove(self, account: &Did, options: ReduceOptions) -> Result<Reduced> {
+        self.reduce(Reduction::Remove(*account), options).await
     }
 
-    /// Takes a role from an account, with the precautions of [`remove`](Members::remove).
+    /// Takes a role from an account, which may be this one. If the account stays a member, its devices write their
+    /// withdrawn writes again as far as its other roles allow.
     ///
     /// # Errors
     /// The errors of [`remove`](Members::remove).
-    pub async fn unassign(self, account: &Did, role: &str, options: Removal) -> Result<Removed> {
-        let was_synced = self.sync_first(options).await?;
-        let written = self.space.change(|replica, now| {
-            let cutoff = options.cutoff(replica, account);
-            replica
-                .reductions()
-                .unassign_role(account, role, cutoff, now)
-        })?;
-        Ok(Removed {
-            written,
-            was_synced,
-        })
+    pub async fn unassign(
+        self,
+        account: &Did,
+        role: &str,
+        options: ReduceOptions,
+    ) -> Result<Reduced> {
+        self.reduce(Reduction::Unassign(*account, role.to_owned()), options)
+            .await
+    }
+
+    /// Ends this account's founder status for good. The account stays a member only if it has a role.
+    ///
+    /// # Errors
+    /// The errors of [`remove`](Members::remove).
+    pub async fn step_down(self, options: ReduceOptions) -> Result<Reduced> {
+        self.reduce(Reduction::StepDown, options).await
+    }
+
+    /// Revokes one of this account's device keys in this space. If it is this device's key, the device takes a new
+    /// one. A holder of the account's seed can authorize another key.
+    ///
+    /// # Errors
+    /// The errors of [`remove`](Members::remove).
+    pub async fn revoke_key(self, key: &Did, options: ReduceOptions) -> Result<Reduced> {
+        self.reduce(Reduction::Revoke(*key), options).await
     }
 
     /// Changes a private space's key, which ends all viewers' access. The next sync closes this account's short links.
@@ -239,28 +211,47 @@ impl<'a> Members<'a> {
             .change(|replica, now| replica.key_writer().change_key(now))
     }
 
-    /// Returns whether this device now has the records of a host.
-    async fn sync_first(self, options: Removal) -> Result<bool> {
-        if options.skip_sync {
-            return Ok(false);
+    async fn reduce(self, reduction: Reduction, options: ReduceOptions) -> Result<Reduced> {
+        let ((), reduced) =
+            Box::pin(self.reduce_with(options, |reducer| reducer.write(&reduction))).await?;
+        Ok(reduced)
+    }
+
+    /// Calls `write` between the download and the upload. The account is synced before and after those, because its
+    /// registry has the space's hosts, links and key.
+    async fn reduce_with<T>(
+        self,
+        options: ReduceOptions,
+        write: impl FnOnce(&mut Reducer<'_>) -> Result<T>,
+    ) -> Result<(T, Reduced)> {
+        let shared = self.shared;
+        shared.user_space(self.space.id())?;
+        let sync_account = || options.bound(shared, AccountSync::new(shared).sync_account());
+        let mut pass_age = PassAge::Established;
+        if !options.skip_sync {
+            pass_age = sync_account().await.transpose()?.unwrap_or(pass_age);
         }
-        let mut incomplete = None;
-        for outcome in self.space.sync().await? {
-            match outcome.result {
-                Ok(_) | Err(ClientError::FilesNotStored | ClientError::DamagedFile) => {
-                    return Ok(true);
-                }
-                Err(
-                    error @ ClientError::Sync {
-                        unacknowledged: 0, ..
-                    },
-                ) if !error.is_not_served() => {
-                    incomplete = Some(error);
-                }
-                // The member may be the reason that the host refuses writes, which must not prevent its removal.
-                Err(_) => {}
+        let mut entry = shared.user_space(self.space.id())?;
+        let mut replica = shared.claim(&entry).await?;
+        let mut reducer =
+            Reducer::read(shared, &mut entry, &mut replica, options, pass_age).await?;
+        let result = write(&mut reducer)?;
+        let reduced = reducer.upload().await;
+
+        let key = replica.lock().space().current_key().cloned();
+        drop(replica);
+        mirror_registry(shared);
+        let has_reached_host = !reduced.confirmed_by.is_empty() || reduced.written.is_empty();
+        let published = async {
+            // Before a download, this device's key may be older than the registry's.
+            if let Some(registry) = shared.registry()?.filter(|_| !options.skip_sync) {
+                record_membership(&mut registry.lock(), &entry, key.as_ref())?;
             }
+            sync_account().await.transpose()
+        };
+        if has_reached_host {
+            shared.notify_all(published.await.err().map(Notice::Failed));
         }
-        incomplete.map_or(Ok(false), Err)
+        Ok((result, reduced))
     }
 }

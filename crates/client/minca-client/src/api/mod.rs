@@ -10,6 +10,8 @@
 //! 3. The background task's driver.
 //! 4. The replica of a user's space, then the registry, then a carry space.
 
+#[cfg(test)]
+mod access_model;
 mod account_sync;
 mod addresses;
 mod background;
@@ -31,6 +33,7 @@ mod members;
 mod mirror_check;
 mod notice;
 mod open_spaces;
+mod reduction;
 mod registry;
 mod restore;
 mod session;
@@ -59,9 +62,10 @@ pub use host_notices::{HostNotice, Warning};
 pub use invites::{Closing, CreatedInvite, DEFAULT_LINK_LIFETIME};
 pub use joining::resolve_invite;
 pub use manual::Manual;
-pub use members::{Members, Removal, Removed};
+pub use members::Members;
 pub use mirror_check::IncompleteMirror;
 pub use notice::Notice;
+pub use reduction::{Obstacle, ReduceOptions, Reduced};
 pub use restore::{Backup, RestoreReport, RestoredSpace};
 pub use session::{Disconnection, Session, SessionEvent};
 pub use subscribers::Events;

@@ -5,14 +5,15 @@ use std::fmt;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 
-use super::{ClientError, Gap, HostNotice, IncompleteMirror};
+use super::error::describe_obstacles;
+use super::{ClientError, Gap, HostNotice, IncompleteMirror, Obstacle};
 use crate::replica::{MaintenanceEvent, Replica, WriteError};
 
 /// An event for the user, from [`Client::take_notices`](super::Client::take_notices). Its `Display`
 /// form is a sentence that may quote untrusted text.
 #[derive(Debug)]
 pub enum Notice {
-    /// The device lacked versions that its key had signed, so it switched to a new key.
+    /// The device's key was revoked, or had signed versions that the device lacked, so it switched to a new key.
     DeviceKeyReplaced,
     /// The account joined a space with this role.
     Joined(String),
@@ -28,11 +29,15 @@ pub enum Notice {
     InviteWithoutHost,
     /// A short link expired or its key was replaced, so it was closed.
     LinkEnded,
+    /// A short link expired or its key was replaced, but its invite stays open, because a closing could undo a join.
+    /// Each sync tries again.
+    LinkStillOpen(Vec<Obstacle>),
     /// Another device of the account created or joined this space.
     SpaceAdded(ContentId),
     /// Another device of the account left this space.
     SpaceLeft(ContentId),
-    /// Leaving that space deleted this many of this device's writes, which no host had confirmed.
+    /// Leaving that space deleted this many of this device's writes, which no host had confirmed or
+    /// which were withdrawn.
     WritesDiscarded(ContentId, usize),
     /// A space that the account has left still has a monthly payment at the host with this URL.
     SpaceRenews(String),
@@ -77,7 +82,7 @@ impl fmt::Display for Notice {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Notice::DeviceKeyReplaced => f.write_str(
-                "This device has a new signing key, because it was copied, restored or rejoined a space.",
+                "This device has a new signing key, because it was copied, restored or rejoined a space, or its key was revoked.",
             ),
             Notice::Joined(role) => write!(f, "Joined as {role}"),
             Notice::InviteNotSynced => {
@@ -101,6 +106,12 @@ impl fmt::Display for Notice {
             Notice::LinkEnded => {
                 f.write_str("Closed an invite link that expired or had an earlier key.")
             }
+            Notice::LinkStillOpen(obstacles) => write!(
+                f,
+                "An invite link that expired or has an earlier key is still open. It was not closed, because {}. Seven \
+                 days after its expiry, one host suffices, or one mirror if there is no host.",
+                describe_obstacles(obstacles)
+            ),
             Notice::SpaceAdded(space) => write!(f, "Added the account's space {space}"),
             Notice::SpaceLeft(space) => {
                 write!(
@@ -108,7 +119,7 @@ impl fmt::Display for Notice {
                     "Left the space {space}, as another device of the account did"
                 )
             }
-Notice::WritesDiscarded(space, count) => write!(f, "Warning: {count} of this device's writes to {space} had not reached a host when the account left."),
+Notice::WritesDiscarded(space, count) => write!(f, "Warning: {count} of this device's writes to {space} had not reached a host when the account left, or were withdrawn."),
             Notice::SpaceRenews(origin) => write!(
                 f,
                 "Leaving does not cancel the space's monthly payment. If you set it up, cancel it on \

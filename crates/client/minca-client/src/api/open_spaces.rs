@@ -238,7 +238,7 @@ impl ReplicaGuard<'_> {
     /// Reports that any record may have changed.
     pub(super) fn report_all_records(&self) {
         self.report(|| ChangedKeys::All);
-        self.report_lost_edits(|| !self.store().lost_edits().is_empty());
+        self.report_lost_edits(|| !self.lost_edits().is_empty());
     }
 
     fn report_lost_edits(&self, has_any: impl FnOnce() -> bool) {

@@ -1,7 +1,5 @@
 //! Syncs spaces with their hosts and runs the maintenance that follows.
 
-use std::path::PathBuf;
-
 use clock::UnixTime;
 use futures::FutureExt;
 use minca_record::content_id::ContentId;
@@ -21,12 +19,9 @@ use super::registry::record_membership;
 use super::shared::Shared;
 use super::transfers::{PassAge, Transfers, close_after_error};
 use super::{ClientError, Notice, Result, nodes_to_dial, parse_node_url};
-use crate::connection::ConnectionError;
 use crate::folder::FolderError;
 use crate::folder::entry::{Purpose, SpaceEntry, is_same_node};
 use crate::replica::Replica;
-use crate::replica::mirrors::MirrorFailure;
-use crate::sync::SyncStatus;
 
 /// The result of syncing one space with one host.
 #[derive(Debug)]
@@ -42,7 +37,10 @@ pub struct SyncOutcome {
 impl SyncOutcome {
     /// Returns whether the device has downloaded all of the host's versions, even if the upload failed.
     pub(super) fn has_all_versions(&self) -> bool {
-        self.result.as_ref().err().is_none_or(is_upload_failure)
+        self.result
+            .as_ref()
+            .err()
+            .is_none_or(ClientError::has_downloaded_all)
     }
 }
 
@@ -59,6 +57,8 @@ pub struct SyncStats {
     pub written: usize,
     /// Versions of this device that too few hosts have confirmed.
     pub unconfirmed: usize,
+    /// The [lost edits](crate::LostEdit) that wait for the user's decision.
+    pub lost_edits: usize,
 }
 
 /// Syncs the user's spaces once.
@@ -79,61 +79,6 @@ impl<'a> SpaceSync<'a> {
         results
             .reduce(Result::or)
             .unwrap_or(Err(FolderError::NoSpace(space).into()))
-    }
-
-    /// See [`SpaceHandle::catch_up`](super::SpaceHandle::catch_up).
-    pub(super) async fn catch_up(self, space: ContentId) -> Result<()> {
-        self.shared.user_space(space)?;
-        let pass_age = Box::pin(AccountSync::new(self.shared).sync_account()).await?;
-        let mut entry = self.shared.user_space(space)?;
-        let mut replica = self.shared.claim(&entry).await?;
-        Box::pin(self.download_versions(&mut entry, &mut replica, pass_age)).await
-    }
-
-    /// Ends the links that are due, for the background sync. Returns whether any were, and a host answered.
-    ///
-    /// This uses new connections, because an existing one counts as level while a join is unread, as after a suspend.
-    pub(super) async fn end_due_links(self, entry: &mut SpaceEntry) -> Result<bool> {
-        if !Invites::new(self.shared).has_due_links(entry)? {
-            return Ok(false);
-        }
-        let mut replica = self.shared.claim(entry).await?;
-        let downloaded = self.download_versions(entry, &mut replica, PassAge::Established);
-        // The space's own connection reports a failure.
-        if Box::pin(downloaded).await.is_err() {
-            return Ok(false);
-        }
-        Invites::new(self.shared).end_links(entry, &mut replica.lock())?;
-        Ok(true)
-    }
-
-    /// Exchanges versions with the mirrors and every host. Fails unless the replica then has all versions of one
-    /// host, or of every mirror if the space has no host.
-    async fn download_versions(
-        self,
-        entry: &mut SpaceEntry,
-        replica: &mut Claim,
-        pass_age: PassAge,
-    ) -> Result<()> {
-        replica.lock().sync_mirrors().map_err(FolderError::from)?;
-        let nodes = nodes_to_dial(entry, &replica.lock());
-        let mut results = Vec::new();
-        for node in nodes {
-            let result = self
-                .exchange_versions(entry, &node, replica, pass_age)
-                .await;
-            self.shared.replace_reused_key(&mut replica.lock())?;
-            results.push(match result {
-                Err(error) if is_upload_failure(&error) => Ok(()),
-                result => result,
-            });
-        }
-        let unread = unread_mirror(&replica.lock());
-        let from_mirrors = unread.map_or(Ok(()), |path| Err(ClientError::MirrorNotRead(path)));
-        results
-            .into_iter()
-            .reduce(Result::or)
-            .unwrap_or(from_mirrors)
     }
 
     /// See [`Manual::sync`](super::Manual::sync).
@@ -222,9 +167,11 @@ impl<'a> SpaceSync<'a> {
         }
         if nodes.is_empty() {
             if mirrors.has_mirrors() {
-                if unread_mirror(&replica.lock()).is_none() {
-                    Invites::new(self.shared).end_links(entry, &mut replica.lock())?;
+                let statuses = replica.lock().mirror_statuses();
+                if statuses.iter().any(|status| status.failure.is_none()) {
+                    self.maintain(entry, &mut replica.lock())?;
                 }
+                Box::pin(Invites::new(self.shared).end_due_links(entry, &mut replica)).await?;
                 self.finish_space(entry, &mut replica, &[], mirrors).await?;
             }
             return Err(ClientError::NoHost);
@@ -256,60 +203,17 @@ impl<'a> SpaceSync<'a> {
             });
         }
         let outcomes = &mut outcomes[first_outcome..];
-        Box::pin(self.end_links(entry, &mut replica, outcomes)).await?;
+        let closings =
+            Box::pin(Invites::new(self.shared).end_due_links(entry, &mut replica)).await?;
+        for stats in outcomes.iter_mut().flat_map(|outcome| &mut outcome.result) {
+            stats.versions += closings;
+            stats.written += closings;
+        }
         self.finish_space(entry, &mut replica, outcomes, mirrors)
             .await?;
         self.shared
             .notify_all(Notice::for_exposed_key(&replica.lock()));
         Invites::new(self.shared).renew_links(entry, &replica).await
-    }
-
-    /// Ends the links that are due, and sends the closings to the hosts. This follows the sync with every host,
-    /// because a join may have reached only one of them.
-    async fn end_links(
-        self,
-        entry: &mut SpaceEntry,
-        replica: &mut Claim,
-        outcomes: &mut [SyncOutcome],
-    ) -> Result<()> {
-        if !outcomes.iter().any(SyncOutcome::has_all_versions) {
-            return Ok(());
-        }
-        let closings = Invites::new(self.shared).end_links(entry, &mut replica.lock())?;
-        if closings.is_empty() {
-            return Ok(());
-        }
-        for outcome in outcomes {
-            let Some(node) = outcome.url.as_ref().filter(|_| outcome.has_all_versions()) else {
-                continue;
-            };
-            let sent = self.exchange_versions(entry, node, replica, PassAge::Established);
-            if let Err(error) = sent.await {
-                outcome.result = Err(error);
-            }
-            if let Ok(stats) = &mut outcome.result {
-                let replica = replica.lock();
-                stats.versions = replica.store().len();
-                stats.written += closings.len();
-                stats.unconfirmed = replica.unconfirmed_writes().len();
-            }
-        }
-        Ok(())
-    }
-
-    /// Syncs the versions with one host, without files or maintenance.
-    async fn exchange_versions(
-        self,
-        entry: &mut SpaceEntry,
-        node: &str,
-        replica: &mut Claim,
-        pass_age: PassAge,
-    ) -> Result<()> {
-        let connection = Transfers::new(self.shared)
-            .pull(entry, node, replica, pass_age)
-            .await?;
-        connection.close(replica).await;
-        Ok(())
     }
 
     /// Completes the mirrors and reports gaps. `outcomes` has the result for each of the space's hosts.
@@ -401,6 +305,7 @@ impl<'a> SpaceSync<'a> {
             received,
             written: written.len(),
             unconfirmed: replica.unconfirmed_writes().len(),
+            lost_edits: replica.lost_edits().len(),
         })
     }
 
@@ -428,32 +333,4 @@ impl<'a> SpaceSync<'a> {
         }
         Ok(written)
     }
-}
-
-/// Returns whether a sync failed only after it had downloaded all of the host's versions.
-fn is_upload_failure(error: &ClientError) -> bool {
-    matches!(
-        error,
-        ClientError::FilesNotStored
-            | ClientError::DamagedFile
-            | ClientError::Sync {
-                source: ConnectionError::TimedOut {
-                    status: SyncStatus::Unacknowledged(_),
-                    ..
-                },
-                ..
-            }
-    )
-}
-
-/// Returns a mirror that may have versions that the replica lacks.
-fn unread_mirror(replica: &Replica) -> Option<PathBuf> {
-    let mut statuses = replica.mirror_statuses().into_iter();
-    let unread = statuses.find(|status| {
-        matches!(
-            status.failure,
-            Some(MirrorFailure::Absent | MirrorFailure::Read(_))
-        )
-    });
-    unread.map(|status| status.path)
 }

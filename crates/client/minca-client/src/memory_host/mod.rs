@@ -2,6 +2,8 @@
 //! pipes, so those clients run the same code as any other. It has no subscriptions and no limits.
 
 mod mailbox;
+#[cfg(test)]
+pub(crate) mod pair;
 mod socket;
 mod space;
 
@@ -42,14 +44,18 @@ impl MemoryHost {
         if let Some(host) = current.upgrade() {
             return host;
         }
-        let host = Arc::new(MemoryHost {
-            // The key need not be secret, because no connection leaves the process.
-            key: identity_key(&[0; 32]),
-            spaces: Mutex::default(),
-            mailbox: Mailbox::default(),
-        });
+        let host = MemoryHost::new(0);
         *current = Arc::downgrade(&host);
         host
+    }
+
+    fn new(seed: u8) -> Arc<MemoryHost> {
+        Arc::new(MemoryHost {
+            // The key need not be secret, because no connection leaves the process.
+            key: identity_key(&[seed; 32]),
+            spaces: Mutex::default(),
+            mailbox: Mailbox::default(),
+        })
     }
 
     /// Returns the pinned URL of the sync endpoint.
@@ -91,6 +97,8 @@ pub(crate) fn connect(uri: &Uri) -> io::Result<DuplexStream> {
     let url = reqwest::Url::parse(&uri.to_string()).map_err(io::Error::other)?;
     let space = url.query_pairs().find(|(name, _)| name == "space");
     let space = space.and_then(|(_, id)| ContentId::parse(&id).ok());
+    #[cfg(test)]
+    let host = pair::route(host, uri, space)?;
     let (client_end, host_end) = tokio::io::duplex(PIPE_BYTES);
     tokio::spawn(host.serve(host_end, space));
     Ok(client_end)

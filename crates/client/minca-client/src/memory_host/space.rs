@@ -58,6 +58,11 @@ impl HostedSpace {
         self.sync.gatekeeper().space().id()
     }
 
+    #[cfg(test)]
+    pub(super) fn store(&self) -> &LocalStore {
+        &self.store
+    }
+
     /// Returns the policies of which a hello must satisfy one. The current read key is first.
     pub(super) fn handshake_policies(&self) -> Vec<SpaceAccess> {
         let gatekeeper = self.sync.gatekeeper();

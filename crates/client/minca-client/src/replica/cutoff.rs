@@ -13,8 +13,14 @@ use super::Replica;
 /// Returns the cutoff for a change that reduces an account's permissions. For each of the account's
 /// keys and each collection, it lists the last position up to which the line is stored without
 /// gaps.
+///
+/// The result is never empty, because an empty cutoff tells the account's devices not to restore their writes.
 pub fn for_account(replica: &Replica, account: &Did) -> Object {
-    for_keys(replica, &replica.keys().signing_keys(account))
+    let mut cutoff = for_keys(replica, &replica.keys().signing_keys(account));
+    if cutoff.is_empty() {
+        cutoff.insert(account.to_string(), Object::new());
+    }
+    cutoff
 }
 
 /// Returns the cutoff for a change that revokes a key.

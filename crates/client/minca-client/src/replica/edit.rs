@@ -6,7 +6,6 @@ use minca_record::json::Value;
 use minca_record::rules::has_rules;
 use minca_record::version::Version;
 
-use super::records::visible_version;
 use super::{Replica, Write, WriteError, rules};
 use crate::space::OpenedBody;
 use crate::storage::files::{SealedFile, files_entry};
@@ -86,7 +85,11 @@ impl Edit {
             write.key = derived_key(replica, &write)?;
         }
         let key = write.key.as_deref();
-        let base = key.and_then(|key| visible_version(replica, collection, key));
+        let base = key.and_then(|key| {
+            replica
+                .gatekeeper()
+                .visible_version(collection, key, &replica.store)
+        });
         let base = base.filter(|base| !base.deleted());
         let (old_body, old_links) = match &base {
             Some(base) => replica.space().open_with_links(base),

@@ -53,10 +53,6 @@ impl OwnForks {
         OwnForks { lines }
     }
 
-    pub(super) fn is_empty(&self) -> bool {
-        self.lines.is_empty()
-    }
-
     pub(super) fn has_key(&self, key: &Did) -> bool {
         self.lines
             .iter()

@@ -1,11 +1,31 @@
 //! The versions of a record other than the visible one: retained versions, and this device's lost edits.
 
 use clock::UnixTime;
+use minca_access::history::Verdict;
 use minca_record::content_id::ContentId;
+use minca_record::json::Value;
+use minca_record::version::Version;
 
-use super::rescue::repetition;
-use super::{Record, Replica, WriteError};
+use super::forks::OwnForks;
+use super::{Record, Replica, Write, WriteError};
+use crate::space::{OpenedBody, Space};
 use crate::storage::local_store::DatabaseError;
+use crate::sync::gatekeeper::author_account;
+use crate::sync::lost_edits::{RecordVersions, is_same_write};
+
+/// Why readers do not see a [lost edit](crate::LostEdit).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum LossCause {
+    /// This device's write lost to a concurrent one (02 §4.3).
+    Conflict,
+    /// An access change or a fork withdrew this device's write (03 §5.1). The change may have been meant to stop
+    /// the write, so only the user should restore it.
+    Withdrawn,
+    /// A withdrawn edit has replaced this content, which **another account may have written**. Restoring it makes
+    /// this account its author, so only the user should do that.
+    Hidden,
+}
 
 impl Replica {
     /// Returns a record's superseded versions that stand and still have a body, latest first.
@@ -20,7 +40,72 @@ impl Replica {
             .collect()
     }
 
-    /// Writes a lost edit again as the record's next version, which also dismisses it.
+    /// Returns the lost edits of all collections, in the order in which they were lost.
+    pub(crate) fn lost_edits(&self) -> Vec<Version> {
+        self.collect_withdrawn_writes();
+        let mut edits = self.store.lost_edits().all();
+        edits.retain(|edit| self.is_offered(edit));
+        edits
+    }
+
+    /// An access change can make an edit obsolete before the next rescue erases it.
+    fn is_offered(&self, edit: &Version) -> bool {
+        self.rescue_scope.includes(edit)
+            && !RecordVersions::of(edit, self.gatekeeper(), &self.store).is_obsolete(edit)
+    }
+
+    pub(crate) fn loss_cause(&self, edit: &Version) -> LossCause {
+        let record = RecordVersions::of(edit, self.gatekeeper(), &self.store);
+        let is_source = record
+            .source()
+            .is_some_and(|source| is_same_write(&source, edit) && record.is_hidden(&source));
+        if is_source {
+            LossCause::Hidden
+        } else if record.stands(edit) {
+            LossCause::Conflict
+        } else {
+            LossCause::Withdrawn
+        }
+    }
+
+    /// Adds this device's latest write of each record to the lost edits, if the write is withdrawn.
+    ///
+    /// A reduction displaces no body, so this can wait until somebody needs the lost edits.
+    pub(crate) fn collect_withdrawn_writes(&self) {
+        let reductions = self.gatekeeper().history().reductions();
+        if reductions.is_empty() {
+            return;
+        }
+        let conditions = ContentId::of(format!("{reductions:?}").as_bytes());
+        let watermark = self
+            .store
+            .watermark("withdrawn writes", conditions.to_string());
+        let forks = OwnForks::new(self);
+        let account = self.device.account().did();
+        let is_own = |version: &Version| {
+            self.store.is_own(&version.id())
+                || (forks.reaches(version) && author_account(version) == Some(account))
+        };
+        let is_wanted = |name: &str| !self.rescue_scope.excludes(name);
+        for key in self
+            .store
+            .lines()
+            .keys_signed_here(watermark.get(), is_wanted)
+        {
+            if let Some(write) = self.store.versions_at(&key).find(|version| is_own(version))
+                && !write.is_stub()
+                && self.rescue_scope.includes(&write)
+                && self.gatekeeper().verdict(&write, &self.store) == Verdict::Withdrawn
+                && !self.store.lost_edits().was_reported(write.id())
+            {
+                self.store.lost_edits().keep(&write);
+            }
+        }
+        watermark.set(self.store.revision());
+        self.store.save_caches();
+    }
+
+    /// Writes a lost edit again as the record's next version, which also erases the lost edit.
     pub(crate) fn restore_lost_edit(
         &mut self,
         key: &str,
@@ -30,18 +115,36 @@ impl Replica {
         let edits = self.store.lost_edits().at(key);
         let lost = edits
             .iter()
-            .find(|version| version.id() == id)
+            .find(|edit| edit.id() == id && self.is_offered(edit))
             .ok_or(WriteError::NoRecord)?;
-        let write = repetition(self.space(), lost).ok_or(WriteError::ContentUnavailable)?;
-        self.write(write, now)?;
+        self.write(repetition(self.space(), lost)?, now)?;
         Ok(())
     }
 
     /// Erases a lost edit, and the files that nothing else references.
     pub(crate) fn dismiss_lost_edit(&mut self, id: ContentId) -> Result<(), DatabaseError> {
+        self.store.lost_edits().mark_reported(id);
         self.store.erase_lost_edit(&id);
         self.store.commit()?;
         self.sync.remove_freed_files(&mut self.store);
         Ok(())
     }
+}
+
+/// Returns the write that has the content of `source`, or fails if its body cannot be decrypted.
+pub(super) fn repetition(space: &Space, source: &Version) -> Result<Write, WriteError> {
+    let (opened, links) = space.open_with_links(source);
+    let body = match opened {
+        OpenedBody::Body(body) => Some(body),
+        OpenedBody::Deleted => None,
+        OpenedBody::Stub | OpenedBody::Unreadable => return Err(WriteError::ContentUnavailable),
+    };
+    let items = |list: Option<&Value>| list.and_then(Value::as_array).unwrap_or_default().to_vec();
+    Ok(Write {
+        links: items(links.as_ref()),
+        files: items(source.member("files")),
+        tags: items(source.member("tags")),
+        retain: source.retain(),
+        ..Write::new(source.collection(), Some(source.key().to_owned()), body)
+    })
 }

@@ -39,32 +39,30 @@ pub enum MaintenanceEvent {
     },
     /// A fork was found, but its proof could not be written.
     ForkNotProven(WriteError),
-    /// This device wrote the contents of these records again, so its account is now their author. A fork of
-    /// its key had withdrawn them, or a version that this device cut off had displaced them.
+    /// This device wrote its account's content of these records again, because a fork or an access change had
+    /// withdrawn or hidden it.
     Rescued {
         /// The record keys, sorted.
         keys: Vec<String>,
     },
-    /// A record's content could not be written again, for example because the record is `final`. The device keeps
-    /// the content, and tries again after an access change. This is reported once.
-    NotRescued {
-        /// The record key.
-        key: String,
-        /// Why the write failed.
-        error: WriteError,
-    },
-    /// These records need a rescue, but this device has no readable copy of their contents. This is reported once.
-    ContentMissing {
-        /// The record keys, sorted.
-        keys: Vec<String>,
-    },
-    /// This device's writes to these records do not count, because its key was revoked, its account had lost
-    /// access, or its join was undone. They are not written again. This is reported once.
+    /// This device's writes to these records are [withdrawn](crate::LossCause::Withdrawn), and stay as lost edits
+    /// until the user restores or dismisses them. This is reported once.
     WritesWithdrawn {
         /// The record keys, sorted.
         keys: Vec<String>,
     },
-    /// A fork of this device's key withdrew an access change, which only the user can repeat. This is reported once.
+    /// The content of these records is [hidden](crate::LossCause::Hidden), and this device keeps it as a lost edit.
+    /// This is reported once.
+    ContentKept {
+        /// The record keys, sorted.
+        keys: Vec<String>,
+    },
+    /// A withdrawn edit has replaced the content of these records, and this device has no copy. This is reported once.
+    ContentMissing {
+        /// The record keys, sorted.
+        keys: Vec<String>,
+    },
+    /// An access change by this device no longer counts, and only the user can repeat it. This is reported once.
     AccessChangeWithdrawn {
         /// The change's collection, such as `sys.remove`.
         collection: Box<str>,
@@ -93,27 +91,30 @@ impl fmt::Display for MaintenanceEvent {
             MaintenanceEvent::ForkNotProven(error) => write!(f, "Could not prove a fork: {error}"),
             MaintenanceEvent::Rescued { keys } => write!(
                 f,
-                "Restored {} that a fork or a removal had hidden",
+                "Restored {} that a fork or an access change had hidden",
                 plural(keys.len(), "record")
-            ),
-            MaintenanceEvent::NotRescued { key, error } => {
-                write!(f, "Could not restore the record {key}: {error}")
-            }
-            MaintenanceEvent::ContentMissing { keys } => write!(
-                f,
-                "A fork or a removal left {} without content: {}",
-                plural(keys.len(), "record"),
-                keys.join(", ")
             ),
             MaintenanceEvent::WritesWithdrawn { keys } => write!(
                 f,
-                "This device's changes to {} do not count, because a removal, a revocation or the closing of its invite withdrew them: {}",
+                "This device's changes to {} do not count, because a fork or an access change withdrew them. They \
+                 are kept as lost edits",
+                plural(keys.len(), "record")
+            ),
+            MaintenanceEvent::ContentKept { keys } => write!(
+                f,
+                "A withdrawn edit has replaced the content of {}. This device keeps that content as a lost edit",
+                plural(keys.len(), "record")
+            ),
+            MaintenanceEvent::ContentMissing { keys } => write!(
+                f,
+                "A withdrawn edit left {} without content, which only another device may still have: {}",
                 plural(keys.len(), "record"),
                 keys.join(", ")
             ),
             MaintenanceEvent::AccessChangeWithdrawn { collection, key } => write!(
                 f,
-                "A fork withdrew the access change {key} in {collection}: repeat it if necessary"
+                "A fork or another access change withdrew this device's change {key} in {collection}: repeat it if \
+                 necessary"
             ),
         }
     }
@@ -154,7 +155,7 @@ impl Replica {
             return Ok(outcome);
         }
         if !self.gatekeeper().history().is_member(&account) {
-            rescue::report_without_rescue(self, &mut outcome.events)?;
+            rescue::run(self, &mut outcome)?;
             return Ok(outcome);
         }
         outcome.add(
@@ -172,8 +173,7 @@ impl Replica {
                 });
             }
         }
-        let own_forks = forks::OwnForks::new(self);
-        if own_forks.has_key(&self.device.did()) {
+        if forks::OwnForks::new(self).has_key(&self.device.did()) {
             self.require_key_rotation();
             return Ok(outcome);
         }
@@ -188,7 +188,7 @@ impl Replica {
             MaintenanceEvent::KeyNotShared,
         )?;
         // The rescue comes last, so that it encrypts with the new space key.
-        rescue::run(self, &own_forks, now, &mut outcome)?;
+        rescue::run(self, &mut outcome)?;
         Ok(outcome)
     }
 }

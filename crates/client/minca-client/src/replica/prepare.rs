@@ -135,11 +135,16 @@ impl Drafter<'_> {
             }
             None => new_record_key(&root, &mut *self.replica.randomness)?,
         };
-        // Peers would not accept a successor of a version in another collection or a refused chain.
+        // Peers would not accept a successor of a version in another collection or a refused chain. A final
+        // record has no successors, so one that was withdrawn is created again.
+        let is_final = status
+            .definition()
+            .is_some_and(|definition| definition.rules.is_final);
         let previous = self
             .replica
             .latest_version(&write.collection, &key, |version| {
                 !gatekeeper.is_chain_refused(version, &self.replica.store)
+                    && (!is_final || self.replica.stands(version))
             });
         let position = previous.as_deref().map_or(Position::FIRST, Position::after);
         // A version that does not become current keeps its body only with `retain`.

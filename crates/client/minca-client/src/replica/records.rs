@@ -8,7 +8,6 @@ use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::files::{FileRef, file_refs};
 use minca_record::json::Value;
-use minca_record::time::parse_date_time;
 use minca_record::version::Version;
 use minca_sync::message::is_system;
 
@@ -18,6 +17,7 @@ use crate::storage::files::SealedFile;
 use crate::storage::local_store::record_index::RecordSummary;
 pub use crate::storage::local_store::record_index::{Order, RecordRange};
 use crate::sync::gatekeeper::author_account;
+use crate::sync::lost_edits::written_at;
 
 /// A record with its decrypted body.
 #[derive(Clone, Debug, PartialEq)]
@@ -209,7 +209,8 @@ impl Replica {
         let visible = if !current.is_stub() && self.stands(&current) {
             current
         } else {
-            visible_version(self, current.collection(), current.key())?
+            self.gatekeeper()
+                .visible_version(current.collection(), current.key(), &self.store)?
         };
         (!visible.deleted()).then_some(visible)
     }
@@ -247,30 +248,4 @@ impl Replica {
         let mut versions = self.store.versions_at(key);
         versions.find(|version| version.collection() == collection && filter(version))
     }
-}
-
-/// Returns the version that readers see at `key` in `collection`. It may be a delete or a stub.
-pub(super) fn visible_version(
-    replica: &Replica,
-    collection: &str,
-    key: &str,
-) -> Option<Arc<Version>> {
-    let is_visible =
-        |version: &Arc<Version>| version.collection() == collection && replica.stands(version);
-    // A current stub has a successor that is missing or was refused. Show the last known body.
-    if replica.store.current(key)?.is_stub()
-        && let Some(whole) = replica.store.whole_versions_at(key).find(is_visible)
-    {
-        return Some(whole);
-    }
-    replica.store.versions_at(key).find(is_visible)
-}
-
-fn written_at(version: &Version) -> UnixTime {
-    let milliseconds = version.created_at().as_str().and_then(parse_date_time);
-    UnixTime::from_milliseconds(
-        milliseconds
-            .and_then(|time| u64::try_from(time).ok())
-            .unwrap_or(0),
-    )
 }

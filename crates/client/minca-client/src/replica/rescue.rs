@@ -1,25 +1,24 @@
-//! The rescue: writes a record's content again after a withdrawal has hidden it (decision 0046).
+//! The rescue: restores the lost edits that need no decision by the user, and reports the others (decision 0053).
 //!
-//! A record's *source* is its latest version that stands, or that only a fork of this device's key withdraws.
-//! The rescue repeats a source that readers cannot see. The new version is then the source, so a rescue
-//! that was interrupted or completed can always run again.
+//! The rescue signs only content that this device's account wrote. A rescued version keeps its `createdAt`. Readers
+//! then see the record's source, so a rescue that was interrupted or completed can always run again.
 
-use std::collections::HashSet;
-use std::sync::Arc;
+use std::collections::BTreeSet;
 
-use clock::UnixTime;
-use minca_access::history::Verdict;
-use minca_access::{BOXES, MEMBER_KEYS};
+use minca_record::content_id::ContentId;
+use minca_record::did::Did;
 use minca_record::json::Value;
 use minca_record::requirement::ACCESS_COLLECTIONS;
 use minca_record::version::Version;
 
 use super::forks::OwnForks;
-use super::{Maintenance, MaintenanceEvent, Replica, Write, WriteError};
-use crate::space::{OpenedBody, Space};
+use super::history::{LossCause, repetition};
+use super::{Maintenance, MaintenanceEvent, Replica, WriteError};
 use crate::storage::local_store::DatabaseError;
-use crate::sync::gatekeeper::{author_account, is_access_change};
-use crate::sync::reductions::ReductionSet;
+use crate::sync::gatekeeper::author_account;
+use crate::sync::lost_edits::{
+    RecordVersions, erase_obsolete, is_restorable, is_same_write, outranks, written_at,
+};
 
 /// Selects the records that the rescue examines.
 #[derive(Default)]
@@ -43,243 +42,203 @@ impl RescueScope {
             .is_some_and(|prefix| collection.starts_with(prefix))
     }
 
-    fn includes(&self, version: &Version) -> bool {
-        let collection = version.collection();
-        let is_excluded = self.excludes(collection);
-        // Other maintenance tasks write key boxes and member keys again.
-        !is_excluded && !is_access_change(version) && ![BOXES, MEMBER_KEYS].contains(&collection)
+    pub(super) fn includes(&self, version: &Version) -> bool {
+        !self.excludes(version.collection()) && is_restorable(version)
     }
+}
+
+impl Replica {
+    /// Returns whether a device may restore a withdrawn version of its account without asking the user.
+    ///
+    /// That requires that the signing key is not revoked, and that the account has been a member ever since. It is
+    /// never allowed after a removal or a change without a cutoff, or if the version's permission was struck.
+    pub fn may_restore_unasked(&self, version: &Version) -> bool {
+        let account = self.device.account().did();
+        let key = version.author().as_str();
+        let key = key.and_then(|key| Did::parse_trusted(key).ok());
+        let judgement = self
+            .gatekeeper()
+            .judge_record(version, &account, &self.store);
+        if author_account(version) != Some(account)
+            || key.is_none_or(|key| self.is_revoked(&key))
+            || !judgement.is_ok_and(|judgement| judgement.withdrawn_by.is_some())
+        {
+            return false;
+        }
+        let is_member_after = |changes: &[ContentId]| {
+            let heads = [version.seen(), changes].concat();
+            let status = self
+                .gatekeeper()
+                .history()
+                .member_status_at(&account, &heads);
+            status.is_ok_and(|(_, now)| now.is_member())
+        };
+        let has_seen = |change: ContentId| {
+            let mut history = self.gatekeeper().history();
+            let mut heads = version.seen().iter();
+            heads.any(|head| *head == change || history.saw(head, &change))
+        };
+        let keeps_member = |change: &Version| {
+            let field = |name| change.body()?.as_object()?.get(name);
+            if field("assigned") == Some(&true.into()) && change.collection() == "sys.assign" {
+                return is_member_after(change.seen());
+            }
+            let cutoff = field("cutoff").and_then(Value::as_object);
+            change.collection() != "sys.remove"
+                && cutoff.is_some_and(|cutoff| !cutoff.is_empty())
+                && is_member_after(&[change.id()])
+        };
+        let account_text = account.to_string();
+        let changes = self.key_exposure().membership_changes();
+        let mut unseen = changes.filter(|(target, change)| {
+            **target == *account_text && self.stands(change) && !has_seen(change.id())
+        });
+        is_member_after(&[]) && unseen.all(|(_, change)| keeps_member(change))
+    }
+}
+
+/// The keys of the records for each of the rescue's events.
+#[derive(Default)]
+struct Findings {
+    rescued: Vec<String>,
+    withdrawn: Vec<String>,
+    kept: Vec<String>,
+    missing: Vec<String>,
 }
 
 /// Rescues the records that need it, and adds the results to `outcome`. The replica must be level.
-pub(super) fn run(
-    replica: &mut Replica,
-    forks: &OwnForks,
-    now: UnixTime,
-    outcome: &mut Maintenance,
-) -> Result<(), DatabaseError> {
+pub(super) fn run(replica: &mut Replica, outcome: &mut Maintenance) -> Result<(), DatabaseError> {
+    // Without a reduction nothing is withdrawn, and every lost edit is a conflict.
+    if replica.gatekeeper().history().reductions().is_empty() {
+        return Ok(());
+    }
+    replica.collect_withdrawn_writes();
+    let forks = OwnForks::new(replica);
     let inputs = replica.gatekeeper().verdict_inputs();
     let conditions = format!("{inputs} {}", replica.device.did());
     let watermark = replica.store.watermark("rescue", conditions);
-    let changed = changed_records(replica, watermark.get());
-    report_withdrawn_writes(replica, &changed, &mut outcome.events);
+    let with_lost_edits: BTreeSet<String> = replica.store.lost_edits().keys();
+    let changed = replica
+        .store
+        .keys_changed_after(watermark.get(), |name| !replica.rescue_scope.excludes(name));
 
-    let mut rescued = Vec::new();
-    let mut lost = Vec::new();
-    let mut refused = Vec::new();
-    let mut obsolete = Vec::new();
-    for key in records_to_examine(replica, forks, changed) {
-        let mut unrescued = None;
-        let source = hidden_source(replica, forks, &key);
-        if let Some(source) = source.or_else(|| overruled_write(replica, &key)) {
-            let write = repetition(replica.space(), &source);
-            match write.map(|write| replica.write(write, now)) {
-                Some(Ok(version)) => {
+    let mut findings = Findings::default();
+    for key in changed {
+        let Some(current) = replica.store.current(&key) else {
+            continue;
+        };
+        let is_affected = with_lost_edits.contains(&key) || !replica.stands(&current);
+        if !is_affected || !replica.rescue_scope.includes(&current) {
+            continue;
+        }
+        erase_obsolete(&mut replica.store, replica.sync.gatekeeper(), &key);
+        if let Some(edit) = edit_to_restore(replica, &forks, &current) {
+            let write = repetition(replica.space(), &edit);
+            match write.and_then(|write| replica.write(write, written_at(&edit))) {
+                Ok(version) => {
                     outcome.written.push(version);
-                    rescued.push(key.clone());
+                    findings.rescued.push(key);
                 }
-                Some(Err(WriteError::Database(error))) => return Err(error),
-                Some(Err(error)) => {
-                    unrescued = Some(source.id());
-                    refused.push((source, error));
-                }
-                None => {
-                    unrescued = Some(source.id());
-                    lost.push(source);
-                }
+                Err(WriteError::Database(error)) => return Err(error),
+                // The edit stays, and the next access change or key causes another attempt.
+                Err(_) => {}
             }
         }
-        let store = &replica.store;
-        let ids = store.versions_at(&key).map(|version| version.id());
-        let kept = ids.filter(|id| store.rescue_log().get(id).is_some());
-        obsolete.extend(kept.filter(|id| Some(*id) != unrescued));
+        findings.add_unreported(replica, &current);
     }
-    replica.store.erase_kept(&obsolete)?;
-    replica.sync.remove_freed_files(&mut replica.store);
-
-    if !rescued.is_empty() {
-        outcome
-            .events
-            .push(MaintenanceEvent::Rescued { keys: rescued });
-    }
-    report_failures(replica, forks, lost, refused, &mut outcome.events)?;
-    watermark.set(replica.store.revision());
-    replica.store.save_caches();
-    Ok(())
-}
-
-/// Reports this device's withdrawn writes for an account that is not a member, and therefore cannot rescue.
-pub(super) fn report_without_rescue(
-    replica: &mut Replica,
-    events: &mut Vec<MaintenanceEvent>,
-) -> Result<(), DatabaseError> {
-    let conditions = replica.gatekeeper().verdict_inputs().to_string();
-    let watermark = replica.store.watermark("withdrawn writes", conditions);
-    let changed = changed_records(replica, watermark.get());
-    report_withdrawn_writes(replica, &changed, events);
+    outcome.events.extend(findings.into_events());
+    report_access_changes(replica, &forks, &mut outcome.events);
     replica.store.commit()?;
+    replica.sync.remove_freed_files(&mut replica.store);
     watermark.set(replica.store.revision());
     replica.store.save_caches();
     Ok(())
 }
 
-/// Returns the keys of the records that have changed after `revision`, unless nothing can be withdrawn.
-fn changed_records(replica: &Replica, revision: u64) -> Vec<String> {
-    let has_reductions = !replica.gatekeeper().history().reductions().is_empty();
-    let has_forks = !replica.gatekeeper().history().forks().is_empty();
-    let has_kept = replica.store.rescue_log().kept().next().is_some();
-    if !has_reductions && !has_forks && !has_kept {
-        return Vec::new();
-    }
-    replica.store.keys_changed_after(revision, |name| {
-        has_kept || !replica.rescue_scope.excludes(name)
-    })
+/// Returns the lost edit that this device should write again in the record of `current`.
+fn edit_to_restore(replica: &Replica, forks: &OwnForks, current: &Version) -> Option<Version> {
+    let record = RecordVersions::of(current, replica.gatekeeper(), &replica.store);
+    let source = record.source();
+    let is_unchanged_since = |edit: &Version| {
+        source.as_ref().is_none_or(|source| {
+            // After a fork, the version wins that would have won without the fork.
+            record.builds_on(edit, source) || (forks.reaches(edit) && outranks(edit, source))
+        })
+    };
+    let withdrawn = record.lost_edits().iter().find(|edit| {
+        !record.is_repeat(edit) && replica.may_restore_unasked(edit) && is_unchanged_since(edit)
+    });
+    let hidden = || {
+        let account = replica.device.account().did();
+        let source = source.as_ref()?;
+        if author_account(source) != Some(account) || !record.is_hidden(source) {
+            return None;
+        }
+        let mut edits = record.lost_edits().iter();
+        edits.find(|edit| is_same_write(edit, source) && record.stands(edit))
+    };
+    withdrawn.or_else(hidden).cloned()
 }
 
-/// Adds an event for the records whose current version this device wrote, and a reduction has withdrawn.
-fn report_withdrawn_writes(
-    replica: &mut Replica,
-    keys: &[String],
-    events: &mut Vec<MaintenanceEvent>,
-) {
-    let store = &replica.store;
-    let reductions = ReductionSet::all(replica.gatekeeper(), store);
-    let mut withdrawn: Vec<Arc<Version>> = keys
-        .iter()
-        .filter_map(|key| store.current(key))
-        .filter(|version| store.is_own(&version.id()) && replica.rescue_scope.includes(version))
-        .filter(|version| reductions.withdraws(version, store) && !replica.stands(version))
-        .collect();
-    let log = replica.store.rescue_log_mut();
-    withdrawn.retain(|version| log.mark_reported(version.id()));
-    if !withdrawn.is_empty() {
-        let keys = withdrawn.iter().map(|version| version.key().to_owned());
-        events.push(MaintenanceEvent::WritesWithdrawn {
-            keys: keys.collect(),
-        });
-    }
-}
-
-/// Adds events for the versions that were not rescued, unless an earlier run has reported them.
-fn report_failures(
-    replica: &mut Replica,
-    forks: &OwnForks,
-    mut lost: Vec<Arc<Version>>,
-    refused: Vec<(Arc<Version>, WriteError)>,
-    events: &mut Vec<MaintenanceEvent>,
-) -> Result<(), DatabaseError> {
-    let changes: Vec<Arc<Version>> = ACCESS_COLLECTIONS
-        .iter()
-        .flat_map(|collection| replica.store.resident_in(collection))
-        .filter(|change| forks.reaches(change) && !replica.stands(change))
-        .cloned()
-        .collect();
-    let log = replica.store.rescue_log_mut();
-    lost.retain(|source| log.mark_reported(source.id()));
-    if !lost.is_empty() {
-        let keys = lost.iter().map(|source| source.key().to_owned()).collect();
-        events.push(MaintenanceEvent::ContentMissing { keys });
-    }
-    for (source, error) in refused {
-        if log.mark_reported(source.id()) {
-            let key = source.key().to_owned();
-            events.push(MaintenanceEvent::NotRescued { key, error });
+impl Findings {
+    /// Adds what the user must decide or know about the record of `version`, unless an earlier run has reported it.
+    fn add_unreported(&mut self, replica: &Replica, version: &Version) {
+        let record = RecordVersions::of(version, replica.gatekeeper(), &replica.store);
+        let lost_edits = replica.store.lost_edits();
+        for edit in record.lost_edits() {
+            let keys = match replica.loss_cause(edit) {
+                LossCause::Conflict => continue,
+                LossCause::Withdrawn => &mut self.withdrawn,
+                LossCause::Hidden => &mut self.kept,
+            };
+            if lost_edits.mark_reported(edit.id()) {
+                keys.push(edit.key().to_owned());
+            }
+        }
+        if let Some(source) = record.source()
+            && record.lost_edits().is_empty()
+            && record.is_hidden(&source)
+            && !record.stands(version)
+            && lost_edits.mark_reported(source.id())
+        {
+            self.missing.push(source.key().to_owned());
         }
     }
+
+    fn into_events(self) -> Vec<MaintenanceEvent> {
+        let mut events = Vec::new();
+        if !self.rescued.is_empty() {
+            events.push(MaintenanceEvent::Rescued { keys: self.rescued });
+        }
+        if !self.withdrawn.is_empty() {
+            let keys = self.withdrawn;
+            events.push(MaintenanceEvent::WritesWithdrawn { keys });
+        }
+        if !self.kept.is_empty() {
+            events.push(MaintenanceEvent::ContentKept { keys: self.kept });
+        }
+        if !self.missing.is_empty() {
+            events.push(MaintenanceEvent::ContentMissing { keys: self.missing });
+        }
+        events
+    }
+}
+
+/// Adds an event for each access change of this device that no longer counts, unless an earlier run has reported it.
+fn report_access_changes(replica: &Replica, forks: &OwnForks, events: &mut Vec<MaintenanceEvent>) {
+    let store = &replica.store;
+    let changes = ACCESS_COLLECTIONS
+        .iter()
+        .flat_map(|collection| store.resident_in(collection));
     for change in changes {
-        if log.mark_reported(change.id()) {
+        if !replica.stands(change)
+            && (store.is_own(&change.id()) || forks.reaches(change))
+            && store.lost_edits().mark_reported(change.id())
+        {
             events.push(MaintenanceEvent::AccessChangeWithdrawn {
                 collection: change.collection().into(),
                 key: change.key().to_owned(),
             });
         }
     }
-    replica.store.commit()
-}
-
-/// Returns those of `keys` whose records may have a hidden source.
-fn records_to_examine(replica: &Replica, forks: &OwnForks, mut keys: Vec<String>) -> Vec<String> {
-    let store = &replica.store;
-    let kept: HashSet<&str> = store
-        .rescue_log()
-        .kept()
-        .map(|version| version.key())
-        .collect();
-    let reductions = ReductionSet::own(replica.gatekeeper(), store);
-    let is_forked = |key: &str| {
-        !forks.is_empty()
-            && store
-                .versions_at(key)
-                .any(|version| forks.reaches(&version))
-    };
-    let is_withdrawn = |key: &str| {
-        !reductions.is_empty()
-            && store
-                .current(key)
-                .is_some_and(|current| reductions.withdraws(&current, store))
-    };
-    keys.retain(|key| kept.contains(key.as_str()) || is_forked(key) || is_withdrawn(key));
-    keys
-}
-
-/// Returns a record's source if readers cannot see it. The result has its body if this device does.
-fn hidden_source(replica: &Replica, forks: &OwnForks, key: &str) -> Option<Arc<Version>> {
-    let store = &replica.store;
-    let account = replica.device.account().did();
-    for stored in store.versions_at(key) {
-        let version = store.rescue_log().get(&stored.id()).unwrap_or(&stored);
-        let is_hidden = match replica.gatekeeper().verdict(version, store) {
-            Verdict::Stands => stored.is_stub(),
-            Verdict::Withdrawn
-                if forks.reaches(version) && author_account(version) == Some(account) =>
-            {
-                true
-            }
-            _ => continue,
-        };
-        return (is_hidden && replica.rescue_scope.includes(version)).then(|| Arc::clone(version));
-    }
-    None
-}
-
-/// Returns this device's kept write if another device's rescue has won against it.
-///
-/// A rescue is the only standing version after a run of withdrawn ones. An ordinary edit can have that form too,
-/// but without the withdrawn versions it would at best have tied with this device's write.
-fn overruled_write(replica: &Replica, key: &str) -> Option<Arc<Version>> {
-    let store = &replica.store;
-    let mut standing = store
-        .versions_at(key)
-        .filter(|version| replica.stands(version));
-    let winner = standing.next()?;
-    let write = store.rescue_log().get(&standing.next()?.id())?;
-    let base = store
-        .ancestors(&winner)
-        .find(|version| replica.stands(version))?;
-    let is_overruled = store.is_own(&write.id())
-        && !store.is_own(&winner.id())
-        && winner.prev() != Some(base.id())
-        && store
-            .ancestors(write)
-            .any(|version| version.id() == base.id())
-        && replica.space().open(&winner) != replica.space().open(write);
-    (is_overruled && replica.rescue_scope.includes(write)).then(|| Arc::clone(write))
-}
-
-/// Returns the write that repeats a version, or `None` if its body is missing or cannot be decrypted.
-pub(super) fn repetition(space: &Space, source: &Version) -> Option<Write> {
-    let (opened, links) = space.open_with_links(source);
-    let body = match opened {
-        OpenedBody::Body(body) => Some(body),
-        OpenedBody::Deleted => None,
-        OpenedBody::Stub | OpenedBody::Unreadable => return None,
-    };
-    let items = |list: Option<&Value>| list.and_then(Value::as_array).unwrap_or_default().to_vec();
-    Some(Write {
-        links: items(links.as_ref()),
-        files: items(source.member("files")),
-        tags: items(source.member("tags")),
-        retain: source.retain(),
-        ..Write::new(source.collection(), Some(source.key().to_owned()), body)
-    })
 }

@@ -7,17 +7,15 @@
 
 use std::collections::BTreeSet;
 
-use clock::UnixTime;
 use minca_access::history::State;
-use minca_access::{Event, Kind};
 use minca_record::content_id::ContentId;
-use minca_record::did::{Did, DidCache};
+use minca_record::did::Did;
 use minca_record::json::{Object, Text, Value};
 use minca_record::note::{Note, Requirement};
 use minca_record::requirement::ACCESS_CHANGE;
-use minca_record::version::{VerifiedVersion, Version};
+use minca_record::version::Version;
 
-use super::{Replica, Write, WriteError, access};
+use super::Replica;
 use crate::sync::gatekeeper::author_account;
 
 /// The access collections whose changes add or remove readers.
@@ -27,11 +25,6 @@ impl Replica {
     /// Borrows the replica as [`KeyExposure`].
     pub fn key_exposure(&self) -> KeyExposure<'_> {
         KeyExposure { replica: self }
-    }
-
-    /// Borrows the replica as [`Reductions`].
-    pub fn reductions(&mut self) -> Reductions<'_> {
-        Reductions { replica: self }
     }
 }
 
@@ -162,124 +155,6 @@ impl<'a> KeyExposure<'a> {
                     .history()
                     .saw(&struck.event, &key_change)
         })
-    }
-}
-
-/// Writes the changes that take access away, with the key changes that they need.
-#[derive(Debug)]
-pub struct Reductions<'a> {
-    replica: &'a mut Replica,
-}
-
-impl Reductions<'_> {
-    /// Closes the invites that an account joined with, if this account may, and removes it. Then
-    /// changes a private space's key if this device [can](crate::replica::KeyExposure::can_change_key). Returns the new versions in order.
-    ///
-    /// The account's versions that `cutoff` covers stay, and its others are withdrawn. To keep all that this device
-    /// has, pass [`cutoff::for_account(replica, account)`](crate::replica::cutoff::for_account).
-    ///
-    /// Sync first, because a withdrawn edit or delete still erases the body that it replaces. If such a version arrives
-    /// later, this device keeps the replaced body and its files, and [writes them again](super::MaintenanceEvent::Rescued).
-    /// **This account then becomes the record's author.** A body that this device no longer has, or never had, is
-    /// [reported](super::MaintenanceEvent::ContentMissing).
-    ///
-    /// # Errors
-    /// [`WriteError`]. If only the key change failed, the next sync retries it.
-    pub fn remove_member(
-        &mut self,
-        account: &Did,
-        cutoff: Object,
-        now: UnixTime,
-    ) -> Result<Vec<Version>, WriteError> {
-        let account = account.to_string();
-        let removal = access::remove(&account, cutoff);
-        self.replica.drafter().prepare(removal.clone(), now)?;
-        let mut written = Vec::new();
-        // These come first, because nothing would retry them after a crash.
-        for closing in self.invite_closings(&account) {
-            match self.replica.write(closing, now) {
-                Ok(version) => written.push(version),
-                Err(WriteError::ChangeNotGranted { .. } | WriteError::ChangeRefused(_)) => {}
-                Err(error) => return Err(error),
-            }
-        }
-        written.extend(self.write_reduction(removal, now)?);
-        Ok(written)
-    }
-
-    /// Returns the writes that close the open invites that `account` has joined with.
-    fn invite_closings(&self, account: &str) -> Vec<Write> {
-        let mut dids = DidCache::default();
-        let own = self.replica.key_exposure().membership_changes();
-        let own = own.filter(|(target, _)| **target == *account);
-        let used = own.filter_map(|(_, change)| {
-            let change = VerifiedVersion::from_stored(change.clone(), &mut dids)?;
-            match self.replica.gatekeeper().parse_event(&change)? {
-                Ok(Event {
-                    kind: Kind::Assign { via_invite, .. },
-                    ..
-                }) => via_invite,
-                _ => None,
-            }
-        });
-        let used: BTreeSet<String> = used.map(|invite| invite.to_string()).collect();
-        let invites = self.replica.gatekeeper().history().current().invites;
-        let closings = used.iter().filter_map(|key| {
-            let invite = invites
-                .get(&Text::from(&**key))
-                .filter(|invite| invite.open)?;
-            Some(access::invite(key, invite.role.as_str()?, false))
-        });
-        closings.collect()
-    }
-
-    /// Takes a role from an account. If it was the last one, the key changes as in
-    /// [`remove_member`](crate::replica::Reductions::remove_member).
-    ///
-    /// # Errors
-    /// The errors of [`remove_member`](crate::replica::Reductions::remove_member).
-    pub fn unassign_role(
-        &mut self,
-        account: &Did,
-        role: &str,
-        cutoff: Object,
-        now: UnixTime,
-    ) -> Result<Vec<Version>, WriteError> {
-        self.write_reduction(access::unassign(&account.to_string(), role, cutoff), now)
-    }
-
-    /// Writes a change that takes access away, then changes the space's key if that is needed and
-    /// this device can.
-    ///
-    /// # Errors
-    /// The errors of [`remove_member`](Reductions::remove_member).
-    pub fn write_reduction(
-        &mut self,
-        write: Write,
-        now: UnixTime,
-    ) -> Result<Vec<Version>, WriteError> {
-        let mut written = vec![self.replica.write(write, now)?];
-        written.extend(self.change_key_if_needed(now)?);
-        Ok(written)
-    }
-
-    /// Changes the key if it is exposed or its change is malformed, and this device can.
-    pub(super) fn change_key_if_needed(
-        &mut self,
-        now: UnixTime,
-    ) -> Result<Vec<Version>, WriteError> {
-        let state = self.replica.gatekeeper().history().current();
-        let is_malformed = state
-            .keys
-            .last()
-            .is_some_and(|key| self.replica.keys().is_malformed(key));
-        if (is_malformed || self.replica.key_exposure().is_key_exposed())
-            && self.replica.key_exposure().can_change_key()
-        {
-            self.replica.key_writer().change_key(now)
-        } else {
-            Ok(Vec::new())
-        }
     }
 }
 

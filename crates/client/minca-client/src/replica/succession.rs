@@ -20,7 +20,8 @@ use minca_record::time::parse_date_time;
 use minca_record::version::Version;
 
 use super::access::{self, Grant, RoleDraft};
-use super::{Replica, Write, WriteError, cutoff};
+use super::reduction::{Keep, Reduction};
+use super::{Replica, Write, WriteError};
 use crate::identity::randomness::random_bytes;
 use crate::space::{Space, SpaceError};
 use crate::sync::gatekeeper::author_account;
@@ -172,10 +173,10 @@ impl Inheritance<'_> {
             });
             let is_former_member = old.gatekeeper().history().is_former_member(&account);
             if is_former_member && !old_members.contains(&account) && !has_joined {
-                let cutoff = cutoff::for_account(self.replica, &account);
+                let removal = Reduction::Remove(account);
                 self.replica
                     .reductions()
-                    .remove_member(&account, cutoff, now)?;
+                    .write(&removal, Keep::Stored, now)?;
             }
         }
         Ok(())
@@ -195,9 +196,10 @@ impl Inheritance<'_> {
                 && let Some(key) = key.as_str().and_then(|did| Did::parse(did).ok())
                 && !self.replica.is_revoked(&key)
             {
-                let cutoff = cutoff::for_key(self.replica, &key);
+                let revocation = Reduction::Revoke(key);
                 self.replica
-                    .write(access::revoke(&key, &account, cutoff), now)?;
+                    .reductions()
+                    .write(&revocation, Keep::Stored, now)?;
             }
         }
         Ok(())
@@ -298,10 +300,12 @@ impl Inheritance<'_> {
     }
 }
 
-/// Returns the welcomes that founders have written, by recipient.
+/// Returns the welcomes that founders have written, by recipient. Only first versions count, because a founder's
+/// edit can carry the content of another member's record.
 fn welcomes(replica: &Replica) -> BTreeMap<Did, Welcome> {
     let versions = replica.store.versions_in(WELCOMES).filter(|version| {
-        author_account(version).is_some_and(|author| replica.is_founder(&author))
+        version.seq() == 0
+            && author_account(version).is_some_and(|author| replica.is_founder(&author))
             && replica.stands(version)
     });
     let welcomes = versions.filter_map(|version| {
@@ -318,4 +322,50 @@ fn welcomes(replica: &Replica) -> BTreeMap<Did, Welcome> {
         Some((recipient, welcome))
     });
     welcomes.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use minca_record::json::Object;
+
+    use super::*;
+    use crate::identity::Account;
+    use crate::identity::randomness::SystemRandomness;
+    use crate::space::Visibility;
+
+    #[test]
+    fn a_founders_edit_does_not_make_another_members_record_a_welcome() {
+        let [founder, editor] = [1, 2].map(|seed| Account::from_seed([seed; 16]));
+        let now = UnixTime::now();
+        let did = founder.did().to_string();
+        let space = Space::found(
+            "Notes",
+            Visibility::Private,
+            &did,
+            now,
+            &mut SystemRandomness,
+        );
+        let space = space.unwrap();
+        let mut replica = Replica::in_memory(&space, &founder).unwrap();
+        let assignment = access::assign(&editor.did().to_string(), "editor");
+        replica.write(assignment, now).unwrap();
+        let body = Value::from(Object::from([
+            ("to", editor.did().to_string()),
+            ("space", space.id().to_string()),
+            (
+                "memberKey",
+                derive::member_key(&derive::account_key(editor.seed()), "any")
+                    .public()
+                    .to_string(),
+            ),
+        ]));
+
+        replica.set_device(editor.new_device(&mut SystemRandomness).unwrap());
+        let planted = replica.create(WELCOMES, body.clone(), now).unwrap();
+        replica.set_device(founder.new_device(&mut SystemRandomness).unwrap());
+        replica.edit(planted.key(), body.clone(), now).unwrap();
+        assert!(welcomes(&replica).is_empty());
+        replica.create(WELCOMES, body, now).unwrap();
+        assert!(welcomes(&replica).contains_key(&editor.did()));
+    }
 }

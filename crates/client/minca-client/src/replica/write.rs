@@ -15,8 +15,8 @@ use super::{BodyError, Edit, Replica, SchemaViolation};
 use crate::identity::randomness::RandomnessError;
 use crate::space::{OpenedBody, SpaceError};
 use crate::storage::local_store::DatabaseError;
-use crate::sync::conflicts::track_lost_edits;
 use crate::sync::gatekeeper::is_access_change;
+use crate::sync::lost_edits;
 
 /// An error writing a version.
 #[derive(Debug, Error)]
@@ -277,8 +277,7 @@ impl Replica {
         if version.collection() == BOXES {
             self.key_exposed.take();
         }
-        track_lost_edits(&mut self.store, self.sync.gatekeeper().space(), &version);
-        self.store.stage_own(version);
+        lost_edits::stage(&mut self.store, self.sync.gatekeeper(), version, true);
         self.store.commit()?;
         self.sync.remove_freed_files(&mut self.store);
         if let Some(Ok(change)) = change {

@@ -1,9 +1,8 @@
-//! Copies the readable versions, lost edits and bodies that await a rescue from a damaged database into a new one.
+//! Copies the readable versions and lost edits from a damaged database into a new one.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::path::Path;
-use std::sync::Arc;
 
 use minca_record::content_id::ContentId;
 use minca_record::version::{self, Version};
@@ -21,11 +20,12 @@ const MAX_FAILURES: usize = 100_000;
 enum Table {
     Versions,
     LostEdits,
+    /// Further lost edits, in a database of format 1.
     KeptVersions,
 }
 
 impl Table {
-    const ALL: [Table; 3] = [Table::Versions, Table::LostEdits, Table::KeptVersions];
+    const ALL: [Table; 3] = [Table::LostEdits, Table::KeptVersions, Table::Versions];
 
     fn name(self) -> &'static str {
         match self {
@@ -41,13 +41,9 @@ impl Table {
             Table::Versions => {
                 store.stage_as(version, is_own);
             }
-            Table::LostEdits => {
-                store.stage_own(to_stub(&version));
-                store.lost_edits().keep(&version);
-            }
-            Table::KeptVersions => {
+            Table::LostEdits | Table::KeptVersions => {
                 store.stage_as(to_stub(&version), is_own);
-                store.rescue_log_mut().keep(Arc::new(version));
+                store.lost_edits().keep(&version);
             }
         }
     }
@@ -80,11 +76,19 @@ pub(crate) fn salvage(directory: &Path, database: &Database) -> Result<(), Datab
 /// Returns each version, and whether this device wrote it. Each row has its own query, so that a damaged page
 /// hides only its own rows.
 fn readable_versions(sql: Sql<'_>, table: Table) -> impl Iterator<Item = (Version, bool)> {
+    // If in doubt, a lost edit counts as this device's own, because those are kept longer.
+    let is_own_by_default = matches!(table, Table::LostEdits);
     let table = table.name();
+    let is_listed = sql.exists("SELECT 1 FROM sqlite_schema WHERE name = ?1", [table]);
+    let attempts = if matches!(is_listed, Ok(false)) {
+        0
+    } else {
+        MAX_FAILURES
+    };
     let query = format!("SELECT rowid, space, json FROM {table} WHERE rowid >= ?1 ORDER BY rowid");
     let mut last_row: i64 = 0;
     std::iter::from_fn(move || {
-        for _ in 0..MAX_FAILURES {
+        for _ in 0..attempts {
             last_row = last_row.checked_add(1)?;
             let found = sql.first(&query, [last_row], |row| {
                 last_row = last_row.max(row.get(0)?);
@@ -94,7 +98,7 @@ fn readable_versions(sql: Sql<'_>, table: Table) -> impl Iterator<Item = (Versio
                 let (space, version) = found?;
                 let query = "SELECT 1 FROM confirmations WHERE space = ?1 AND digest = ?2 AND collection > 0";
                 let is_own = sql.exists(query, params![space, version.id().digest()]);
-                return Some((version, is_own.unwrap_or(false)));
+                return Some((version, is_own.unwrap_or(is_own_by_default)));
             }
         }
         None

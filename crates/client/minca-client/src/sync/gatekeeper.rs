@@ -7,6 +7,7 @@
 //! arrives, so a new key can change its verdict.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 
 use minca_access::history::{
     Admission, Body, History, Record, RecordInvocation, Requirement, Status, Verdict,
@@ -222,6 +223,25 @@ impl Gatekeeper {
         } else {
             self.record_verdict(version, store)
         }
+    }
+
+    /// Returns the version that readers see at `key` in `collection`. It may be a delete or a stub.
+    pub(crate) fn visible_version(
+        &self,
+        collection: &str,
+        key: &str,
+        store: &LocalStore,
+    ) -> Option<Arc<Version>> {
+        let is_visible = |version: &Arc<Version>| {
+            version.collection() == collection && self.verdict(version, store) == Verdict::Stands
+        };
+        // A current stub has a successor that is missing or was refused. Show the last known body.
+        if store.current(key)?.is_stub()
+            && let Some(whole) = store.whole_versions_at(key).find(is_visible)
+        {
+            return Some(whole);
+        }
+        store.versions_at(key).find(is_visible)
     }
 
     fn record_verdict(&self, version: &Version, store: &LocalStore) -> Verdict {

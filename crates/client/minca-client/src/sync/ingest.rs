@@ -5,16 +5,15 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::json::Value;
-use minca_record::version::{VerifiedVersion, Version};
-use minca_sync::message::{Holds, MAX_STORED_IDS, prepare_batch, write_stored};
+use minca_record::version::VerifiedVersion;
+use minca_sync::message::{Holds, MAX_STORED_IDS, is_system, prepare_batch, write_stored};
 
-use super::conflicts::track_lost_edits;
 use super::context::Outbox;
 use super::event::Event;
 use super::gatekeeper::{Decision, Dependency, Gatekeeper, Refusal, claimed_id};
+use super::lost_edits;
 use super::pending::{PendingBuffer, PendingVersion};
 use super::records::Wanted;
-use super::reductions::ReductionSet;
 use crate::storage::local_store::{DatabaseError, LocalStore, to_stub};
 
 /// The follow-up work after a batch.
@@ -44,10 +43,6 @@ pub(super) struct Ingest<'a> {
     unblocked: VecDeque<PendingVersion>,
     /// Whether an access change was added since the versions that wait for any were last judged.
     has_new_change: bool,
-    /// Computed on demand, and again after an access change.
-    own_reductions: Option<ReductionSet<'a>>,
-    /// Computed like `own_reductions`.
-    departures: Option<ReductionSet<'a>>,
     outcome: IngestOutcome,
 }
 
@@ -69,8 +64,6 @@ impl<'a> Ingest<'a> {
             new: BTreeMap::new(),
             unblocked: VecDeque::new(),
             has_new_change: false,
-            own_reductions: None,
-            departures: None,
             outcome: IngestOutcome::default(),
         }
     }
@@ -83,7 +76,10 @@ impl<'a> Ingest<'a> {
         batch: Vec<Value>,
         holds: &Holds,
     ) -> Result<IngestOutcome, DatabaseError> {
-        for object in prepare_batch(batch, holds) {
+        let mut batch = prepare_batch(batch, holds);
+        // A reduction must precede the edits that it withdraws, or they erase the bodies that they replace.
+        batch.sort_by_key(|object| !object.str_member("collection").is_some_and(is_system));
+        for object in batch {
             let id = claimed_id(&object);
             let collection: Box<str> = object.str_member("collection").unwrap_or_default().into();
             match self.gatekeeper.check(object) {
@@ -175,68 +171,13 @@ impl<'a> Ingest<'a> {
         if !self.store.contains(&id) {
             self.unblock(Dependency::Version(id));
         }
-        if self.gatekeeper.add_to_history(&verified) {
-            self.has_new_change = true;
-            self.own_reductions = None;
-            self.departures = None;
-        }
-        self.keep_displaced_body(&verified.version);
-        self.keep_concurrent_write(&verified.version);
-        track_lost_edits(self.store, self.gatekeeper.space(), &verified.version);
-        let is_new = self.store.stage(verified.version);
+        self.has_new_change |= self.gatekeeper.add_to_history(&verified);
+        let is_new = lost_edits::stage(self.store, self.gatekeeper, verified.version, false);
         for sender in senders {
             self.accepted.entry(sender).or_default().push(id);
             if is_new {
                 self.new.entry(sender).or_default().push(id);
             }
-        }
-    }
-
-    /// Keeps the body that staging `incoming` would drop, if this device has withdrawn the version that displaces it.
-    /// A departure leaves no such device, so the device that wrote the body keeps it.
-    fn keep_displaced_body(&mut self, incoming: &Version) {
-        let Some((displaced, by)) = self.store.displacement(incoming) else {
-            return;
-        };
-        let store = &*self.store;
-        let hides = |reductions: &ReductionSet<'_>| {
-            reductions.withdraws(&by, store) && !reductions.withdraws(&displaced, store)
-        };
-        let own = || ReductionSet::own(self.gatekeeper, store);
-        let departures = || ReductionSet::departures(self.gatekeeper, store);
-        if hides(self.own_reductions.get_or_insert_with(own))
-            || (store.is_own(&displaced.id())
-                && hides(self.departures.get_or_insert_with(departures)))
-        {
-            self.store.rescue_log_mut().keep(displaced);
-        }
-    }
-
-    /// Keeps this device's write if `incoming` is concurrent, and is withdrawn or follows a withdrawn version. Such
-    /// a branch can win by its length alone, and no other device may have the write.
-    fn keep_concurrent_write(&mut self, incoming: &Version) {
-        let store = &*self.store;
-        let whole = store.whole_versions_at(incoming.key()).next();
-        let Some(own) = whole.filter(|version| store.is_own(&version.id())) else {
-            return;
-        };
-        let ancestors = store.ancestors(incoming);
-        let follows_own = ancestors
-            .take_while(|version| version.seq() >= own.seq())
-            .any(|version| version.id() == own.id());
-        if follows_own
-            || store.contains(&incoming.id())
-            || store.rescue_log().get(&own.id()).is_some()
-        {
-            return;
-        }
-        let reductions = ReductionSet::all(self.gatekeeper, store);
-        let is_withdrawn = |version: &Version| reductions.withdraws(version, store);
-        let previous = store.ancestors(incoming).next();
-        if !is_withdrawn(&own)
-            && (is_withdrawn(incoming) || previous.is_some_and(|version| is_withdrawn(&version)))
-        {
-            self.store.rescue_log_mut().keep(own);
         }
     }
 

@@ -9,15 +9,14 @@
 //! [`SyncMachine`] dispatches each message to a component: `records` and `files` keep the per-peer
 //! state, and `ingest` passes received versions through the [`gatekeeper`].
 
-pub(crate) mod conflicts;
 mod context;
 mod event;
 mod files;
 pub mod gatekeeper;
 mod ingest;
+pub(crate) mod lost_edits;
 mod pending;
 mod records;
-pub(crate) mod reductions;
 
 #[cfg(test)]
 mod tests;
@@ -177,6 +176,11 @@ impl SyncMachine {
         let mut effects = outbox.take();
         effects.retain(|effect| matches!(effect, Effect::Event(_)));
         Ok(effects)
+    }
+
+    /// Returns the status with each connected peer.
+    pub(crate) fn peer_statuses(&self) -> impl Iterator<Item = SyncStatus> {
+        self.peers.keys().map(|peer| self.status(peer))
     }
 
     /// Returns whether a version is waiting for a dependency.

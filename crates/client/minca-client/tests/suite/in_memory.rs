@@ -1,7 +1,7 @@
 //! In-memory clients and their simulated host.
 
 use minca_client::error::FolderError;
-use minca_client::{Client, ClientError, Event, Removal, SpaceHandle, SyncState, Visibility};
+use minca_client::{Client, ClientError, Event, ReduceOptions, SpaceHandle, SyncState, Visibility};
 use testkit::{eventually, eventually_eq};
 
 use crate::support::clients::{NOTES, admit, founder, guest, note, publish, texts};
@@ -73,7 +73,7 @@ async fn after_a_removal_only_members_get_the_new_key() {
     let (dave, viewer) = guest(&space, None).await;
     space
         .members()
-        .remove(&bob.account().did(), Removal::default())
+        .remove(&bob.account().did(), ReduceOptions::default())
         .await
         .unwrap();
     publish(&space, "2").await;
@@ -134,7 +134,7 @@ async fn background_sync_reports_changes_and_a_removal() {
     his.download_file(file.reference).await.unwrap();
 
     hers.members()
-        .remove(&bob.account().did(), Removal::default())
+        .remove(&bob.account().did(), ReduceOptions::default())
         .await
         .unwrap();
     eventually_eq!(his.sync_state(), SyncState::Denied);

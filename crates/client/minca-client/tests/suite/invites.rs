@@ -1,6 +1,6 @@
 //! The closing of an invite, which undoes every join that the closing device has not received (03 §4.3).
 
-use minca_client::{Client, DEFAULT_LINK_LIFETIME, SpaceHandle};
+use minca_client::{Client, DEFAULT_LINK_LIFETIME, ReduceOptions, SpaceHandle};
 use testkit::eventually;
 
 use crate::support::clients::{founder, publish, texts};
@@ -76,7 +76,7 @@ async fn closing_an_invite_keeps_its_guests() {
     let on_phone = fixture.open_on_phone();
     on_phone
         .members()
-        .close_invite(&fixture.link)
+        .close_invite(&fixture.link, ReduceOptions::default())
         .await
         .unwrap();
     fixture.assert_closed_with_the_guest_kept(&on_phone).await;
@@ -86,9 +86,14 @@ async fn closing_an_invite_keeps_its_guests() {
 async fn a_guest_whose_join_is_undone_is_told_which_writes_are_withdrawn() {
     let fixture = Fixture::new().await;
     let on_phone = fixture.open_on_phone();
+    let options = ReduceOptions {
+        skip_sync: true,
+        ..ReduceOptions::default()
+    };
     on_phone
         .members()
-        .close_invite_without_sync(&fixture.link)
+        .close_invite(&fixture.link, options)
+        .await
         .unwrap();
     on_phone.until_synced().await.unwrap();
     for expected in [1, 0] {
@@ -98,4 +103,5 @@ async fn a_guest_whose_join_is_undone_is_told_which_writes_are_withdrawn() {
         assert_eq!(notices.len(), expected);
     }
     assert!(texts(&fixture.on_guest).is_empty());
+    assert_eq!(fixture.on_guest.lost_edits().unwrap().len(), 1);
 }

@@ -6,8 +6,8 @@ use minca_client::advanced::folder::entry::{Purpose, SpaceEntry};
 use minca_client::advanced::hosts::account_spaces;
 use minca_client::advanced::replica::Replica;
 use minca_client::{
-    Account, Client, ClientError, DataFolder, Event, MemberFolder, SpaceHandle, SystemRandomness,
-    Visibility, error, files,
+    Account, Client, ClientError, DataFolder, Event, MemberFolder, Obstacle, SpaceHandle,
+    SystemRandomness, Visibility, error, files,
 };
 
 #[test]
@@ -110,7 +110,7 @@ async fn a_handle_of_a_space_that_was_left_refuses_writes() {
     let other = client.space(notes.id()).unwrap();
     assert!(matches!(
         notes.leave(false).await,
-        Err(ClientError::SoleMember)
+        Err(ClientError::Obstructed(obstacles)) if matches!(obstacles[..], [Obstacle::SoleMember])
     ));
     other.create("app.note", "kept".into()).unwrap();
     notes.leave(true).await.unwrap();

@@ -2,7 +2,8 @@
 
 use minca_client::json::{Object, Value};
 use minca_client::{
-    Action, Client, ClientError, ConstitutionDraft, Grant, Removal, Role, SpaceHandle, Visibility,
+    Action, Client, ClientError, ConstitutionDraft, Grant, Obstacle, ReduceOptions, Role,
+    SpaceHandle, Visibility,
 };
 
 use crate::support::clients::{NOTES, admit, founder, guest, note, publish, texts};
@@ -23,9 +24,9 @@ async fn check(space: &SpaceHandle, action: Action<'_>, expected: bool) {
     assert_eq!(space.may(action).unwrap(), expected, "{action:?}");
     assert_eq!(count(), before);
     let members = space.members();
-    let options = Removal {
+    let options = ReduceOptions {
         skip_sync: true,
-        ..Removal::default()
+        ..ReduceOptions::default()
     };
     let result = match action {
         Action::Create(collection) => space.create(collection, note("ok")).map(drop),
@@ -154,4 +155,28 @@ async fn a_space_without_founders_has_only_its_roles_permissions() {
     );
     check(&his, Action::Create(NOTES), true).await;
     check(&hers, Action::Remove(&bob.account().did()), false).await;
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn a_removal_whose_cutoff_cannot_list_every_line_needs_force() {
+    let (_alice, hers) = founder();
+    let (bob, his) = guest(&hers, Some("editor")).await;
+    for number in 0..1030 {
+        his.create(&format!("app.part{number}"), note("kept"))
+            .unwrap();
+    }
+    his.until_synced().await.unwrap();
+    let bob = bob.account().did();
+    let mut options = ReduceOptions::default();
+    let refused = hers.members().remove(&bob, options).await;
+    let Err(ClientError::Obstructed(obstacles)) = refused else {
+        panic!("{refused:?}");
+    };
+    assert!(matches!(&obstacles[..], [Obstacle::Records(keys)] if keys.len() == 6));
+    assert_eq!(hers.members().list().unwrap().len(), 2);
+
+    options.force = true;
+    hers.members().remove(&bob, options).await.unwrap();
+    assert_eq!(hers.members().list().unwrap().len(), 1);
 }

@@ -38,6 +38,11 @@ impl Action {
         }
     }
 
+    /// Returns the success message.
+    pub(super) fn describe(&self) -> String {
+        format!("{} {}", self.past_tense, self.object)
+    }
+
     /// Adds a hint and a description of this action to a write error.
     pub(super) fn add_context<T>(&self, result: Result<T, WriteError>) -> Result<T> {
         let context = || escape_control(&format!("{} {}", self.participle, self.object));
@@ -88,33 +93,14 @@ impl SpaceEditor {
         out: Output<'_>,
     ) -> Result<()> {
         let written = action.add_context(result)?;
-        let message = format!("{} {}", action.past_tense, action.object);
-        self.print_written(&message, &written, out)?;
+        self.print_written(&action.describe(), &written, out)?;
         if self.json {
             return Ok(());
         }
-        if written
-            .iter()
-            .any(|version| version.collection() == "sys.key")
-        {
-            writeln!(out, "New records are encrypted with a new key.")?;
-            let missing = self.replica.keys().readers_without_box().len();
-            if missing > 0 {
-                writeln!(
-                    out,
-                    "Readers without the new key: {missing}. They receive it at a sync after they \
-                     publish a member key."
-                )?;
-            }
-        }
-        for warning in &self.warnings {
-            writeln!(out, "{}.", escape_control(warning))?;
-        }
-        warn_if_key_due(&self.replica, out)
+        print_key_change(&self.replica, &written, &self.warnings, out)
     }
 
-    /// Saves the written versions in the data folder and prints them. JSON output has one line per
-    /// version.
+    /// Saves the written versions in the data folder and prints them.
     pub(super) fn print_written(
         &mut self,
         message: &str,
@@ -122,21 +108,62 @@ impl SpaceEditor {
         out: Output<'_>,
     ) -> Result<()> {
         self.replica.sync_mirrors().context(NOT_IN_FOLDER)?;
-        if self.json {
-            for version in versions {
-                let summary = Object::from([
-                    ("collection", version.collection()),
-                    ("key", version.key()),
-                    ("id", &version.id().to_string()),
-                ]);
-                print_json(out, &summary)?;
-            }
-            return Ok(());
+        print_versions(message, versions, self.json, out)?;
+        if !self.json {
+            writeln!(out, "{SAVED_LOCALLY}")?;
         }
+        Ok(())
+    }
+}
+
+/// Prints `message` and the versions' ids. JSON output has one line per version.
+pub(super) fn print_versions(
+    message: &str,
+    versions: &[Version],
+    json: bool,
+    out: Output<'_>,
+) -> Result<()> {
+    if !json {
         writeln!(out, "{}", escape_control(message))?;
-        for version in versions {
+    }
+    for version in versions {
+        if json {
+            let summary = Object::from([
+                ("collection", version.collection()),
+                ("key", version.key()),
+                ("id", &version.id().to_string()),
+            ]);
+            print_json(out, &summary)?;
+        } else {
             writeln!(out, "  change   {}", version.id())?;
         }
-        Ok(writeln!(out, "{SAVED_LOCALLY}")?)
     }
+    Ok(())
+}
+
+/// Prints what `written` means for the space's key, with `warnings`.
+pub(super) fn print_key_change(
+    replica: &Replica,
+    written: &[Version],
+    warnings: &[String],
+    out: Output<'_>,
+) -> Result<()> {
+    if written
+        .iter()
+        .any(|version| version.collection() == "sys.key")
+    {
+        writeln!(out, "New records are encrypted with a new key.")?;
+        let missing = replica.keys().readers_without_box().len();
+        if missing > 0 {
+            writeln!(
+                out,
+                "Readers without the new key: {missing}. They receive it at a sync after they \
+                 publish a member key."
+            )?;
+        }
+    }
+    for warning in warnings {
+        writeln!(out, "{}.", escape_control(warning))?;
+    }
+    warn_if_key_due(replica, out)
 }

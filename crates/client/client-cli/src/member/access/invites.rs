@@ -6,11 +6,13 @@ use anyhow::{Result, ensure};
 use clap::{Args, Subcommand};
 use minca_record::json::Object;
 
+use super::editor::Action;
+use super::reduction::ReduceArgs;
 use crate::member::args::CommonArgs;
 use crate::member::hints::print_notices;
 use crate::member::output::{Output, SAVED_LOCALLY, print_json};
 use crate::member::program::{Advice, MEMBER};
-use minca_client::{Client, ClientError, Closing, DEFAULT_LINK_LIFETIME};
+use minca_client::{Client, Closing, DEFAULT_LINK_LIFETIME};
 
 /// `holdfast member invite`
 #[derive(Clone, Debug, Subcommand)]
@@ -25,7 +27,7 @@ pub(crate) enum InviteCommand {
     },
     /// Print a view-only invite. It cannot be closed, but ends when a private space's key changes.
     View(CreateArgs),
-    /// Close an invite, with a sync before and after.
+    /// Close an invite. The accounts that have joined with it stay members.
     Close(CloseArgs),
 }
 
@@ -49,18 +51,15 @@ pub(crate) struct CloseArgs {
     /// The invite or link, or its key as listed by `member access`.
     #[arg(allow_hyphen_values = true)]
     invite: String,
-    /// Do not sync first. An account whose join this device lacks loses its role and its writes.
-    #[arg(long)]
-    pub(crate) no_sync: bool,
     #[command(flatten)]
-    common: CommonArgs,
+    pub(crate) options: ReduceArgs,
 }
 
-pub(crate) async fn run(client: Client, command: &InviteCommand, out: Output<'_>) -> Result<()> {
+pub(crate) async fn run(client: &Client, command: &InviteCommand, out: Output<'_>) -> Result<()> {
     match command {
-        InviteCommand::Open { role, args } => create(&client, Some(role), args, out).await,
-        InviteCommand::View(args) => create(&client, None, args, out).await,
-        InviteCommand::Close(args) => close(&client, args, out).await,
+        InviteCommand::Open { role, args } => create(client, Some(role), args, out).await,
+        InviteCommand::View(args) => create(client, None, args, out).await,
+        InviteCommand::Close(args) => close(client, args, out).await,
     }
 }
 
@@ -110,54 +109,36 @@ async fn create(
 }
 
 async fn close(client: &Client, args: &CloseArgs, out: Output<'_>) -> Result<()> {
-    let space = args.common.selector.find(client.folder())?.space;
-    let still_readable = Advice(if space.is_private() {
+    let reduce = &args.options;
+    let space = reduce.space(client)?;
+    let still_readable = Advice(if space.description()?.is_private() {
         "\nIts holders can still read the space until you run `holdfast member key change`."
     } else {
         ""
     });
-    let handle = client.space(space.id())?;
-    let closing = if args.no_sync {
-        handle.members().close_invite_without_sync(&args.invite)
-    } else {
-        Box::pin(handle.members().close_invite(&args.invite)).await
-    };
-    print_notices(client, args.common.json, out)?;
-    let closing = closing.map_err(|error| match error {
-        ClientError::InvalidInvite(_)
-        | ClientError::OtherSpace
-        | ClientError::UnknownInvite
-        | ClientError::ViewOnlyInvite
-        | ClientError::Write(_) => anyhow::Error::from(error),
-        error => anyhow::Error::from(error).context(
-            "the invite was not closed: try again, or pass --no-sync, which undoes the joins that \
-             this device has not received",
-        ),
-    })?;
-    let reminder = if args.no_sync || !handle.unconfirmed_writes()?.is_empty() {
-        format!("\n{SAVED_LOCALLY}")
-    } else {
-        String::new()
-    };
+    let action = Action::new("Closed", "closing", "the invite");
+    let closed = space
+        .members()
+        .close_invite(&args.invite, reduce.options())
+        .await;
+    let (closing, reduced) = reduce.check(client, &action, closed, out)?;
     let (outcome, message) = match closing {
-        Closing::Closed(key) => (
-            "closed",
-            format!("Closed the invite {key}{still_readable}{reminder}"),
-        ),
+        Closing::Closed(key) => ("closed", format!("Closed the invite {key}{still_readable}")),
         Closing::AlreadyClosed => ("alreadyClosed", "The invite was already closed.".to_owned()),
         Closing::LinkWithdrawn => (
             "linkWithdrawn",
             format!(
                 "Withdrew the link. Its copies in mailboxes work until it expires or you run \
-                     `{MEMBER} key change`.{reminder}"
+                     `{MEMBER} key change`."
             ),
         ),
     };
-    if args.common.json {
-        print_json(out, &Object::from([("outcome", outcome)]))
+    if reduce.common.json {
+        print_json(out, &Object::from([("outcome", outcome)]))?;
     } else {
-        Ok(writeln!(out, "{message}")?)
+        writeln!(out, "{message}")?;
     }
+    reduce.report_upload(&space, &reduced, out)
 }
 
 /// Parses the lifetime of a link, such as `12h`.

@@ -3,14 +3,13 @@
 use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
 use clock::UnixTime;
-use minca_record::json::Object;
 
 use super::editor::{Action, SpaceEditor};
+use super::reduction::CutoffArgs;
 use super::warnings;
 use crate::member::args::{CommonArgs, parse_did};
 use crate::member::output::{Output, with_hint};
-use minca_client::advanced::replica::cutoff;
-use minca_client::{MemberFolder, SystemRandomness, access};
+use minca_client::{Client, MemberFolder};
 
 /// `holdfast member key`
 #[derive(Clone, Debug, Subcommand)]
@@ -32,18 +31,15 @@ pub(crate) enum KeyCommand {
 pub(crate) struct RevokeArgs {
     /// The DID of the device key to revoke.
     key: String,
-    /// Also withdraw everything that the key has signed, for example after a theft.
-    #[arg(long)]
-    without_cutoff: bool,
     #[command(flatten)]
-    common: CommonArgs,
+    pub(crate) options: CutoffArgs,
 }
 
-pub(crate) fn run(folder: &MemberFolder, command: &KeyCommand, out: Output<'_>) -> Result<()> {
+pub(crate) async fn run(client: &Client, command: &KeyCommand, out: Output<'_>) -> Result<()> {
     match command {
-        KeyCommand::Change(args) => change(folder, args, out),
-        KeyCommand::Share(args) => share(folder, args, out),
-        KeyCommand::Revoke(args) => revoke(folder, args, out),
+        KeyCommand::Change(args) => change(client.folder(), args, out),
+        KeyCommand::Share(args) => share(client.folder(), args, out),
+        KeyCommand::Revoke(args) => revoke(client, args, out).await,
     }
 }
 
@@ -68,11 +64,14 @@ fn share(folder: &MemberFolder, args: &CommonArgs, out: Output<'_>) -> Result<()
     editor.print_written(&message, &written, out)
 }
 
-fn revoke(folder: &MemberFolder, args: &RevokeArgs, out: Output<'_>) -> Result<()> {
+async fn revoke(client: &Client, args: &RevokeArgs, out: Output<'_>) -> Result<()> {
     let key = parse_did(&args.key)?;
-    let mut editor = SpaceEditor::open(folder, &args.common)?;
-    let account = folder.account().did();
-    if let Some(owner) = warnings::foreign_key_owner(&editor.replica, &key, &account) {
+    let reduce = &args.options.reduce;
+    let space = reduce.space(client)?;
+    let account = client.account().did();
+    if let Some(owner) =
+        space.inspect(|replica| warnings::foreign_key_owner(replica, &key, &account))?
+    {
         bail!(
             "only this account's keys can be revoked, and {key} is {}",
             if owner == key {
@@ -82,34 +81,23 @@ fn revoke(folder: &MemberFolder, args: &RevokeArgs, out: Output<'_>) -> Result<(
             }
         );
     }
-    editor.warn(warnings::for_revocation(&editor.replica, &key, &account));
-    let cutoff = if args.without_cutoff {
-        Object::new()
-    } else {
-        cutoff::for_key(&editor.replica, &key)
-    };
-    let write = access::revoke(&key, &account, cutoff);
+    let is_own_key = key == client.folder().device().did();
     let action = Action::new("Revoked", "revoking", key);
-    if key == folder.device().did() {
-        // Check that the revocation is allowed before discarding the current key.
-        action.add_context(
-            editor
-                .replica
-                .drafter()
-                .prepare(write.clone(), UnixTime::now()),
-        )?;
-        folder.rotate_device_key(&mut SystemRandomness)?;
-        editor.replica.set_device(folder.device());
-        if !args.common.json {
-            writeln!(
-                out,
-                "That was this device's key; the device now uses a new one."
-            )?;
-        }
-    }
-    let result = editor
-        .replica
-        .reductions()
-        .write_reduction(write, UnixTime::now());
-    editor.report(&action, result, out)
+    let reduced = space
+        .members()
+        .revoke_key(&key, args.options.options())
+        .await;
+    let reduced = reduce.check(client, &action, reduced, out)?;
+    let warning = if is_own_key {
+        Some("That was this device's key; the device now uses a new one".to_owned())
+    } else {
+        space.inspect(|replica| warnings::for_revocation(replica, &key, &account))?
+    };
+    reduce.report(
+        &space,
+        &action,
+        &reduced,
+        warning.into_iter().collect(),
+        out,
+    )
 }

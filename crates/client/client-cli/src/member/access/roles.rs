@@ -8,13 +8,12 @@ use minca_record::json::{MAX_MESSAGE_DEPTH, Value, from_slice};
 use minca_record::policy::Policy;
 
 use super::editor::{Action, SpaceEditor};
-use super::membership::{RemovalArgs, ResignArgs};
+use super::reduction::{CutoffArgs, ReduceArgs};
 use super::warnings;
 use crate::member::args::{CommonArgs, parse_account};
 use crate::member::output::Output;
 use minca_client::access::{self, Grant, RoleDraft};
-use minca_client::advanced::replica::cutoff;
-use minca_client::{Client, MemberFolder, Members, SystemRandomness};
+use minca_client::{Client, MemberFolder, SystemRandomness};
 
 /// `holdfast member role`
 #[derive(Clone, Debug, Subcommand)]
@@ -67,7 +66,7 @@ pub(crate) struct UnassignArgs {
     /// The role.
     role: String,
     #[command(flatten)]
-    options: RemovalArgs,
+    pub(crate) options: CutoffArgs,
 }
 
 /// `holdfast member role leave`
@@ -76,7 +75,7 @@ pub(crate) struct LeaveRoleArgs {
     /// The role.
     role: String,
     #[command(flatten)]
-    pub(crate) options: ResignArgs,
+    pub(crate) options: ReduceArgs,
 }
 
 pub(crate) async fn run(client: &Client, command: &RoleCommand, out: Output<'_>) -> Result<()> {
@@ -154,22 +153,30 @@ fn assign(folder: &MemberFolder, args: &AssignArgs, out: Output<'_>) -> Result<(
 
 async fn unassign(client: &Client, args: &UnassignArgs, out: Output<'_>) -> Result<()> {
     let account = parse_account(client.folder(), &args.account)?;
-    let unassign =
-        async |members: Members<'_>, options| members.unassign(&account, &args.role, options).await;
-    let (mut editor, result) = args.options.apply(client, unassign, out).await?;
+    let reduce = &args.options.reduce;
+    let space = reduce.space(client)?;
     let action = Action::new(
         "Unassigned",
         "unassigning",
         format!("{} from {account}", args.role),
     );
-    editor.report(&action, result, out)
+    let members = space.members();
+    let reduced = members
+        .unassign(&account, &args.role, args.options.options())
+        .await;
+    let reduced = reduce.check(client, &action, reduced, out)?;
+    reduce.report(&space, &action, &reduced, Vec::new(), out)
 }
 
 async fn leave(client: &Client, args: &LeaveRoleArgs, out: Output<'_>) -> Result<()> {
-    let mut editor = args.options.open(client, out).await?;
-    let account = client.account().did();
-    let cutoff = cutoff::for_account(&editor.replica, &account);
-    let write = access::unassign(&account.to_string(), &args.role, cutoff);
+    let reduce = &args.options;
+    let space = reduce.space(client)?;
     let action = Action::new("Left", "leaving", format!("the role {}", args.role));
-    editor.apply(&action, write, out)
+    let account = client.account().did();
+    let reduced = space
+        .members()
+        .unassign(&account, &args.role, reduce.options())
+        .await;
+    let reduced = reduce.check(client, &action, reduced, out)?;
+    reduce.report(&space, &action, &reduced, Vec::new(), out)
 }

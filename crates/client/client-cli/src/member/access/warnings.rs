@@ -64,31 +64,24 @@ pub(super) fn for_removal(state: &State, written: &[Version]) -> Vec<String> {
     warnings
 }
 
-/// Warns if the account is the last founder.
-pub(super) fn for_departing_founder(state: &State, account: &Did) -> Option<String> {
-    let account = Text::from(account.to_string());
-    let is_last = state.founders.iter().all(|founder| *founder == account);
-    (is_last && !state.founders.is_empty()).then(|| {
-        "The space has no founders left, and none can be added. Actions that no role grants are \
-         no longer possible, except in a successor space"
-            .to_owned()
-    })
+/// Warns if the last founder has stepped down.
+pub(super) fn for_step_down(state: &State) -> Vec<String> {
+    let warning = "The space has no founders left, and none can be added. Actions that no role grants are no \
+                   longer possible, except in a successor space";
+    let warning = state.founders.is_empty().then(|| warning.to_owned());
+    warning.into_iter().collect()
 }
 
-/// Warns if the key is already revoked or has signed no stored version.
+/// Warns if a key that was just revoked has an earlier revocation, or has signed no stored version.
 pub(super) fn for_revocation(replica: &Replica, key: &Did, account: &Did) -> Option<String> {
-    let is_revoked = !replica
-        .gatekeeper()
-        .history()
-        .revoked(key, account)
-        .is_empty();
-    if is_revoked {
+    if replica.gatekeeper().history().revoked(key, account).len() > 1 {
         return Some("The key was already revoked".to_owned());
     }
-    let key_text = key.to_string();
-    let mut versions = replica.store().versions();
-    let signed = versions.any(|version| version.author().as_str() == Some(&*key_text));
-    (!signed && *key != replica.device().did()).then(|| {
+    let has_signed = replica
+        .keys()
+        .signing_keys(account)
+        .contains(&key.to_string());
+    (!has_signed).then(|| {
         "This device has no versions signed with that key; check that it is the right one"
             .to_owned()
     })

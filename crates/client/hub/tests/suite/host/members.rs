@@ -207,3 +207,32 @@ fn sync_and_watch_show_when_hosting_ends_and_what_to_do() {
         "{error}"
     );
 }
+
+#[test]
+#[ignore = "slow"]
+fn offline_changes_return_after_a_promotion_unless_it_has_no_cutoff() {
+    let host = Host::start(&[]);
+    let alice = host.init("alice");
+    let bob = host.join("bob", &alice);
+    alice.sync();
+    let account = bob.account();
+    let space = alice.space();
+    let role =
+        |arguments: &[&str]| alice.member(&[&["role"], arguments, &["--space", &space]].concat());
+    role(&["define", "admin", "--grant", "/record"]);
+    role(&["assign", &account, "admin"]);
+    bob.write("offline", "offline");
+    bob.run(&["record"]);
+    role(&["unassign", &account, "editor"]);
+    bob.sync();
+    alice.sync();
+    assert_eq!(alice.read("offline").unwrap(), "offline");
+
+    role(&["assign", &account, "editor"]);
+    bob.write("stopped", "stopped");
+    bob.run(&["record"]);
+    role(&["unassign", &account, "admin", "--without-cutoff", "--force"]);
+    bob.command(&["sync"]).output().unwrap();
+    alice.sync();
+    assert_eq!(alice.read("stopped"), None);
+}

@@ -407,9 +407,34 @@ fn closing_an_invite_keeps_a_member_whose_join_is_only_on_the_drive() {
     bob.sync();
     let close = ["member", "invite", "close", &invite];
     setup.unplug();
-    assert_contains(&failure(&mut alice.command(&close)), "connect its drive");
+    assert_contains(
+        &failure(&mut alice.command(&close)),
+        "Connect the mirror's drive",
+    );
     setup.plug_in();
     alice.run(&close);
     sync_all(&[alice, &bob]);
+    assert_eq!(alice.read("work").unwrap(), "work");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_removal_reads_the_drive_although_the_folder_has_a_host() {
+    let setup = Setup::new();
+    let alice = &setup.alice;
+    let bob = setup.join("bob", &alice.invite());
+    let host = Host::start(&[]);
+    alice.run(&["sync", "--host", &host.url()]);
+    bob.write("work", "work");
+    bob.sync();
+    let remove = ["member", "remove", &bob.account()];
+    setup.unplug();
+    assert_contains(
+        &failure(&mut alice.command(&remove)),
+        "Connect the mirror's drive",
+    );
+    setup.plug_in();
+    assert!(alice.command(&remove).output().unwrap().status.success());
+    sync_all(&[alice]);
     assert_eq!(alice.read("work").unwrap(), "work");
 }

@@ -11,8 +11,8 @@ use tokio::time::Instant;
 
 use crate::api::account_sync::AccountSync;
 use crate::api::host_notices::HostWarnings;
+use crate::api::invites::Invites;
 use crate::api::shared::Shared;
-use crate::api::sync::SpaceSync;
 use crate::api::transfers::PassAge;
 use crate::api::{Notice, Result, Session};
 use crate::folder::entry::SpaceEntry;
@@ -117,7 +117,13 @@ async fn sync(shared: &Shared, open: Vec<(ContentId, Vec<String>)>) -> Result<Pa
         for node in nodes {
             Box::pin(HostWarnings::new(shared).check_space(&entry, &node)).await?;
         }
-        has_ended_links |= Box::pin(SpaceSync::new(shared).end_due_links(&mut entry)).await?;
+        let invites = Invites::new(shared);
+        // A claim interrupts the space's connection.
+        if invites.has_due_links(&entry)? {
+            let mut replica = shared.claim(&entry).await?;
+            Box::pin(invites.end_due_links(&mut entry, &mut replica)).await?;
+            has_ended_links = true;
+        }
     }
     if has_ended_links {
         // The account's hosts must stop serving the links.

@@ -1,26 +1,57 @@
-//! [`LostEdit`], the report that one of this device's writes has lost to a concurrent one.
+//! [`LostEdit`], content that readers do not see and that this device keeps for the user.
+
+use std::marker::PhantomData;
 
 use serde::de::DeserializeOwned;
 
-use super::{Collection, Item, Unfit};
-use crate::api::Result;
-use crate::replica::Record;
+use super::{Item, Unfit};
+use crate::api::{Result, SpaceHandle};
+use crate::replica::{LossCause, Record};
 use crate::space::OpenedBody;
 
-/// An edit or a delete by this device that a concurrent version has replaced, from [`Collection::lost_edits`].
+/// An edit or a delete that readers do not see, from [`Collection::lost_edits`](super::Collection::lost_edits).
+/// Its [cause](LostEdit::cause) tells whether an app may resolve it without the user.
 ///
 /// The device keeps it, with its files, until the app calls [`restore`](LostEdit::restore) or
-/// [`dismiss`](LostEdit::dismiss), or until the record's current version repeats it or descends from it.
-/// [`Collection::get`] returns the winner.
+/// [`dismiss`](LostEdit::dismiss), or until the record has that content again. [Hidden](LossCause::Hidden) content is
+/// also erased once the record has any content again.
 #[derive(Debug)]
-pub struct LostEdit<T> {
-    collection: Collection<T>,
+pub struct LostEdit<T = serde_json::Value> {
+    space: SpaceHandle,
     record: Record,
+    cause: LossCause,
+    item_type: PhantomData<fn() -> T>,
 }
 
 impl<T: DeserializeOwned> LostEdit<T> {
-    pub(super) fn new(collection: Collection<T>, record: Record) -> LostEdit<T> {
-        LostEdit { collection, record }
+    /// Returns the lost edits of the collections that `is_wanted` selects.
+    pub(in crate::api) fn list(
+        space: &SpaceHandle,
+        is_wanted: impl Fn(&str) -> bool,
+    ) -> Result<Vec<LostEdit<T>>> {
+        space.inspect(|replica| {
+            let versions = replica.lost_edits().into_iter();
+            let versions = versions.filter(|version| is_wanted(version.collection()));
+            let edits = versions.filter_map(|version| {
+                Some(LostEdit {
+                    space: space.clone(),
+                    record: replica.to_record(&version)?,
+                    cause: replica.loss_cause(&version),
+                    item_type: PhantomData,
+                })
+            });
+            edits.collect()
+        })
+    }
+
+    /// Returns why readers do not see the edit.
+    pub fn cause(&self) -> LossCause {
+        self.cause
+    }
+
+    /// Returns the edit without a type, with its author and time. A delete has the body [`OpenedBody::Deleted`].
+    pub fn record(&self) -> &Record {
+        &self.record
     }
 
     /// Returns the record's key.
@@ -28,10 +59,10 @@ impl<T: DeserializeOwned> LostEdit<T> {
         &self.record.key
     }
 
-    /// Returns what this device wrote, or `None` if it deleted the record.
+    /// Returns the content, or `None` for a delete.
     ///
     /// # Errors
-    /// [`Unfit`] if the device wrote it with another type.
+    /// [`Unfit`] if it was written with another type.
     pub fn item(&self) -> Result<Option<Item<T>>, Unfit> {
         if self.record.body == OpenedBody::Deleted {
             return Ok(None);
@@ -39,15 +70,17 @@ impl<T: DeserializeOwned> LostEdit<T> {
         self.record.clone().try_into().map(Some)
     }
 
-    /// Writes the edit or the delete again. **This replaces the winner's whole body, links and files.** To combine
-    /// both versions, call [`Collection::update`] and then [`dismiss`](LostEdit::dismiss).
+    /// Writes the edit or the delete again, with this account as its author. **This replaces the record's whole body,
+    /// links and files.** To combine both versions, call [`Collection::update`](super::Collection::update) and then
+    /// [`dismiss`](LostEdit::dismiss). A device whose key was revoked first takes a new key.
     ///
     /// # Errors
     /// [`WriteError::NoRecord`](crate::error::WriteError::NoRecord) if the edit is no longer kept, or the errors of
     /// [`SpaceHandle::write`](crate::SpaceHandle::write), after which it stays kept.
     pub fn restore(self) -> Result<()> {
-        let space = &self.collection.space;
-        space.change(|replica, now| replica.restore_lost_edit(self.key(), self.record.id, now))
+        self.space.replace_revoked_key()?;
+        self.space
+            .change(|replica, now| replica.restore_lost_edit(self.key(), self.record.id, now))
     }
 
     /// Erases the edit, and those of its files that no record references.
@@ -55,7 +88,7 @@ impl<T: DeserializeOwned> LostEdit<T> {
     /// # Errors
     /// A local failure.
     pub fn dismiss(self) -> Result<()> {
-        let space = &self.collection.space;
-        space.change(|replica, _| Ok(replica.dismiss_lost_edit(self.record.id)?))
+        self.space
+            .change(|replica, _| Ok(replica.dismiss_lost_edit(self.record.id)?))
     }
 }

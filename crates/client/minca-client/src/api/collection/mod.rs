@@ -186,20 +186,13 @@ impl<T: DeserializeOwned> Collection<T> {
         Ok(records.into_iter().map(Item::try_from).collect())
     }
 
-    /// Returns this device's writes that have lost to concurrent ones, oldest first. Call this after a single sync,
-    /// or on [`Event::EditsLost`](crate::Event::EditsLost).
+    /// Returns the collection's [lost edits](LostEdit), oldest first. Call this after a single sync, or on
+    /// [`Event::EditsLost`](crate::Event::EditsLost).
     ///
     /// # Errors
     /// A local failure.
     pub fn lost_edits(&self) -> Result<Vec<LostEdit<T>>> {
-        self.space.inspect(|replica| {
-            let versions = replica.store().lost_edits().all().into_iter();
-            versions
-                .filter(|version| *version.collection() == *self.name)
-                .filter_map(|version| replica.to_record(&version))
-                .map(|record| LostEdit::new(self.clone(), record))
-                .collect()
-        })
+        LostEdit::list(&self.space, |name| *name == *self.name)
     }
 }
 

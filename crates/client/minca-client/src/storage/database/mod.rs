@@ -25,7 +25,7 @@ pub(crate) use space::SpaceDatabase;
 use sql::{Sql, id_column};
 use version_cache::VersionCache;
 
-const FORMAT: u32 = 1;
+const FORMAT: u32 = 2;
 
 /// More than the number of distinct statements.
 const CACHED_STATEMENTS: usize = 128;
@@ -80,13 +80,22 @@ impl Database {
         let was_killed = files.has_log();
         create_folder_if_missing(files.directory()).map_err(io_error)?;
         let connection = Connection::open(&path).map_err(sqlite_error)?;
-        if prepare(&connection).map_err(sqlite_error)? > FORMAT {
+        let format = prepare(&connection).map_err(sqlite_error)?;
+        if format > FORMAT {
             return Err(DatabaseError::LaterFormat(path));
         }
         if !are_unchanged
             && (files.is_marked_damaged() || !is_intact(Sql(&connection)).map_err(sqlite_error)?)
         {
             return Err(DatabaseError::Damaged(path));
+        }
+        if format == 1 {
+            let migration = include_str!("format-2.sql");
+            connection
+                .execute_batch(&format!(
+                    "BEGIN; {migration} PRAGMA user_version = 2; COMMIT;"
+                ))
+                .map_err(sqlite_error)?;
         }
         files.accept();
         // The last commits may exist only in the page cache. If a power failure lost them, the

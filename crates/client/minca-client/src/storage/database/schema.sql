@@ -122,15 +122,7 @@ CREATE TABLE confirmations (
 ) WITHOUT ROWID;
 CREATE INDEX confirmations_by_peers ON confirmations (space, peer_set, collection);
 
--- Displaced bodies that await a rescue.
-CREATE TABLE kept_versions (
-    space INTEGER NOT NULL,
-    id TEXT NOT NULL,
-    json BLOB NOT NULL,
-    UNIQUE (space, id)
-);
-
--- This device's versions that lost to concurrent ones, and their files.
+-- The bodies that readers do not see and that this device keeps for the user, and their files.
 CREATE TABLE lost_edits (
     space INTEGER NOT NULL,
     key TEXT NOT NULL,
@@ -146,7 +138,7 @@ CREATE TABLE lost_edit_files (
     PRIMARY KEY (space, file, id)
 ) WITHOUT ROWID;
 
--- Versions about which the user was warned.
+-- The versions that the user knows about. A withdrawn write that is listed here and not in `lost_edits` is dismissed.
 CREATE TABLE reported_versions (
     space INTEGER NOT NULL,
     id TEXT NOT NULL,

@@ -2,6 +2,7 @@
 
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
+use minca_record::json::Text;
 use minca_record::version::{LogPosition, Version};
 use rusqlite::{Result, params};
 
@@ -61,6 +62,32 @@ impl<'a> Lines<'a> {
         let query = "SELECT 1 FROM signers WHERE space = ?1 AND author = ?2 AND is_own = 0";
         self.database
             .read(|sql, space| sql.exists(query, params![space, author.to_string()]))
+    }
+
+    /// Returns whether this device has written a version with the key `author`.
+    pub(crate) fn has_own_version_by(self, author: &Text) -> bool {
+        let query = "SELECT 1 FROM signers WHERE space = ?1 AND author = ?2 AND is_own = 1";
+        self.database
+            .read(|sql, space| sql.exists(query, params![space, author.as_str()]))
+    }
+
+    /// Returns the keys of the records that have gained a whole version after a store's `revision`, signed with a
+    /// key that this device has used. `is_wanted` selects that version's collection.
+    pub(crate) fn keys_signed_here(
+        self,
+        revision: u64,
+        is_wanted: impl Fn(&str) -> bool,
+    ) -> Vec<String> {
+        let query =
+            "SELECT DISTINCT v.key, l.collection FROM versions v INDEXED BY versions_by_revision
+                     CROSS JOIN lines l USING (line)
+                     WHERE v.space = ?1 AND v.revision > ?2 AND NOT v.is_stub
+                     AND l.author IN (SELECT author FROM signers WHERE space = ?1 AND is_own = 1)";
+        let rows: Vec<(String, String)> = self
+            .database
+            .read(|sql, space| sql.all(query, params![space, revision], |row| row.try_into()));
+        let wanted = rows.into_iter().filter(|(_, name)| is_wanted(name));
+        wanted.map(|(key, _)| key).collect()
     }
 
     /// Counts the absent versions that a stored version names as its `log.prev`.

@@ -1,6 +1,10 @@
-//! This device's versions that lost to concurrent ones. They stay whole, with their files, until they are
-//! dismissed. Peers receive only their stubs.
+//! The versions whose bodies readers do not see, and that this device keeps for the user. They stay whole, with
+//! their files, until they are erased here.
 
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+
+use minca_record::content_id::ContentId;
 use minca_record::files::{FileId, file_refs};
 use minca_record::version::Version;
 use rusqlite::params;
@@ -37,12 +41,6 @@ impl<'a> LostEdits<'a> {
         });
     }
 
-    pub(crate) fn is_empty(self) -> bool {
-        !self
-            .database
-            .read(|sql, space| sql.exists("SELECT 1 FROM lost_edits WHERE space = ?1", [space]))
-    }
-
     /// Returns the edits in the order in which they lost.
     pub(crate) fn all(self) -> Vec<Version> {
         let query = "SELECT json FROM lost_edits WHERE space = ?1 ORDER BY rowid";
@@ -50,11 +48,40 @@ impl<'a> LostEdits<'a> {
             .read(|sql, space| sql.all(query, [space], |row| version_column(row, 0)))
     }
 
-    /// Returns the edits of one record.
+    /// Returns the keys of the records that have an edit.
+    pub(crate) fn keys(self) -> BTreeSet<String> {
+        let query = "SELECT key FROM lost_edits WHERE space = ?1";
+        let keys = self
+            .database
+            .read(|sql, space| sql.all(query, [space], |row| row.get(0)));
+        keys.into_iter().collect()
+    }
+
+    /// Returns the edits of one record, latest first (02 §4.3).
     pub(crate) fn at(self, key: &str) -> Vec<Version> {
         let query = "SELECT json FROM lost_edits WHERE space = ?1 AND key = ?2";
+        let mut edits = self
+            .database
+            .read(|sql, space| sql.all(query, params![space, key], |row| version_column(row, 0)));
+        edits.sort_by_key(|edit| (Reverse(edit.seq()), edit.id()));
+        edits
+    }
+
+    pub(crate) fn was_reported(self, id: ContentId) -> bool {
+        let query = "SELECT 1 FROM reported_versions WHERE space = ?1 AND id = ?2";
         self.database
-            .read(|sql, space| sql.all(query, params![space, key], |row| version_column(row, 0)))
+            .read(|sql, space| sql.exists(query, params![space, id.to_string()]))
+    }
+
+    /// Records that the user knows about a version. Returns `false` if that was already recorded.
+    pub(crate) fn mark_reported(self, id: ContentId) -> bool {
+        if self.was_reported(id) {
+            return false;
+        }
+        let statement = "INSERT INTO reported_versions (space, id) VALUES (?1, ?2)";
+        self.database
+            .write(|sql, space| sql.execute(statement, params![space, id.to_string()]));
+        true
     }
 
     /// Erases an edit, if it is kept. `version` may be its stub.

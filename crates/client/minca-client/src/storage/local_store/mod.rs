@@ -9,7 +9,6 @@ mod lost_edits;
 pub(crate) mod mirror_index;
 mod queries;
 pub(crate) mod record_index;
-mod rescue_log;
 mod rows;
 pub(crate) mod verified_files;
 mod watermark;
@@ -27,7 +26,7 @@ use minca_record::files::{FileId, file_refs};
 use minca_record::json::{Object, Value};
 use minca_record::placement::{PlacedVersion, Placement, RecordRow, VersionForm, place};
 use minca_record::requirement::ACCESS_COLLECTIONS;
-use minca_record::version::Version;
+use minca_record::version::{Version, supersedes};
 use minca_sync::item::Item;
 use minca_sync::negentropy::SortedItems;
 use minca_sync::sum::Sum;
@@ -41,7 +40,6 @@ pub use lines::{Lines, Signer};
 use lost_edits::LostEdits;
 use mirror_index::MirrorIndex;
 use record_index::RecordIndex;
-use rescue_log::RescueLog;
 use watermark::Watermark;
 
 /// The space id in a database that has only one space.
@@ -62,7 +60,6 @@ pub struct LocalStore {
     revision: u64,
     /// The versions stored since the last `take_changes`. `None` unless `track_changes` was called.
     changes: Option<Vec<ContentId>>,
-    rescue_log: RescueLog,
 }
 
 /// The state of one collection that stays in memory.
@@ -108,7 +105,6 @@ impl LocalStore {
             freed_files: Vec::new(),
             revision: database.read(rows::last_revision),
             changes: None,
-            rescue_log: RescueLog::load(database.clone()),
             database,
         };
         for (name, row, sum) in store.database.read(rows::collections) {
@@ -280,27 +276,10 @@ impl LocalStore {
         }
     }
 
-    pub(crate) fn rescue_log(&self) -> &RescueLog {
-        &self.rescue_log
-    }
-
-    pub(crate) fn rescue_log_mut(&mut self) -> &mut RescueLog {
-        &mut self.rescue_log
-    }
-
-    /// Erases these versions from the rescue log, and frees their files.
-    pub(crate) fn erase_kept(&mut self, ids: &[ContentId]) -> Result<(), DatabaseError> {
-        if !ids.is_empty() {
-            self.freed_files.extend(self.rescue_log.erase(ids));
-        }
-        self.commit()
-    }
-
-    /// Returns whether a whole version, or one that is kept on this device, references this file. After a failure
+    /// Returns whether a whole version or a lost edit references this file. After a failure
     /// every file counts as referenced, so that none is deleted.
     pub(crate) fn references_file(&self, file: &FileId) -> bool {
         self.file_references().contains(file)
-            || self.rescue_log.references_file(file)
             || self.lost_edits().references_file(file)
             || self.check_usable().is_err()
     }
@@ -338,17 +317,16 @@ impl LocalStore {
         }
     }
 
-    /// Returns the version that would lose its body if `incoming` were staged, and the version that displaces it.
-    /// One of the two is `incoming`.
+    /// Compares `incoming` with its record's latest whole version, and returns the earlier and the later of the two.
+    /// Returns `None` if staging `incoming` would hide no body.
     pub(crate) fn displacement(&self, incoming: &Version) -> Option<(Arc<Version>, Arc<Version>)> {
         let latest = self.whole_versions_at(incoming.key()).next()?;
-        let placement = self.placement(incoming, self.form(&incoming.id()));
-        if placement.drop_body.is_some() {
-            Some((latest, Arc::new(incoming.clone())))
-        } else if placement.store_as == Some(VersionForm::Stub) && !incoming.is_stub() {
-            Some((Arc::new(incoming.clone()), latest))
-        } else {
+        if incoming.is_stub() || incoming.id() == latest.id() {
             None
+        } else if supersedes(incoming.seq(), incoming.id(), latest.seq(), latest.id()) {
+            Some((latest, Arc::new(incoming.clone())))
+        } else {
+            (!self.contains(&incoming.id())).then(|| (Arc::new(incoming.clone()), latest))
         }
     }
 

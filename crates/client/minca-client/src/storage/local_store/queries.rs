@@ -111,6 +111,22 @@ impl LocalStore {
         )
     }
 
+    /// Returns the versions of the same record as `version` that have its sync timestamp, including itself.
+    pub(crate) fn versions_in_same_second(
+        &self,
+        version: &Version,
+    ) -> impl Iterator<Item = Arc<Version>> + use<'_> {
+        let collection = self.collections.get(version.collection());
+        let row = collection.map(|collection| collection.row);
+        let query = "SELECT id FROM versions INDEXED BY versions_by_time
+                     WHERE collection = ?1 AND timestamp = ?2 AND key = ?3";
+        let ids = self.database.read(|sql, _| {
+            let parameters = params![row, version.item().0, version.key()];
+            sql.all(query, parameters, |row| id_column(row, 0))
+        });
+        ids.into_iter().filter_map(|id| self.get(&id))
+    }
+
     /// Loads one version at a time, because most callers need only the first of a long history.
     fn walk_record(
         &self,

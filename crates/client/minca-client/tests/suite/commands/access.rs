@@ -211,7 +211,6 @@ async fn removal_keeps_covered_records_and_key_change_locks_the_member_out() {
     assert!(!output.contains("former member"), "{output}");
     assert!(!output.contains("without the new key"), "{output}");
     group.write_note(removed, "concurrent").await;
-    group.sync(&[removed]).await;
     group.write_note(0, "new").await;
     // The host no longer admits the removed member with the old key.
     group.sync(&[0]).await;
@@ -317,7 +316,9 @@ async fn revoking_a_lost_device_withdraws_its_later_writes() {
     let key = open_folder(&lost).device().did().to_string();
     run_ok(&lost, &["write", "app.note", "\"by the thief\""]).await;
     run_ok(&lost, &["sync"]).await;
-    group.run(member, &["key", "revoke", &key]).await;
+    group
+        .run(member, &["key", "revoke", &key, "--no-sync"])
+        .await;
     group.sync(&[member, 0]).await;
     for member in [0, member] {
         assert_eq!(group.notes(member).await, readable(&["known"]));
@@ -340,7 +341,10 @@ async fn revoking_a_lost_device_withdraws_its_later_writes() {
     );
     // Without a cutoff, everything that the key signed is withdrawn.
     group
-        .run(member, &["key", "revoke", &key, "--without-cutoff"])
+        .run(
+            member,
+            &["key", "revoke", &key, "--without-cutoff", "--force"],
+        )
         .await;
     group.sync(&[member, 0]).await;
     assert_eq!(group.notes(0).await, readable(&["under a fresh key"]));

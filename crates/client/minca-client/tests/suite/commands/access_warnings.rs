@@ -204,7 +204,13 @@ async fn removal_closes_the_members_invite_and_warns_about_others() {
 async fn revoke_that_strikes_a_key_change_changes_the_key() {
     let group = TestGroup::found(&[]).await;
     group.run(0, &["key", "change"]).await;
-    let revoke = ["key", "revoke", &group.device(0), "--without-cutoff"];
+    let revoke = [
+        "key",
+        "revoke",
+        &group.device(0),
+        "--without-cutoff",
+        "--force",
+    ];
     let output = group.run(0, &revoke).await;
     assert!(output.contains("encrypted with a new key"), "{output}");
 }

@@ -119,7 +119,7 @@ async fn sync_adds_passes_for_new_spaces_and_removes_them_after_leaving() {
         spaces_with_passes(&host),
         sorted([notes_id, registry, club])
     );
-    run(&first, in_club(&["leave"])).await;
+    run(&first, in_club(&["leave", "--force"])).await;
     assert_eq!(spaces_with_passes(&host), sorted([notes_id, registry]));
     let stored = host.state().current_versions(&club.to_string());
     assert!(

@@ -1,6 +1,7 @@
 //! Tests of the rescue of records after a fork or a reduction.
 
 use std::fs;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use minca_client::advanced::replica::{Maintenance, Replica, cutoff};
 use minca_client::advanced::storage::local_store::LocalStore;
@@ -52,9 +53,10 @@ fn assert_idle(replica: &mut Replica) {
 }
 
 fn edit(replica: &mut Replica, record: &Version, text: &str) {
-    replica
-        .edit(record.key(), Value::from(text), at(21))
-        .unwrap();
+    // A repeat is recognised by its time, so each edit needs its own, as it has with a real clock.
+    static SECOND: AtomicU64 = AtomicU64::new(100);
+    let now = at(SECOND.fetch_add(1, Ordering::Relaxed));
+    replica.edit(record.key(), Value::from(text), now).unwrap();
 }
 
 fn add_editor(founder: &mut Replica, number: u8) -> Replica {
@@ -143,7 +145,12 @@ fn both_branches_are_rescued_whoever_proves_the_fork() {
         assert_eq!(read_file(&mut copy, &file).unwrap(), film());
         sync_pair(&mut original, &mut founder);
         assert_idle(&mut copy);
-        assert_idle(&mut original);
+        // The founder's edit has replaced a withdrawn write, which stays with its author.
+        let outcome = maintain(&mut original);
+        assert!(outcome.written.is_empty());
+        assert!(
+            matches!(&outcome.events[..], [MaintenanceEvent::WritesWithdrawn { keys }] if keys == &[replaced.key()])
+        );
     }
 }
 
@@ -190,7 +197,7 @@ fn excluded_collections_are_not_rescued() {
 }
 
 #[test]
-fn final_records_and_access_changes_are_reported_once() {
+fn final_records_are_created_again_and_access_changes_are_reported_once() {
     let shared = SharedFolder::new();
     let mut replica = shared.replica("a");
     let rules = Object::from([("rules", Object::from([("final", true)]))]);
@@ -203,22 +210,23 @@ fn final_records_and_access_changes_are_reported_once() {
     let mut expected = Vec::new();
     for (branch, number) in [(&mut copy, 3), (&mut replica, 4)] {
         let vote = branch.create("app.vote", Object::new().into(), at(20));
+        vote.unwrap();
         let assignment = access::assign(&account(number).did().to_string(), "editor");
-        expected.push(vote.unwrap().key().to_owned());
         expected.push(apply_change(branch, assignment).key().to_owned());
         sync_pair(branch, &mut peer);
     }
     let events = maintain(&mut replica).events.into_iter();
     let mut reported: Vec<String> = events
         .filter_map(|event| match event {
-            MaintenanceEvent::NotRescued { key, .. }
-            | MaintenanceEvent::AccessChangeWithdrawn { key, .. } => Some(key),
+            MaintenanceEvent::AccessChangeWithdrawn { key, .. } => Some(key),
             _ => None,
         })
         .collect();
     reported.sort();
     expected.sort();
     assert_eq!(reported, expected);
+    sync_pair(&mut replica, &mut peer);
+    assert_eq!(peer.records(Some("app.vote")).len(), 2);
     drop(replica);
     assert_idle(&mut shared.replica("a"));
 }
@@ -256,41 +264,137 @@ fn remover_keeps_bodies_and_files_across_restarts_and_crashes() {
 }
 
 #[test]
-fn only_the_remover_rescues_and_only_the_latest_standing_version() {
+fn only_the_authors_account_repeats_and_only_the_latest_standing_version() {
     let [mut alice, mut bob] = founder_and_editor(Visibility::Public);
     let mut carol = add_editor(&mut alice, 3);
-    let [rescued, replaced, lost] =
-        ["rescued", "replaced", "lost"].map(|text| write_note(&mut carol, text));
+    let [kept, superseded] = ["kept", "superseded"].map(|text| write_note(&mut carol, text));
     sync_pair(&mut alice, &mut carol);
-    edit(&mut carol, &lost, "unknown to Alice");
+    edit(&mut carol, &superseded, "unknown to Alice");
     sync_pair(&mut bob, &mut carol);
-    for record in [&rescued, &replaced, &lost] {
+    for record in [&kept, &superseded] {
         edit(&mut bob, record, "by Bob");
     }
     remove(&mut alice, &bob);
     sync_pair(&mut alice, &mut bob);
-    sync_pair(&mut alice, &mut carol);
-    assert_idle(&mut carol);
-    edit(&mut carol, &replaced, "later");
-    sync_pair(&mut alice, &mut carol);
 
-    let events = maintain(&mut alice).events;
+    let outcome = maintain(&mut alice);
+    assert!(outcome.written.is_empty());
     let [
-        MaintenanceEvent::Rescued { keys },
+        MaintenanceEvent::ContentKept { keys },
         MaintenanceEvent::ContentMissing { keys: missing },
-    ] = &events[..]
+    ] = &outcome.events[..]
     else {
-        panic!("{events:?}");
+        panic!("{outcome:?}");
     };
-    assert_eq!(keys, &[rescued.key()]);
-    assert_eq!(missing, &[lost.key()]);
+    assert_eq!(keys, &[kept.key()]);
+    assert_eq!(missing, &[superseded.key()]);
     assert_idle(&mut alice);
+
     sync_pair(&mut alice, &mut carol);
-    assert_eq!(notes(&carol), ["later", "rescued"]);
+    maintain(&mut carol);
+    sync_pair(&mut alice, &mut carol);
+    assert_eq!(notes(&alice), ["kept", "unknown to Alice"]);
     assert_eq!(
-        carol.record(rescued.key()).unwrap().author,
-        account_did(&alice)
+        alice.record(kept.key()).unwrap().author,
+        account_did(&carol)
     );
+    assert_idle(&mut alice);
+}
+
+/// Takes a second role from `member`, which withdraws its unseen writes and leaves it an editor.
+fn take_second_role(founder: &mut Replica, member: &Replica) {
+    let role = access::RoleDraft {
+        name: "second",
+        title: None,
+        grants: &[],
+        nests: &[],
+    };
+    let space = founder.space().id();
+    let role = access::define_role(space, &account_did(founder), &role, &mut SystemRandomness);
+    apply_change(founder, role.unwrap());
+    apply_change(founder, access::assign(&account_id(member), "second"));
+    let cutoff = cutoff::for_account(founder, &account_did(member));
+    apply_change(
+        founder,
+        access::unassign(&account_id(member), "second", cutoff),
+    );
+}
+
+#[test]
+fn a_restored_write_outlasts_the_repeats_of_several_devices() {
+    // With several records, each side wins some of the ties.
+    for is_concurrent in [false, true] {
+        let [mut alice, mut bob] = founder_and_editor(Visibility::Public);
+        let mut phone = device(alice.space(), 1, 21);
+        let records = ["old"; 12].map(|text| write_note(&mut alice, text));
+        sync_pair(&mut alice, &mut bob);
+        for record in &records {
+            edit(&mut bob, record, "offline");
+        }
+        take_second_role(&mut alice, &bob);
+        sync_pair(&mut alice, &mut phone);
+        for replica in [&mut alice, &mut phone] {
+            sync_pair(replica, &mut bob);
+            maintain(replica);
+            assert_eq!(notes(replica), ["old"; 12]);
+        }
+        if is_concurrent {
+            maintain(&mut bob);
+        }
+        sync_pair(&mut alice, &mut phone);
+        sync_pair(&mut alice, &mut bob);
+        maintain(&mut bob);
+        sync_pair(&mut alice, &mut bob);
+        sync_pair(&mut alice, &mut phone);
+        for replica in [&mut alice, &mut bob, &mut phone] {
+            assert_idle(replica);
+            assert_eq!(notes(replica), ["offline"; 12]);
+        }
+    }
+}
+
+#[test]
+fn a_withdrawn_write_does_not_replace_a_users_later_change() {
+    let [mut alice, mut bob] = founder_and_editor(Visibility::Public);
+    let record = write_note(&mut alice, "old");
+    sync_pair(&mut alice, &mut bob);
+    edit(&mut bob, &record, "offline 1");
+    edit(&mut bob, &record, "offline 2");
+    take_second_role(&mut alice, &bob);
+    edit(&mut alice, &record, "later");
+    sync_pair(&mut alice, &mut bob);
+    let outcome = maintain(&mut bob);
+    assert!(outcome.written.is_empty());
+    assert!(matches!(
+        outcome.events[..],
+        [MaintenanceEvent::WritesWithdrawn { .. }, ..]
+    ));
+    maintain(&mut alice);
+    sync_pair(&mut alice, &mut bob);
+    assert_idle(&mut bob);
+    assert_eq!(notes(&bob), ["later"]);
+}
+
+#[test]
+fn restoring_withdrawn_writes_and_their_files_survives_crashes() {
+    let shared = SharedFolder::new();
+    let mut phone = shared.replica("a");
+    let mut laptop = Replica::in_memory(phone.space(), phone.device().account()).unwrap();
+    let account = account_id(&phone);
+    apply_change(&mut laptop, access::assign(&account, "editor"));
+    sync_pair(&mut phone, &mut laptop);
+    write_note(&mut phone, "offline");
+    let (record, file) = write_film(&mut phone);
+    let cutoff = cutoff::for_account(&laptop, &account_did(&laptop));
+    apply_change(&mut laptop, access::step_down(&account, cutoff));
+    sync_pair(&mut phone, &mut laptop);
+    assert!(notes(&phone).is_empty());
+    drop(phone);
+    crash_at_each_write(&shared, |phone| {
+        assert_eq!(notes(phone), ["offline"]);
+        assert_eq!(phone.record(record.key()).unwrap().files, [file]);
+        assert_eq!(read_file(phone, &file).unwrap(), film());
+    });
 }
 
 #[test]
@@ -370,20 +474,36 @@ fn a_concurrent_write_outlasts_a_rescue_but_not_a_later_edit() {
 }
 
 #[test]
-fn a_rebuilt_database_has_the_bodies_that_await_a_rescue() {
-    let shared = SharedFolder::new();
-    let mut alice = shared.replica("a");
-    let (record, file) = write_film(&mut alice);
-    let mut bob = add_editor(&mut alice, 2);
-    bob.delete(record.key(), at(21)).unwrap();
-    remove(&mut alice, &bob);
-    sync_pair(&mut alice, &mut bob);
-    drop(alice);
-    force_rebuild(&shared, "a", "");
+fn a_rebuilt_or_converted_database_has_the_bodies_that_await_a_rescue() {
+    const TO_FORMAT_1: &str = "
+        CREATE TABLE kept_versions (space INTEGER NOT NULL, id TEXT NOT NULL, json BLOB NOT NULL, UNIQUE (space, id));
+        INSERT INTO kept_versions SELECT space, id, json FROM lost_edits;
+        DELETE FROM lost_edits;
+        DELETE FROM lost_edit_files;
+        PRAGMA user_version = 1;";
+    for (statements, is_damaged) in [("", true), (TO_FORMAT_1, true), (TO_FORMAT_1, false)] {
+        let shared = SharedFolder::new();
+        let mut alice = shared.replica("a");
+        let (record, file) = write_film(&mut alice);
+        let mut bob = add_editor(&mut alice, 2);
+        bob.delete(record.key(), at(21)).unwrap();
+        remove(&mut alice, &bob);
+        sync_pair(&mut alice, &mut bob);
+        drop(alice);
+        let directory = shared.open("a").state_path().unwrap().join("database");
+        force_rebuild(&shared, "a", statements);
+        if !is_damaged {
+            fs::remove_file(directory.join("damaged")).unwrap();
+        }
 
-    let mut alice = shared.replica("a");
-    assert!(shared.take_warnings()[0].contains("rebuilt"));
-    maintain(&mut alice);
-    assert_eq!(alice.record(record.key()).unwrap().files, [file]);
-    assert_eq!(read_file(&mut alice, &file).unwrap(), film());
+        let mut alice = shared.replica("a");
+        let warnings = shared.take_warnings();
+        assert_eq!(
+            warnings.iter().any(|text| text.contains("rebuilt")),
+            is_damaged
+        );
+        maintain(&mut alice);
+        assert_eq!(alice.record(record.key()).unwrap().files, [file]);
+        assert_eq!(read_file(&mut alice, &file).unwrap(), film());
+    }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use anyhow::Result;
-use minca_client::Collection;
+use minca_client::{Collection, LossCause};
 use serde::{Deserialize, Serialize};
 
 use crate::support::folders::{SharedFolder, exchange};
@@ -15,6 +15,10 @@ struct Party {
 
 fn resolve(parties: &Collection<Party>) -> Result<()> {
     for lost in parties.lost_edits()? {
+        // Only the user may decide about what an access change has withdrawn.
+        if lost.cause() != LossCause::Conflict {
+            continue;
+        }
         match (lost.item()?, parties.get(lost.key())?) {
             // Both devices edited the party: invite everyone.
             (Some(mine), Some(_)) => {

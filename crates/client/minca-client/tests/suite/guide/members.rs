@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use minca_client::{
-    Action, Client, ConstitutionDraft, DEFAULT_LINK_LIFETIME, Did, Grant, Removal, Role,
+    Action, Client, ConstitutionDraft, DEFAULT_LINK_LIFETIME, Did, Grant, ReduceOptions, Role,
     SpaceHandle, Visibility,
 };
 
@@ -46,7 +46,7 @@ async fn a_member_joins_changes_roles_and_is_removed() -> Result<()> {
     members.define_role(&Role::new("author", [own_records]))?;
     members.assign(&account, "author")?;
     members
-        .unassign(&account, "editor", Removal::default())
+        .unassign(&account, "editor", ReduceOptions::default())
         .await?;
     let mut screen = members_screen(&album)?;
     screen.sort();
@@ -65,10 +65,11 @@ async fn a_member_joins_changes_roles_and_is_removed() -> Result<()> {
 
     members.invite(Some("author"))?;
     for invite in members.open_invites()? {
-        members.close_invite(&invite.key).await?;
+        members
+            .close_invite(&invite.key, ReduceOptions::default())
+            .await?;
     }
-    members.remove(&account, Removal::default()).await?;
-    album.until_synced().await?;
+    members.remove(&account, ReduceOptions::default()).await?;
     assert_eq!(members_screen(&album)?, ["Alice [] (founder)"]);
     Ok(())
 }

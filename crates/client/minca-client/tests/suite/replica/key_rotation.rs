@@ -121,10 +121,10 @@ fn removal_and_unassigning_the_last_role_change_the_key() {
 
     apply_change(&mut founder, access::assign(&account_id(&other), "admin"));
     for (role, changes) in [("editor", 1), ("admin", 2)] {
-        let result =
-            founder
-                .reductions()
-                .unassign_role(&account_did(&other), role, Object::new(), at(21));
+        let result = founder.reductions().write_reduction(
+            access::unassign(&account_id(&other), role, Object::new()),
+            at(21),
+        );
         result.unwrap();
         assert_eq!(key_changes(&founder), changes);
     }

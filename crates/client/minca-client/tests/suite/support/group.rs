@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use minca_record::json::Object;
 use tempfile::TempDir;
 
-use crate::support::cli::{json_lines, open_folder, run_err, run_ok, str_field};
+use crate::support::cli::{copy_folder, json_lines, open_folder, run_err, run_ok, str_field};
 use crate::support::fake_host::{Behavior, FakeHost};
 
 /// The members of one space and their host. Member 0 is the founder.
@@ -78,6 +78,17 @@ impl TestGroup {
         member
     }
 
+    /// Adds a copy of a member's device, which takes its own key, and returns its index.
+    pub(crate) async fn add_device(&mut self, member: usize) -> usize {
+        let device = self.folders.len();
+        let folder = self.temp_dir.path().join(device.to_string());
+        copy_folder(&self.folders[member], &folder);
+        self.folders.push(folder);
+        self.sync(&[device]).await;
+        assert_ne!(self.device(device), self.device(member));
+        device
+    }
+
     pub(crate) async fn access(&self, member: usize) -> Object {
         json_lines(&self.run(member, &["access", "--json"]).await).remove(0)
     }
@@ -102,8 +113,18 @@ impl TestGroup {
         notes
     }
 
-    pub(crate) async fn write_note(&self, member: usize, text: &str) {
+    /// Like [`notes`](TestGroup::notes), for notes that must all be readable.
+    pub(crate) async fn texts(&self, member: usize) -> Vec<String> {
+        let notes = self.notes(member).await.into_iter();
+        notes.map(Option::unwrap).collect()
+    }
+
+    /// Returns the note's key.
+    pub(crate) async fn write_note(&self, member: usize, text: &str) -> String {
         let body = format!("\"{text}\"");
-        self.run(member, &["write", "app.note", &body]).await;
+        let written = self
+            .run(member, &["write", "app.note", &body, "--json"])
+            .await;
+        str_field(&json_lines(&written)[0], "key").to_owned()
     }
 }

@@ -1,0 +1,213 @@
+//! `holdfast member lost`: lists, shows, restores and dismisses this device's lost edits.
+
+use std::collections::HashSet;
+
+use anyhow::{Context, Result, bail, ensure};
+use clap::{Args, Subcommand};
+use minca_client::{Client, LossCause, LostEdit, OpenedBody, Record, SpaceHandle};
+use minca_record::json::{Object, Value};
+
+use super::args::CommonArgs;
+use super::hints::{explain, print_notices};
+use super::output::{NOT_IN_FOLDER, Output, SAVED_LOCALLY, escape_control};
+
+/// `holdfast member lost`
+#[derive(Clone, Debug, Subcommand)]
+pub(super) enum LostCommand {
+    /// List the lost edits, oldest first.
+    List(CommonArgs),
+    /// Print the content of lost edits, and what their records contain now.
+    Show(Selection),
+    /// Write lost edits again, with this account as their author. That replaces the records' content.
+    ///
+    /// With --all, only the last lost edit of each record is restored, and the others stay.
+    Restore(Selection),
+    /// Erase lost edits and their files.
+    Dismiss(Selection),
+}
+
+/// Selects lost edits.
+#[derive(Clone, Debug, Args)]
+pub(super) struct Selection {
+    /// The lost edit's id or a prefix of it, or its record's key or a suffix of that.
+    #[arg(required_unless_present = "all", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    edit: Option<String>,
+    /// Select all lost edits of the space.
+    #[arg(long, conflicts_with = "edit")]
+    all: bool,
+    #[command(flatten)]
+    common: CommonArgs,
+}
+
+impl Selection {
+    fn find(&self, space: &SpaceHandle) -> Result<Vec<LostEdit>> {
+        let mut edits = space.lost_edits()?;
+        let Some(input) = &self.edit else {
+            return Ok(edits);
+        };
+        edits.retain(|edit| {
+            edit.record().id.to_string().starts_with(input) || edit.key().ends_with(input)
+        });
+        match edits.len() {
+            0 => bail!("no lost edit matches {input:?}: run `holdfast member lost list`"),
+            1 => Ok(edits),
+            count => bail!(
+                "{count} lost edits match {input:?}: use an id from `holdfast member lost list`"
+            ),
+        }
+    }
+}
+
+pub(super) fn run(client: &Client, command: &LostCommand, out: Output<'_>) -> Result<()> {
+    let common = match command {
+        LostCommand::List(common) => common,
+        LostCommand::Show(selection)
+        | LostCommand::Restore(selection)
+        | LostCommand::Dismiss(selection) => &selection.common,
+    };
+    let space = client.space(common.selector.find(client.folder())?.space.id())?;
+    let edits = match command {
+        LostCommand::List(_) => space.lost_edits()?,
+        LostCommand::Show(selection)
+        | LostCommand::Restore(selection)
+        | LostCommand::Dismiss(selection) => selection.find(&space)?,
+    };
+    if edits.is_empty() && !common.json {
+        return Ok(writeln!(out, "No lost edits.")?);
+    }
+    match command {
+        LostCommand::List(_) | LostCommand::Show(_) if common.json => {
+            edits.iter().try_for_each(|edit| print_json(edit, out))
+        }
+        LostCommand::List(_) => edits.iter().try_for_each(|edit| print_summary(edit, out)),
+        LostCommand::Show(_) => edits.iter().try_for_each(|edit| show(&space, edit, out)),
+        LostCommand::Restore(_) => restore(client, &space, edits, common.json, out),
+        LostCommand::Dismiss(_) => edits.into_iter().try_for_each(|edit| {
+            let record = edit.record().clone();
+            edit.dismiss()?;
+            print_outcome("Dismissed", &record, common.json, out)
+        }),
+    }
+}
+
+fn restore(
+    client: &Client,
+    space: &SpaceHandle,
+    edits: Vec<LostEdit>,
+    json: bool,
+    out: Output<'_>,
+) -> Result<()> {
+    // A second restore of one record would erase the first.
+    let mut keys = HashSet::new();
+    let mut failed = 0;
+    for edit in edits.into_iter().rev() {
+        let record = edit.record().clone();
+        if !keys.insert(record.key.clone()) {
+            continue;
+        }
+        match edit.restore() {
+            Ok(()) => print_outcome("Restored", &record, json, out)?,
+            Err(error) => {
+                failed += 1;
+                let mut stderr = std::io::stderr();
+                let out: Output<'_> = if json { &mut stderr } else { out };
+                writeln!(out, "Could not restore {}: {}", record.key, explain(&error))?;
+            }
+        }
+    }
+    space.sync_folder().context(NOT_IN_FOLDER)?;
+    print_notices(client, json, out)?;
+    if !json && failed < keys.len() {
+        writeln!(out, "{SAVED_LOCALLY}")?;
+    }
+    ensure!(
+        failed == 0,
+        "{failed} of {} lost edits were not restored, and are still kept",
+        keys.len()
+    );
+    Ok(())
+}
+
+/// Returns the cause's name in JSON, and its description.
+fn describe_cause(cause: LossCause) -> (&'static str, &'static str) {
+    match cause {
+        LossCause::Conflict => ("conflict", "lost to a concurrent edit"),
+        LossCause::Withdrawn => ("withdrawn", "withdrawn by an access change or a fork"),
+        _ => ("hidden", "replaced by an edit that is withdrawn"),
+    }
+}
+
+fn print_summary(edit: &LostEdit, out: Output<'_>) -> Result<()> {
+    let record = edit.record();
+    let kind = if record.body == OpenedBody::Deleted {
+        "delete"
+    } else {
+        "write"
+    };
+    writeln!(
+        out,
+        "{}  {}",
+        record.key,
+        escape_control(&record.collection)
+    )?;
+    writeln!(out, "  id       {}", record.id)?;
+    writeln!(
+        out,
+        "  {kind:<8} by {} at {}",
+        record.author, record.updated_at
+    )?;
+    Ok(writeln!(
+        out,
+        "  cause    {}",
+        describe_cause(edit.cause()).1
+    )?)
+}
+
+fn show(space: &SpaceHandle, edit: &LostEdit, out: Output<'_>) -> Result<()> {
+    print_summary(edit, out)?;
+    writeln!(out, "  lost     {}", describe_body(&edit.record().body))?;
+    for file in &edit.record().files {
+        writeln!(out, "  file     {}", file.reference.id)?;
+    }
+    let current = space.record(edit.key())?;
+    let current = current.map_or("(no record)".to_owned(), |record| {
+        describe_body(&record.body)
+    });
+    Ok(writeln!(out, "  now      {current}")?)
+}
+
+fn describe_body(body: &OpenedBody) -> String {
+    match body {
+        OpenedBody::Body(body) => escape_control(&String::from_utf8_lossy(&body.ordered())),
+        OpenedBody::Unreadable => "(unreadable: encrypted with another key)".to_owned(),
+        OpenedBody::Deleted => "(deleted)".to_owned(),
+        OpenedBody::Stub => "(no content)".to_owned(),
+    }
+}
+
+fn print_json(edit: &LostEdit, out: Output<'_>) -> Result<()> {
+    let record = edit.record();
+    let mut object = Object::from([
+        ("key", Value::from(record.key.as_str())),
+        ("collection", Value::from(record.collection.as_str())),
+        ("id", Value::from(record.id.to_string())),
+        ("author", Value::from(record.author.to_string())),
+        ("createdAt", Value::from(record.updated_at.to_string())),
+        ("cause", Value::from(describe_cause(edit.cause()).0)),
+        ("deleted", Value::from(record.body == OpenedBody::Deleted)),
+    ]);
+    if let OpenedBody::Body(body) = &record.body {
+        object.insert("body", body.clone());
+    }
+    // The canonical form would sort the body's members.
+    out.write_all(&object.ordered())?;
+    Ok(writeln!(out)?)
+}
+
+fn print_outcome(verb: &str, record: &Record, json: bool, out: Output<'_>) -> Result<()> {
+    if json {
+        let summary = Object::from([("key", record.key.clone()), ("id", record.id.to_string())]);
+        return super::output::print_json(out, &summary);
+    }
+    Ok(writeln!(out, "{verb} the lost edit of {}", record.key)?)
+}

@@ -1,0 +1,152 @@
+//! Tests of what becomes of withdrawn writes, and of `holdfast member lost`.
+
+use minca_record::json::Object;
+
+use crate::support::cli::{json_lines, str_field};
+use crate::support::group::TestGroup;
+
+/// A public space whose member 1 has the roles `editor` and `extra`. `extra` has no grants.
+async fn group_with_editor() -> TestGroup {
+    let mut group = TestGroup::found(&["--public"]).await;
+    let bob = group.add_member("editor").await;
+    group.run(0, &["role", "define", "extra"]).await;
+    let assign = ["role", "assign", &group.account(bob), "extra"];
+    group.run(0, &assign).await;
+    group.sync(&[0, bob]).await;
+    group
+}
+
+async fn lost_edits(group: &TestGroup, member: usize) -> Vec<Object> {
+    json_lines(&group.run(member, &["lost", "list", "--json"]).await)
+}
+
+async fn unassign(group: &TestGroup, arguments: &[&str]) {
+    let account = group.account(1);
+    let command = [&["role", "unassign", &account], arguments].concat();
+    group.run(0, &command).await;
+}
+
+#[tokio::test]
+async fn a_promotion_keeps_the_members_offline_work() {
+    let group = group_with_editor().await;
+    let edited = group.write_note(0, "old").await;
+    let deleted = group.write_note(0, "deleted").await;
+    group.sync(&[0, 1]).await;
+    group.write_note(1, "new").await;
+    group.run(1, &["edit", &edited, "\"edited\""]).await;
+    group.run(1, &["delete", &deleted]).await;
+    unassign(&group, &["extra"]).await;
+
+    assert!(group.sync(&[1]).await.contains("Restored 3 records"));
+    group.sync(&[0, 1]).await;
+    for member in [0, 1] {
+        assert_eq!(group.texts(member).await, ["edited", "new"]);
+        assert_eq!(lost_edits(&group, member).await, []);
+    }
+}
+
+#[tokio::test]
+async fn after_a_removal_the_user_restores_or_dismisses_each_write() {
+    let group = group_with_editor().await;
+    let mut keys = Vec::new();
+    for text in ["first", "second", "third", "fourth"] {
+        keys.push(group.write_note(1, text).await);
+    }
+    group.run(0, &["remove", &group.account(1)]).await;
+    let output = group.sync(&[1]).await;
+    assert!(
+        output.contains("changes to 4 records do not count"),
+        "{output}"
+    );
+    assert!(output.contains("holdfast member lost list"), "{output}");
+    let error = group.run_err(1, &["lost", "restore", "--all"]).await;
+    assert!(
+        error.contains("4 of 4 lost edits were not restored"),
+        "{error}"
+    );
+
+    let assign = ["role", "assign", &group.account(1), "editor"];
+    group.run(0, &assign).await;
+    group.sync(&[0, 1, 0]).await;
+    assert!(group.texts(0).await.is_empty());
+    let shown = group.run(1, &["lost", "show", &keys[0]]).await;
+    assert!(
+        shown.contains("\"first\"") && shown.contains("(no record)"),
+        "{shown}"
+    );
+    group.run(1, &["lost", "restore", &keys[0]]).await;
+    let listed = lost_edits(&group, 1).await;
+    let second = listed.iter().find(|edit| str_field(edit, "key") == keys[1]);
+    let second = second.unwrap();
+    assert_eq!(str_field(second, "cause"), "withdrawn");
+    group
+        .run(1, &["lost", "dismiss", str_field(second, "id")])
+        .await;
+
+    // A further reduction must not bring the dismissed edit back.
+    group.run(0, &["role", "assign", "me", "extra"]).await;
+    group.run(0, &["role", "leave", "extra"]).await;
+    group.sync(&[1]).await;
+    assert_eq!(lost_edits(&group, 1).await.len(), 2);
+    group.run(1, &["lost", "restore", "--all"]).await;
+    group.sync(&[1, 0]).await;
+    assert_eq!(group.texts(0).await, ["first", "fourth", "third"]);
+    assert_eq!(group.run(1, &["lost", "list"]).await, "No lost edits.\n");
+}
+
+#[tokio::test]
+async fn nothing_returns_after_a_change_without_a_cutoff_or_a_gap_in_the_membership() {
+    for has_gap in [false, true] {
+        let group = group_with_editor().await;
+        group.write_note(1, "offline").await;
+        if has_gap {
+            unassign(&group, &["extra"]).await;
+            unassign(&group, &["editor"]).await;
+            let assign = ["role", "assign", &group.account(1), "editor"];
+            group.run(0, &assign).await;
+        } else {
+            unassign(&group, &["extra", "--without-cutoff"]).await;
+        }
+        group.sync(&[0, 1, 0]).await;
+        assert!(group.texts(0).await.is_empty());
+        assert_eq!(lost_edits(&group, 1).await.len(), 1);
+        let error = group.run_err(1, &["leave"]).await;
+        assert!(error.contains("deletes 1 lost edit"), "{error}");
+        group.run(1, &["lost", "dismiss", "--all"]).await;
+        assert_eq!(lost_edits(&group, 1).await, []);
+    }
+}
+
+#[tokio::test]
+async fn a_device_with_a_revoked_key_restores_only_on_request() {
+    let mut group = TestGroup::found(&["--public"]).await;
+    let phone = group.add_device(0).await;
+    group.write_note(phone, "unsent").await;
+    group.run(0, &["key", "revoke", &group.device(phone)]).await;
+    group.sync(&[phone, 0]).await;
+    assert!(group.texts(0).await.is_empty());
+
+    group.run(phone, &["lost", "restore", "--all"]).await;
+    group.sync(&[phone, 0]).await;
+    assert_eq!(group.texts(0).await, ["unsent"]);
+}
+
+#[tokio::test]
+async fn another_accounts_content_is_offered_until_the_record_has_content_again() {
+    let mut group = group_with_editor().await;
+    let carol = group.add_member("editor").await;
+    let key = group.write_note(carol, "by Carol").await;
+    group.sync(&[carol, 1, 0]).await;
+    group.run(1, &["edit", &key, "\"by Bob\""]).await;
+    group.run(0, &["remove", &group.account(1)]).await;
+    let output = group.sync(&[1, 0]).await;
+    assert!(output.contains("keeps that content"), "{output}");
+    assert_eq!(group.notes(0).await, [None]);
+    let offered = lost_edits(&group, 0).await;
+    assert_eq!(str_field(&offered[0], "body"), "by Carol");
+    assert_eq!(str_field(&offered[0], "author"), group.account(carol));
+
+    group.sync(&[carol, 0]).await;
+    assert_eq!(group.texts(0).await, ["by Carol"]);
+    assert_eq!(lost_edits(&group, 0).await, []);
+}

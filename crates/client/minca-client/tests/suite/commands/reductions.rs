@@ -1,0 +1,148 @@
+//! Tests of the commands that take access away, which read every place first and upload their change.
+
+use crate::support::cli::{json_lines, run_err, run_ok, str_field};
+use crate::support::group::TestGroup;
+
+#[tokio::test]
+async fn an_unassignment_keeps_the_writes_that_the_host_has() {
+    let mut group = TestGroup::found(&["--public"]).await;
+    let editor = group.add_member("editor").await;
+    group.write_note(editor, "kept").await;
+    group.sync(&[editor]).await;
+    let unassign = ["role", "unassign", &group.account(editor), "editor"];
+    group.run(0, &unassign).await;
+    group.sync(&[0]).await;
+    assert_eq!(group.notes(0).await, [Some("kept".to_owned())]);
+}
+
+#[tokio::test]
+async fn giving_up_access_keeps_the_writes_of_the_accounts_other_device() {
+    for command in [&["step-down"][..], &["role", "leave", "editor"]] {
+        let mut group = TestGroup::found(&["--public"]).await;
+        group.run(0, &["role", "assign", "me", "editor"]).await;
+        group.add_device(0).await;
+        group.write_note(1, "kept").await;
+        group.sync(&[1]).await;
+        group.run(0, command).await;
+        group.sync(&[0]).await;
+        assert_eq!(group.notes(0).await, [Some("kept".to_owned())]);
+    }
+}
+
+#[tokio::test]
+async fn a_host_that_cannot_be_read_stops_every_unforced_change() {
+    for flag in ["--force", "--no-sync"] {
+        let mut group = TestGroup::found(&["--public"]).await;
+        let [bob, carol] = [
+            group.add_member("editor").await,
+            group.add_member("editor").await,
+        ];
+        let phone = group.add_device(0).await;
+        group.run(0, &["role", "assign", "me", "editor"]).await;
+        let (_, key) = group.invite(0, "editor").await;
+        group.host.forget_space().await;
+        for command in [
+            &["remove", &group.account(bob)][..],
+            &["role", "unassign", &group.account(carol), "editor"],
+            &["key", "revoke", &group.device(phone)],
+            &["invite", "close", &key],
+            &["role", "leave", "editor"],
+            &["step-down"],
+        ] {
+            let before = group.access(0).await;
+            let error = group.run_err(0, command).await;
+            assert!(
+                error.contains("could not be read") && error.contains("--force"),
+                "{error}"
+            );
+            assert_eq!(group.access(0).await, before);
+            let output = group.run(0, &[command, &[flag]].concat()).await;
+            assert!(output.contains("has not reached a host"), "{output}");
+            assert_ne!(group.access(0).await, before);
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_change_reaches_the_host_without_a_further_sync() {
+    for flags in [&[][..], &["--no-sync"]] {
+        let mut group = TestGroup::found(&["--public"]).await;
+        let bob = group.add_member("editor").await;
+        let remove = ["remove", &group.account(bob)];
+        let output = group.run(0, &[&remove, flags].concat()).await;
+        assert!(output.contains("Confirmed by"), "{output}");
+        group.sync(&[bob]).await;
+        let error = group.run_err(bob, &["write", "app.note", "1"]).await;
+        assert!(error.contains("not a member"), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn a_revocation_keeps_the_confirmed_work_unless_it_skips_the_download() {
+    for (flags, expected) in [(&[][..], &["by the phone"][..]), (&["--no-sync"], &[])] {
+        let mut group = TestGroup::found(&["--public"]).await;
+        let phone = group.add_device(0).await;
+        group.write_note(phone, "by the phone").await;
+        group.sync(&[phone]).await;
+        let revoke = ["key", "revoke", &group.device(phone)];
+        group.run(0, &[&revoke, flags].concat()).await;
+        group.sync(&[0]).await;
+        assert_eq!(group.texts(0).await, expected);
+    }
+}
+
+#[tokio::test]
+async fn a_revocation_without_a_cutoff_names_the_members_and_counts_the_records() {
+    let mut group = TestGroup::found(&["--public"]).await;
+    let phone = group.add_device(0).await;
+    let (invite, _) = group.invite(phone, "editor").await;
+    group.sync(&[phone]).await;
+    let carol = group.join(&invite).await;
+    group.sync(&[carol]).await;
+    group.write_note(carol, "one").await;
+    group.write_note(carol, "two").await;
+    group.sync(&[carol]).await;
+
+    let revoke = ["key", "revoke", &group.device(phone), "--without-cutoff"];
+    let error = group.run_err(0, &revoke).await;
+    assert!(error.contains(&group.account(carol)), "{error}");
+    assert!(error.contains("withdraws 2 records"), "{error}");
+    assert_eq!(group.texts(0).await, ["one", "two"]);
+    let output = group.run(0, &[&revoke[..], &["--force"]].concat()).await;
+    assert!(output.contains(&group.account(carol)), "{output}");
+    assert!(group.texts(0).await.is_empty());
+}
+
+#[tokio::test]
+async fn the_last_founder_and_a_device_with_unsent_writes_leave_only_by_force() {
+    let mut group = TestGroup::found(&["--public"]).await;
+    let bob = group.add_member("editor").await;
+    let error = group.run_err(0, &["leave"]).await;
+    assert!(error.contains("last founder"), "{error}");
+
+    group.write_note(bob, "unsent").await;
+    group.host.forget_space().await;
+    let error = group.run_err(bob, &["leave"]).await;
+    assert!(error.contains("deletes 1 write"), "{error}");
+    assert_eq!(group.texts(bob).await, ["unsent"]);
+    let output = group.run(bob, &["leave", "--force"]).await;
+    assert!(output.contains("has not reached"), "{output}");
+}
+
+#[tokio::test]
+async fn a_space_without_a_host_needs_its_mirror_to_close_an_invite() {
+    let temp_dir = tempfile::tempdir().unwrap();
+    let [folder, mirror, unplugged] =
+        ["folder", "mirror", "unplugged"].map(|name| temp_dir.path().join(name));
+    run_ok(&folder, &["init"]).await;
+    run_ok(&folder, &["found", "Club"]).await;
+    run_ok(&folder, &["mirror", "add", mirror.to_str().unwrap()]).await;
+    let opened = json_lines(&run_ok(&folder, &["invite", "open", "editor", "--json"]).await);
+    let close = ["invite", "close", str_field(&opened[0], "key")];
+
+    std::fs::rename(&mirror, &unplugged).unwrap();
+    let output = run_err(&folder, &close).await;
+    assert!(output.contains("Connect the mirror's drive"), "{output}");
+    std::fs::rename(&unplugged, &mirror).unwrap();
+    assert!(run_ok(&folder, &close).await.contains("Closed the invite"));
+}
