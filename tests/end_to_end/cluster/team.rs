@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
 
-use minca_client::advanced::hosts::api::HostClient;
-use minca_client::advanced::hosts::trial::Trial;
+use minca_client::advanced::hosts::HostClient;
+use minca_client::advanced::hosts::Trial;
 use minca_client::advanced::replica::cutoff;
 use minca_client::files::SealedFile;
 use minca_client::{Account, Space, SystemRandomness, access};

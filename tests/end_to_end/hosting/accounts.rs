@@ -3,10 +3,10 @@
 use control_plane::hosting::SweepReport;
 use holdfast::admin_client::AdminClient;
 use hyper::Method;
+use minca_client::advanced::hosts::HostClient;
 use minca_client::advanced::hosts::account_spaces;
-use minca_client::advanced::hosts::api::HostClient;
-use minca_client::advanced::hosts::passes::close_carry_space;
-use minca_client::advanced::hosts::registry::list_hosts;
+use minca_client::advanced::hosts::close_carry_space;
+use minca_client::advanced::hosts::list_hosts;
 use minca_hosting::constants::PASSES;
 use minca_record::json::Object;
 use server::roles::LinkKind;

@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 
 use axum::Router;
 use axum::routing::{any, get};
+use minca_client::advanced::hosts::HostClient;
 use minca_client::advanced::hosts::account_spaces;
-use minca_client::advanced::hosts::api::HostClient;
-use minca_client::advanced::hosts::registry::{RegisteredHost, save_host};
+use minca_client::advanced::hosts::{RegisteredHost, save_host};
 use minca_client::subscription::Unsubscribe;
 use minca_client::{Client, Notice};
 use minca_hosting::constants::{DESCRIPTION_PATH, HOST_FORMAT};

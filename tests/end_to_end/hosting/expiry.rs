@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use holdfast::admin_client::AdminClient;
 use hyper::Method;
-use minca_client::advanced::hosts::passes::close_carry_space;
+use minca_client::advanced::hosts::close_carry_space;
 use serde_json::{Value, json};
 
 use crate::support::{Kit, edit_carry_space, member, now, register_secrets, sweep, try_member};

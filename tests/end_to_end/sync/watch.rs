@@ -293,6 +293,28 @@ async fn the_accounts_other_device_follows_a_space_that_is_founded_and_left() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn neither_device_of_an_account_is_denied_its_new_spaces() {
+    let kit = Kit::start_with(FREE_HOSTING).await;
+    let pair = Box::pin(Pair::new(&[kit.http_url()])).await;
+    let account = pair.alice.folder().account().clone();
+    let laptop = new_device(&pair.directory.path().join("laptop"), account);
+    let host = HostInfo::fetch(&kit.http_url()).await.unwrap();
+    Box::pin(laptop.hosts().recover(&host)).await.unwrap();
+    let mut watches = [Watch::start(pair.alice), Watch::start(laptop)];
+    for _ in 0..5 {
+        let founded = watches[0].client.found("Later", Visibility::Private);
+        let later = founded.unwrap().id();
+        for watch in &mut watches {
+            wait_for(watch, |event| {
+                assert!(!matches!(event, Event::AccessDenied { .. }), "{event:?}");
+                matches!(event, Event::Synced { space, .. } if *space == later)
+            })
+            .await;
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn another_client_of_the_folder_is_synced_through_the_watch() {
     let kit = Kit::start_with(FREE_HOSTING).await;
     let pair = Box::pin(Pair::new(&[kit.http_url()])).await;

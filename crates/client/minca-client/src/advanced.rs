@@ -12,47 +12,125 @@
 //! [maintains](Manual::maintain) the space after each sync, and [replaces](Manual::replace_reused_key) a retired
 //! device key.
 
-pub use crate::api::{
-    Admission, Disconnection, ExclusiveFiles, Manual, Session, SessionEvent, Succession, Successor,
-    is_guest_at, nodes_to_dial, parse_node_url, resolve_invite,
-};
+pub use crate::api::{Admission, ExclusiveFiles, Manual, Succession, Successor, is_guest_at};
+pub use crate::local::nodes_to_dial;
+pub use crate::membership::resolve_invite;
+pub use crate::reports::parse_node_url;
+pub use crate::transfer::{Disconnection, Session, SessionEvent};
 
-/// Accounts, device keys and sources of random bytes.
+/// Device keys, and sources of random bytes.
 pub mod identity {
-    pub use crate::identity::*;
+    pub use crate::identity::Device;
+
+    /// Sources of random bytes.
+    pub mod randomness {
+        pub use crate::identity::randomness::{RandomnessError, SeededRandomness, random_bytes};
+    }
 }
 
-/// A space's constitution and keys, and the signing of versions.
+/// A space's errors, and the signing of versions.
 pub mod space {
-    pub use crate::space::*;
+    pub use crate::space::SpaceError;
+
+    /// Versions that are not yet signed.
+    pub mod draft {
+        pub use crate::space::draft::{Draft, Position, new_record_key};
+    }
 }
 
 /// The versions and files on this device.
 pub mod storage {
-    pub use crate::storage::*;
+    pub use crate::storage::StorageError;
+
+    /// The encrypted files of one space.
+    pub mod files {
+        pub use crate::storage::files::{
+            DiskFileStore, FileAdder, FileError, FileStore, OpenError, chunks_for_range,
+            files_entry,
+        };
+    }
+
+    /// The versions of one space.
+    pub mod local_store {
+        pub use crate::storage::local_store::{
+            Checked, Confirmations, FileReferences, Lines, LocalStore, Signer, to_stub,
+        };
+    }
 }
 
-/// The sans-I/O sync state machine, and the validation of incoming versions.
+/// The sans-I/O sync state machine.
 pub mod sync {
-    pub use crate::sync::*;
+    pub use crate::sync::{Effect, Event, ServeMode, SyncMachine, SyncStatus, TransferError};
+
+    /// The validation of incoming versions.
+    pub mod gatekeeper {
+        pub use crate::sync::gatekeeper::{Gatekeeper, Refusal, author_account};
+    }
 }
 
 /// One device's copy of a space, and its writes.
 pub mod replica {
-    pub use crate::replica::*;
+    pub use crate::replica::{
+        BodyError, Drafter, FileTransfers, Files, Inheritance, KeyExposure, KeyWriter, Keys,
+        Maintenance, RecordRange, Reductions, Replica, Roster, WriteFileError,
+    };
+
+    /// The cutoffs of access changes.
+    pub mod cutoff {
+        pub use crate::replica::cutoff::{for_account, for_key};
+    }
+
+    /// The extra mirror directories.
+    pub mod mirrors {
+        pub use crate::replica::mirrors::{
+            MirrorFailure, MirrorStatus, delete_files, has_space, is_absent, is_available,
+            space_directories,
+        };
+    }
 }
 
-/// The data folder, and each space's entry in it.
+/// The data folder.
 pub mod folder {
-    pub use crate::folder::*;
+    pub use crate::folder::{FolderMonitor, check_mirror_is_local, read_object, write_secret};
+
+    /// A space's entry in the data folder.
+    pub mod entry {
+        pub use crate::folder::entry::{Purpose, SpaceEntry, is_same_node};
+    }
 }
 
 /// The WebSocket between a replica and a host.
 pub mod connection {
-    pub use crate::connection::*;
+    pub use crate::connection::reconnect::DisconnectReason;
+    pub use crate::connection::{
+        BorrowedReplica, ConnectError, Connection, ConnectionError, ConnectionEvent, DialError,
+        DialParams, FetchError, Observer, Options, ReplicaAccess,
+    };
+
+    /// A relay's mailbox.
+    pub mod mailbox {
+        pub use crate::connection::mailbox::{fetch, store};
+    }
+
+    /// A connection without a replica, for load generation.
+    pub mod push_only {
+        pub use crate::connection::push_only::{
+            Feedback, Pusher, ResponseReader, batch, live_push, open, want,
+        };
+    }
 }
 
 /// The hosting API, and the account's registry and carry spaces.
 pub mod hosts {
-    pub use crate::hosts::*;
+    pub use crate::hosts::api::{
+        CallError, HostClient, MAX_RESPONSE_BYTES, SubscriptionClient, VerifiedStatus,
+    };
+    pub use crate::hosts::passes::{close_carry_space, update_passes};
+    pub use crate::hosts::registry::{RegisteredHost, list_hosts, save_host};
+    pub use crate::hosts::trial::Trial;
+
+    /// The spaces that an account derives from its seed.
+    pub mod account_spaces {
+        pub use crate::hosts::account_spaces::{carry_space, create_invite, derive, registry};
+    }
 }

@@ -11,6 +11,7 @@
 //! | Create, list and open spaces | [`Client::found`], [`Client::spaces`], [`Client::space`] |
 //! | Read records as a serde type | [`SpaceHandle::collection`], then [`Collection::get`], [`Collection::query`], [`Collection::changes`] |
 //! | Write records | [`Collection::create`], [`Collection::update`], [`Collection::put`], [`Collection::delete`] |
+//! | Import many records | [`SpaceHandle::create_all`] |
 //! | Derive a key from a name | [`Collection::own_key`], [`Collection::shared_key`] |
 //! | Link records | [`Collection::create_with_links`], [`Collection::update_links`], [`Item::link`] |
 //! | Resolve conflicts, and show earlier versions | [`Collection::lost_edits`], [`Collection::history`] |
@@ -28,6 +29,7 @@
 //! | Ask whether this account may do something | [`SpaceHandle::may`] |
 //! | Found a space with several founders or other roles | [`Client::found_with`] |
 //! | Give a collection a schema and rules | [`SpaceHandle::define_collection`] |
+//! | Act on an error or a notice | [`ClientError::kind`], [`Notice::kind`] |
 //! | Test an app without a host or a disk | [`Client::in_memory`] |
 //! | Restore an account on a new device | [`Account::recovery_code`], [`Account::from_recovery_code`], [`Hosts::recover`], [`Client::restore`] |
 //!
@@ -37,6 +39,8 @@
 #![warn(
     missing_docs,
     missing_debug_implementations,
+    unnameable_types,
+    unreachable_pub,
     clippy::missing_errors_doc
 )]
 
@@ -52,45 +56,57 @@
 //   connection  The WebSocket connection between a replica and a host
 //   hosts       Subscriptions to hosts
 //   typed       Conversions between serde types and bodies
-//   api         `Client`: subscribing, syncing, inviting, joining, leaving and recovery
+//   reports     Errors, notices and events
+//   local       The account's spaces on this device, its registry and its hosts' addresses
+//   transfer    The sessions between one replica and its hosts
+//   space_sync  The sync of one space
+//   account     The sync of the account: passes, links and departures
+//   driver      Runs those syncs, once or in the background
+//   membership  Inviting, joining, taking access away and leaving
+//   components  Wires the parts of one client together
+//   api         The public types
+mod account;
 mod api;
+mod components;
 mod connection;
+mod driver;
 mod folder;
 mod hosts;
 mod identity;
+mod local;
+mod membership;
 mod memory_host;
 mod replica;
+mod reports;
 mod space;
+mod space_sync;
 mod storage;
 mod sync;
+mod transfer;
 mod typed;
+
+#[cfg(test)]
+mod tests;
 
 pub mod advanced;
 
 #[doc(inline)]
 pub use {
-    api::ConstitutionDraft,
-    replica::{Action, Grant, Member, OpenInvite, Role},
-};
-
-#[doc(inline)]
-pub use {
-    api::{
-        Change, ChangedKeys, Changes, Collection, Cursor, Item, Link, LostEdit, Page, Query, Unfit,
-        UnfitReason,
-    },
-    api::{
-        Client, ClientError, Closing, CreatedInvite, DEFAULT_LINK_LIFETIME, Event, Events,
-        HostInfo, Hosts, Members, Notice, Obstacle, ReduceOptions, Reduced, SpaceHandle,
-        SyncOutcome, SyncState, SyncStats,
-    },
+    api::{Change, Changes, Collection, Cursor, Item, Link, LostEdit, Page, Query},
+    api::{Client, ConstitutionDraft, HostInfo, Hosts, Members, SpaceHandle},
     clock::UnixTime,
+    driver::SyncState,
     folder::{AccountSummary, DataFolder, MemberFolder},
     identity::Account,
     identity::randomness::{Randomness, SystemRandomness},
+    membership::{Closing, CreatedInvite, DEFAULT_LINK_LIFETIME},
     minca_record::{content_id::ContentId, did::Did, json, version::Version},
+    replica::{Action, Grant, Member, OpenInvite, Role},
     replica::{Edit, LossCause, MaintenanceEvent, Order, Profile, Record, Write, access},
+    reports::{ChangedKeys, Event, Events, Notice, NoticeKind},
+    reports::{ClientError, ErrorKind, Obstacle, Unfit, UnfitReason},
     space::{OpenedBody, Space, Visibility},
+    space_sync::{ReduceOptions, Reduced, SyncOutcome, SyncStats},
     typed::{from_body, to_body},
 };
 
@@ -155,9 +171,8 @@ pub mod files {
 pub mod copies {
     #[doc(inline)]
     pub use {
-        crate::api::{Gap, IncompleteMirror},
-        crate::folder::ListedMirror,
-        crate::replica::mirrors::MirrorFailure,
+        crate::folder::ListedMirror, crate::replica::mirrors::MirrorFailure,
+        crate::reports::IncompleteMirror, crate::storage::local_store::Gap,
     };
 }
 
@@ -180,8 +195,9 @@ pub mod verification {
 pub mod subscription {
     #[doc(inline)]
     pub use {
-        crate::api::{Addresses, HostNotice, Subscriber, Unsubscribe, Unsubscribed, Warning},
+        crate::api::{Addresses, Unsubscribe, Unsubscribed},
         crate::hosts::registry::RegisteredHost,
+        crate::reports::{HostNotice, Subscriber, Warning},
         minca_hosting::status::Status,
     };
 }

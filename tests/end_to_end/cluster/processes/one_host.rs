@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use minca_client::advanced::connection::{Connection, Options};
+use minca_client::advanced::hosts::HostClient;
 use minca_client::advanced::hosts::account_spaces;
-use minca_client::advanced::hosts::api::HostClient;
-use minca_client::advanced::hosts::passes::update_passes;
+use minca_client::advanced::hosts::update_passes;
 use minca_client::advanced::replica::Replica;
 use minca_client::{Account, Space, SystemRandomness};
 use minca_record::constitution::Visibility;

@@ -1,7 +1,7 @@
 //! A subscriber that builds raw HTTP requests, so that tests can replay them at any process.
 
 use minca_client::advanced::hosts::account_spaces;
-use minca_client::advanced::hosts::passes::update_passes;
+use minca_client::advanced::hosts::update_passes;
 use minca_client::advanced::replica::Replica;
 use minca_client::{Account, Space};
 use minca_hosting::constants::SUBSCRIPTIONS_PATH;

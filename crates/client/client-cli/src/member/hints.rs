@@ -5,7 +5,7 @@ use anyhow::{Result, anyhow};
 use super::output::{Output, escape_control, format_error, write_hint};
 use super::program::Advice;
 use minca_client::advanced::connection::{ConnectError, DialError};
-use minca_client::advanced::hosts::api::CallError;
+use minca_client::advanced::hosts::CallError;
 use minca_client::subscription::{HostNotice, Subscriber, Warning};
 use minca_client::{Client, ClientError, MaintenanceEvent, Notice, Obstacle};
 use minca_hosting::retention::Cause;
@@ -268,7 +268,8 @@ fn obstacle_hint(obstacles: &[Obstacle]) -> String {
             Obstacle::MirrorNotRead(_) => "Connect the mirror's drive".to_owned(),
             Obstacle::LostEdits(_) => "See `holdfast member lost list`".to_owned(),
             Obstacle::LastHost => {
-                "First ask another member to subscribe with `holdfast member host use <url>`"
+                "Make sure that another member subscribes, with `holdfast member host use <url>`. This device cannot \
+                 see other subscriptions, so the command still needs --force afterwards"
                     .to_owned()
             }
             Obstacle::LastFounder => {

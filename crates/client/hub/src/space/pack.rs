@@ -129,8 +129,8 @@ impl PackFile {
         let file = self.reference();
         let referrers = store.file_references().referrers(&file.id);
         let is_own = referrers.iter().any(|(id, _)| store.is_own(id));
-        store.check_usable().map_err(io::Error::other)?;
-        if self.is_confirmed(replica) || !is_own {
+        let is_replaceable = store.checked(self.is_confirmed(replica) || !is_own);
+        if is_replaceable.map_err(io::Error::other)?.into_inner() {
             let files = replica.sync_mut().files_mut();
             files.remove(&file.id)?;
             // A damaged copy in the data folder must count as absent too.

@@ -55,10 +55,8 @@ impl Store {
         self.load_needed(replica);
         let applied = self.apply_pending(replica, &mut blocked);
         // A record that could not be read must not count as withdrawn, now or in a snapshot.
-        replica
-            .store()
-            .check_usable()
-            .inspect_err(|_| self.unsaved_work = 0)?;
+        let applied = replica.store().checked(applied);
+        let applied = applied.inspect_err(|_| self.unsaved_work = 0)?.into_inner();
         // Update the folder's latest version even after an error, so that it matches the batches that were
         // applied before the error.
         let changes = self.update_head();

@@ -119,7 +119,7 @@ impl Peer {
         let source = from.replica.sync_mut().files_mut();
         let chunks = (0..).map_while(|index| source.chunk(&pack.id, index).unwrap());
         let target = self.replica.sync_mut().files_mut();
-        target.add(&mut chunks.map(Ok)).unwrap();
+        target.adder()(&mut chunks.map(Ok)).unwrap();
     }
 
     /// Copies the packs that `from` would upload to a host.

@@ -152,16 +152,11 @@ impl<'a> Fetcher<'a> {
     }
 
     pub(super) async fn connect(&mut self, node: &str) -> Result<Connection, ClientError> {
-        let mut entry = self
-            .repository
-            .client
-            .folder()
-            .space(self.repository.replica.space().id())?;
         (self
             .repository
             .client
             .manual()
-            .connect(&mut entry, node, &mut self.repository.replica))
+            .connect(node, &mut self.repository.replica))
         .await
     }
 }
@@ -175,22 +170,21 @@ pub(crate) async fn download_from_all_hosts(
     blobs: &[BlobId],
     timeout: Duration,
 ) -> Result<()> {
-    let mut entry = client.folder().space(replica.space().id())?;
     let mut result: Result<()> = Ok(());
+    let entry = client.folder().space(replica.space().id())?;
     for node in nodes_to_dial(&entry, replica) {
         let missing = store.missing_blobs(replica, blobs.iter().copied())?;
         let missing: Vec<BlobId> = missing.iter().map(|blob| blob.id).collect();
         if missing.is_empty() {
             return Ok(());
         }
-        let mut connection =
-            match Box::pin(client.manual().connect(&mut entry, &node, replica)).await {
-                Ok(connection) => connection,
-                Err(error) => {
-                    result = Err(error.into());
-                    continue;
-                }
-            };
+        let mut connection = match Box::pin(client.manual().connect(&node, replica)).await {
+            Ok(connection) => connection,
+            Err(error) => {
+                result = Err(error.into());
+                continue;
+            }
+        };
         let mut progress = Progress::bytes("Downloading");
         let report = |done, total| progress.set(done, total);
         let fetched = store.fetch_blobs(&mut connection, replica, &missing, timeout, report);

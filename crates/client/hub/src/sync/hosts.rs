@@ -216,12 +216,7 @@ impl HostUploader<'_> {
     /// Connects to a host and exchanges records with it. The exchange must precede any upload, because a
     /// host fetches a pack (a bundle of file contents) only once it has a record that refers to the pack.
     async fn connect(&mut self, node: &str) -> Result<Connection> {
-        let mut entry = self.client.folder().space(self.replica.space().id())?;
-        let mut connection = self
-            .client
-            .manual()
-            .connect(&mut entry, node, self.replica)
-            .await?;
+        let mut connection = self.client.manual().connect(node, self.replica).await?;
         match (connection.sync_until_level(self.replica, self.timeout)).await {
             Ok(()) => Ok(connection),
             Err(error) => {

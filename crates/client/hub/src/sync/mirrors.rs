@@ -72,14 +72,10 @@ pub(super) fn maintain_through_mirrors(repository: &mut Repository) -> Result<Op
     if !has_connected_mirror(repository) {
         return Ok(None);
     }
-    let mut entry = repository
-        .client
-        .folder()
-        .space(repository.login().space()?)?;
     repository
         .client
         .manual()
-        .maintain(&mut entry, &mut repository.replica)?;
+        .maintain(&mut repository.replica)?;
     repository.store.refresh(&repository.replica)?;
     Ok(Notice::for_exposed_key(&repository.replica))
 }

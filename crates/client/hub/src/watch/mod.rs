@@ -335,14 +335,10 @@ impl Watcher<'_> {
     fn maintain(&mut self, repository: &mut Repository) -> Result<Vec<Version>> {
         let mut records = Vec::new();
         if self.is_connected(repository) || has_connected_mirror(repository) {
-            let mut entry = repository
-                .client
-                .folder()
-                .space(repository.login().space()?)?;
             let written = repository
                 .client
                 .manual()
-                .maintain(&mut entry, &mut repository.replica)?;
+                .maintain(&mut repository.replica)?;
             if !written.is_empty() {
                 // Sync the account now, because the hosts need a new pass after a key change. Also refresh
                 // the store, because the new records may include a fork proof, which withdraws changes.

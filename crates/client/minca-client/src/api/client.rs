@@ -8,24 +8,25 @@ use clock::UnixTime;
 use minca_record::content_id::ContentId;
 use tokio::sync::watch::Receiver;
 
-use super::background::{Background, Selection};
-use super::joining::Joining;
-use super::registry::mirror_registry;
-use super::shared::Shared;
-use super::sync::SpaceSync;
-use super::{ConstitutionDraft, Events, Hosts, Manual, Notice, Result, SpaceHandle, SyncOutcome};
+use super::founding::ConstitutionDraft;
+use super::handle::SpaceHandle;
+use crate::components::Components;
+use crate::driver::Selection;
 use crate::folder::entry::SpaceEntry;
 use crate::folder::{DataFolder, FolderError, MemberFolder};
 use crate::identity::Account;
 use crate::identity::randomness::SystemRandomness;
+use crate::local::mirror_registry;
+use crate::reports::{Events, Notice, Result};
 use crate::space::{Space, Visibility};
+use crate::space_sync::SyncOutcome;
 
 const ACCOUNT_NAME: &str = "Me";
 
 /// One device of an account. The [crate's documentation](crate#where-to-start) lists its calls by task.
 ///
-/// Clones share all state, and any task or thread may use them at the same time. Every call can be
-/// cancelled, and repeated after a failure or a crash.
+/// Clones share all state, and any task or thread may use and drop them. An `async` call needs a Tokio runtime.
+/// Every call can be cancelled, and repeated after a failure or a crash.
 ///
 /// Dropping the last clone and the last [`SpaceHandle`] closes the connections and unlocks the directory.
 /// Unsent writes stay on disk for the next sync.
@@ -49,8 +50,7 @@ const ACCOUNT_NAME: &str = "Me";
 /// ```
 #[derive(Clone, Debug)]
 pub struct Client {
-    background: Arc<Background>,
-    shared: Arc<Shared>,
+    parts: Arc<Components>,
 }
 
 impl Client {
@@ -64,8 +64,9 @@ impl Client {
     /// account's passphrase; [`MemberFolder::set_passphrase`] does.
     ///
     /// # Errors
-    /// [`ClientError::Folder`](super::ClientError::Folder) if the passphrase is missing or wrong, another client
-    /// has opened the account, the folder has several accounts, or reading or writing fails.
+    /// [`ClientError::Folder`](crate::ClientError::Folder) if the passphrase is missing or wrong, another client
+    /// has opened the account, the folder has several accounts, `data` lacks the account of `state`, or reading or
+    /// writing fails.
     pub fn open_or_create(directory: impl AsRef<Path>, passphrase: Option<&str>) -> Result<Client> {
         let directory = directory.as_ref();
         let passphrase = passphrase.filter(|passphrase| !passphrase.is_empty());
@@ -73,6 +74,7 @@ impl Client {
         let folder = match data.select(None) {
             Ok(summary) => data.open(&summary, data.unlock(&summary, passphrase)?)?,
             Err(FolderError::NoAccount(_)) => {
+                data.check_state_is_unused()?;
                 let account = Account::new(&mut SystemRandomness).map_err(FolderError::from)?;
                 data.create(ACCOUNT_NAME, account, passphrase)?
             }
@@ -108,12 +110,8 @@ impl Client {
 
     /// Creates a client for an account that [`DataFolder`] has created or opened.
     pub fn new(folder: MemberFolder) -> Client {
-        let shared = Arc::new(Shared::new(folder));
-        mirror_registry(&shared);
-        Client {
-            background: Arc::default(),
-            shared,
-        }
+        let parts = Arc::new(Components::new(folder));
+        Client { parts }
     }
 
     /// Returns the account, which has the user's DID and recovery code.
@@ -123,29 +121,19 @@ impl Client {
 
     /// Returns the account's folder, which has its passphrase and mirrors.
     pub fn folder(&self) -> &MemberFolder {
-        self.shared.folder()
-    }
-
-    /// Returns the calls that subscribe to hosts, leave them, and recover the account from one.
-    pub fn hosts(&self) -> Hosts<'_> {
-        Hosts::new(&self.shared)
-    }
-
-    /// Returns the calls for [advanced use](crate::advanced).
-    pub fn manual(&self) -> Manual<'_> {
-        Manual::new(&self.shared)
+        self.parts.spaces.folder()
     }
 
     /// Sets how long a sync or a download may make no progress before it fails. The default is 60 s.
     pub fn set_timeout(&self, timeout: Duration) {
-        self.shared.set_timeout(timeout);
+        self.parts.transfers.set_timeout(timeout);
     }
 
     /// Founds a space with one role, `editor`, which can also edit and delete other members' records. The next
     /// sync uploads it to the account's hosts.
     ///
     /// # Errors
-    /// [`ClientError::Space`](super::ClientError::Space) for a name over 100 code points, or a local failure.
+    /// [`ClientError::Space`](crate::ClientError::Space) for a name over 100 code points, or a local failure.
     pub fn found(&self, name: &str, visibility: Visibility) -> Result<SpaceHandle> {
         let founder = self.account().did().to_string();
         let now = UnixTime::now();
@@ -159,7 +147,7 @@ impl Client {
     /// view-only [link](crate::Members::invite_link) to [`join`](Client::join) with.
     ///
     /// # Errors
-    /// [`ClientError::Space`](super::ClientError::Space) if the constitution has no member or exceeds a limit, or a
+    /// [`ClientError::Space`](crate::ClientError::Space) if the constitution has no member or exceeds a limit, or a
     /// local failure.
     pub fn found_with(&self, constitution: &ConstitutionDraft) -> Result<SpaceHandle> {
         let fields = constitution.to_json();
@@ -179,19 +167,19 @@ impl Client {
 
     /// Tells the mirrors and the background sync about new spaces.
     pub(super) fn refresh_spaces(&self) {
-        mirror_registry(&self.shared);
-        self.background.refresh();
+        mirror_registry(&self.parts.spaces);
+        self.parts.background.refresh();
     }
 
     /// Joins a space with an invite or a short link, and syncs that space.
     ///
     /// # Errors
     /// An invalid or expired invite or an unreachable mailbox, which change nothing, a sync error, or
-    /// [`ClientError::NotJoined`](super::ClientError::NotJoined). Unless the invite is closed, a later sync
+    /// [`ClientError::NotJoined`](crate::ClientError::NotJoined). Unless the invite is closed, a later sync
     /// completes the join.
     pub async fn join(&self, invite: &str) -> Result<SpaceHandle> {
-        let joined = Box::pin(Joining::new(&self.shared).join(invite)).await;
-        self.background.refresh();
+        let joined = Box::pin(self.parts.joining.join(invite)).await;
+        self.parts.background.refresh();
         self.space(joined?)
     }
 
@@ -199,27 +187,27 @@ impl Client {
     /// from its other devices.
     ///
     /// # Errors
-    /// [`ClientError::Folder`](super::ClientError::Folder) if the list cannot be read.
+    /// [`ClientError::Folder`](crate::ClientError::Folder) if the list cannot be read.
     pub fn spaces(&self) -> Result<Vec<Space>> {
-        let entries = self.shared.user_spaces()?;
+        let entries = self.parts.spaces.user_spaces()?;
         Ok(entries.into_iter().map(|entry| entry.space).collect())
     }
 
     /// Returns a handle to a space. The first handle loads the space, so keep one while the space is in use.
     ///
     /// # Errors
-    /// [`ClientError::Folder`](super::ClientError::Folder) if the space is unknown or cannot be read.
+    /// [`ClientError::Folder`](crate::ClientError::Folder) if the space is unknown or cannot be read.
     pub fn space(&self, id: ContentId) -> Result<SpaceHandle> {
-        SpaceHandle::open(id, Arc::clone(&self.shared), Arc::clone(&self.background))
+        SpaceHandle::open(id, Arc::clone(&self.parts))
     }
 
     /// Syncs every space once, as [`SpaceHandle::sync`] does. That includes the spaces that the account's
     /// other devices added.
     ///
     /// # Errors
-    /// [`ClientError`](super::ClientError) for a local failure. **Each space's results are in its outcomes.**
+    /// [`ClientError`](crate::ClientError) for a local failure. **Each space's results are in its outcomes.**
     pub async fn sync(&self) -> Result<Vec<SyncOutcome>> {
-        Box::pin(SpaceSync::new(&self.shared).sync_all()).await
+        Box::pin(self.parts.syncer.sync_all()).await
     }
 
     /// Keeps all spaces in sync in the background, including those that are added later. This needs no
@@ -234,61 +222,56 @@ impl Client {
     /// A device with a [mirror](MemberFolder::add_mirror) downloads every file.
     ///
     /// # Errors
-    /// [`ClientError::Folder`](super::ClientError::Folder) if the spaces cannot be listed.
-    ///
-    /// # Panics
-    /// Outside a Tokio runtime.
+    /// [`ClientError::Folder`](crate::ClientError::Folder) if the spaces cannot be listed, or
+    /// [`ClientError::NoRuntime`](crate::ClientError::NoRuntime). The task runs on the runtime of the first call.
     pub fn start_syncing(&self) -> Result<()> {
-        self.background.start(&self.shared, Selection::All)
+        self.parts.background.start(Selection::All)
     }
 
     /// Like [`start_syncing`](Client::start_syncing), for these spaces only. It stops syncing the others.
     ///
     /// # Errors
-    /// [`ClientError::Folder`](super::ClientError::Folder) if one of the spaces is unknown.
-    ///
-    /// # Panics
-    /// Outside a Tokio runtime.
+    /// [`ClientError::Folder`](crate::ClientError::Folder) if one of the spaces is unknown, or the errors of `start_syncing`.
     pub fn start_syncing_only(&self, spaces: &[ContentId]) -> Result<()> {
         for space in spaces {
-            self.shared.user_space(*space)?;
+            self.parts.spaces.user_space(*space)?;
         }
         let selection = Selection::Only(spaces.iter().copied().collect());
-        self.background.start(&self.shared, selection)
+        self.parts.background.start(selection)
     }
 
     /// Closes the background connections. Reading, writing and syncing once keep working.
     pub fn stop_syncing(&self) {
-        self.background.stop();
+        self.parts.background.stop();
     }
 
     /// Replaces the background connections at once, without backoff. Call this after a suspend, or when the
     /// network has changed. Without it, a dead connection is replaced within a minute.
     pub fn reconnect(&self) {
-        self.background.reconnect();
+        self.parts.background.reconnect();
     }
 
     /// Returns a new stream of the events from now on.
     pub fn events(&self) -> Events {
-        self.shared.subscribers().subscribe()
+        self.parts.spaces.subscribers().subscribe()
     }
 
     /// Takes the messages for the user that arose while no [`Events`] stream existed. At most 256 are kept.
     pub fn take_notices(&self) -> Vec<Notice> {
-        self.shared.subscribers().take_notices()
+        self.parts.spaces.subscribers().take_notices()
     }
 
-    /// Returns whether [`take_notices`](Client::take_notices) would return a [failure](Notice::is_failure).
+    /// Returns whether [`take_notices`](Client::take_notices) would return a [failure](crate::NoticeKind::Failure).
     pub fn has_failure_notice(&self) -> bool {
-        self.shared.subscribers().has_unread_failure()
+        self.parts.spaces.subscribers().has_unread_failure()
     }
 
     /// Returns the sent and the total bytes of the files that a single sync is uploading to one host.
     pub fn upload_progress(&self) -> Receiver<(u64, u64)> {
-        self.shared.uploaded().subscribe()
+        self.parts.transfers.watch_uploads()
     }
 
-    pub(super) fn shared(&self) -> &Shared {
-        &self.shared
+    pub(crate) fn parts(&self) -> &Components {
+        &self.parts
     }
 }

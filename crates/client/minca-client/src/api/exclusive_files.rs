@@ -4,12 +4,13 @@ use std::collections::HashSet;
 
 use minca_record::files::{FileId, FileRef};
 
-use super::account_sync::AccountSync;
-use super::open_spaces::Claim;
-use super::transfers::{PassAge, Transfers, close_after_error};
-use super::{Addresses, Hosts, Result, nodes_to_dial};
+use super::subscription::Hosts;
+use super::unsubscribe::Addresses;
 use crate::folder::entry::{SpaceEntry, is_same_node};
+use crate::local::{Claim, nodes_to_dial};
 use crate::replica::Replica;
+use crate::reports::Result;
+use crate::transfer::{PassAge, Visit, close_after_error};
 
 /// The files of one space that only one host has.
 #[derive(Debug)]
@@ -28,36 +29,39 @@ impl Hosts<'_> {
     /// does not answer counts as having every file if it is that one, and as having none otherwise.
     ///
     /// # Errors
-    /// [`ClientError::UnknownHost`](super::ClientError::UnknownHost), or a local failure.
+    /// [`ClientError::UnknownHost`](crate::ClientError::UnknownHost), or a local failure.
     pub async fn exclusive_files(
         self,
         url: &str,
         addresses: Addresses,
     ) -> Result<Vec<ExclusiveFiles>> {
         // Other devices may have added spaces and hosts.
-        AccountSync::new(self.shared).sync_account().await?;
+        self.parts.account.sync_account().await?;
         let (leaving, spaces) = self.carried_spaces(url, addresses)?;
         let mut exclusive = Vec::new();
-        for mut entry in spaces {
-            let mut replica = self.shared.claim(&entry).await?;
-            replica.lock().files_mut().detect_damaged_files();
-            let lost = Box::pin(self.absent_at(&mut entry, &leaving, &mut replica)).await;
+        for entry in spaces {
+            let mut replica = self.parts.spaces.claim(&entry).await?;
+            replica.write(|replica| -> Result<()> {
+                replica.files_mut().detect_damaged_files();
+                Ok(())
+            })?;
+            let lost = Box::pin(self.absent_at(&leaving, &mut replica)).await;
             let lost = lost.unwrap_or_default();
-            let mut files = replica.lock().files().absent_files();
+            let mut files = replica.read(|replica| replica.files().absent_files())?;
             files.retain(|file| !lost.contains(&file.id));
-            let nodes = nodes_to_dial(&entry, &replica.lock());
+            let nodes = replica.read(|replica| nodes_to_dial(&entry, replica))?;
             for node in nodes {
                 if files.is_empty() || is_same_node(&node, &leaving) {
                     continue;
                 }
-                let missing = Box::pin(self.absent_at(&mut entry, &node, &mut replica)).await;
+                let missing = Box::pin(self.absent_at(&node, &mut replica)).await;
                 if let Ok(missing) = missing {
                     files.retain(|file| missing.contains(&file.id));
                 }
             }
             if !files.is_empty() {
                 exclusive.push(ExclusiveFiles {
-                    is_guest: is_guest_at(&entry, &replica.lock(), &leaving),
+                    is_guest: replica.read(|replica| is_guest_at(&entry, replica, &leaving))?,
                     entry,
                     files,
                 });
@@ -67,18 +71,13 @@ impl Hosts<'_> {
     }
 
     /// Exchanges records with a host, and returns the files that both it and this device lack.
-    async fn absent_at(
-        self,
-        entry: &mut SpaceEntry,
-        node: &str,
-        replica: &mut Claim,
-    ) -> Result<HashSet<FileId>> {
-        let mut connection = Transfers::new(self.shared)
-            .pull(entry, node, replica, PassAge::Established)
-            .await?;
-        let absent = replica.lock().files().absent_files();
+    async fn absent_at(self, node: &str, replica: &mut Claim) -> Result<HashSet<FileId>> {
+        let mut visit = Visit::new(&self.parts.transfers, replica, node, PassAge::Established);
+        visit.until_level().await?;
+        let mut connection = visit.into_connection().await?;
+        let absent = replica.read(|replica| replica.files().absent_files())?;
         match connection
-            .missing_files(replica, &absent, self.shared.timeout())
+            .missing_files(replica, &absent, self.parts.transfers.timeout())
             .await
         {
             Ok(missing) => {

@@ -12,21 +12,16 @@ use minca_record::json::{Object, Value};
 use minca_record::version::Version;
 use parking_lot::Mutex;
 
-use super::background::Background;
-use super::download::{Downloader, explain_failure, needs_download};
-use super::leaving::Leaving;
-use super::open_spaces::SharedReplica;
-use super::registry::mirror_registry;
-use super::shared::Shared;
-use super::sync::SpaceSync;
-use super::watchers::Watcher;
-use super::{
-    ClientError, Collection, LostEdit, Members, Notice, Reduced, Result, SyncOutcome, SyncState,
-};
+use crate::components::Components;
+use crate::driver::SyncState;
 use crate::folder::FolderError;
+use crate::identity::randomness::SystemRandomness;
+use crate::local::{SharedReplica, mirror_registry};
 use crate::replica::{Action, Edit, MaintenanceEvent, Record, Replica, Write, WriteError, access};
+use crate::reports::{ClientError, Notice, Result};
 use crate::space::Space;
-use crate::storage::files::{OpenError, SealedFile, chunks_for_range, content_length};
+use crate::space_sync::{Reduced, SyncOutcome, explain_failure, needs_download};
+use crate::storage::files::{OpenError, SealedFile, chunks_for_range, content_length, seal_into};
 
 /// One space of a [`Client`](crate::Client). All handles of a space share one state, and keep the client open.
 ///
@@ -40,23 +35,18 @@ pub struct SpaceHandle {
     id: ContentId,
     /// Fields are dropped in order, so the replica closes before the directory is unlocked.
     replica: Arc<Mutex<Arc<SharedReplica>>>,
-    background: Arc<Background>,
-    shared: Arc<Shared>,
+    parts: Arc<Components>,
 }
 
 impl SpaceHandle {
-    pub(super) fn open(
-        id: ContentId,
-        shared: Arc<Shared>,
-        background: Arc<Background>,
-    ) -> Result<SpaceHandle> {
-        let replica = Arc::new(shared.open(&shared.user_space(id)?)?);
-        Ok(SpaceHandle {
-            id,
-            replica: Arc::new(Mutex::new(replica)),
-            background,
-            shared,
-        })
+    pub(super) fn open(id: ContentId, parts: Arc<Components>) -> Result<SpaceHandle> {
+        let replica = Arc::new(parts.spaces.open(&parts.spaces.user_space(id)?)?);
+        let replica = Arc::new(Mutex::new(replica));
+        Ok(SpaceHandle { id, replica, parts })
+    }
+
+    pub(super) fn parts(&self) -> &Components {
+        &self.parts
     }
 
     /// Returns the id by which [`Client::space`](crate::Client::space) and events name the space.
@@ -70,24 +60,6 @@ impl SpaceHandle {
     /// A local failure.
     pub fn description(&self) -> Result<Space> {
         self.inspect(|replica| replica.space().clone())
-    }
-
-    /// Returns the calls that list, invite and remove members.
-    pub fn members(&self) -> Members<'_> {
-        Members::new(self, &self.shared)
-    }
-
-    /// Returns a collection whose records are read and written as `T`. The app chooses the name, such as
-    /// `app.note`. A collection needs no definition.
-    pub fn collection<T>(&self, name: &str) -> Collection<T> {
-        Collection::new(self.clone(), name)
-    }
-
-    pub(super) fn watch(&self, collection: Arc<str>) -> Arc<Watcher> {
-        self.shared
-            .subscribers()
-            .watchers()
-            .watch(self.id, collection)
     }
 
     /// Returns whether this account may perform `action`, by the access changes that this device has received.
@@ -119,14 +91,6 @@ impl SpaceHandle {
         self.inspect(|replica| replica.record(key))
     }
 
-    /// Returns the [lost edits](LostEdit) of all collections, oldest first. [`LostEdit::record`] has their content.
-    ///
-    /// # Errors
-    /// A local failure.
-    pub fn lost_edits(&self) -> Result<Vec<LostEdit>> {
-        LostEdit::list(self, |_| true)
-    }
-
     /// Creates a record, and attaches the [added](SpaceHandle::add_file) files whose keys are in `body`.
     /// [`Version::key`] is the record's generated key.
     ///
@@ -134,6 +98,22 @@ impl SpaceHandle {
     /// The errors of [`write`](SpaceHandle::write).
     pub fn create(&self, collection: &str, body: Value) -> Result<Version> {
         self.change(|replica, now| replica.create(collection, body.clone(), now))
+    }
+
+    /// Like [`create`](SpaceHandle::create) for each of `bodies`, with one disk sync, and returns each record's result.
+    /// **This is no transaction**: a refused record does not stop the others, and a crash can keep some of them.
+    /// Other calls on the space wait meanwhile, so import a large set in parts of about 1,000.
+    ///
+    /// # Errors
+    /// [`ClientError::Leaving`], or a local failure.
+    pub fn create_all(
+        &self,
+        collection: &str,
+        bodies: &[Value],
+    ) -> Result<Vec<Result<Version, WriteError>>> {
+        self.change(|replica, _| {
+            replica.create_all(collection, bodies, || self.parts.spaces.write_time())
+        })
     }
 
     /// Changes the parts of a record that `edit` names. A [`Value`] replaces only the body, and keeps the record's
@@ -182,7 +162,7 @@ impl SpaceHandle {
     }
 
     /// Writes a whole version, such as a record with links and files, or a change from [`access`]. To change
-    /// part of a record, use [`edit`](SpaceHandle::edit). To take access away, use [`Members`], because this call
+    /// part of a record, use [`edit`](SpaceHandle::edit). To take access away, use [`Members`](crate::Members), because this call
     /// does not download first.
     ///
     /// # Errors
@@ -193,13 +173,13 @@ impl SpaceHandle {
     }
 
     /// Encrypts and stores a file, for a version to reference. Keep this handle until that write, which
-    /// otherwise fails with [`WriteError::NoFile`]. Other calls on the space wait until `content` has been read.
+    /// otherwise fails with [`WriteError::NoFile`]. No other call waits while `content` is read.
     ///
     /// # Errors
     /// [`ClientError::AddFile`], or a local failure.
     pub fn add_file(&self, content: &mut dyn io::Read) -> Result<SealedFile> {
-        let added = self.replica()?.lock().files_mut().add_file(content);
-        added.map_err(ClientError::AddFile)
+        let add = self.inspect(|replica| replica.sync().files().adder())?;
+        seal_into(add, content, &mut SystemRandomness).map_err(ClientError::AddFile)
     }
 
     /// Creates a record with an attached file. The body has the fields `name` and `file`, and the latter
@@ -228,11 +208,13 @@ impl SpaceHandle {
         let shared = self.replica()?;
         let file = self.add_file(content)?;
         write(file).inspect_err(|_| {
-            let mut replica = shared.lock();
-            if !shared.is_closed() && !replica.store().references_file(&file.reference.id) {
-                // If this fails, the file is removed when the space is next loaded.
-                let _ = replica.sync_mut().files_mut().remove(&file.reference.id);
-            }
+            // If this fails, the file is removed when the space is next loaded.
+            let _ = shared.write(|replica| {
+                replica
+                    .files_mut()
+                    .remove_if_unreferenced(&file.reference.id)
+                    .map_err(OpenError::from)
+            });
         })
     }
 
@@ -263,17 +245,17 @@ impl SpaceHandle {
     /// [`ClientError::FileUnavailable`], [`ClientError::FileLost`], [`ClientError::NoHost`],
     /// [`ClientError::Transfer`] if no record references the file or it cannot be stored, or a local failure.
     pub async fn download_file(&self, file: FileRef) -> Result<()> {
-        if !needs_download(&mut self.replica()?.lock(), file)? {
+        if !self
+            .replica()?
+            .write(|replica| needs_download(replica, file))?
+        {
             return Ok(());
         }
-        let result = match self.background.download(self.id, file).await {
+        let result = match self.parts.background.download(self.id, file).await {
             Some(result) => result,
-            None => Box::pin(Downloader::new(&self.shared).download_file(self.id, file)).await,
+            None => Box::pin(self.parts.single.download_file(self.id, file)).await,
         };
-        result.map_err(|error| match self.replica() {
-            Ok(replica) => explain_failure(&replica.lock(), file, error),
-            Err(_) => error,
-        })
+        result.or_else(|error| Err(self.inspect(|replica| explain_failure(replica, file, error))?))
     }
 
     /// Returns a file's whole content in memory, and downloads the file first if necessary.
@@ -309,9 +291,7 @@ impl SpaceHandle {
             let part = content.start.max(start)..content.end.min(start + chunk_length);
             buffer.clear();
             self.replica()?
-                .lock()
-                .files_mut()
-                .read_file(file, &part, &mut buffer)?;
+                .write(|replica| replica.files_mut().read_file(file, &part, &mut buffer))?;
             out.write_all(&buffer).map_err(OpenError::from)?;
         }
         Ok(())
@@ -319,18 +299,19 @@ impl SpaceHandle {
 
     /// Syncs the account's list of spaces, and then this space with each of its hosts.
     ///
-    /// A sync succeeds once the host has all of this device's versions and files. It also completes a pending
-    /// join, changes the space key when that is due, shares it with new members, proves forks and closes
+    /// A sync succeeds once the host has the versions and files that this device had at the call, and the device has
+    /// the host's versions. It does not wait for later writes. It also completes a pending join,
+    /// changes the space key when that is due, shares it with new members, proves forks and closes
     /// expired links.
     ///
     /// # Errors
     /// A local failure. **Each host's result is in its outcome.** For a single result, use
     /// [`until_synced`](SpaceHandle::until_synced).
     pub async fn sync(&self) -> Result<Vec<SyncOutcome>> {
-        Box::pin(SpaceSync::new(&self.shared).sync(self.id, &[])).await
+        Box::pin(self.parts.syncer.sync(self.id, &[])).await
     }
 
-    /// Returns once a host has all of the space's writes and files, including those made while this waits.
+    /// Returns once a host has the writes and files that the space had at the call.
     ///
     /// If the space syncs in the background, this waits for as long as the device is offline or the host
     /// refuses, so give it a timeout. Otherwise it [syncs](SpaceHandle::sync) once.
@@ -338,15 +319,22 @@ impl SpaceHandle {
     /// # Errors
     /// A host's error if that single sync reaches none, or a local failure.
     pub async fn until_synced(&self) -> Result<()> {
-        if self.background.until_synced(self.id).await {
+        let revision = self.replica()?.revision();
+        if self
+            .parts
+            .background
+            .until_delivered(self.id, revision)
+            .await
+        {
             return Ok(());
         }
-        Box::pin(SpaceSync::new(&self.shared).sync_with_any_host(self.id)).await
+        Box::pin(self.parts.syncer.sync_with_any_host(self.id)).await
     }
 
     /// Returns the state of the space's background connection. Read it again after each [`Event`](crate::Event).
     pub fn sync_state(&self) -> SyncState {
-        self.background.state(self.id)
+        let revision = self.replica().map_or(0, |replica| replica.revision());
+        self.parts.background.state(self.id, revision)
     }
 
     /// Returns the ids of this device's versions that too few hosts have confirmed.
@@ -363,15 +351,7 @@ impl SpaceHandle {
     /// # Errors
     /// [`ClientError::Folder`]. The writes stay in the state directory for the next attempt.
     pub fn sync_folder(&self) -> Result<()> {
-        let pulled = self
-            .replica()?
-            .lock()
-            .sync_mirrors()
-            .map_err(FolderError::from)?;
-        if !pulled.is_empty() {
-            self.background.announce(self.id);
-        }
-        Ok(())
+        self.replica()?.write(Replica::sync_mirrors).map(drop)
     }
 
     /// Leaves the space: uploads this device's writes and the account's removal, deletes the local copy and
@@ -383,7 +363,7 @@ impl SpaceHandle {
     /// # Errors
     /// [`ClientError::Obstructed`] or [`ClientError::DepartureUnconfirmed`]. The space is kept.
     pub async fn leave(&self, force: bool) -> Result<Reduced> {
-        Box::pin(Leaving::new(&self.shared).leave(self.id, force)).await
+        Box::pin(self.parts.reductions.leave(self.id, force)).await
     }
 
     /// Calls `read` with the space's replica, for [advanced use](crate::advanced). Other calls on the space wait
@@ -392,23 +372,20 @@ impl SpaceHandle {
     /// # Errors
     /// A local failure.
     pub fn inspect<T>(&self, read: impl FnOnce(&Replica) -> T) -> Result<T> {
-        let shared = self.replica()?;
-        let replica = shared.lock();
-        let result = read(&replica);
-        replica.store().check_usable()?;
-        Ok(result)
+        self.replica()?.read(read)
     }
 
     /// Switches to a new device key if the space has revoked the current one.
     pub(super) fn replace_revoked_key(&self) -> Result<()> {
-        let shared = self.replica()?;
-        let mut replica = shared.lock();
-        self.shared.follow_device_key(&mut replica);
-        if replica.is_revoked(&replica.device().did()) {
-            self.shared.replace_device_key(&mut replica)?;
-            self.shared.notify(Notice::DeviceKeyReplaced);
-        }
-        Ok(())
+        let spaces = &self.parts.spaces;
+        self.replica()?.write(|replica| -> Result<()> {
+            spaces.follow_device_key(replica);
+            if replica.is_revoked(&replica.device().did()) {
+                spaces.replace_device_key(replica)?;
+                spaces.notify(Notice::DeviceKeyReplaced);
+            }
+            Ok(())
+        })
     }
 
     /// Calls `write` with usable keys. A key change reaches the mirrors and their registry before this returns.
@@ -424,10 +401,10 @@ impl SpaceHandle {
             has_new_key = replica.space().space_keys().count() != before;
             result
         });
-        if has_new_key && matches!(self.shared.folder().has_account_mirror(), Ok(true)) {
+        if has_new_key && matches!(self.parts.spaces.folder().has_account_mirror(), Ok(true)) {
             match self.sync_folder() {
-                Ok(()) => mirror_registry(&self.shared),
-                Err(error) => self.shared.notify(Notice::Failed(error)),
+                Ok(()) => mirror_registry(&self.parts.spaces),
+                Err(error) => self.parts.spaces.notify(Notice::Failed(error)),
             }
         }
         result
@@ -439,29 +416,34 @@ impl SpaceHandle {
         mut write: impl FnMut(&mut Replica, UnixTime) -> Result<T, WriteError>,
     ) -> Result<T> {
         let shared = self.replica()?;
-        let mut replica = shared.lock();
-        replica.check_writable()?;
-        // Another process may have left the space, whose local copy is then deleted.
-        if !self.shared.folder().has_space(self.id) {
-            return Err(FolderError::NoSpace(self.id).into());
-        }
-        self.shared.follow_device_key(&mut replica);
-        self.shared.replace_reused_key(&mut replica)?;
-        match write(&mut replica, self.shared.write_time()) {
-            Err(WriteError::KeyChangeDue) => {}
-            result => return Ok(result?),
-        }
-        replica.key_writer().change_key(UnixTime::now())?;
-        self.shared
-            .notify(Notice::Maintenance(MaintenanceEvent::KeyChanged));
-        Ok(write(&mut replica, self.shared.write_time())?)
+        let spaces = &self.parts.spaces;
+        shared.write(|replica| -> Result<T> {
+            shared.check_writable()?;
+            // Another process may have left the space, whose local copy is then deleted.
+            if !spaces.folder().has_space(self.id) {
+                return Err(FolderError::NoSpace(self.id).into());
+            }
+            spaces.follow_device_key(replica);
+            spaces.replace_reused_key(replica)?;
+            match write(replica, spaces.write_time()) {
+                Err(WriteError::KeyChangeDue) => {}
+                result => return Ok(result?),
+            }
+            replica.key_writer().change_key(UnixTime::now())?;
+            spaces.notify(Notice::Maintenance(MaintenanceEvent::KeyChanged));
+            Ok(write(replica, spaces.write_time())?)
+        })
     }
 
     /// Returns the space's replica, which is opened again if a failure has closed it.
     fn replica(&self) -> Result<Arc<SharedReplica>> {
         let mut replica = self.replica.lock();
         if replica.is_closed() {
-            *replica = Arc::new(self.shared.open(&self.shared.user_space(self.id)?)?);
+            *replica = Arc::new(
+                self.parts
+                    .spaces
+                    .open(&self.parts.spaces.user_space(self.id)?)?,
+            );
         }
         Ok(Arc::clone(&replica))
     }

@@ -1,48 +1,72 @@
 //! [`Manual`], the single steps of a client, for a program that owns a replica and drives its connection.
 
 use std::collections::HashSet;
+use std::future::poll_fn;
 
 use minca_record::content_id::ContentId;
 use minca_record::files::{FileId, FileRef};
 use minca_record::version::Version;
 
-use super::joining::Joining;
-use super::shared::Shared;
-use super::sync::SpaceSync;
-use super::transfers::Transfers;
-use super::{Result, Succession, SyncOutcome};
+use super::client::Client;
+use super::succession::Succession;
+use crate::components::Components;
 use crate::connection::{Connection, ConnectionError};
 use crate::folder::entry::SpaceEntry;
 use crate::replica::Replica;
+use crate::reports::Result;
+use crate::space_sync::{SyncOutcome, maintain};
+use crate::transfer::{Session, SessionEvent};
 
 /// The single steps of a client, from [`Client::manual`](crate::Client::manual).
 #[derive(Clone, Copy, Debug)]
 pub struct Manual<'a> {
-    shared: &'a Shared,
+    parts: &'a Components,
+}
+
+impl Client {
+    /// Returns the calls for [advanced use](crate::advanced).
+    pub fn manual(&self) -> Manual<'_> {
+        Manual {
+            parts: self.parts(),
+        }
+    }
+}
+
+impl Session {
+    /// Connects or handles a message, whichever is due. The session makes progress only during this call,
+    /// which is cancel-safe. Without hosts, it never returns.
+    ///
+    /// # Errors
+    /// [`ClientError`](crate::ClientError) for a local failure, after which the replica must be opened again.
+    pub async fn next(&mut self, client: &Client, replica: &mut Replica) -> Result<SessionEvent> {
+        poll_fn(|context| {
+            client
+                .parts()
+                .transfers
+                .poll_session(context, self, replica)
+        })
+        .await
+    }
 }
 
 impl<'a> Manual<'a> {
-    pub(super) fn new(shared: &'a Shared) -> Manual<'a> {
-        Manual { shared }
-    }
-
     /// Opens a space for the caller alone. Until the replica is dropped, the client's calls on that space fail.
     ///
     /// # Errors
     /// [`FolderError::SpaceInUse`](crate::error::FolderError::SpaceInUse) if the space has a handle, a replica or
     /// a background connection, or another error if it is unknown or cannot be read.
     pub fn replica(self, space: ContentId) -> Result<Replica> {
-        self.shared.open_exclusively(space)
+        self.parts.spaces.open_exclusively(space)
     }
 
-    /// Adds a space, such as the result of [`resolve_invite`](super::resolve_invite), without using the network. If the
+    /// Adds a space, such as the result of [`resolve_invite`](crate::advanced::resolve_invite), without using the network. If the
     /// device has the space, its keys, hosts and invite secret are merged. A new address for a known
     /// host is left out, with a notice. Returns whether the space is new.
     ///
     /// # Errors
-    /// [`ClientError::AccountSpace`](super::ClientError::AccountSpace), or a local failure.
+    /// [`ClientError::AccountSpace`](crate::ClientError::AccountSpace), or a local failure.
     pub fn add_space(self, entry: SpaceEntry) -> Result<bool> {
-        Joining::new(self.shared).add_space(entry)
+        self.parts.joining.add_space(entry)
     }
 
     /// Like [`SpaceHandle::sync`](crate::SpaceHandle::sync), and also with `new_nodes`. Those are remembered once
@@ -51,28 +75,34 @@ impl<'a> Manual<'a> {
     /// # Errors
     /// An invalid URL or a local failure. Each host's result is in its outcome.
     pub async fn sync(self, space: ContentId, new_nodes: &[String]) -> Result<Vec<SyncOutcome>> {
-        Box::pin(SpaceSync::new(self.shared).sync(space, new_nodes)).await
+        Box::pin(self.parts.syncer.sync(space, new_nodes)).await
     }
 
     /// Declares that the caller knows which files it needs. A sync then does not look for files that this
     /// device lacks, and does not wait for the host to store the `unawaited` ones. It still serves them.
     pub fn manage_files(self, unawaited: HashSet<FileId>) {
-        *self.shared.unawaited_files() = Some(unawaited);
+        self.parts.single.manage_files(unawaited);
     }
 
-    /// Connects to a node. If the entry lists it without a pin, its DID is pinned (trust on first use).
+    /// Connects to a node. If the space's entry lists it without a pin, its DID is pinned (trust on first use).
     ///
     /// # Errors
     /// An invalid URL, a failed or refused connection, or a local failure.
-    pub async fn connect(
-        self,
-        entry: &mut SpaceEntry,
-        node: &str,
-        replica: &mut Replica,
-    ) -> Result<Connection> {
-        Transfers::new(self.shared)
-            .connect(entry, node, replica)
-            .await
+    pub async fn connect(self, node: &str, replica: &mut Replica) -> Result<Connection> {
+        let mut session = Session::new(vec![node.to_owned()]);
+        loop {
+            let event = poll_fn(|context| {
+                self.parts
+                    .transfers
+                    .poll_session(context, &mut session, replica)
+            });
+            if let SessionEvent::Disconnected(lost) = event.await? {
+                return Err(lost.error);
+            }
+            if let Some(connection) = session.take_connection() {
+                return Ok(connection);
+            }
+        }
     }
 
     /// Makes the writes that a replica's new versions call for, and returns them. Call this whenever the replica
@@ -80,8 +110,8 @@ impl<'a> Manual<'a> {
     ///
     /// # Errors
     /// A local failure. Refused writes become notices.
-    pub fn maintain(self, entry: &mut SpaceEntry, replica: &mut Replica) -> Result<Vec<Version>> {
-        SpaceSync::new(self.shared).maintain(entry, replica)
+    pub fn maintain(self, replica: &mut Replica) -> Result<Vec<Version>> {
+        maintain(&self.parts.spaces, replica)
     }
 
     /// Serves `files` until the host has them.
@@ -95,7 +125,8 @@ impl<'a> Manual<'a> {
         replica: &mut Replica,
         files: &[FileRef],
     ) -> Result<(), ConnectionError> {
-        Transfers::new(self.shared)
+        self.parts
+            .transfers
             .upload_files(connection, replica, files)
             .await
     }
@@ -106,7 +137,7 @@ impl<'a> Manual<'a> {
     /// # Errors
     /// A local failure.
     pub fn replace_reused_key(self, replica: &mut Replica) -> Result<()> {
-        self.shared.replace_reused_key(replica)
+        self.parts.spaces.replace_reused_key(replica)
     }
 
     /// Switches to a new device key, for example because the current one was revoked. The switch ends the
@@ -115,11 +146,11 @@ impl<'a> Manual<'a> {
     /// # Errors
     /// A local failure.
     pub fn replace_device_key(self, replica: &mut Replica) -> Result<()> {
-        self.shared.replace_device_key(replica)
+        self.parts.spaces.replace_device_key(replica)
     }
 
     /// Returns the calls that replace a space by its successor.
     pub fn succession(self) -> Succession<'a> {
-        Succession::new(self.shared)
+        Succession::new(self.parts)
     }
 }

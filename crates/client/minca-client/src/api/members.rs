@@ -6,30 +6,34 @@ use std::time::Duration;
 use minca_record::did::Did;
 use minca_record::version::Version;
 
-use super::account_sync::AccountSync;
-use super::invites::{Invites, identify_invite};
-use super::reduction::Reducer;
-use super::registry::{mirror_registry, record_membership};
-use super::shared::Shared;
-use super::transfers::PassAge;
-use super::{Closing, CreatedInvite, Notice, ReduceOptions, Reduced, Result, SpaceHandle};
+use super::handle::SpaceHandle;
+use crate::components::Components;
+use crate::membership::{Closing, CreatedInvite, identify_invite};
 use crate::replica::access::{self, RoleDraft};
 use crate::replica::reduction::Reduction;
 use crate::replica::{Member, OpenInvite, Profile, Role};
+use crate::reports::Result;
+use crate::space_sync::{ReduceOptions, Reduced, Reducer};
 
 /// The members of one space, from [`SpaceHandle::members`]. A change that takes access away is uploaded at
 /// once, as [`ReduceOptions`] describes. Any other change reaches the others with the next sync.
 #[derive(Clone, Copy, Debug)]
 pub struct Members<'a> {
     space: &'a SpaceHandle,
-    shared: &'a Shared,
+    parts: &'a Components,
 }
 
-impl<'a> Members<'a> {
-    pub(super) fn new(space: &'a SpaceHandle, shared: &'a Shared) -> Members<'a> {
-        Members { space, shared }
+impl SpaceHandle {
+    /// Returns the calls that list, invite and remove members.
+    pub fn members(&self) -> Members<'_> {
+        Members {
+            space: self,
+            parts: self.parts(),
+        }
     }
+}
 
+impl Members<'_> {
     /// Returns the founders and the accounts that have a role. Viewers are not members.
     ///
     /// # Errors
@@ -74,7 +78,7 @@ impl<'a> Members<'a> {
             grants: &grants,
             nests: &nests,
         };
-        let issuer = self.shared.folder().account().did();
+        let issuer = self.parts.spaces.folder().account().did();
         self.space.change(|replica, now| {
             let write =
                 access::define_role(self.space.id(), &issuer, &draft, replica.randomness())?;
@@ -118,7 +122,7 @@ impl<'a> Members<'a> {
     /// # Errors
     /// [`ClientError::Write`](crate::ClientError::Write) if the account may not assign the role or lacks the current key.
     pub fn invite(self, role: Option<&str>) -> Result<CreatedInvite> {
-        Invites::new(self.shared).invite(self.space.id(), role)
+        self.parts.invites.invite(self.space.id(), role)
     }
 
     /// Creates a short link for `role`, or a view-only one, and syncs so that it works while this
@@ -136,7 +140,12 @@ impl<'a> Members<'a> {
         role: Option<&str>,
         lifetime: Duration,
     ) -> Result<CreatedInvite> {
-        Box::pin(Invites::new(self.shared).invite_link(self.space.id(), role, lifetime)).await
+        Box::pin(
+            self.parts
+                .invites
+                .invite_link(self.space.id(), role, lifetime),
+        )
+        .await
     }
 
     /// Closes an invite, given as its text, its short link or its key. The accounts that have joined with it stay
@@ -151,11 +160,9 @@ impl<'a> Members<'a> {
     ) -> Result<(Closing, Reduced)> {
         let space = self.space.id();
         let invite = identify_invite(space, invite)?;
-        let invites = Invites::new(self.shared);
-        Box::pin(self.reduce_with(options, |reducer| {
-            invites.close_invite(reducer, space, invite)
-        }))
-        .await
+        let close =
+            |reducer: &mut Reducer<'_>| self.parts.invites.close_invite(reducer, space, invite);
+        Box::pin(self.parts.reductions.reduce(space, None, options, close)).await
     }
 
     /// Removes an account, closes the invites that it joined with, and changes a private space's key.
@@ -212,46 +219,13 @@ impl<'a> Members<'a> {
     }
 
     async fn reduce(self, reduction: Reduction, options: ReduceOptions) -> Result<Reduced> {
-        let ((), reduced) =
-            Box::pin(self.reduce_with(options, |reducer| reducer.write(&reduction))).await?;
-        Ok(reduced)
-    }
-
-    /// Calls `write` between the download and the upload. The account is synced before and after those, because its
-    /// registry has the space's hosts, links and key.
-    async fn reduce_with<T>(
-        self,
-        options: ReduceOptions,
-        write: impl FnOnce(&mut Reducer<'_>) -> Result<T>,
-    ) -> Result<(T, Reduced)> {
-        let shared = self.shared;
-        shared.user_space(self.space.id())?;
-        let sync_account = || options.bound(shared, AccountSync::new(shared).sync_account());
-        let mut pass_age = PassAge::Established;
-        if !options.skip_sync {
-            pass_age = sync_account().await.transpose()?.unwrap_or(pass_age);
-        }
-        let mut entry = shared.user_space(self.space.id())?;
-        let mut replica = shared.claim(&entry).await?;
-        let mut reducer =
-            Reducer::read(shared, &mut entry, &mut replica, options, pass_age).await?;
-        let result = write(&mut reducer)?;
-        let reduced = reducer.upload().await;
-
-        let key = replica.lock().space().current_key().cloned();
-        drop(replica);
-        mirror_registry(shared);
-        let has_reached_host = !reduced.confirmed_by.is_empty() || reduced.written.is_empty();
-        let published = async {
-            // Before a download, this device's key may be older than the registry's.
-            if let Some(registry) = shared.registry()?.filter(|_| !options.skip_sync) {
-                record_membership(&mut registry.lock(), &entry, key.as_ref())?;
-            }
-            sync_account().await.transpose()
-        };
-        if has_reached_host {
-            shared.notify_all(published.await.err().map(Notice::Failed));
-        }
-        Ok((result, reduced))
+        let target = reduction.account(self.parts.spaces.folder().account().did());
+        let reduced = self
+            .parts
+            .reductions
+            .reduce(self.space.id(), target, options, |reducer| {
+                reducer.write(&reduction)
+            });
+        Ok(Box::pin(reduced).await?.1)
     }
 }

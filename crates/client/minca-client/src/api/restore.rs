@@ -6,14 +6,15 @@ use std::path::Path;
 use clock::UnixTime;
 use minca_record::content_id::ContentId;
 
-use super::addresses::AddressBook;
-use super::shared::Shared;
-use super::{Client, ClientError, Result};
+use super::client::Client;
 use crate::folder::FolderError;
 use crate::folder::entry::SpaceEntry;
 use crate::hosts::{account_spaces, memberships, retirements};
 use crate::identity::Account;
+use crate::local::Spaces;
+use crate::replica::Replica;
 use crate::replica::mirrors::{Cards, Import, RestoreProblem};
+use crate::reports::{ClientError, Result};
 use crate::space::Space;
 use crate::storage::directory::Directory;
 
@@ -46,7 +47,7 @@ impl Backup {
             opened: Vec::new(),
             unopened: Vec::new(),
         };
-        for cards in Cards::of_all_spaces(&backup.root).map_err(FolderError::from)? {
+        for cards in Cards::of_all_spaces(&backup.root)? {
             backup.has_registry |= cards.space() == registry;
             match cards.open(account) {
                 Some(space) => backup.opened.push(space),
@@ -122,31 +123,35 @@ impl Client {
         if backup.account.did() != self.account().did() {
             return Err(FolderError::WrongSecret.into());
         }
-        let shared = self.shared();
+        let spaces = &*self.parts().spaces;
         let mut report = RestoreReport::default();
         if backup.has_registry {
-            let registry = shared.open_registry()?;
-            let mut registry = registry.lock();
-            let mut import = Import::new(&backup.root, &mut registry);
-            import.copy_versions().map_err(FolderError::from)?;
-            report.registry_problems = import.finish().map_err(FolderError::from)?;
+            report.registry_problems = spaces.open_registry()?.write(|registry| {
+                let mut import = Import::new(&backup.root, registry);
+                import.copy_versions()?;
+                import.finish()
+            })?;
         } else {
             report.skipped.clone_from(&backup.unopened);
         }
-        let mut spaces = BTreeSet::new();
-        for entry in list_spaces(shared, backup)? {
-            spaces.insert(entry.space.id());
-            shared.add_or_merge(entry)?;
+        let mut ids = BTreeSet::new();
+        for entry in list_spaces(spaces, backup)? {
+            ids.insert(entry.space.id());
+            spaces.add_or_merge(entry)?;
         }
         // Otherwise the spaces would count as having no host until one answers.
-        let addresses = AddressBook::new(shared);
+        let addresses = &self.parts().addresses;
         for host in addresses.active_hosts()? {
             if let Ok(node) = addresses.endpoint(&host) {
                 addresses.add_node_to_spaces(&node)?;
             }
         }
-        for id in spaces {
-            report.spaces.extend(restore_space(shared, backup, id)?);
+        for id in ids {
+            let replica = spaces.open(&spaces.user_space(id)?)?;
+            match replica.write(|replica| restore_space(backup, replica))? {
+                Some(restored) => report.spaces.push(restored),
+                None => spaces.folder().retire_space(id)?,
+            }
         }
         self.refresh_spaces();
         Ok(report)
@@ -154,7 +159,7 @@ impl Client {
 }
 
 /// Returns the spaces to restore, except those that the account has left or retired. A space may occur twice.
-fn list_spaces(shared: &Shared, backup: &Backup) -> Result<Vec<SpaceEntry>> {
+fn list_spaces(spaces: &Spaces, backup: &Backup) -> Result<Vec<SpaceEntry>> {
     let opened = backup.opened.iter().cloned();
     let mut entries: Vec<SpaceEntry> = opened
         .map(|space| SpaceEntry::new(space, Vec::new()))
@@ -164,33 +169,30 @@ fn list_spaces(shared: &Shared, backup: &Backup) -> Result<Vec<SpaceEntry>> {
     if backup.unopened.contains(&contacts.id()) {
         entries.push(SpaceEntry::new(contacts, Vec::new()));
     }
-    if let Some(registry) = shared.registry()? {
-        let registry = registry.lock();
-        let mut ended: BTreeSet<ContentId> = retirements::list(&registry);
-        ended.extend(memberships::departures(&registry).iter().map(|(id, _)| *id));
+    spaces.read_registry(|registry| {
+        let mut ended: BTreeSet<ContentId> = retirements::list(registry);
+        ended.extend(memberships::departures(registry).iter().map(|(id, _)| *id));
         entries.retain(|entry| !ended.contains(&entry.space.id()));
         if backup.has_registry {
-            entries.extend(memberships::list(&registry, UnixTime::now()));
+            entries.extend(memberships::list(registry, UnixTime::now()));
         }
-    }
+    })?;
     Ok(entries)
 }
 
 /// Returns `None` for a space that a successor on the same drive has replaced.
-fn restore_space(shared: &Shared, backup: &Backup, id: ContentId) -> Result<Option<RestoredSpace>> {
-    let replica = shared.open(&shared.user_space(id)?)?;
-    let mut replica = replica.lock();
+fn restore_space(backup: &Backup, replica: &mut Replica) -> Result<Option<RestoredSpace>> {
+    let id = replica.space().id();
     // A space that was already open learns the restored keys from the folder.
-    replica.sync_mirrors().map_err(FolderError::from)?;
-    let mut import = Import::new(&backup.root, &mut replica);
-    import.copy_versions().map_err(FolderError::from)?;
+    replica.sync_mirrors()?;
+    let mut import = Import::new(&backup.root, replica);
+    import.copy_versions()?;
     let is_successor = |other: &Space| import.replica().is_succeeded_by(other.constitution());
     if backup.opened.iter().any(is_successor) {
-        shared.folder().retire_space(id)?;
         return Ok(None);
     }
-    let files = import.copy_files().map_err(FolderError::from)?;
-    let problems = import.finish().map_err(FolderError::from)?;
+    let files = import.copy_files()?;
+    let problems = import.finish()?;
     let versions = replica.store().len();
     Ok(Some(RestoredSpace {
         id,

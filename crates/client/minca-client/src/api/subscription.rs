@@ -5,7 +5,7 @@
 
 use clock::UnixTime;
 use minca_hosting::description::MAX_HOST_NAME_LENGTH;
-use minca_hosting::device::{ParsedDescription, origin, peer_address};
+use minca_hosting::device::{ParsedDescription, peer_address};
 use minca_hosting::status::Status;
 use minca_record::content_id::ContentId;
 use minca_record::derive::identity_key;
@@ -13,14 +13,10 @@ use minca_record::did::Did;
 use minca_record::url::NodeUrl;
 use zeroize::Zeroizing;
 
-use super::account_sync::AccountSync;
-use super::addresses::{AddressBook, origin_of_either};
-use super::host_notices::{HostWarnings, offline_error, origin_of};
-use super::shared::Shared;
-use super::sync::SpaceSync;
-use super::transfers::PassAge;
-use super::{ClientError, Result, SyncOutcome, parse_node_url};
+use super::client::Client;
+use crate::components::Components;
 use crate::connection::{Connection, Options};
+use crate::folder::FolderError;
 use crate::folder::entry::pinned_url;
 use crate::hosts::api::{CallError, HostClient};
 use crate::hosts::registry::{
@@ -30,8 +26,12 @@ use crate::hosts::registry::{
 use crate::hosts::{account_spaces, memberships};
 use crate::identity::Account;
 use crate::identity::randomness::{SystemRandomness, random_bytes};
+use crate::local::{origin_of, origin_of_either, parse_origin};
 use crate::replica::Replica;
+use crate::reports::{ClientError, Result, parse_node_url};
 use crate::space::SpaceError;
+use crate::space_sync::SyncOutcome;
+use crate::transfer::{PassAge, offline_error};
 
 /// Maximum number of closed carry spaces that one call skips before it fails.
 const MAX_CLOSED_GENERATIONS: u64 = 8;
@@ -116,20 +116,25 @@ impl HostInfo {
 /// The account's subscriptions to hosts, from [`Client::hosts`](crate::Client::hosts).
 #[derive(Clone, Copy, Debug)]
 pub struct Hosts<'a> {
-    pub(super) shared: &'a Shared,
+    pub(super) parts: &'a Components,
 }
 
-impl<'a> Hosts<'a> {
-    pub(super) fn new(shared: &'a Shared) -> Hosts<'a> {
-        Hosts { shared }
+impl Client {
+    /// Returns the calls that subscribe to hosts, leave them, and recover the account from one.
+    pub fn hosts(&self) -> Hosts<'_> {
+        Hosts {
+            parts: self.parts(),
+        }
     }
+}
 
+impl Hosts<'_> {
     /// Returns the hosts in the account registry, with one record for each address.
     ///
     /// # Errors
     /// [`ClientError::Folder`] if the registry cannot be read.
     pub fn list(self) -> Result<Vec<RegisteredHost>> {
-        AddressBook::new(self.shared).hosts()
+        self.parts.addresses.hosts()
     }
 
     /// Returns one record for each subscription that carries the account's spaces, by its last known status.
@@ -137,7 +142,7 @@ impl<'a> Hosts<'a> {
     /// # Errors
     /// [`ClientError::Folder`] if the registry cannot be read.
     pub fn active(self) -> Result<Vec<RegisteredHost>> {
-        AddressBook::new(self.shared).active_hosts()
+        self.parts.addresses.active_hosts()
     }
 
     /// Returns the registered host at `url`.
@@ -145,7 +150,7 @@ impl<'a> Hosts<'a> {
     /// # Errors
     /// [`ClientError::InvalidHostUrl`] or [`ClientError::UnknownHost`].
     pub fn get(self, url: &str) -> Result<RegisteredHost> {
-        AddressBook::new(self.shared).host(url)
+        self.parts.addresses.host(url)
     }
 
     /// Fetches a subscription's status and records it in the registry.
@@ -153,16 +158,14 @@ impl<'a> Hosts<'a> {
     /// # Errors
     /// [`ClientError::Call`], or [`ClientError::UnknownHost`] if the account has left the host.
     pub async fn status(self, host: &RegisteredHost) -> Result<Status> {
-        let _lock = self.shared.lock_account().await;
-        AccountSync::new(self.shared)
-            .host_status(&self.get(&host.url)?)
-            .await
+        let _lock = self.parts.account.lock().await;
+        self.parts.account.host_status(&self.get(&host.url)?).await
     }
 
     /// If the subscription at `node` has files that wait for room and is not slowed, returns the size in bytes
     /// above which no file fits. Returns `None` otherwise, also if the host does not answer.
     pub async fn remaining_room(self, node: Did) -> Option<u64> {
-        HostWarnings::new(self.shared).remaining_room(node).await
+        self.parts.transfers.warnings().remaining_room(node).await
     }
 
     /// Declares that the host at `old` has moved to `new`, and syncs every space through the new address.
@@ -178,11 +181,11 @@ impl<'a> Hosts<'a> {
     /// [`ClientError::UnknownHost`], [`ClientError::DifferentHost`] or [`ClientError::UnprovenKey`], which
     /// change nothing, or an error of [`subscribe`](Hosts::subscribe).
     pub async fn move_host(self, old: &str, new: &str) -> Result<Vec<SyncOutcome>> {
-        self.shared.check_may_subscribe()?;
+        self.check_may_subscribe()?;
         let old = origin_of_either(old)?;
         let new_origin = origin_of_either(new)?;
-        let lock = self.shared.lock_account().await;
-        let keys = AddressBook::new(self.shared).keys_at(&old)?;
+        let lock = self.parts.account.lock().await;
+        let keys = self.parts.addresses.keys_at(&old)?;
         let Some(first_key) = keys.first() else {
             return Err(ClientError::UnknownHost(old));
         };
@@ -198,31 +201,31 @@ impl<'a> Hosts<'a> {
         if let Ok(url) = NodeUrl::parse_user_input(new) {
             let key = url.pin().unwrap_or(*first_key);
             check_key(key)?;
-            if !AddressBook::new(self.shared).has_record_for(key)? {
-                AddressBook::new(self.shared).replace_address(&pinned_url(&url, key))?;
+            if !self.parts.addresses.has_record_for(key)? {
+                self.parts
+                    .addresses
+                    .replace_address(&pinned_url(&url, key))?;
                 drop(lock);
-                return SpaceSync::new(self.shared).sync_all().await;
+                return self.parts.syncer.sync_all().await;
             }
         }
         let info = HostInfo::fetch(&new_origin).await?;
         check_key(info.description.did)?;
         Box::pin(info.prove_key()).await?;
         let node = info.node();
-        AddressBook::new(self.shared).replace_address(&node)?;
+        self.parts.addresses.replace_address(&node)?;
         // Another device may have subscribed to the host, or left it.
-        AccountSync::new(self.shared).fetch_registry(&node).await?;
-        if !AddressBook::new(self.shared).has_record_for(info.description.did)? {
+        self.parts.account.fetch_registry(&node).await?;
+        if !self.parts.addresses.has_record_for(info.description.did)? {
             drop(lock);
-            return SpaceSync::new(self.shared).sync_all().await;
+            return self.parts.syncer.sync_all().await;
         }
         Box::pin(self.start_subscription(&info)).await?;
         // The registry may have added spaces that list the old address.
-        AddressBook::new(self.shared).replace_address(&node)?;
-        Box::pin(AccountSync::new(self.shared).close_unused_carry_spaces()).await?;
+        self.parts.addresses.replace_address(&node)?;
+        Box::pin(self.parts.account.close_unused_carry_spaces()).await?;
         drop(lock);
-        SpaceSync::new(self.shared)
-            .sync_spaces(self.shared.user_spaces()?, &[], PassAge::New)
-            .await
+        self.parts.syncer.sync_user_spaces(PassAge::New).await
     }
 
     /// Subscribes to a host, or resumes the account's subscription, and syncs every space.
@@ -231,43 +234,51 @@ impl<'a> Hosts<'a> {
     /// [`ClientError::Call`] if the host refuses, for example until it is paid,
     /// [`ClientError::KnownHost`], [`ClientError::UnprovenKey`], or a sync error.
     pub async fn subscribe(self, info: &HostInfo) -> Result<Vec<SyncOutcome>> {
-        let lock = self.shared.lock_account().await;
+        let lock = self.parts.account.lock().await;
         self.check_host(info)?;
         // Another device may already have subscribed there, or at another address with that key.
-        let is_fetched = AccountSync::new(self.shared)
-            .fetch_registry(&info.node())
-            .await?;
-        AddressBook::new(self.shared)
-            .check_address(&info.node(), &self.shared.folder().spaces()?)?;
+        let is_fetched = self.parts.account.fetch_registry(&info.node()).await?;
+        self.parts
+            .addresses
+            .check_address(&info.node(), &self.parts.spaces.folder().spaces()?)?;
         // A completed handshake proves the host's key, but anyone can deny admission.
         if !is_fetched && self.would_share_subscription(info)? {
             Box::pin(info.prove_key()).await?;
         }
         Box::pin(self.start_subscription(info)).await?;
-        Box::pin(AccountSync::new(self.shared).close_unused_carry_spaces()).await?;
+        Box::pin(self.parts.account.close_unused_carry_spaces()).await?;
         drop(lock);
-        SpaceSync::new(self.shared)
-            .sync_spaces(self.shared.user_spaces()?, &[], PassAge::New)
-            .await
+        self.parts.syncer.sync_user_spaces(PassAge::New).await
+    }
+
+    /// Fails for an in-memory client, which would record the simulated host's address in a real subscription.
+    fn check_may_subscribe(self) -> Result<()> {
+        if self.parts.spaces.folder().is_in_memory() {
+            return Err(FolderError::InMemory.into());
+        }
+        Ok(())
     }
 
     /// Fails if the origin of `info` is known with another key, or its key with another address.
     fn check_host(self, info: &HostInfo) -> Result<()> {
-        self.shared.check_may_subscribe()?;
-        match AddressBook::new(self.shared).host(&info.origin) {
+        self.check_may_subscribe()?;
+        match self.parts.addresses.host(&info.origin) {
             Err(ClientError::UnknownHost(_)) => {}
             known => info.check_key(&known?)?,
         }
-        AddressBook::new(self.shared).check_address(&info.node(), &self.shared.folder().spaces()?)
+        self.parts
+            .addresses
+            .check_address(&info.node(), &self.parts.spaces.folder().spaces()?)
     }
 
     /// Attaches the carry space, uploads the passes, and adds the host to every space.
     pub(super) async fn start_subscription(self, info: &HostInfo) -> Result<()> {
         let host = Box::pin(self.attach(info)).await?;
-        Box::pin(AccountSync::new(self.shared).update_host(&host, PassAge::New)).await?;
+        Box::pin(self.parts.account.update_host(&host, PassAge::New)).await?;
         // The handshakes have shown that this address has the key, whichever key it had earlier.
-        let node = AddressBook::new(self.shared).endpoint(&host)?;
-        self.shared
+        let node = self.parts.addresses.endpoint(&host)?;
+        self.parts
+            .spaces
             .edit_entries(|entry| entry.add_or_repin_node(&node))
     }
 
@@ -303,57 +314,60 @@ impl<'a> Hosts<'a> {
     /// [`ClientError::AccountNotFound`] or a sync error. After [`ClientError::KnownHost`], which means that the
     /// registry lists the host at another address, [`move_host`](Hosts::move_host) completes the recovery.
     pub async fn recover(self, info: &HostInfo) -> Result<Vec<SyncOutcome>> {
-        let lock = self.shared.lock_account().await;
+        let lock = self.parts.account.lock().await;
         let node = info.node();
         self.check_host(info)?;
-        if !AccountSync::new(self.shared).fetch_registry(&node).await? {
+        if !self.parts.account.fetch_registry(&node).await? {
             return Err(ClientError::AccountNotFound(info.origin.clone()));
         }
         // Do not rely on the sync for these: it skips a host whose last known status is outdated.
-        AccountSync::new(self.shared).follow_registry().await?;
+        self.parts.account.follow_registry().await?;
         self.check_host(info)?;
-        AddressBook::new(self.shared).add_node_to_spaces(&node)?;
-        AddressBook::new(self.shared).add_carry_space_without_address(info)?;
+        self.parts.addresses.add_node_to_spaces(&node)?;
+        self.parts.addresses.add_carry_space_without_address(
+            info.description.did,
+            &info.origin,
+            &node,
+        )?;
         drop(lock);
-        SpaceSync::new(self.shared).sync_all().await
+        self.parts.syncer.sync_all().await
     }
 
     /// Returns whether `info` is a new address for a subscription that the account already has.
     fn would_share_subscription(self, info: &HostInfo) -> Result<bool> {
-        let registry = self.shared.open_registry()?;
-        let registry = registry.lock();
-        Ok(find_host(&registry, &info.origin).is_none()
-            && continued_host(&registry, info).is_some())
+        self.parts.spaces.open_registry()?.read(|registry| {
+            find_host(registry, &info.origin).is_none() && continued_host(registry, info).is_some()
+        })
     }
 
     /// Registers the host and attaches a carry space to the subscription.
     async fn attach(self, info: &HostInfo) -> Result<RegisteredHost> {
-        let registry = self.shared.open_registry()?;
-        let mut host = register_host(&mut registry.lock(), info)?;
+        let registry = self.parts.spaces.open_registry()?;
+        let mut host = registry.write(|registry| register_host(registry, info))?;
         let client = HostClient::new(&info.origin);
         let subscription = client.subscription(host.host, host.subscription_key());
         for _ in 0..=MAX_CLOSED_GENERATIONS {
             let now = UnixTime::now();
             let carry = self
-                .shared
-                .open(&self.shared.carry_entry(&host, &info.node())?)?;
-            let id = carry.lock().space().id();
-            let key = carry.lock().space().current_key().cloned();
+                .parts
+                .spaces
+                .open(&self.parts.spaces.carry_entry(&host, &info.node())?)?;
+            let id = carry.id();
+            let key = carry.read(|carry| carry.space().current_key().cloned())?;
             let key = key.ok_or(SpaceError::CurrentKeyMissing)?;
-            let invite = account_spaces::create_invite(&mut carry.lock(), &key, now)?;
-            save_carrier(&mut registry.lock(), &id, &host, now)?;
+            let invite = carry.write(|carry| account_spaces::create_invite(carry, &key, now))?;
+            registry.write(|registry| save_carrier(registry, &id, &host, now))?;
             let attached = subscription
-                .attach(&self.shared.folder().account().did(), &invite)
+                .attach(&self.parts.spaces.folder().account().did(), &invite)
                 .await;
-            let attached =
-                attached.map_err(|error| AccountSync::new(self.shared).call_error(&host, error))?;
+            let attached = attached.map_err(|error| self.parts.account.call_error(&host, error))?;
             if attached.status.is_carrying {
                 host.update_receipt(&attached.receipt, &attached.status);
-                save_host(&mut registry.lock(), &host, UnixTime::now())?;
+                registry.write(|registry| save_host(registry, &host, UnixTime::now()))?;
                 return Ok(host);
             }
             // Another device closed this generation, but its registry update has not arrived.
-            remove_carrier(&mut registry.lock(), &id, UnixTime::now())?;
+            registry.write(|registry| remove_carrier(registry, &id, UnixTime::now()))?;
             host.generation += 1;
         }
         Err(ClientError::NotCarried)
@@ -366,11 +380,17 @@ impl<'a> Hosts<'a> {
     /// [`ClientError::Call`] if the host refuses, for example until it is paid, or
     /// [`ClientError::KnownHost`].
     pub async fn subscribe_space(self, space: ContentId, info: &HostInfo) -> Result<Status> {
-        self.shared.check_may_subscribe()?;
-        let mut entry = self.shared.user_space(space)?;
+        self.check_may_subscribe()?;
+        let entry = self.parts.spaces.user_space(space)?;
         let node = info.node();
-        AddressBook::new(self.shared).check_address(&node, &self.shared.folder().spaces()?)?;
-        let keys = self.shared.open(&entry)?.lock().space().clone();
+        self.parts
+            .addresses
+            .check_address(&node, &self.parts.spaces.folder().spaces()?)?;
+        let keys = self
+            .parts
+            .spaces
+            .open(&entry)?
+            .read(|replica| replica.space().clone())?;
         let client = HostClient::new(&info.origin);
         let subscription = client.space_subscription(info.description.did, space);
         let mut status = subscription.status().await?.status;
@@ -380,7 +400,7 @@ impl<'a> Hosts<'a> {
         }
         // A description states the key of its own origin only, but can name any endpoint.
         let may_repin = origin_of(&node).as_ref() == Some(&info.origin);
-        self.shared.update_entry(&mut entry, |entry| {
+        self.parts.spaces.update_entry(space, |entry| {
             if may_repin {
                 entry.add_or_repin_node(&node);
             } else {
@@ -389,13 +409,10 @@ impl<'a> Hosts<'a> {
         })?;
         // List the host even if the account also subscribes there, since that may end.
         let nodes = (&[node][..], &entry.invited_nodes[..]);
-        memberships::save(
-            &mut self.shared.open_registry()?.lock(),
-            &keys,
-            None,
-            nodes,
-            UnixTime::now(),
-        )?;
+        self.parts
+            .spaces
+            .open_registry()?
+            .write(|registry| memberships::save(registry, &keys, None, nodes, UnixTime::now()))?;
         Ok(status)
     }
 
@@ -407,7 +424,7 @@ impl<'a> Hosts<'a> {
     /// [`ClientError`] if the account's registry cannot be read.
     pub async fn unused_quota(self) -> Result<Option<i128>> {
         let mut unused = Vec::new();
-        for host in AddressBook::new(self.shared).active_hosts()? {
+        for host in self.parts.addresses.active_hosts()? {
             let client = HostClient::new(&host.url);
             let subscription = client.subscription(host.host, host.subscription_key());
             if let Ok(response) = subscription.status().await
@@ -418,13 +435,6 @@ impl<'a> Hosts<'a> {
         }
         Ok(unused.into_iter().min())
     }
-}
-
-pub(super) fn parse_origin(url: &str) -> Result<String> {
-    origin(url).map_err(|source| ClientError::InvalidHostUrl {
-        url: url.to_owned(),
-        source,
-    })
 }
 
 /// Returns the record for an address that the account does not use yet. If the account uses or has

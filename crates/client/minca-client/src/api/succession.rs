@@ -1,28 +1,19 @@
 //! Founds, finds and joins the successor of a private space, and retires the old space (03 §2.7).
 //! `replica/succession.rs` explains how the successor is derived.
 
-use std::collections::BTreeSet;
-
 use clock::UnixTime;
 use minca_record::content_id::ContentId;
 use minca_record::derive::SpaceKey;
-use minca_sync::message::Holds;
 
-use super::host_notices::offline_error;
-use super::joining::Joining;
-use super::registry::record_membership;
-use super::shared::Shared;
-use super::sync::SpaceSync;
-use super::transfers::close_after_error;
-use super::{ClientError, Result, nodes_to_dial, parse_node_url};
-use crate::connection::{Connection, Options};
+use crate::components::Components;
 use crate::folder::entry::SpaceEntry;
 use crate::hosts::{links, retirements};
-use crate::identity::randomness::SystemRandomness;
+use crate::local::{nodes_to_dial, record_membership};
 use crate::replica::succession::{is_by_founder, successor_key, successor_of};
 use crate::replica::{Replica, mirrors};
+use crate::reports::Result;
 use crate::space::Space;
-use crate::storage::local_store::LocalStore;
+use crate::transfer::{fetch_access_history, offline_error};
 
 /// The search for a successor ends after this many spaces in a row of which no host or mirror knows. A host
 /// may have forgotten a space that it deleted, so one such space does not prove that the chain ends there.
@@ -60,26 +51,26 @@ enum Probe {
 /// Replaces a space by its successor. [`Manual::succession`](super::Manual::succession) returns it.
 #[derive(Clone, Copy, Debug)]
 pub struct Succession<'a> {
-    shared: &'a Shared,
+    parts: &'a Components,
 }
 
 impl<'a> Succession<'a> {
-    pub(super) fn new(shared: &'a Shared) -> Succession<'a> {
-        Succession { shared }
+    pub(super) fn new(parts: &'a Components) -> Succession<'a> {
+        Succession { parts }
     }
 
     /// Founds the successor of `old` with the same members and roles, or completes an interrupted attempt. This
     /// needs no network. All devices of the founder found the same space.
     ///
     /// # Errors
-    /// [`ClientError::Write`] if the account is not a founder or the old space's key must be changed first, or
+    /// [`ClientError::Write`](crate::ClientError::Write) if the account is not a founder or the old space's key must be changed first, or
     /// a local failure.
     pub fn found_successor(self, old: &Replica) -> Result<Replica> {
         let entry = self.successor_entry(old, successor_of(old.space())?)?;
         let id = entry.space.id();
-        self.shared.folder().mirror_successor(id);
-        Joining::new(self.shared).add_space(entry)?;
-        let mut replica = self.shared.open_exclusively(id)?;
+        self.parts.spaces.folder().mirror_successor(id);
+        self.parts.joining.add_space(entry)?;
+        let mut replica = self.parts.spaces.open_exclusively(id)?;
         replica.inheritance().inherit_access(old, UnixTime::now())?;
         Ok(replica)
     }
@@ -89,7 +80,7 @@ impl<'a> Succession<'a> {
     /// founder has signed, because former members can derive its id. Its contents may be incomplete.
     ///
     /// # Errors
-    /// [`ClientError`] for a local failure. An unreachable host is skipped.
+    /// A local failure. An unreachable host is skipped.
     pub async fn find_successor(
         self,
         old: &Replica,
@@ -97,19 +88,19 @@ impl<'a> Succession<'a> {
     ) -> Result<Option<Successor>> {
         let is_suspected = admission == Admission::Denied
             || old.has_named_successor()
-            || self.shared.folder().is_retired(old.space().id())?;
-        let mirrors = self.shared.folder().mirrors()?;
+            || self.parts.spaces.folder().is_retired(old.space().id())?;
+        let mirrors = self.parts.spaces.folder().mirrors()?;
         let mut blob_stores: Vec<_> = mirrors
             .iter()
             .map(|path| mirrors::blob_store(path))
             .collect();
         if is_suspected {
-            blob_stores.push(self.shared.folder().blob_store()?);
+            blob_stores.push(self.parts.spaces.folder().blob_store()?);
         }
         if blob_stores.is_empty() {
             return Ok(None);
         }
-        let mut nodes = nodes_to_dial(&self.shared.folder().space(old.space().id())?, old);
+        let mut nodes = nodes_to_dial(&self.parts.spaces.folder().space(old.space().id())?, old);
         nodes.retain(|_| is_suspected);
         let mut space = old.space().clone();
         let mut derived_key = space.current_key().cloned();
@@ -123,7 +114,7 @@ impl<'a> Succession<'a> {
             derived_key = derived_key.as_ref().map(successor_key);
             let id = space.id();
             let mut entry = self.successor_entry(old, space.clone())?;
-            let probe = if self.shared.folder().is_retired(id)? {
+            let probe = if self.parts.spaces.folder().is_retired(id)? {
                 Probe::Ended
             } else {
                 Box::pin(self.probe(&space, derived_key.as_ref(), &mut nodes)).await
@@ -172,17 +163,17 @@ impl<'a> Succession<'a> {
     /// lack records or the current key, so the caller must check its contents.
     ///
     /// # Errors
-    /// [`ClientError`] for a local failure.
+    /// A local failure.
     pub async fn join_successor(self, successor: Successor) -> Result<Replica> {
         let id = successor.entry.space.id();
-        self.shared.folder().mirror_successor(id);
-        Joining::new(self.shared).add_space(successor.entry)?;
-        Box::pin(SpaceSync::new(self.shared).sync(id, &[])).await?;
-        let mut replica = self.shared.open_exclusively(id)?;
+        self.parts.spaces.folder().mirror_successor(id);
+        self.parts.joining.add_space(successor.entry)?;
+        Box::pin(self.parts.syncer.sync(id, &[])).await?;
+        let mut replica = self.parts.spaces.open_exclusively(id)?;
         replica
             .inheritance()
             .learn_inherited_key(successor.derived_key.as_ref());
-        self.shared.folder().update_space(id, |entry| {
+        self.parts.spaces.folder().update_space(id, |entry| {
             for key in replica.space().space_keys() {
                 entry.space.add_key(key.clone());
             }
@@ -195,26 +186,25 @@ impl<'a> Succession<'a> {
     /// retain the space for their usual period (08 §11.2).
     ///
     /// # Errors
-    /// [`ClientError`] for a local failure.
+    /// A local failure.
     pub fn retire(self, space: ContentId) -> Result<()> {
-        if let Some(registry) = self.shared.registry()? {
-            let mut registry = registry.lock();
+        self.parts.spaces.update_registry(|registry| {
             let now = UnixTime::now();
-            for link in links::list(&registry, space) {
-                link.delete(&mut registry, now)?;
+            for link in links::list(registry, space) {
+                link.delete(registry, now)?;
             }
             // The other devices learn of the account's spaces only from the registry.
-            for entry in self.shared.user_spaces()? {
-                record_membership(&mut registry, &entry, None)?;
+            for entry in self.parts.spaces.user_spaces()? {
+                record_membership(registry, &entry, None)?;
             }
-            retirements::add(&mut registry, space, now)?;
-        }
-        Ok(self.shared.folder().retire_space(space)?)
+            Ok(retirements::add(registry, space, now)?)
+        })?;
+        Ok(self.parts.spaces.folder().retire_space(space)?)
     }
 
     /// Returns an entry for `successor` with the hosts of `old`.
     fn successor_entry(self, old: &Replica, successor: Space) -> Result<SpaceEntry> {
-        let old = self.shared.folder().space(old.space().id())?;
+        let old = self.parts.spaces.folder().space(old.space().id())?;
         Ok(SpaceEntry {
             invited_nodes: old.invited_nodes,
             ..SpaceEntry::new(successor, old.nodes)
@@ -234,7 +224,9 @@ impl<'a> Succession<'a> {
         }
         let mut probe = Probe::Unknown;
         for node in nodes.clone() {
-            match Box::pin(self.fetch_access_history(space.clone(), &node)).await {
+            let account = self.parts.spaces.folder().account();
+            let timeout = Some(self.parts.transfers.timeout());
+            match Box::pin(fetch_access_history(space.clone(), account, &node, timeout)).await {
                 Ok(replica) => {
                     let is_founded = replica
                         .store()
@@ -253,28 +245,5 @@ impl<'a> Succession<'a> {
             }
         }
         probe
-    }
-
-    async fn fetch_access_history(self, space: Space, node: &str) -> Result<Box<Replica>> {
-        let device = self
-            .shared
-            .folder()
-            .account()
-            .new_device(&mut SystemRandomness)?;
-        let store = LocalStore::in_memory();
-        let randomness = Box::new(SystemRandomness);
-        let holds = Holds::Only(BTreeSet::new());
-        let mut replica = Box::new(Replica::with_holds(space, device, store, randomness, holds));
-        let url = parse_node_url(node)?;
-        let opened = Box::pin(Connection::open(&url, &mut *replica, Options::default())).await;
-        let mut connection = opened.map_err(ClientError::from)?;
-        if let Err(error) = connection
-            .sync_until_level(&mut *replica, self.shared.timeout())
-            .await
-        {
-            return Err(close_after_error(connection, &mut *replica, error).await);
-        }
-        connection.close(&mut *replica).await;
-        Ok(replica)
     }
 }

@@ -7,15 +7,13 @@ use std::time::Duration;
 use clock::UnixTime;
 use minca_hosting::status::Status;
 
-use super::account_sync::AccountSync;
-use super::addresses::AddressBook;
-use super::host_notices::HostWarnings;
-use super::{ClientError, Hosts, Notice, Result};
+use super::subscription::Hosts;
 use crate::folder::entry::SpaceEntry;
 use crate::hosts::api::HostClient;
 use crate::hosts::passes::close_carry_space;
 use crate::hosts::registry::{RegisteredHost, keep_seed, remove_carrier, remove_host};
 use crate::hosts::{account_spaces, memberships};
+use crate::reports::{ClientError, Notice, Result};
 
 /// Requests are dated in seconds, and a host ignores a request that is identical to an earlier one.
 const REPEAT_DELAY: Duration = Duration::from_secs(1);
@@ -63,8 +61,8 @@ impl Hosts<'_> {
     /// [`ClientError::PaidTimeRemains`], [`ClientError::PaidTimeUnknown`] or
     /// [`ClientError::DetachFailed`]. The account keeps its addresses in these cases.
     pub async fn unsubscribe(self, url: &str, options: Unsubscribe) -> Result<Unsubscribed> {
-        let _lock = self.shared.lock_account().await;
-        let host = AddressBook::new(self.shared).host(url)?;
+        let _lock = self.parts.account.lock().await;
+        let host = self.parts.addresses.host(url)?;
         let remaining = self.remaining_addresses(url, options.addresses)?;
         let answering = Box::pin(self.first_answering(&remaining)).await;
         let successor = answering.or(remaining.first());
@@ -76,12 +74,12 @@ impl Hosts<'_> {
         }
         let mut leaving = vec![host.clone()];
         if options.addresses == Addresses::All {
-            let others = AddressBook::new(self.shared).hosts()?.into_iter();
+            let others = self.parts.addresses.hosts()?.into_iter();
             leaving.extend(others.filter(|other| other.host == host.host && other.url != host.url));
         }
         // Apps and earlier releases create a separate subscription for each address. Such a
         // subscription ends with its address, because nobody could cancel its payment afterwards.
-        let mut ending = AddressBook::new(self.shared).one_per_subscription(leaving.clone());
+        let mut ending = self.parts.addresses.one_per_subscription(leaving.clone());
         ending.retain(|left| {
             !remaining
                 .iter()
@@ -97,7 +95,7 @@ impl Hosts<'_> {
             for subscription in &ending {
                 match Box::pin(self.check_no_paid_time(&client, subscription)).await {
                     Err(error @ ClientError::PaidTimeUnknown(_)) if options.force => {
-                        self.shared.notify(Notice::Failed(error));
+                        self.parts.spaces.notify(Notice::Failed(error));
                     }
                     checked => checked?,
                 }
@@ -108,13 +106,17 @@ impl Hosts<'_> {
             match Box::pin(self.detach(&client, subscription)).await {
                 // The notice about deletion does not apply while another subscription hosts the spaces.
                 Ok(_) if successor.is_some() => {}
-                Ok(status) => HostWarnings::new(self.shared).report_warnings(&host.url, &status),
+                Ok(status) => self
+                    .parts
+                    .transfers
+                    .warnings()
+                    .report_warnings(&host.url, &status),
                 Err(error) => {
                     let error = ClientError::DetachFailed(Box::new(error));
                     if !options.force {
                         return Err(error);
                     }
-                    self.shared.notify(Notice::Failed(error));
+                    self.parts.spaces.notify(Notice::Failed(error));
                     is_unconfirmed = true;
                 }
             }
@@ -126,7 +128,7 @@ impl Hosts<'_> {
                 if !is_unconfirmed {
                     // If two devices subscribed concurrently, the carry space may also be attached to a
                     // second subscription.
-                    Box::pin(AccountSync::new(self.shared).close_unused_carry_spaces()).await?;
+                    Box::pin(self.parts.account.close_unused_carry_spaces()).await?;
                 }
             }
         }
@@ -147,11 +149,11 @@ impl Hosts<'_> {
         url: &str,
         addresses: Addresses,
     ) -> Result<Vec<RegisteredHost>> {
-        let host = AddressBook::new(self.shared).host(url)?;
+        let host = self.parts.addresses.host(url)?;
         if addresses == Addresses::All {
             return Ok(Vec::new());
         }
-        let mut others = AddressBook::new(self.shared).hosts()?;
+        let mut others = self.parts.addresses.hosts()?;
         others.retain(|other| {
             let is_shared = other.has_same_subscription(&host) && other.last_status().is_some();
             other.host == host.host && other.url != host.url && (is_shared || other.is_carrying())
@@ -170,30 +172,26 @@ impl Hosts<'_> {
         url: &str,
         addresses: Addresses,
     ) -> Result<(String, Vec<SpaceEntry>)> {
-        let host = AddressBook::new(self.shared).host(url)?;
-        let node = AddressBook::new(self.shared).endpoint(&host)?;
+        let host = self.parts.addresses.host(url)?;
+        let node = self.parts.addresses.endpoint(&host)?;
         if !self.remaining_addresses(url, addresses)?.is_empty() {
             return Ok((node, Vec::new()));
         }
-        let registry = self.shared.open_registry()?;
-        let registry = registry.lock();
-        let mut spaces = self.shared.user_spaces()?;
-        spaces.retain(|entry| {
-            let listed = memberships::find(&registry, entry.space.id(), UnixTime::now());
-            entry.is_synced_with(&node)
-                && !listed.is_some_and(|listed| listed.is_synced_with(&node))
-        });
+        let mut spaces = self.parts.spaces.user_spaces()?;
+        self.parts.spaces.open_registry()?.read(|registry| {
+            spaces.retain(|entry| {
+                let listed = memberships::find(registry, entry.space.id(), UnixTime::now());
+                entry.is_synced_with(&node)
+                    && !listed.is_some_and(|listed| listed.is_synced_with(&node))
+            })
+        })?;
         Ok((node, spaces))
     }
 
     /// Returns the first of `hosts` whose address answers with a signed status.
     async fn first_answering(self, hosts: &[RegisteredHost]) -> Option<&RegisteredHost> {
         for host in hosts {
-            if AccountSync::new(self.shared)
-                .host_status(host)
-                .await
-                .is_ok()
-            {
+            if self.parts.account.host_status(host).await.is_ok() {
                 return Some(host);
             }
         }
@@ -206,9 +204,7 @@ impl Hosts<'_> {
         let subscription = client.subscription(host.host, host.subscription_key());
         let response = subscription.status().await;
         let response = response.map_err(|error| {
-            ClientError::PaidTimeUnknown(Box::new(
-                AccountSync::new(self.shared).call_error(host, error),
-            ))
+            ClientError::PaidTimeUnknown(Box::new(self.parts.account.call_error(host, error)))
         })?;
         if response.status.paid_until > UnixTime::now().seconds() {
             return Err(ClientError::PaidTimeRemains(response.status.paid_until));
@@ -228,7 +224,7 @@ impl Hosts<'_> {
             response = subscription.detach().await;
         }
         let status = response
-            .map_err(|error| AccountSync::new(self.shared).call_error(host, error))?
+            .map_err(|error| self.parts.account.call_error(host, error))?
             .status;
         // Whoever forwards requests to the host can answer with a status that it saw earlier.
         let is_outdated = host.last_status().is_some_and(|known| status.at < known.at);
@@ -241,19 +237,20 @@ impl Hosts<'_> {
     /// Removes the address of `host`, and tells the account's other devices through `successor`.
     async fn leave_address(self, host: &RegisteredHost, successor: &RegisteredHost) -> Result<()> {
         // A device that syncs through a third address keeps it.
-        if AddressBook::new(self.shared).endpoint(host).ok() == host.node() {
-            AddressBook::new(self.shared)
+        if self.parts.addresses.endpoint(host).ok() == host.node() {
+            self.parts
+                .addresses
                 .replace_address(&successor.node().ok_or(ClientError::NoSyncEndpoint)?)?;
         }
         let now = UnixTime::now();
-        let account = self.shared.folder().account();
+        let account = self.parts.spaces.folder().account();
         let carry = account_spaces::carry_space(account, &host.host, host.generation)?.id();
-        let registry = self.shared.open_registry()?;
-        // Another device may be removing the successor's record, which has the only other copy of the seed.
-        keep_seed(&mut registry.lock(), &carry, successor, now)?;
-        remove_host(&mut registry.lock(), &host.url, now)?;
-        drop(registry);
-        Box::pin(AccountSync::new(self.shared).update_hosts()).await?;
+        self.parts.spaces.open_registry()?.write(|registry| {
+            // Another device may be removing the successor's record, which has the only other copy of the seed.
+            keep_seed(registry, &carry, successor, now)?;
+            remove_host(registry, &host.url, now)
+        })?;
+        Box::pin(self.parts.account.update_hosts()).await?;
         Ok(())
     }
 
@@ -266,24 +263,26 @@ impl Hosts<'_> {
         reached: &RegisteredHost,
     ) -> Result<()> {
         let now = UnixTime::now();
-        let account = self.shared.folder().account();
+        let account = self.parts.spaces.folder().account();
         let carry = account_spaces::carry_space(account, &host.host, host.generation)?.id();
-        if let Ok(node) = AddressBook::new(self.shared).endpoint(host) {
+        if let Ok(node) = self.parts.addresses.endpoint(host) {
             if addresses.len() > 1 {
-                AddressBook::new(self.shared)
+                self.parts
+                    .addresses
                     .replace_address(reached.node().as_ref().unwrap_or(&node))?;
             }
-            let entry = self.shared.carry_entry(host, &node)?;
-            close_carry_space(&mut self.shared.open(&entry)?.lock(), now)?;
-            AddressBook::new(self.shared).remove_node_from_spaces(&node)?;
+            let entry = self.parts.spaces.carry_entry(host, &node)?;
+            self.parts
+                .spaces
+                .open(&entry)?
+                .write(|carry| close_carry_space(carry, now))?;
+            self.parts.addresses.remove_node_from_spaces(&node)?;
         }
-        let registry = self.shared.open_registry()?;
-        let mut registry = registry.lock();
-        keep_seed(&mut registry, &carry, host, now)?;
-        remove_carrier(&mut registry, &carry, now)?;
-        for address in addresses.iter().rev() {
-            remove_host(&mut registry, &address.url, now)?;
-        }
-        Ok(())
+        self.parts.spaces.open_registry()?.write(|registry| {
+            keep_seed(registry, &carry, host, now)?;
+            remove_carrier(registry, &carry, now)?;
+            let mut addresses = addresses.iter().rev();
+            addresses.try_for_each(|address| remove_host(registry, &address.url, now).map(drop))
+        })
     }
 }

@@ -36,7 +36,7 @@ pub enum MailboxError {
 }
 
 /// Returns the relay that a host runs at the root of its sync endpoint's origin.
-pub fn relay_of(node: &str) -> Option<RelayUrl> {
+pub(crate) fn relay_of(node: &str) -> Option<RelayUrl> {
     let node = NodeUrl::parse_user_input(node).ok()?;
     let (scheme, rest) = node.address().split_once("://")?;
     let authority = rest.split(['/', '?']).next()?;

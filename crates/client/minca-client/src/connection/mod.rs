@@ -6,11 +6,11 @@ pub(crate) mod audit;
 mod dial;
 mod error;
 mod files;
-pub mod mailbox;
+pub(crate) mod mailbox;
 mod polling;
 pub(crate) mod proxy;
-pub mod push_only;
-pub mod reconnect;
+pub(crate) mod push_only;
+pub(crate) mod reconnect;
 mod stream;
 mod sync_clock;
 
@@ -59,10 +59,7 @@ const HELLO_RETRY_INTERVAL: Duration = Duration::from_secs(2);
 const PING_AFTER: Duration = Duration::from_secs(37);
 const MAX_SILENCE: Duration = Duration::from_secs(55);
 
-/// More new versions than this are announced by a hello, so that they are sent in batches.
-pub(crate) const MAX_PUSHED_VERSIONS: usize = 256;
-
-/// This many bytes of an incomplete message within [`HELLO_RETRY_INTERVAL`] count as progress. Pings have fewer.
+/// This many bytes of a message count as progress if it takes longer than [`HELLO_RETRY_INTERVAL`]. Pings have fewer.
 const MIN_PROGRESS_BYTES: u64 = 1024;
 
 /// How long to wait for the host's close frame after sending ours (04 §4).
@@ -123,8 +120,10 @@ pub struct Connection {
     opened_at: Instant,
     clock: SyncClock,
     last_received_at: Instant,
-    /// When versions last arrived or were acknowledged.
+    /// When versions last arrived or were acknowledged, or a part of a long message arrived.
     progress_at: Instant,
+    /// The socket's count of received bytes at the last message or progress.
+    counted_bytes: u64,
     /// The time spent waiting since the last byte from the host.
     silence: Duration,
     observer: Option<Observer>,
@@ -164,8 +163,6 @@ impl Connection {
                 "cannot connect to a host"
             )
         })?;
-        // The first hello covers these versions.
-        replica.take_unsent();
         Ok(Connection::start(
             handshake,
             &mut replica.replica(),
@@ -238,6 +235,7 @@ impl Connection {
             observer,
             fetch_results: HashMap::new(),
             progress_at: Instant::now(),
+            counted_bytes: 0,
             wait: None,
             ping: None,
             next_tick_at: Instant::now(),
@@ -272,11 +270,9 @@ impl Connection {
         // This call counts the silence itself.
         self.wait = None;
         loop {
-            let unsent = replica.take_unsent();
             {
-                let mut replica = replica.replica();
+                let replica = replica.replica();
                 self.check_replica(&replica)?;
-                self.queue_versions(&mut replica, &unsent);
                 if done(&replica) {
                     return Ok(());
                 }
@@ -323,7 +319,7 @@ impl Connection {
     /// Fails if another user of the replica has ended this connection. After a failed write, the replica has
     /// versions that are not on disk, and those must not reach a peer.
     fn check_replica(&self, replica: &Replica) -> Result<(), ConnectionError> {
-        replica.store().check_usable()?;
+        replica.store().checked(())?;
         if self.is_key_replaced(replica) {
             return Err(ConnectionError::KeyReplaced);
         }
@@ -358,7 +354,6 @@ impl Connection {
         self.progress_at = Instant::now();
         loop {
             let remaining = timeout.saturating_sub(self.progress_at.elapsed());
-            let received = self.socket.get_ref().received;
             let has_ended = |replica: &Replica| {
                 let status = replica.sync().status(&node);
                 matches!(status, SyncStatus::Level | SyncStatus::NotHeld)
@@ -368,17 +363,13 @@ impl Connection {
                 .await
             {
                 Err(ConnectionError::TimedOut { status, .. }) => {
-                    let is_quiet = self.last_received_at.elapsed() >= HELLO_RETRY_INTERVAL;
-                    if is_quiet && self.socket.get_ref().received >= received + MIN_PROGRESS_BYTES {
-                        self.progress_at = Instant::now();
-                    }
                     if self.progress_at.elapsed() >= timeout {
                         return Err(ConnectionError::TimedOut {
                             elapsed: timeout,
                             status,
                         });
                     }
-                    if is_quiet {
+                    if self.is_quiet() {
                         self.send_hello(&mut replica.replica());
                     }
                 }
@@ -386,6 +377,15 @@ impl Connection {
                 Ok(()) => return self.check_holds(&replica.replica()),
             }
         }
+    }
+
+    /// Returns when the exchange of versions last advanced, or when the connection opened.
+    pub(crate) fn progress_at(&self) -> Instant {
+        self.progress_at
+    }
+
+    fn is_quiet(&self) -> bool {
+        self.last_received_at.elapsed() >= HELLO_RETRY_INTERVAL
     }
 
     /// Fails with [`ConnectionError::NotHeld`] if the status is [`SyncStatus::NotHeld`].
@@ -435,8 +435,13 @@ impl Connection {
     }
 
     /// Closes the connection with code `1000` and waits briefly for the host's close frame.
-    pub async fn close(mut self, replica: &mut dyn ReplicaAccess) {
+    pub async fn close(self, replica: &mut dyn ReplicaAccess) {
         replica.replica().on_disconnected(self.node);
+        self.close_socket().await;
+    }
+
+    /// Like [`close`](Connection::close), for a caller that tells the replica itself.
+    pub(crate) async fn close_socket(mut self) {
         let frame = CloseFrame {
             code: CloseCode::Normal,
             reason: "".into(),
@@ -503,7 +508,15 @@ impl Connection {
             } else if let Poll::Ready(Err(error)) = self.socket.poll_flush_unpin(context) {
                 return Poll::Ready(Err(error.into()));
             }
-            match self.socket.poll_next_unpin(context) {
+            let next = self.socket.poll_next_unpin(context);
+            let received = self.socket.get_ref().received;
+            if next.is_ready() {
+                self.counted_bytes = received;
+            } else if received >= self.counted_bytes + MIN_PROGRESS_BYTES && self.is_quiet() {
+                self.counted_bytes = received;
+                self.progress_at = Instant::now();
+            }
+            match next {
                 Poll::Pending if is_serving => {}
                 other => return other.map(message_or_error),
             }

@@ -11,8 +11,11 @@ use tokio_tungstenite::tungstenite::Message;
 
 use super::error::MAX_QUEUED_BYTES;
 use super::sync_clock::TICK_INTERVAL;
-use super::{Connection, ConnectionError, MAX_PUSHED_VERSIONS, MAX_SILENCE, PING_AFTER};
+use super::{Connection, ConnectionError, MAX_SILENCE, PING_AFTER};
 use crate::replica::Replica;
+
+/// More new versions than this are sent in batches.
+const MAX_PUSHED_VERSIONS: usize = 256;
 
 const PING_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -84,7 +87,8 @@ impl Connection {
     /// Queues versions that this device wrote (05 §7).
     pub(crate) fn queue_versions(&mut self, replica: &mut Replica, versions: &[Version]) {
         if versions.len() > MAX_PUSHED_VERSIONS || versions.iter().any(Version::is_stub) {
-            return self.announce(replica);
+            let effects = replica.sync_mut().push_batches(versions);
+            return self.apply_effects(effects);
         }
         for version in versions {
             let effects = replica.push(version);

@@ -183,6 +183,7 @@ impl DataFolder {
             return Err(FolderError::WrongSecret);
         }
         let folder = MemberFolder::new(self, summary, account)?;
+        folder.disk()?.state.bind(&summary.path(&self.root))?;
         // A read-only folder can still be read.
         if let Err(error) = self.complete_layout(summary) {
             self.warnings
@@ -218,8 +219,25 @@ impl DataFolder {
         let folder = MemberFolder::new(self, &summary, account)?;
         // The account exists once its vault does.
         folder.set_passphrase(passphrase)?;
+        folder.disk()?.state.bind(&summary.path(&self.root))?;
         self.complete_layout(&summary)?;
         Ok(folder)
+    }
+
+    /// Fails if the state directory belongs to any account. Call this if the folder has none.
+    pub(crate) fn check_state_is_unused(&self) -> Result<(), FolderError> {
+        if !self.state.exists() {
+            return Ok(());
+        }
+        for name in Directory::new(&self.state).subdirectories()? {
+            let state = self.state.join(name);
+            // A crash during the creation of an account leaves a directory that is not bound.
+            if DeviceState::is_bound(&state) {
+                let folder = self.path.clone();
+                return Err(FolderError::MissingDataFolder { state, folder });
+            }
+        }
+        Ok(())
     }
 
     pub(super) fn state_of(&self, summary: &AccountSummary) -> PathBuf {

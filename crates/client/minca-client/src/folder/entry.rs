@@ -71,7 +71,7 @@ impl SpaceEntry {
     }
 
     /// Creates an entry for the space of a validated invitation.
-    pub fn from_invitation(invitation: minca_access::Invitation) -> SpaceEntry {
+    pub(crate) fn from_invitation(invitation: minca_access::Invitation) -> SpaceEntry {
         let nodes = invitation.nodes.iter();
         let nodes = nodes.filter_map(|url| Some(pinned_url(url, url.pin()?)));
         SpaceEntry {
@@ -85,7 +85,7 @@ impl SpaceEntry {
     }
 
     /// Returns whether the space is synced with `node`.
-    pub fn is_synced_with(&self, node: &str) -> bool {
+    pub(crate) fn is_synced_with(&self, node: &str) -> bool {
         self.nodes.iter().any(|known| is_same_node(known, node))
     }
 

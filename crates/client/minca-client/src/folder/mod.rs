@@ -14,7 +14,7 @@
 
 mod accounts;
 mod data_folder;
-pub mod entry;
+pub(crate) mod entry;
 mod migration;
 mod mirror_list;
 mod monitor;
@@ -104,6 +104,17 @@ pub enum FolderError {
         state: PathBuf,
         /// The account's directory in the other data folder.
         other: PathBuf,
+    },
+    /// The state directory belongs to an account that the data folder lacks, as during an unfinished restore.
+    #[error(
+        "{state} belongs to an account that {folder} lacks: restore that folder, or move the state directory away \
+         to create a new account"
+    )]
+    MissingDataFolder {
+        /// The account's state directory.
+        state: PathBuf,
+        /// The data folder.
+        folder: PathBuf,
     },
     /// Another process has locked the state directory.
     #[error(
@@ -199,7 +210,6 @@ impl MemberFolder {
     ) -> Result<MemberFolder, FolderError> {
         let key = LocalKey::new(&account);
         let state = DeviceState::open(data.state_of(summary), key.clone(), &data.warnings)?;
-        state.bind(&summary.path(&data.root))?;
         let device_key = match state.device_key()? {
             Some(key) => key,
             None => new_device_key(&account, &state, &mut SystemRandomness)?,

@@ -124,6 +124,11 @@ impl DeviceState {
         })
     }
 
+    /// Returns whether the state directory at `path` was ever [bound](DeviceState::bind) to an account.
+    pub(super) fn is_bound(path: &Path) -> bool {
+        path.join(FOLDER).exists()
+    }
+
     /// Returns the spaces that have local data.
     pub(super) fn local_spaces(&self) -> Result<BTreeSet<ContentId>, StorageError> {
         let mut ids = space_directories(&self.path)?;
@@ -245,12 +250,9 @@ impl DeviceState {
         let mut writer = writer(&self.path, id, device)?;
         if self.changed_at(id)?.is_some() {
             let store = LocalStore::open_space(&self.database, id)?;
-            let signers = store.lines().signers();
-            store.check_usable()?;
-            let has_written = signers
-                .iter()
-                .any(|signer| signer.key == device.to_string());
-            writer.release(has_written.then_some(device))?;
+            let mut signers = store.lines().signers().into_iter();
+            let has_written = signers.any(|signer| signer.key == device.to_string());
+            writer.release(store.checked(has_written)?.into_inner().then_some(device))?;
             store.delete()?;
         } else {
             writer.release(None)?;

@@ -104,7 +104,10 @@ pub(crate) fn copy_to_carry_space(
     for original in originals.filter(|version| version.collection() == LINKS) {
         let record = registry.record(original.key());
         let body = record.and_then(|record| record.body.as_object().cloned());
-        let body = body.map(Value::from);
+        let body = registry
+            .store()
+            .checked(body.map(Value::from))?
+            .into_inner();
         written.extend(carry_space.write_if_changed(LINKS, original.key(), body, now)?);
     }
     Ok(written)

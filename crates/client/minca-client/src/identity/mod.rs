@@ -1,6 +1,6 @@
 //! Accounts, their devices, and the notes that let a device sign for its account (01 §2, §7.7).
 
-pub mod randomness;
+pub(crate) mod randomness;
 mod recovery_code;
 
 use std::fmt;

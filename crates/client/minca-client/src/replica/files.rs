@@ -135,7 +135,7 @@ impl FileTransfers<'_> {
     /// [`FileError`] if `content` cannot be read, or the file cannot be stored.
     pub fn add_file(&mut self, content: &mut dyn Read) -> Result<SealedFile, FileError> {
         seal_into(
-            self.replica.sync.files_mut(),
+            self.replica.sync.files().adder(),
             content,
             &mut *self.replica.randomness,
         )
@@ -185,13 +185,17 @@ impl FileTransfers<'_> {
     /// # Errors
     /// Any error of listing or deleting the files.
     pub fn remove_unreferenced_files(&mut self) -> io::Result<()> {
-        let files = self.replica.sync.files_mut();
-        for file in files.file_ids()? {
-            if !self.replica.store.references_file(&file) {
-                files.remove(&file)?;
-            }
+        let files = self.replica.sync.files().file_ids()?;
+        files
+            .iter()
+            .try_for_each(|file| self.remove_if_unreferenced(file))
+    }
+
+    pub(crate) fn remove_if_unreferenced(&mut self, file: &FileId) -> io::Result<()> {
+        if self.replica.store.references_file(file) {
+            return Ok(());
         }
-        Ok(())
+        self.replica.sync.files_mut().remove(file)
     }
 
     /// Starts fetching a file's missing chunks from a peer, limited to `chunks` if given. The fetch
@@ -266,7 +270,7 @@ impl FileTransfers<'_> {
 
     /// Asks a peer whether it has a file.
     /// [`peer_has_file`](crate::sync::SyncMachine::peer_has_file) reports the result.
-    pub fn probe_file(&mut self, peer: Did, reference: FileRef) -> Vec<Effect> {
+    pub(crate) fn probe_file(&mut self, peer: Did, reference: FileRef) -> Vec<Effect> {
         self.replica.sync.probe_file(peer, reference)
     }
 }

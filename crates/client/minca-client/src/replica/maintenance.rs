@@ -91,8 +91,9 @@ impl fmt::Display for MaintenanceEvent {
             MaintenanceEvent::ForkNotProven(error) => write!(f, "Could not prove a fork: {error}"),
             MaintenanceEvent::Rescued { keys } => write!(
                 f,
-                "Restored {} that a fork or an access change had hidden",
-                plural(keys.len(), "record")
+                "Restored {} that a fork or an access change had hidden: {}",
+                plural(keys.len(), "record"),
+                list_keys(keys)
             ),
             MaintenanceEvent::WritesWithdrawn { keys } => write!(
                 f,
@@ -114,10 +115,17 @@ impl fmt::Display for MaintenanceEvent {
             MaintenanceEvent::AccessChangeWithdrawn { collection, key } => write!(
                 f,
                 "A fork or another access change withdrew this device's change {key} in {collection}: repeat it if \
-                 necessary"
+                 necessary. A withdrawn join needs a new invite"
             ),
         }
     }
+}
+
+/// Returns the first few of `keys`, for a message.
+pub(crate) fn list_keys(keys: &[String]) -> String {
+    const MAX_LISTED: usize = 5;
+    let more = if keys.len() > MAX_LISTED { ", …" } else { "" };
+    keys[..keys.len().min(MAX_LISTED)].join(", ") + more
 }
 
 impl Maintenance {

@@ -4,7 +4,7 @@
 
 pub mod access;
 mod confirmations;
-pub mod cutoff;
+pub(crate) mod cutoff;
 mod edit;
 mod files;
 mod forks;
@@ -12,7 +12,7 @@ mod history;
 mod invitation;
 mod keys;
 mod maintenance;
-pub mod mirrors;
+pub(crate) mod mirrors;
 mod permissions;
 mod prepare;
 mod profiles;
@@ -33,6 +33,7 @@ pub(crate) use edit::derived_key;
 pub use files::{FileTransfers, Files, WriteFileError};
 pub use history::LossCause;
 pub use keys::{KeyWriter, Keys};
+pub(crate) use maintenance::list_keys;
 pub use maintenance::{Maintenance, MaintenanceEvent};
 pub use permissions::Action;
 pub use prepare::Drafter;
@@ -47,7 +48,7 @@ pub use succession::Inheritance;
 pub use validation::BodyError;
 pub use write::{Write, WriteError};
 
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 
 use clock::UnixTime;
 use minca_access::BOXES;
@@ -76,6 +77,10 @@ pub struct Replica {
     key_exposed: OnceLock<bool>,
     /// A reused key that the state directory does not yet record as retired.
     key_to_retire: Option<Did>,
+    /// The versions that this device has written while it was connected. `None` unless changes are tracked.
+    unsent: Option<Vec<ContentId>>,
+    /// Whether a mirror has added versions since the peers were last told.
+    has_unannounced: bool,
     /// `None` unless the replica was opened from a data folder.
     mirrors: Option<Box<mirrors::Mirrors>>,
     pub(crate) rescue_scope: Box<rescue::RescueScope>,
@@ -122,6 +127,8 @@ impl Replica {
             device_key_reused,
             key_exposed: OnceLock::new(),
             key_to_retire: None,
+            unsent: None,
+            has_unannounced: false,
             mirrors: None,
             rescue_scope: Box::default(),
         };
@@ -157,9 +164,24 @@ impl Replica {
         &self.store
     }
 
-    /// Starts to list the versions that are stored, for [`take_changes`](Replica::take_changes).
+    /// Starts to list the versions that are stored, for [`take_changes`](Replica::take_changes) and
+    /// [`take_unsent`](Replica::take_unsent).
     pub(crate) fn track_changes(&mut self) {
         self.store.track_changes();
+        self.unsent = Some(Vec::new());
+    }
+
+    /// Takes the versions that this device has written since the last call, while it was connected.
+    pub(crate) fn take_unsent(&mut self) -> Result<Vec<Version>, DatabaseError> {
+        self.store.commit()?;
+        let ids = self.unsent.iter_mut().flat_map(|ids| ids.drain(..));
+        let versions = ids.filter_map(|id| self.store.get(&id));
+        Ok(versions.map(Arc::unwrap_or_clone).collect())
+    }
+
+    /// Returns whether a mirror has added versions since the last call.
+    pub(crate) fn take_unannounced(&mut self) -> bool {
+        std::mem::take(&mut self.has_unannounced)
     }
 
     /// Takes the ids of the versions that were stored since the last call, in order.
@@ -207,6 +229,9 @@ impl Replica {
 
     /// Handles a new peer connection.
     pub fn on_connected(&mut self, peer: Did) -> Vec<Effect> {
+        // The first hello covers all versions.
+        self.unsent.iter_mut().for_each(Vec::clear);
+        self.has_unannounced = false;
         self.sync.on_connected(peer, &self.store)
     }
 
@@ -276,7 +301,7 @@ impl Replica {
 
     /// Switches to `device`. Every version that its key wrote in this space must be stored locally.
     /// The replica must then reconnect, because peers know it by the old key.
-    pub fn set_device(&mut self, device: Device) {
+    pub(crate) fn set_device(&mut self, device: Device) {
         self.device_key_reused = self.store.lines().has_foreign_version_by(&device.did());
         self.device = device;
         self.sync.reset_session(self.device.did());

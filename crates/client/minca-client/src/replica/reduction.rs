@@ -54,7 +54,7 @@ pub(crate) struct Preview {
 
 impl Reduction {
     /// Returns the account that loses access, if the reduction names one.
-    fn account(&self, own: Did) -> Option<Did> {
+    pub(crate) fn account(&self, own: Did) -> Option<Did> {
         match self {
             Reduction::Remove(account) | Reduction::Unassign(account, _) => Some(*account),
             Reduction::Leave | Reduction::StepDown => Some(own),
@@ -140,7 +140,6 @@ impl Reductions<'_> {
         }
         preview.ends_own_membership =
             replica.gatekeeper().history().is_member(&own) && !after.history().is_member(&own);
-        store.check_usable()?;
         Ok(preview)
     }
 

@@ -266,24 +266,63 @@ impl Replica {
         Ok(version)
     }
 
+    /// Like [`create`](Replica::create) for each of `bodies`, with one disk sync. A refused record does not stop the
+    /// others. `now` returns the time of each write.
+    pub(crate) fn create_all(
+        &mut self,
+        collection: &str,
+        bodies: &[Value],
+        mut now: impl FnMut() -> UnixTime,
+    ) -> Result<Vec<Result<Version, WriteError>>, WriteError> {
+        let mut results = Vec::new();
+        for body in bodies {
+            let write = Edit::from(body.clone()).into_write(self, collection, None);
+            let result = write.and_then(|write| self.drafter().prepare(write, now()));
+            match &result {
+                Ok(version) => self.stage_own(version.clone()),
+                Err(WriteError::KeyChangeDue) if results.is_empty() => {
+                    return Err(WriteError::KeyChangeDue);
+                }
+                Err(_) => {}
+            }
+            results.push(result);
+        }
+        self.commit_own()?;
+        Ok(results)
+    }
+
     /// Stores a version as this device's own, without validating it.
     ///
     /// # Errors
     /// [`DatabaseError`], after which the replica must be opened again.
     pub fn insert_own(&mut self, version: Version) -> Result<(), DatabaseError> {
+        self.stage_own(version);
+        self.commit_own()
+    }
+
+    fn stage_own(&mut self, version: Version) {
         // Tests may insert unsigned versions, which must not enter the history.
         let change =
             is_access_change(&version).then(|| self.gatekeeper().check(version.object().clone()));
         if version.collection() == BOXES {
             self.key_exposed.take();
         }
+        if let Some(unsent) = self.unsent.as_mut().filter(|_| self.sync.has_peers()) {
+            unsent.push(version.id());
+        }
         lost_edits::stage(&mut self.store, self.sync.gatekeeper(), version, true);
-        self.store.commit()?;
-        self.sync.remove_freed_files(&mut self.store);
-        if let Some(Ok(change)) = change {
+        // A new key must not be used, or saved in the folder, unless its change is durable.
+        if let Some(Ok(change)) = change
+            && self.store.commit().is_ok()
+        {
             self.gatekeeper().add_to_history(&change);
             self.key_writer().learn_keys();
         }
+    }
+
+    fn commit_own(&mut self) -> Result<(), DatabaseError> {
+        self.store.commit()?;
+        self.sync.remove_freed_files(&mut self.store);
         Ok(())
     }
 }

@@ -1,7 +1,7 @@
 //! A space's constitution and keys: founding, import and export as a card, and body encryption (03
 //! §1.3, §8.1). [`draft`] builds and signs the space's versions.
 
-pub mod draft;
+pub(crate) mod draft;
 
 use std::borrow::Cow;
 

@@ -149,6 +149,13 @@ pub enum SyncStatus {
     Level,
 }
 
+impl SyncStatus {
+    /// Returns whether this device has all of the peer's versions, and has sent all of its own.
+    pub(crate) fn has_all_versions(self) -> bool {
+        matches!(self, SyncStatus::Level | SyncStatus::Unacknowledged(_))
+    }
+}
+
 impl std::fmt::Display for SyncStatus {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {

@@ -55,7 +55,7 @@ pub enum Refusal {
 
 /// The gatekeeper's decision on a well-formed, correctly signed version.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Decision {
+pub(crate) enum Decision {
     /// Store the version, whether or not it stands.
     Accept,
     /// Keep the version pending.
@@ -71,7 +71,7 @@ pub enum Decision {
 
 /// A dependency of a pending version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Dependency {
+pub(crate) enum Dependency {
     /// The version with this id.
     Version(ContentId),
     /// Any access change, since it might mention the author's account.
@@ -106,7 +106,7 @@ impl Gatekeeper {
     }
 
     /// Returns the space mutably, to update its keys.
-    pub fn space_mut(&mut self) -> &mut Space {
+    pub(crate) fn space_mut(&mut self) -> &mut Space {
         self.refused_chains.get_mut().clear();
         &mut self.space
     }
@@ -136,7 +136,7 @@ impl Gatekeeper {
     }
 
     /// Judges a version that passed [`check`](Gatekeeper::check): steps 7 and 8 of 02 §9.
-    pub fn judge(&self, verified: &VerifiedVersion, store: &LocalStore) -> Decision {
+    pub(crate) fn judge(&self, verified: &VerifiedVersion, store: &LocalStore) -> Decision {
         let version = &verified.version;
         match check_chain(version, store) {
             Err(reason) => return Decision::Refuse(reason.into()),
@@ -179,7 +179,7 @@ impl Gatekeeper {
 
     /// Adds an accepted or locally written version to the history. Returns `true` if it is a new
     /// access change.
-    pub fn add_to_history(&self, verified: &VerifiedVersion) -> bool {
+    pub(crate) fn add_to_history(&self, verified: &VerifiedVersion) -> bool {
         match self.parse_event(verified) {
             Some(Ok(event)) => {
                 self.refused_chains.lock().clear();
@@ -191,7 +191,10 @@ impl Gatekeeper {
 
     /// Parses the access change in a version. Returns `None` if the version is not in an access
     /// collection.
-    pub fn parse_event(&self, verified: &VerifiedVersion) -> Option<Result<Event, EventError>> {
+    pub(crate) fn parse_event(
+        &self,
+        verified: &VerifiedVersion,
+    ) -> Option<Result<Event, EventError>> {
         is_access_change(&verified.version).then(|| parse_event(verified, self.space.id()))
     }
 
@@ -298,7 +301,7 @@ impl Gatekeeper {
     ///
     /// # Errors
     /// The reason, if the version is refused.
-    pub fn judge_record(
+    pub(crate) fn judge_record(
         &self,
         version: &Version,
         root: &Did,

@@ -12,7 +12,7 @@
 mod context;
 mod event;
 mod files;
-pub mod gatekeeper;
+pub(crate) mod gatekeeper;
 mod ingest;
 pub(crate) mod lost_edits;
 mod pending;
@@ -93,7 +93,7 @@ impl SyncMachine {
     }
 
     /// Switches to a new session DID and discards all peers and pending versions.
-    pub fn reset_session(&mut self, did: Did) {
+    pub(crate) fn reset_session(&mut self, did: Did) {
         self.did = did;
         self.author = did.to_string();
         self.peers.clear();
@@ -107,7 +107,7 @@ impl SyncMachine {
     }
 
     /// Returns the gatekeeper mutably.
-    pub fn gatekeeper_mut(&mut self) -> &mut Gatekeeper {
+    pub(crate) fn gatekeeper_mut(&mut self) -> &mut Gatekeeper {
         &mut self.gatekeeper
     }
 
@@ -154,10 +154,8 @@ impl SyncMachine {
             Err(error) => self.outbox.emit(Event::MessageDropped { from, error }),
             Ok(message) => self.dispatch(from, message, store)?,
         }
-        // After a failed query, the responses may be incomplete.
-        store.check_usable()?;
         self.remove_freed_files(store);
-        Ok(self.outbox.take())
+        Ok(store.checked(self.outbox.take())?.into_inner())
     }
 
     /// Ingests versions from a mirror, with this device as their sender. Returns only events: a
@@ -178,9 +176,8 @@ impl SyncMachine {
         Ok(effects)
     }
 
-    /// Returns the status with each connected peer.
-    pub(crate) fn peer_statuses(&self) -> impl Iterator<Item = SyncStatus> {
-        self.peers.keys().map(|peer| self.status(peer))
+    pub(crate) fn has_peers(&self) -> bool {
+        !self.peers.is_empty()
     }
 
     /// Returns whether a version is waiting for a dependency.
@@ -197,6 +194,12 @@ impl SyncMachine {
                     .send(*to, |out| write_push_update(out, &encoded));
             }
         }
+        self.outbox.take()
+    }
+
+    /// Like [`push`](SyncMachine::push), for many versions, which may be stubs (05 §6.3).
+    pub(crate) fn push_batches(&mut self, versions: &[Version]) -> Vec<Effect> {
+        self.for_each_peer(|peer, cx| peer.records.push_batches(versions, cx));
         self.outbox.take()
     }
 
@@ -219,7 +222,7 @@ impl SyncMachine {
     }
 
     /// Halves the size of outgoing batches, as required after close code `1009` (04 §8).
-    pub fn reduce_message_size(&mut self) {
+    pub(crate) fn reduce_message_size(&mut self) {
         self.max_batch_bytes = (self.max_batch_bytes / 2).max(MIN_BATCH_BYTES);
     }
 
@@ -244,6 +247,17 @@ impl SyncMachine {
     pub(crate) fn unacknowledged_count(&self, peer: &Did) -> usize {
         let peer = self.peers.get(peer);
         peer.map_or(0, |peer| peer.records.unacknowledged_count())
+    }
+
+    /// Marks the versions that a peer has yet to acknowledge, in place of those that were marked.
+    pub(crate) fn mark_unacknowledged(&mut self, peer: Did) {
+        self.with_peer(peer, |peer, _| peer.records.mark());
+    }
+
+    /// Returns the number of marked versions that a peer has yet to acknowledge.
+    pub(crate) fn marked_count(&self, peer: &Did) -> usize {
+        let peer = self.peers.get(peer);
+        peer.map_or(0, |peer| peer.records.marked_count())
     }
 
     /// Returns whether a request to a peer is open or queued, so that [`tick`](SyncMachine::tick) has work.
@@ -318,34 +332,51 @@ impl SyncMachine {
 
     /// Returns whether a file is being fetched from a host that limits the rate. Such a download
     /// may make no progress for minutes.
-    pub fn is_fetch_slowed(&self, from: &Did, file: &FileId) -> bool {
+    pub(crate) fn is_fetch_slowed(&self, from: &Did, file: &FileId) -> bool {
         (self.peers.get(from)).is_some_and(|peer| peer.downloads.is_slowed(file))
     }
 
     /// Asks a peer whether it has a complete file, unless a probe is already in flight. Hosts and
     /// this client serve the chunk list only for complete files.
-    pub fn probe_file(&mut self, peer: Did, reference: FileRef) -> Vec<Effect> {
+    pub(crate) fn probe_file(&mut self, peer: Did, reference: FileRef) -> Vec<Effect> {
         self.with_peer(peer, |peer, cx| peer.probes.start(reference, cx));
         self.outbox.take()
     }
 
     /// Returns whether a [probe](SyncMachine::probe_file) on this connection found the file at the
     /// peer.
-    pub fn peer_has_file(&self, peer: &Did, file: &FileId) -> bool {
+    pub(crate) fn peer_has_file(&self, peer: &Did, file: &FileId) -> bool {
         let peer = self.peers.get(peer);
         peer.is_some_and(|peer| peer.probes.is_available(file))
     }
 
     /// Returns whether the peer answered the latest [probe](SyncMachine::probe_file) of the file with
     /// "missing". A probe that timed out or was slowed proves nothing.
-    pub fn peer_lacks_file(&self, peer: &Did, file: &FileId) -> bool {
+    pub(crate) fn peer_lacks_file(&self, peer: &Did, file: &FileId) -> bool {
         let peer = self.peers.get(peer);
         peer.is_some_and(|peer| peer.probes.is_missing(file))
     }
 
     /// Returns whether a [probe](SyncMachine::probe_file) awaits the peer's answer.
-    pub fn is_probing(&self, peer: &Did) -> bool {
+    pub(crate) fn is_probing(&self, peer: &Did) -> bool {
         (self.peers.get(peer)).is_some_and(|peer| peer.probes.is_pending())
+    }
+
+    /// Like [`is_probing`](SyncMachine::is_probing), for one file.
+    pub(crate) fn is_probing_file(&self, peer: &Did, file: &FileId) -> bool {
+        (self.peers.get(peer)).is_some_and(|peer| peer.probes.is_pending_for(file))
+    }
+
+    /// Returns whether a peer has delivered a chunk on this connection.
+    pub(crate) fn has_fetched_chunk(&self, from: &Did) -> bool {
+        (self.peers.get(from)).is_some_and(|peer| peer.downloads.has_received_chunk())
+    }
+
+    /// Returns the sum of [`chunks_served`](SyncMachine::chunks_served) over all files.
+    pub(crate) fn total_chunks_served(&self, to: &Did) -> usize {
+        self.peers
+            .get(to)
+            .map_or(0, |peer| peer.uploads.total_served())
     }
 
     /// Returns the next message of file data for a peer. Call this only when no other message is
@@ -384,15 +415,15 @@ impl SyncMachine {
             return Ok(());
         };
         match message {
-            Message::Hello(hello) => peer.records.on_hello(hello, store, cx)?,
+            Message::Hello(hello) => peer.records.on_hello(hello, store, cx),
             Message::Reconcile(round) => records::respond_to_round(round, store, cx),
-            Message::Reconciled(response) => peer.records.on_reconciled(response, store, cx)?,
+            Message::Reconciled(response) => peer.records.on_reconciled(response, store, cx),
             Message::Want(want) => records::respond_to_want(&want, store, cx),
             Message::Versions(batch) => self.on_versions(from, batch.id, batch.versions, store)?,
             Message::PushUpdate(push) => {
                 self.on_versions(from, None, vec![push.version.into()], store)?
             }
-            Message::Stored(stored) => peer.records.on_stored(stored.ids, store, cx)?,
+            Message::Stored(stored) => peer.records.on_stored(stored.ids, store, cx),
             Message::WantFile(want) => peer.uploads.on_want_file(want, mode, store, cx),
             Message::File(data) if peer.downloads.expects(data.id, &data.file) => {
                 peer.downloads.on_file(data, cx)

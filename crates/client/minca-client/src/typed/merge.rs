@@ -3,13 +3,13 @@
 //! `stored` is the body. `before` is the body after a round trip through the type, and `after` is the edited
 //! value. A member that only `stored` has is unknown. A member that `before` has and `after` lacks was removed.
 
-use std::collections::{BTreeSet, HashMap, VecDeque};
+use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
 
 use minca_record::json::{Object, Text, Value};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::unknown::UnknownMembers;
+use super::unknown::Part;
 use super::{EncodeError, from_body, to_body};
 
 /// Returns the body that `T` reads as `after`, with the unknown members of `stored`.
@@ -24,11 +24,7 @@ pub(crate) fn merge_edit<T: Serialize + DeserializeOwned>(
     let read = |body: &Value| Some(sort_arrays(to_body(&from_body::<T>(body).ok()?).ok()?));
     let expected = read(after).ok_or(EncodeError::NotReadBack)?;
     let merge_checked = |stored: &Value, after: &Value| {
-        let unknown = UnknownMembers {
-            body: stored,
-            read: &read,
-        };
-        let merged = merge(stored, before, after, &unknown)?;
+        let merged = merge(&Part::whole(stored, &read), before, after)?;
         let is_read_back = read(&merged).as_ref() == Some(&expected);
         is_read_back
             .then_some(merged)
@@ -61,30 +57,25 @@ fn with_omitted_objects(stored: &Value, before: &Value, after: &Value) -> Value 
     result.into()
 }
 
-fn merge(
-    stored: &Value,
-    before: &Value,
-    after: &Value,
-    unknown: &UnknownMembers<'_>,
-) -> Result<Value, EncodeError> {
-    Ok(match (stored, before, after) {
+fn merge(part: &Part<'_>, before: &Value, after: &Value) -> Result<Value, EncodeError> {
+    Ok(match (part.value(), before, after) {
         (Value::Object(stored), Value::Object(before), Value::Object(after)) => {
-            merge_objects(stored, before, after, unknown)?.into()
+            merge_objects(part, stored, before, after)?.into()
         }
         (Value::Array(stored), Value::Array(before), Value::Array(after)) => {
-            merge_arrays(stored, before, after, unknown)?.into()
+            merge_arrays(part, stored, before, after)?.into()
         }
         // The type may have read the value inexactly, as an `f32` or a catch-all variant does.
-        _ if before == after => stored.clone(),
+        (stored, _, _) if before == after => stored.clone(),
         _ => after.clone(),
     })
 }
 
-fn merge_objects(
-    stored: &Object,
+fn merge_objects<'a>(
+    part: &Part<'a>,
+    stored: &'a Object,
     before: &Object,
     after: &Object,
-    unknown: &UnknownMembers<'_>,
 ) -> Result<Object, EncodeError> {
     let mut merged = stored.clone();
     for name in before.iter().filter_map(|(name, _)| name.as_str()) {
@@ -94,10 +85,10 @@ fn merge_objects(
     }
     for (name, new) in after.iter() {
         let value = match (stored.get_text(name), before.get_text(name)) {
-            (Some(stored), Some(old)) => merge(stored, old, new, unknown)?,
+            (Some(stored), Some(old)) => merge(&part.child(stored), old, new)?,
             // The type omits an object whose known members are empty. It may have unknown ones.
             (Some(stored @ Value::Object(_)), None) => {
-                merge(stored, &Object::new().into(), new, unknown)?
+                merge(&part.child(stored), &Object::new().into(), new)?
             }
             (None, Some(Value::Null)) if new.is_null() => continue,
             _ => new.clone(),
@@ -107,11 +98,11 @@ fn merge_objects(
     Ok(merged)
 }
 
-fn merge_arrays(
-    stored: &[Value],
+fn merge_arrays<'a>(
+    part: &Part<'a>,
+    stored: &'a [Value],
     before: &[Value],
     after: &[Value],
-    unknown: &UnknownMembers<'_>,
 ) -> Result<Vec<Value>, EncodeError> {
     // A set reorders its elements when it is read.
     let sources = match_elements(&known_parts(stored, before), before);
@@ -126,22 +117,32 @@ fn merge_arrays(
             && let Some(source) = sources[origin]
         {
             removed.remove(&source);
-            merged.push(merge(&stored[source], &before[origin], new, unknown)?);
+            merged.push(merge(&part.child(&stored[source]), &before[origin], new)?);
         } else {
             added.push(new);
             merged.push(new.clone());
         }
     }
     // A removal and an addition look the same as a change of one element.
-    for index in removed {
-        let origin = sources.iter().position(|source| *source == Some(index));
-        let known = origin.map(|origin| &before[origin]);
+    let known_parts = sources.iter().zip(before);
+    let known_parts: HashMap<usize, &Value> = known_parts
+        .filter_map(|(source, known)| Some(((*source)?, known)))
+        .collect();
+    let added_ids: HashSet<Vec<u8>> = added
+        .iter()
+        .copied()
+        .filter_map(id)
+        .map(Value::canonical)
+        .collect();
+    for index in removed.into_iter().filter(|_| !added.is_empty()) {
+        let known = known_parts.get(&index).copied();
         // An id counts only if it is stored and the type reads it.
-        let has_id = known.and_then(id).is_some();
-        if added
-            .iter()
-            .any(|new| !has_id || may_continue(&stored[index], new))
-            && unknown.any_in(&stored[index], known)
+        let stored_id = known
+            .and_then(id)
+            .and(id(&stored[index]))
+            .filter(|id| !id.is_null());
+        if stored_id.is_none_or(|id| added_ids.contains(&id.canonical()))
+            && part.child(&stored[index]).has_unknown_members(known)
         {
             return Err(EncodeError::AmbiguousElement);
         }
@@ -357,6 +358,8 @@ fn sort_arrays(value: Value) -> Value {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
     use serde::Deserialize;
     use serde_json::json;
 
@@ -385,6 +388,41 @@ mod tests {
             _ = kinds.remove(0)
         });
         assert_eq!(edited, json!(["Photo", "Song"]));
+    }
+
+    #[test]
+    fn replacing_a_list_with_omitted_members_takes_linear_work_and_keeps_unknown_members() {
+        static READS: AtomicUsize = AtomicUsize::new(0);
+        fn count_read<'de, D: serde::Deserializer<'de>>(input: D) -> Result<usize, D::Error> {
+            READS.fetch_add(1, Ordering::Relaxed);
+            usize::deserialize(input)
+        }
+        #[derive(Serialize, Deserialize)]
+        struct Point {
+            #[serde(deserialize_with = "count_read")]
+            x: usize,
+            #[serde(skip_serializing_if = "Option::is_none")]
+            pressure: Option<f64>,
+        }
+        let merge_points = |points: Vec<serde_json::Value>| {
+            let stored = to_body(&json!({ "points": points })).unwrap();
+            let mut value: HashMap<String, Vec<Point>> = from_body(&stored).unwrap();
+            let before = to_body(&value).unwrap();
+            let points = value.get_mut("points").unwrap();
+            points.pop();
+            points.iter_mut().for_each(|point| point.x += 10_000);
+            merge_edit::<HashMap<String, Vec<Point>>>(&stored, &before, &to_body(&value).unwrap())
+        };
+        let mut points: Vec<_> = (0..500)
+            .map(|x| json!({"x": x, "pressure": null}))
+            .collect();
+        merge_points(points.clone()).unwrap();
+        assert!(READS.load(Ordering::Relaxed) < 10 * points.len());
+        points[321]["tilt"] = json!(null);
+        assert!(matches!(
+            merge_points(points),
+            Err(EncodeError::AmbiguousElement)
+        ));
     }
 
     #[test]

@@ -134,3 +134,26 @@ const _: () = {
     is_error::<error::RecoveryCodeError>();
     is_error::<files::OpenError>();
 };
+
+#[test]
+fn no_account_is_created_beside_the_state_of_another() {
+    let root = tempfile::tempdir().unwrap();
+    let (data, away) = (root.path().join("data"), root.path().join("away"));
+    let account = Client::open_or_create(root.path(), None)
+        .unwrap()
+        .account()
+        .did();
+    std::fs::rename(&data, &away).unwrap();
+    let error = Client::open_or_create(root.path(), None).unwrap_err();
+    assert_eq!(error.kind(), minca_client::ErrorKind::Device);
+    assert!(error.to_string().contains("restore that folder"), "{error}");
+    assert!(!data.exists());
+    std::fs::rename(&away, &data).unwrap();
+    assert_eq!(
+        Client::open_or_create(root.path(), None)
+            .unwrap()
+            .account()
+            .did(),
+        account
+    );
+}

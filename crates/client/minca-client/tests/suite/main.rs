@@ -16,6 +16,7 @@ mod member_order;
 mod members;
 mod memory;
 mod replica;
+mod responsiveness;
 mod restore;
 mod support;
 mod tutorial;

@@ -74,7 +74,7 @@ impl FullDevice {
             rand::fill(&mut chunk[..]);
             Ok(chunk)
         });
-        let list = self.0.sync_mut().files_mut().add(&mut chunks).unwrap();
+        let list = self.0.sync_mut().files_mut().adder()(&mut chunks).unwrap();
         let id = list.id();
         let size = list.size();
         let file = FileRef { id, size };

@@ -93,11 +93,14 @@ async fn revoke(client: &Client, args: &RevokeArgs, out: Output<'_>) -> Result<(
     } else {
         space.inspect(|replica| warnings::for_revocation(replica, &key, &account))?
     };
+    let state = space.inspect(|replica| replica.gatekeeper().history().current())?;
+    let invites = warnings::for_open_invites(&state, "The lost device can admit a new member")
+        .filter(|_| !is_own_key);
     reduce.report(
         &space,
         &action,
         &reduced,
-        warning.into_iter().collect(),
+        warning.into_iter().chain(invites).collect(),
         out,
     )
 }

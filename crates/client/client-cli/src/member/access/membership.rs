@@ -29,7 +29,7 @@ pub(crate) struct LeaveArgs {
     /// Leave even if a host or mirror cannot be read, this device cannot send its writes, or the space may lose its
     /// last host, founder or member.
     #[arg(long)]
-    force: bool,
+    pub(crate) force: bool,
     #[command(flatten)]
     pub(crate) common: CommonArgs,
 }

@@ -27,8 +27,8 @@ pub(crate) struct ReduceArgs {
 /// [`ReduceArgs`] for a change that can also withdraw earlier writes.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct CutoffArgs {
-    /// Also withdraw everything that the account or key has written, and the members whom a key has invited. Without
-    /// --force, the command only says what that would be.
+    /// Also withdraw everything that the account or key has written, and the members whom a key has invited. If any
+    /// of that still counts, the command lists it and needs --force.
     #[arg(long)]
     without_cutoff: bool,
     #[command(flatten)]

@@ -52,16 +52,18 @@ pub(super) fn for_removal(state: &State, written: &[Version]) -> Vec<String> {
     {
         warnings.push("Closed the invite that the account joined with".to_owned());
     }
+    warnings.extend(for_open_invites(state, "The account can join again"));
+    warnings
+}
+
+/// Lists the open invites, with which the holder of a removed account or a revoked key could come back.
+pub(super) fn for_open_invites(state: &State, risk: &str) -> Option<String> {
     let open = state.invites.iter().filter(|(_, invite)| invite.open);
     let open: Vec<&str> = open.filter_map(|(key, _)| key.as_str()).collect();
-    if !open.is_empty() {
-        warnings.push(format!(
-            "The account can join again if it has an open invite. Close these with `{MEMBER} \
-             invite close`: {}",
-            open.join(", ")
-        ));
-    }
-    warnings
+    let list = open.join(", ");
+    (!open.is_empty()).then(|| {
+        format!("{risk} if it has an open invite. Close these with `{MEMBER} invite close`: {list}")
+    })
 }
 
 /// Warns if the last founder has stepped down.

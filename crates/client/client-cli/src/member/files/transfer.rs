@@ -7,10 +7,10 @@ use anyhow::{Error, Result, anyhow};
 
 use super::progress::FileProgress;
 use minca_client::Client;
-use minca_client::advanced::connection::reconnect::DisconnectReason;
+use minca_client::advanced::connection::DisconnectReason;
 use minca_client::advanced::connection::{Connection, ConnectionError, FetchError};
 use minca_client::advanced::replica::Replica;
-use minca_client::advanced::sync::SyncStatus;
+use minca_client::advanced::sync::{SyncStatus, TransferError};
 use minca_client::advanced::{Disconnection, Session, SessionEvent};
 use minca_client::files::SealedFile;
 
@@ -62,7 +62,8 @@ impl Transfer {
                     continue;
                 };
                 progress.start_connection();
-                let attempt = self.run_once(connection, replica, file, timeout, progress);
+                let attempt =
+                    self.run_once(target.client, connection, replica, file, timeout, progress);
                 match Box::pin(attempt).await {
                     Err(FetchError::Connection(error))
                         if !matches!(error, ConnectionError::TimedOut { .. }) =>
@@ -89,6 +90,7 @@ impl Transfer {
 
     async fn run_once(
         &self,
+        client: &Client,
         connection: &mut Connection,
         replica: &mut Replica,
         file: &SealedFile,
@@ -99,6 +101,25 @@ impl Transfer {
         let reference = file.reference;
         match self {
             Transfer::Upload => {
+                // An access change may have withdrawn the record, and the host then never fetches its file.
+                let has_versions = |replica: &Replica| {
+                    !matches!(
+                        replica.sync().status(&node),
+                        SyncStatus::NoHello | SyncStatus::InProgress
+                    )
+                };
+                match connection.drive(replica, timeout, has_versions).await {
+                    Ok(()) => {
+                        for restored in client.manual().maintain(replica).unwrap_or_default() {
+                            connection.push(replica, &restored).await?;
+                        }
+                    }
+                    Err(ConnectionError::TimedOut { .. }) => {}
+                    Err(error) => return Err(error.into()),
+                }
+                if !replica.files().complete_files().contains(&reference) {
+                    return Err(TransferError::Unreferenced.into());
+                }
                 let on_progress = |replica: &Replica| {
                     progress.update(replica.sync().chunks_served(&node, &reference.id));
                 };
@@ -143,6 +164,11 @@ fn give_up_or_wait(
 
 /// Replaces a timeout with a message that gives its likely cause.
 fn explain_timeout(error: FetchError) -> Error {
+    if matches!(error, FetchError::Transfer(TransferError::Unreferenced)) {
+        return anyhow!(
+            "the file's record was deleted or withdrawn: see `holdfast member lost list`"
+        );
+    }
     let FetchError::Connection(ConnectionError::TimedOut { elapsed, status }) = error else {
         return error.into();
     };

@@ -10,7 +10,7 @@ use super::{PayArgs, RemindArgs, SubscriptionArgs};
 use crate::member::args::SpaceSelector;
 use crate::member::output::{Output, escape_control};
 use crate::member::program::MEMBER;
-use minca_client::advanced::hosts::api::{HostClient, SubscriptionClient};
+use minca_client::advanced::hosts::{HostClient, SubscriptionClient};
 use minca_client::{Client, ClientError, HostInfo};
 
 pub(super) async fn pay(client: &Client, args: &PayArgs, out: Output<'_>) -> Result<()> {

@@ -13,7 +13,7 @@ use crate::member::hints::{explain, explain_warning};
 use crate::member::output::{Output, escape_control, print_json};
 use crate::member::program::MEMBER;
 use minca_client::Client;
-use minca_client::advanced::hosts::registry::RegisteredHost;
+use minca_client::advanced::hosts::RegisteredHost;
 use minca_client::subscription::{Addresses, HostNotice};
 use minca_hosting::allowances::Traffic;
 use minca_hosting::limits_report::LimitsReport;

@@ -15,7 +15,7 @@ use crate::member::hints::print_notices;
 use crate::member::output::{Output, display_name, escape_control};
 use crate::member::program::MEMBER;
 use crate::member::sync::print_space_summaries;
-use minca_client::advanced::hosts::api::CallError;
+use minca_client::advanced::hosts::CallError;
 use minca_client::subscription::Unsubscribe;
 use minca_client::{Client, ClientError, HostInfo};
 

@@ -8,9 +8,9 @@ use std::task::{Context, Poll, ready};
 use futures::{Stream, StreamExt};
 use serde::de::DeserializeOwned;
 
-use super::{Collection, Item, Unfit};
-use crate::api::Result;
-use crate::api::watchers::{Unread, Watcher};
+use super::Collection;
+use super::item::Item;
+use crate::reports::{Result, Unfit, Unread, Watcher};
 
 /// A change to a collection, by anyone including this app.
 #[derive(Clone, Debug, PartialEq)]
@@ -36,15 +36,18 @@ pub struct Changes<T> {
     watcher: Arc<Watcher>,
 }
 
-impl<T: DeserializeOwned> Changes<T> {
-    pub(super) fn new(collection: Collection<T>) -> Changes<T> {
-        let watcher = collection.space.watch(Arc::clone(&collection.name));
+impl<T: DeserializeOwned> Collection<T> {
+    /// Returns a stream of the collection's changes, which starts with [`Change::Reload`].
+    pub fn changes(&self) -> Changes<T> {
+        let watchers = self.space.parts().spaces.subscribers().watchers();
         Changes {
-            collection,
-            watcher,
+            collection: self.clone(),
+            watcher: watchers.watch(self.space.id(), Arc::clone(&self.name)),
         }
     }
+}
 
+impl<T: DeserializeOwned> Changes<T> {
     /// Waits for the next change. This is cancel-safe, so it can be a branch of `tokio::select!`.
     /// [`Change::Reload`] follows a local failure.
     pub async fn next(&mut self) -> Option<Result<Change<T>>> {

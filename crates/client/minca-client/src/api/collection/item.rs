@@ -1,6 +1,4 @@
-//! [`Item`], a record that was read as an app's type, and [`Unfit`], one that could not be.
-
-use std::fmt;
+//! [`Item`], a record that was read as an app's type.
 
 use clock::UnixTime;
 use minca_record::content_id::ContentId;
@@ -8,9 +6,9 @@ use minca_record::did::Did;
 use minca_record::json::{Object, Value};
 use minca_record::links;
 use serde::de::DeserializeOwned;
-use thiserror::Error;
 
 use crate::replica::Record;
+use crate::reports::{Unfit, UnfitReason};
 use crate::space::OpenedBody;
 use crate::storage::files::SealedFile;
 use crate::typed::from_body;
@@ -109,38 +107,4 @@ impl From<&Link> for Value {
     fn from(link: &Link) -> Value {
         Object::from([("rel", link.rel.as_str()), ("to", link.to.as_str())]).into()
     }
-}
-
-/// A record that cannot be read as the collection's type. `Display` and `Debug` show none of its content.
-#[derive(Clone, PartialEq, Error)]
-#[error("{reason}")]
-#[non_exhaustive]
-pub struct Unfit {
-    /// The untyped record.
-    pub record: Box<Record>,
-    /// Why it cannot be read.
-    pub reason: UnfitReason,
-}
-
-impl fmt::Debug for Unfit {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Unfit")
-            .field("reason", &self.reason.to_string())
-            .finish_non_exhaustive()
-    }
-}
-
-/// The reason that a record is [`Unfit`].
-#[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[non_exhaustive]
-pub enum UnfitReason {
-    /// The body has another shape. The field is serde's message, which may quote the body.
-    #[error("the record does not fit the type")]
-    Mismatch(String),
-    /// This device does not have the body. A sync may bring it.
-    #[error("this device does not have the record's content")]
-    Stub,
-    /// This device's keys do not decrypt the body. A sync may bring the key.
-    #[error("this device cannot decrypt the record")]
-    Unreadable,
 }

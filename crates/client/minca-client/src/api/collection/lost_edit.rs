@@ -4,9 +4,10 @@ use std::marker::PhantomData;
 
 use serde::de::DeserializeOwned;
 
-use super::{Item, Unfit};
-use crate::api::{Result, SpaceHandle};
+use super::item::Item;
+use crate::api::handle::SpaceHandle;
 use crate::replica::{LossCause, Record};
+use crate::reports::{Result, Unfit};
 use crate::space::OpenedBody;
 
 /// An edit or a delete that readers do not see, from [`Collection::lost_edits`](super::Collection::lost_edits).
@@ -23,9 +24,19 @@ pub struct LostEdit<T = serde_json::Value> {
     item_type: PhantomData<fn() -> T>,
 }
 
+impl SpaceHandle {
+    /// Returns the [lost edits](LostEdit) of all collections, oldest first. [`LostEdit::record`] has their content.
+    ///
+    /// # Errors
+    /// A local failure.
+    pub fn lost_edits(&self) -> Result<Vec<LostEdit>> {
+        LostEdit::list(self, |_| true)
+    }
+}
+
 impl<T: DeserializeOwned> LostEdit<T> {
     /// Returns the lost edits of the collections that `is_wanted` selects.
-    pub(in crate::api) fn list(
+    pub(super) fn list(
         space: &SpaceHandle,
         is_wanted: impl Fn(&str) -> bool,
     ) -> Result<Vec<LostEdit<T>>> {

@@ -19,12 +19,13 @@ use minca_record::record_key::{is_shared_key, owner_part};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::{Result, SpaceHandle};
+use super::handle::SpaceHandle;
 use crate::replica::{Edit, Record, Replica, Write, WriteError, derived_key};
+use crate::reports::{Result, Unfit};
 use crate::storage::files::SealedFile;
 use crate::typed::{EncodeError, from_body, merge_edit, to_body};
 pub use changes::{Change, Changes};
-pub use item::{Item, Link, Unfit, UnfitReason};
+pub use item::{Item, Link};
 pub use lost_edit::LostEdit;
 pub use query::{Cursor, Page, Query};
 
@@ -47,16 +48,20 @@ pub struct Collection<T> {
     value_type: PhantomData<fn() -> T>,
 }
 
-impl<T> Collection<T> {
-    pub(super) fn new(space: SpaceHandle, name: &str) -> Collection<T> {
+impl SpaceHandle {
+    /// Returns a collection whose records are read and written as `T`. The app chooses the name, such as
+    /// `app.note`. A collection needs no definition.
+    pub fn collection<T>(&self, name: &str) -> Collection<T> {
         Collection {
-            space,
+            space: self.clone(),
             name: name.into(),
             keeps_history: false,
             value_type: PhantomData,
         }
     }
+}
 
+impl<T> Collection<T> {
     /// Returns the collection's space.
     pub fn space(&self) -> &SpaceHandle {
         &self.space
@@ -162,16 +167,6 @@ impl<T: DeserializeOwned> Collection<T> {
     /// [`ClientError::Unfit`](crate::ClientError::Unfit) if the record cannot be read as `T`.
     pub fn get(&self, key: &str) -> Result<Option<Item<T>>> {
         Ok(self.record(key)?.map(Item::try_from).transpose()?)
-    }
-
-    /// Starts a query.
-    pub fn query(&self) -> Query<'_, T> {
-        Query::new(self)
-    }
-
-    /// Returns a stream of the collection's changes, which starts with [`Change::Reload`].
-    pub fn changes(&self) -> Changes<T> {
-        Changes::new(self.clone())
     }
 
     /// Returns the retained earlier versions of a record, latest first, even if the record is deleted. Versions are

@@ -8,9 +8,10 @@ use minca_record::record_key::is_record_key;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::{Collection, Item, Unfit};
-use crate::api::{ClientError, Result};
+use super::Collection;
+use super::item::Item;
 use crate::replica::{Order, Record, RecordRange};
+use crate::reports::{ClientError, Result, Unfit};
 
 /// The most records that are read while the space is locked.
 const BATCH_SIZE: usize = 256;
@@ -43,10 +44,11 @@ pub struct Page<T> {
     pub next: Option<Cursor>,
 }
 
-impl<'a, T: DeserializeOwned> Query<'a, T> {
-    pub(super) fn new(collection: &'a Collection<T>) -> Self {
+impl<T: DeserializeOwned> Collection<T> {
+    /// Starts a query.
+    pub fn query(&self) -> Query<'_, T> {
         Query {
-            collection,
+            collection: self,
             order: Order::Key,
             is_descending: false,
             after: None,
@@ -54,7 +56,9 @@ impl<'a, T: DeserializeOwned> Query<'a, T> {
             filters: Vec::new(),
         }
     }
+}
 
+impl<'a, T: DeserializeOwned> Query<'a, T> {
     /// Sets the order.
     pub fn order_by(mut self, order: Order) -> Self {
         self.order = order;

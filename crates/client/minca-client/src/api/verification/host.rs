@@ -8,20 +8,30 @@ use minca_record::did::Did;
 use minca_record::files::{ChunkList, FileRef, chunk_count};
 use minca_sync::message::{MAX_CHUNKS_PER_REPLY, MAX_IDS, Part, PartSelection};
 use parking_lot::Mutex;
+use thiserror::Error;
 
 use super::sample::{Sample, chunk_bytes};
 use super::{Loss, Progress, Report};
-use crate::api::Result;
-use crate::api::open_spaces::Claim;
-use crate::api::shared::Shared;
-use crate::api::transfers::{Transfers, close_after_error};
+use crate::components::Components;
 use crate::connection::Connection;
 use crate::connection::audit::{Audit, Inconclusive};
+use crate::local::Claim;
 use crate::replica::mirrors::is_valid_copy;
+use crate::reports::{ClientError, Result};
+use crate::transfer::{PassAge, Transfers, Visit, close_after_error};
+
+/// Why a check has ended early.
+#[derive(Debug, Error)]
+enum Unchecked {
+    #[error(transparent)]
+    Host(#[from] Inconclusive),
+    #[error(transparent)]
+    Device(#[from] ClientError),
+}
 
 /// The steps for one host. Each uses its own connection, and adds its findings to the report.
 pub(super) struct HostCheck<'a> {
-    shared: &'a Shared,
+    transfers: &'a Transfers,
     url: &'a str,
     replica: Claim,
     report: &'a mut Report,
@@ -29,13 +39,16 @@ pub(super) struct HostCheck<'a> {
 
 impl<'a> HostCheck<'a> {
     pub(super) async fn new(
-        shared: &'a Shared,
+        parts: &'a Components,
         url: &'a str,
         report: &'a mut Report,
     ) -> Result<HostCheck<'a>> {
-        let replica = shared.claim(&shared.folder().space(report.space)?).await?;
+        let replica = parts
+            .spaces
+            .claim(&parts.spaces.folder().space(report.space)?)
+            .await?;
         Ok(HostCheck {
-            shared,
+            transfers: &parts.transfers,
             url,
             replica,
             report,
@@ -45,11 +58,10 @@ impl<'a> HostCheck<'a> {
     /// Syncs the versions, and uploads the files that the host has not confirmed.
     pub(super) async fn sync(&mut self) -> Result<()> {
         let connection = self.connect().await?;
+        let node = connection.node();
         let files = self
             .replica
-            .lock()
-            .files()
-            .unconfirmed_files(&connection.node());
+            .read(|replica| replica.files().unconfirmed_files(&node))?;
         self.upload_and_close(connection, &files).await
     }
 
@@ -57,17 +69,18 @@ impl<'a> HostCheck<'a> {
     pub(super) async fn resend(&mut self, absent: &Sample) -> Result<()> {
         let mut connection = self.connect().await?;
         for (id, _) in &absent.versions {
-            let version = self.replica.lock().store().get(id);
+            let version = self.replica.read(|replica| replica.store().get(id))?;
             if let Some(version) = version
                 && let Err(error) = connection
-                    .resend(&mut self.replica, &version, self.shared.timeout())
+                    .resend(&mut self.replica, &version, self.transfers.timeout())
                     .await
             {
                 return Err(close_after_error(connection, &mut self.replica, error).await);
             }
         }
         let mut files: Vec<FileRef> = absent.chunks.keys().copied().collect();
-        files.retain(|file| self.replica.lock().sync().files().is_complete(&file.id));
+        self.replica
+            .read(|replica| files.retain(|file| replica.sync().files().is_complete(&file.id)))?;
         self.upload_and_close(connection, &files).await
     }
 
@@ -94,24 +107,27 @@ impl<'a> HostCheck<'a> {
 
     /// Connects, and syncs until the fingerprints match. A confirmed version that is sent again was lost.
     async fn connect(&mut self) -> Result<Connection> {
-        let mut entry = self.shared.folder().space(self.report.space)?;
-        let mut connection = Transfers::new(self.shared)
-            .connect(&mut entry, self.url, &mut self.replica)
-            .await?;
+        let visit = Visit::new(
+            self.transfers,
+            &self.replica,
+            self.url,
+            PassAge::Established,
+        );
+        let mut connection = visit.into_connection().await?;
         let node = connection.node();
-        let confirmed = self
-            .replica
-            .lock()
-            .store()
-            .confirmations()
-            .versions_where(|peers| peers.contains(&node));
+        let confirmed = self.replica.read(|replica| {
+            replica
+                .store()
+                .confirmations()
+                .versions_where(|peers| peers.contains(&node))
+        })?;
         let sent = Arc::new(Mutex::new(BTreeSet::new()));
         let observed = Arc::clone(&sent);
         connection.observe_uploads(move |id| {
             observed.lock().insert(id);
         });
         let synced = connection
-            .sync_until_level(&mut self.replica, self.shared.timeout())
+            .sync_until_level(&mut self.replica, self.transfers.timeout())
             .await;
         for id in sent.lock().iter() {
             if confirmed.binary_search(id).is_err() {
@@ -134,8 +150,9 @@ impl<'a> HostCheck<'a> {
         mut connection: Connection,
         files: &[FileRef],
     ) -> Result<()> {
-        let upload =
-            Transfers::new(self.shared).upload_files(&mut connection, &mut self.replica, files);
+        let upload = self
+            .transfers
+            .upload_files(&mut connection, &mut self.replica, files);
         if let Err(error) = upload.await {
             return Err(close_after_error(connection, &mut self.replica, error).await);
         }
@@ -148,9 +165,9 @@ impl<'a> HostCheck<'a> {
         connection: &mut Connection,
         sample: &Sample,
         progress: Progress<'_>,
-    ) -> Result<(), Inconclusive> {
+    ) -> Result<(), Unchecked> {
         let node = connection.node();
-        let mut audit = Audit::new(connection, self.shared.timeout());
+        let mut audit = Audit::new(connection, self.transfers.timeout());
         for batch in sample.versions.chunks(MAX_IDS) {
             let ids = batch.iter().map(|(id, _)| *id).collect();
             self.read_versions(&mut audit, ids).await?;
@@ -168,22 +185,23 @@ impl<'a> HostCheck<'a> {
         &mut self,
         audit: &mut Audit<'_>,
         mut ids: Vec<ContentId>,
-    ) -> Result<(), Inconclusive> {
+    ) -> Result<(), Unchecked> {
         while !ids.is_empty() {
             let mut copies = audit.versions(&mut self.replica, &ids).await?;
             copies.retain(|copy| ids.contains(&copy.id()));
             if copies.is_empty() {
                 self.report.lost.extend(ids.drain(..).map(Loss::Version));
             }
-            let replica = self.replica.lock();
-            for copy in copies {
-                ids.retain(|id| *id != copy.id());
-                if !is_valid_copy(&copy, replica.store()) {
-                    self.report.lost.insert(Loss::Version(copy.id()));
-                } else if copy.is_stub() && replica.needs_body(&copy.id()) {
-                    self.report.lost.insert(Loss::Body(copy.id()));
+            ids.retain(|id| copies.iter().all(|copy| copy.id() != *id));
+            self.replica.read(|replica| {
+                for copy in copies {
+                    if !is_valid_copy(&copy, replica.store()) {
+                        self.report.lost.insert(Loss::Version(copy.id()));
+                    } else if copy.is_stub() && replica.needs_body(&copy.id()) {
+                        self.report.lost.insert(Loss::Body(copy.id()));
+                    }
                 }
-            }
+            })?;
         }
         Ok(())
     }
@@ -195,7 +213,7 @@ impl<'a> HostCheck<'a> {
         file: FileRef,
         mut chunks: BTreeSet<u32>,
         progress: Progress<'_>,
-    ) -> Result<(), Inconclusive> {
+    ) -> Result<(), Unchecked> {
         let mut list = None;
         let needs_list = chunk_count(file.size) != Some(1);
         if needs_list {
@@ -226,13 +244,13 @@ impl<'a> HostCheck<'a> {
             }
         }
         if !chunks.is_empty() {
-            let replica = self.replica.lock();
-            let confirmations = replica.store().confirmations();
+            let id = ContentId::from_digest(*file.id.as_bytes());
+            let is_confirmed = self
+                .replica
+                .read(|replica| replica.store().confirmations().is_stored_by(&id, &node))?;
             // Serving the chunk list is how a host confirms a file.
-            self.report.add_absent_file(file, |id| {
-                list.is_some()
-                    || confirmations.is_stored_by(&ContentId::from_digest(*id.as_bytes()), &node)
-            });
+            self.report
+                .add_absent_file(file, list.is_some() || is_confirmed);
         }
         Ok(())
     }

@@ -4,9 +4,10 @@ use std::path::Path;
 
 use super::sample::{Sample, chunk_bytes};
 use super::{Loss, Progress, Report};
-use crate::api::open_spaces::SharedReplica;
+use crate::local::SharedReplica;
+use crate::replica::Replica;
 use crate::replica::mirrors::{blob_store, is_available, is_valid_copy, read_versions};
-use crate::storage::StorageError;
+use crate::reports::{ClientError, Result};
 use crate::storage::files::FileMirror;
 
 /// Reads all segments, and the chunks in `sample`.
@@ -35,11 +36,14 @@ fn read(
     sample: &Sample,
     report: &mut Report,
     progress: Progress<'_>,
-) -> Result<(), StorageError> {
-    replica.lock().sync_mirrors()?;
+) -> Result<()> {
+    replica.write(Replica::sync_mirrors)?;
     let root = blob_store(path);
     let stored = read_versions(&root.join(report.space), |copy| {
-        is_valid_copy(copy, replica.lock().store())
+        // After a failure, the next call on the replica fails too.
+        replica
+            .read(|replica| is_valid_copy(copy, replica.store()))
+            .unwrap_or(false)
     })?;
     for (id, size) in &sample.versions {
         report.lost.extend(match stored.get(id) {
@@ -50,7 +54,8 @@ fn read(
         progress(*size);
     }
     // Opening the space has already synced the mirror, which may have replaced what was lost.
-    let noticed = replica.lock().take_mirror_losses(path);
+    let noticed =
+        replica.write(|replica| Ok::<_, ClientError>(replica.take_mirror_losses(path)))?;
     for id in noticed.versions {
         if stored.contains_key(&id) && !report.lost.contains(&Loss::Body(id)) {
             report.repaired.insert(Loss::Version(id));
@@ -73,19 +78,20 @@ fn read(
                 .is_some_and(|list| files.chunk(list, *index).is_some())
         });
         if !is_intact && !report.lost.contains(&Loss::File(*file)) {
-            report.add_absent_file(*file, |id| {
-                list.is_some() || noticed.indexed_files.contains(id)
-            });
+            report.add_absent_file(
+                *file,
+                list.is_some() || noticed.indexed_files.contains(&file.id),
+            );
         }
     }
-    if replica.lock().lacks_card(path) {
+    if replica.read(|replica| replica.lacks_card(path))? {
         let cause = "the drive lacks this account's card, so the recovery code cannot restore it: sync while it is writable";
         report.not_checked = Some(cause.to_owned());
     }
     // A mirror need not keep the files of a space that has a successor.
-    if !replica.lock().mirrors_files() {
+    if !replica.read(Replica::mirrors_files)? {
         report.lost.retain(|loss| !matches!(loss, Loss::File(_)));
         report.unconfirmed.clear();
     }
-    replica.lock().sync_mirrors().map(drop)
+    replica.write(Replica::sync_mirrors).map(drop)
 }

@@ -13,13 +13,13 @@ use minca_record::files::FileRef;
 
 pub use report::{Loss, Place, Report};
 
-use super::account_sync::AccountSync;
-use super::download::Downloader;
-use super::open_spaces::SharedReplica;
-use super::shared::Shared;
-use super::transfers::PassAge;
-use super::{Client, Result, nodes_to_dial};
+use super::client::Client;
+use crate::components::Components;
 use crate::folder::entry::{Purpose, SpaceEntry, is_same_node};
+use crate::local::{SharedReplica, nodes_to_dial};
+use crate::replica::Replica;
+use crate::reports::Result;
+use crate::transfer::PassAge;
 use host::HostCheck;
 use sample::Sample;
 
@@ -57,7 +57,7 @@ pub enum Coverage {
 /// # Ok(()) }
 /// ```
 pub struct Verification<'a> {
-    shared: &'a Shared,
+    parts: &'a Components,
     spaces: Vec<SpacePlan>,
 }
 
@@ -80,32 +80,36 @@ impl Client {
         space: Option<ContentId>,
         coverage: Coverage,
     ) -> Result<Verification<'_>> {
-        let shared = self.shared();
+        let parts = self.parts();
         let mut plan = Verification {
-            shared,
+            parts,
             spaces: Vec::new(),
         };
         // The account's sync would resend the registry's lost versions without a report.
-        for entry in shared.folder().spaces()? {
+        for entry in parts.spaces.folder().spaces()? {
             if entry.purpose == Purpose::Registry {
                 Box::pin(plan.sync(entry, PassAge::Established)).await?;
             }
         }
-        let pass_age = AccountSync::new(shared).sync_account().await?;
-        let mut entries = shared.folder().spaces()?;
+        let pass_age = parts.account.sync_account().await?;
+        let mut entries = parts.spaces.folder().spaces()?;
         entries.retain(|entry| match entry.purpose {
             Purpose::Registry => true,
             Purpose::Records => space.is_none(),
             Purpose::Carry => false,
         });
-        entries.extend(space.map(|id| shared.folder().space(id)).transpose()?);
+        entries.extend(
+            space
+                .map(|id| parts.spaces.folder().space(id))
+                .transpose()?,
+        );
         for entry in entries {
             Box::pin(plan.sync(entry, pass_age)).await?;
         }
         for space in &mut plan.spaces {
-            let replica = space.replica.lock();
-            space.sample = Sample::of_space(&replica, coverage);
-            replica.store().check_usable()?;
+            space.sample = space
+                .replica
+                .read(|replica| Sample::of_space(replica, coverage))?;
         }
         Ok(plan)
     }
@@ -189,10 +193,10 @@ impl Verification<'_> {
     /// Syncs a space with each host, and adds it to the plan. The findings of an earlier sync are kept.
     async fn sync(&mut self, entry: SpaceEntry, pass_age: PassAge) -> Result<()> {
         let id = entry.space.id();
-        let replica = self.shared.open(&entry)?;
+        let replica = self.parts.spaces.open(&entry)?;
         let earlier = self.spaces.extract_if(.., |space| space.id == id);
         let earlier: Vec<Report> = earlier.flat_map(|space| space.reports).collect();
-        let urls = nodes_to_dial(&entry, &replica.lock());
+        let urls = replica.read(|replica| nodes_to_dial(&entry, replica))?;
         let mut reports = Vec::new();
         for url in urls {
             let known = earlier.iter().find(
@@ -204,7 +208,7 @@ impl Verification<'_> {
             for delay in ATTEMPT_DELAYS {
                 tokio::time::sleep(delay).await;
                 // The check connects again, and reports a failure that persists.
-                let synced = HostCheck::new(self.shared, &url, &mut report)
+                let synced = HostCheck::new(self.parts, &url, &mut report)
                     .await?
                     .sync()
                     .await;
@@ -216,7 +220,7 @@ impl Verification<'_> {
             }
             reports.push(report);
         }
-        for mirror in replica.lock().mirror_statuses() {
+        for mirror in replica.read(Replica::mirror_statuses)? {
             reports.push(Report::new(id, Place::Mirror(mirror.path)));
         }
         self.spaces.push(SpacePlan {
@@ -238,7 +242,7 @@ impl Verification<'_> {
         match report.place.clone() {
             Place::Mirror(path) => mirror::check(&replica, &path, sample, report, progress),
             Place::Host(url) => {
-                let checked = HostCheck::new(self.shared, &url, report)
+                let checked = HostCheck::new(self.parts, &url, report)
                     .await?
                     .check(sample, progress)
                     .await;
@@ -248,33 +252,34 @@ impl Verification<'_> {
             }
         }
         // Another member may have superseded or withdrawn a version since the sample was taken.
-        let replica = replica.lock();
-        let is_needed = |file: &FileRef| {
-            !replica
-                .files()
-                .standing_references(vec![file.id])
-                .is_empty()
-        };
-        report.unconfirmed.retain(is_needed);
-        report.lost.retain(|loss| match loss {
-            Loss::Version(_) => true,
-            Loss::Body(id) => replica.needs_body(id),
-            Loss::File(file) => is_needed(file),
-        });
-        Ok(replica.store().check_usable()?)
+        replica.read(|replica| {
+            let is_needed = |file: &FileRef| {
+                !replica
+                    .files()
+                    .standing_references(vec![file.id])
+                    .is_empty()
+            };
+            report.unconfirmed.retain(is_needed);
+            report.lost.retain(|loss| match loss {
+                Loss::Version(_) => true,
+                Loss::Body(id) => replica.needs_body(id),
+                Loss::File(file) => is_needed(file),
+            });
+        })
     }
 
     /// Ignores failed transfers, because the check that follows shows what remains.
     async fn resend(&self, absent: &Sample, report: &mut Report) -> Result<()> {
         for file in absent.chunks.keys() {
-            let _ = Downloader::new(self.shared)
-                .download_file(report.space, *file)
-                .await;
+            let _ = self.parts.single.download_file(report.space, *file).await;
         }
         match report.place.clone() {
-            Place::Mirror(_) => self.open(report.space)?.lock().recheck_mirrors(),
+            Place::Mirror(_) => self.open(report.space)?.write(|replica| -> Result<()> {
+                replica.recheck_mirrors();
+                Ok(())
+            })?,
             Place::Host(url) => {
-                let _ = HostCheck::new(self.shared, &url, report)
+                let _ = HostCheck::new(self.parts, &url, report)
                     .await?
                     .resend(absent)
                     .await;
@@ -284,7 +289,9 @@ impl Verification<'_> {
     }
 
     fn open(&self, space: ContentId) -> Result<SharedReplica> {
-        self.shared.open(&self.shared.folder().space(space)?)
+        self.parts
+            .spaces
+            .open(&self.parts.spaces.folder().space(space)?)
     }
 }
 

@@ -5,7 +5,7 @@ use std::fmt;
 use std::path::PathBuf;
 
 use minca_record::content_id::ContentId;
-use minca_record::files::{FileId, FileRef};
+use minca_record::files::FileRef;
 
 /// A host or a mirror.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -71,13 +71,9 @@ impl Report {
         self.lost.iter().copied().chain(unconfirmed).collect()
     }
 
-    /// Records a file that the place did not deliver. `was_stored` says whether the place once had a file.
-    pub(super) fn add_absent_file(
-        &mut self,
-        file: FileRef,
-        was_stored: impl FnOnce(&FileId) -> bool,
-    ) {
-        if was_stored(&file.id) {
+    /// Records a file that the place did not deliver. `was_stored` says whether the place once had it.
+    pub(super) fn add_absent_file(&mut self, file: FileRef, was_stored: bool) {
+        if was_stored {
             self.lost.insert(Loss::File(file));
         } else {
             self.unconfirmed.insert(file);

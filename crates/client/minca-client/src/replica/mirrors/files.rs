@@ -208,7 +208,7 @@ impl FileIndex {
             self.verified.remove(id);
             self.listed.remove(id);
         }
-        self.mirror.remove(writer, &ids)?;
+        self.mirror.remove(writer, store.checked(&ids[..])?)?;
         self.unreferenced.clear();
         Ok(ids)
     }

@@ -222,7 +222,6 @@ impl<'a> Import<'a> {
         if let gaps @ 1.. = store.lines().missing_predecessors() {
             self.problems.push(RestoreProblem::Gaps(gaps));
         }
-        store.check_usable()?;
         Ok(self.problems)
     }
 }

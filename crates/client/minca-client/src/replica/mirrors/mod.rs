@@ -281,9 +281,7 @@ impl Mirrors {
         let pulled = self.exchange(replica);
         replica.store.save_caches();
         replica.store.erase_dropped_bodies();
-        let pulled = pulled?;
-        replica.store.check_usable()?;
-        Ok(pulled)
+        Ok(replica.store.checked(pulled?)?.into_inner())
     }
 
     fn exchange(&mut self, replica: &mut Replica) -> Result<Vec<ContentId>, StorageError> {
@@ -428,8 +426,10 @@ impl Replica {
         let Some(mut mirrors) = self.mirrors.take() else {
             return Ok(Vec::new());
         };
+        let revision = self.store.revision();
         let result = mirrors.sync(self);
         self.mirrors = Some(mirrors);
+        self.has_unannounced |= self.store.revision() != revision;
         result
     }
 
@@ -440,6 +440,16 @@ impl Replica {
             .as_ref()
             .is_some_and(|mirrors| mirrors.all.len() > 1);
         has_extra && !self.has_named_successor()
+    }
+
+    /// Returns whether the last sync could read any extra mirror.
+    pub(crate) fn has_readable_mirror(&self) -> bool {
+        let mut all = self.mirrors.iter().flat_map(|mirrors| &mirrors.all);
+        all.any(|mirror| {
+            mirror.extra_path.is_some()
+                && mirror.is_pulled
+                && mirror.segments.describe_unread().is_none()
+        })
     }
 
     /// Makes the next [sync](Replica::sync_mirrors) list each extra mirror's files, and repeat failed writes.

@@ -13,8 +13,8 @@ use minca_record::version::{Version, check_body};
 
 use crate::replica::Replica;
 use crate::storage::directory::{Directory, Stamp};
-use crate::storage::local_store::LocalStore;
 use crate::storage::local_store::mirror_index::{MirrorIndex, Segment, SegmentKey, Status};
+use crate::storage::local_store::{Checked, LocalStore};
 use crate::storage::writer::WriterState;
 use crate::storage::{StorageError, Warnings};
 use crate::sync::{Effect, Event};
@@ -370,9 +370,18 @@ impl SegmentMirror {
                 self.index.remove(replaced);
             }
         }
-        // After a failed query, the new segments may lack versions of the old ones.
-        store.check_usable()?;
+        let obsolete = store.checked(obsolete)?;
         self.index.mark_complete(store.revision());
+        self.delete(&own, obsolete)
+    }
+
+    /// Deletes segments from the directory `own`. After a failed query, their replacements could lack versions.
+    fn delete(
+        &mut self,
+        own: &Directory,
+        obsolete: Checked<BTreeSet<SegmentKey>>,
+    ) -> Result<(), StorageError> {
+        let obsolete = obsolete.into_inner();
         own.remove(obsolete.iter().map(|key| key.1.clone()))?;
         for segment in obsolete.iter().filter_map(|key| self.segments.remove(key)) {
             self.index.remove(segment);

@@ -1,7 +1,8 @@
 //! One open space's access to the database.
 //!
 //! A failure is sticky. A failed query returns an empty result, and every later check and commit returns the
-//! error. Code that reports a result or deletes data must therefore call [`SpaceDatabase::check`] first.
+//! error. A result leaves a shared replica, or causes a deletion, only as a
+//! [`Checked`](crate::storage::local_store::Checked) value.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -8,7 +8,7 @@ use std::sync::mpsc::Sender;
 
 use minca_record::files::{ChunkList, FileId};
 
-use super::{DiskFileStore, FileError, FileMirror, FileStore, chunk_indexes, chunk_span};
+use super::{DiskFileStore, FileAdder, FileMirror, FileStore, chunk_indexes, chunk_span};
 
 /// The files of one space in the cache, the data folder and the extra mirrors.
 #[derive(Debug)]
@@ -128,13 +128,11 @@ impl MirroredFileStore {
 }
 
 impl FileStore for MirroredFileStore {
-    fn add(
-        &mut self,
-        chunks: &mut dyn Iterator<Item = io::Result<Vec<u8>>>,
-    ) -> Result<ChunkList, FileError> {
-        let list = self.cache.add(chunks)?;
-        self.report_if_complete(&list.id());
-        Ok(list)
+    fn adder(&self) -> FileAdder {
+        let add = self.cache.adder();
+        let completed = self.completed.clone();
+        // The receiver is gone once the mirrors are closed.
+        Box::new(move |chunks| add(chunks).inspect(|list| _ = completed.send(list.id())))
     }
 
     fn begin(&mut self, list: &ChunkList) -> io::Result<()> {

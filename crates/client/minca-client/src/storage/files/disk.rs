@@ -5,7 +5,7 @@
 //! <id>.part   an incomplete file, with each chunk at its final offset
 //! <id>.list   the size (8 bytes, big-endian) and the chunk list; the id is the hash of these
 //! <id>.bad    an empty marker: the incomplete file is the repair of a damaged copy in a mirror
-//! new         a file that is being added
+//! new.<n>     a file that is being added
 //! ```
 //!
 //! The set of chunks in a `.part` file is not recorded. Each chunk is verified against the chunk
@@ -15,10 +15,11 @@ use std::collections::{BTreeSet, HashMap};
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use minca_record::files::{ChunkList, FileId};
 
-use super::{ChunkListBuilder, FileError, FileStore, chunk_span, unknown_file_error};
+use super::{ChunkListBuilder, FileAdder, FileError, FileStore, chunk_span, unknown_file_error};
 use durable_fs::{ignore_not_found, rename_durably};
 
 const NEW: &str = "new";
@@ -48,11 +49,42 @@ impl DiskFileStore {
     /// # Errors
     /// The directory exists but cannot be read.
     pub fn open(folder: PathBuf) -> io::Result<DiskFileStore> {
-        remove_if_exists(&folder.join(NEW))?;
-        Ok(DiskFileStore {
-            folder,
-            cache: HashMap::new(),
-        })
+        for entry in ignore_not_found(fs::read_dir(&folder))?
+            .into_iter()
+            .flatten()
+        {
+            let path = entry?.path();
+            if path.file_stem().is_some_and(|stem| stem == NEW) {
+                remove_if_exists(&path)?;
+            }
+        }
+        Ok(DiskFileStore::at(folder))
+    }
+
+    fn at(folder: PathBuf) -> DiskFileStore {
+        let cache = HashMap::new();
+        DiskFileStore { folder, cache }
+    }
+
+    /// Writes a file at the temporary path `new`, and then moves it into place.
+    fn add(
+        &self,
+        new: &Path,
+        chunks: &mut dyn Iterator<Item = io::Result<Vec<u8>>>,
+    ) -> Result<ChunkList, FileError> {
+        fs::create_dir_all(&self.folder)?;
+        let mut file = File::create(new)?;
+        let mut builder = ChunkListBuilder::default();
+        for chunk in chunks {
+            let chunk = chunk?;
+            builder.push(&chunk)?;
+            file.write_all(&chunk)?;
+        }
+        let list = builder.finish()?;
+        file.sync_all()?;
+        self.write_list(&list)?;
+        rename_durably(new, &self.complete_path(&list.id()))?;
+        Ok(list)
     }
 
     /// Makes a file that was begun count as [damaged](FileStore::is_damaged) until it is complete or removed.
@@ -110,32 +142,17 @@ impl DiskFileStore {
 }
 
 impl FileStore for DiskFileStore {
-    fn add(
-        &mut self,
-        chunks: &mut dyn Iterator<Item = io::Result<Vec<u8>>>,
-    ) -> Result<ChunkList, FileError> {
-        fs::create_dir_all(&self.folder)?;
-        let new = self.folder.join(NEW);
-        let mut write = || {
-            let mut file = File::create(&new)?;
-            let mut builder = ChunkListBuilder::default();
-            for chunk in &mut *chunks {
-                let chunk = chunk?;
-                builder.push(&chunk)?;
-                file.write_all(&chunk)?;
-            }
-            let list = builder.finish()?;
-            file.sync_all()?;
-            self.write_list(&list)?;
-            rename_durably(&new, &self.complete_path(&list.id()))?;
-            Ok(list)
-        };
-        let result = write();
-        if result.is_err() {
-            // Report the original error, not a cleanup failure.
-            let _ = remove_if_exists(&new);
-        }
-        result
+    fn adder(&self) -> FileAdder {
+        static COUNT: AtomicU64 = AtomicU64::new(0);
+        let number = COUNT.fetch_add(1, Ordering::Relaxed);
+        let new = self.folder.join(format!("{NEW}.{number}"));
+        let store = DiskFileStore::at(self.folder.clone());
+        // The next opening removes what this cannot.
+        Box::new(move |chunks| {
+            store
+                .add(&new, chunks)
+                .inspect_err(|_| _ = remove_if_exists(&new))
+        })
     }
 
     fn begin(&mut self, list: &ChunkList) -> io::Result<()> {

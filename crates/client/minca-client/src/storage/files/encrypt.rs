@@ -4,12 +4,12 @@ use std::io::{self, Read};
 
 use minca_record::files::{FileKey, FileRef, RECORD_CONTENT_SIZE, seal_record};
 
-use super::{FileError, FileStore, SealedFile};
+use super::{FileAdder, FileError, SealedFile};
 use crate::identity::randomness::{Randomness, random_bytes};
 
-/// Encrypts `content` with a new key and adds it to `files`.
+/// Encrypts `content` with a new key and passes it to `add`.
 pub(crate) fn seal_into(
-    files: &mut dyn FileStore,
+    add: FileAdder,
     content: &mut dyn Read,
     randomness: &mut dyn Randomness,
 ) -> Result<SealedFile, FileError> {
@@ -24,7 +24,7 @@ pub(crate) fn seal_into(
         lookahead: None,
         is_finished: false,
     };
-    let list = files.add(&mut records)?;
+    let list = add(&mut records)?;
     let reference = FileRef {
         id: list.id(),
         size: list.size(),

@@ -14,6 +14,7 @@ use minca_record::files::{CHUNK_SIZE, ChunkList, FileId};
 use super::{chunk_indexes, chunk_span, unknown_file_error};
 use crate::storage::StorageError;
 use crate::storage::directory::{Directory, Stamp};
+use crate::storage::local_store::Checked;
 
 const FILES: &str = "files";
 const LIST_SUFFIX: &str = ".list";
@@ -128,8 +129,10 @@ impl FileMirror {
     }
 
     /// Deletes a writer's copies of these files.
-    pub(crate) fn remove(&self, writer: &str, ids: &[FileId]) -> Result<(), StorageError> {
-        self.writers.join(writer).remove(ids.iter().flat_map(names))
+    pub(crate) fn remove(&self, writer: &str, ids: Checked<&[FileId]>) -> Result<(), StorageError> {
+        self.writers
+            .join(writer)
+            .remove(ids.into_inner().iter().flat_map(names))
     }
 
     fn writers(&self) -> impl Iterator<Item = Directory> {

@@ -44,18 +44,16 @@ pub enum FileError {
     Randomness(#[from] RandomnessError),
 }
 
+/// Adds a file from its encrypted chunks, in order. All but the last must be [`CHUNK_SIZE`] bytes long. After an
+/// error, the file is not added.
+pub type FileAdder =
+    Box<dyn FnOnce(&mut dyn Iterator<Item = io::Result<Vec<u8>>>) -> Result<ChunkList, FileError>>;
+
 /// Storage for the files of one space. A file may be incomplete, but each chunk is either complete
 /// or absent.
 pub trait FileStore: Debug + Send {
-    /// Adds a file from its encrypted chunks, in order. All but the last must be [`CHUNK_SIZE`]
-    /// bytes long.
-    ///
-    /// # Errors
-    /// [`FileError::TooLarge`] or [`FileError::Io`]. The file is not added in either case.
-    fn add(
-        &mut self,
-        chunks: &mut dyn Iterator<Item = io::Result<Vec<u8>>>,
-    ) -> Result<ChunkList, FileError>;
+    /// Returns a function that adds one file. It does not borrow the store, because its source may be slow.
+    fn adder(&self) -> FileAdder;
 
     /// Prepares to receive a file's chunks. Chunks that are already stored are kept.
     ///

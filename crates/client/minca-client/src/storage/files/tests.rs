@@ -36,7 +36,12 @@ fn file_names(folder: &tempfile::TempDir) -> Vec<String> {
 }
 
 fn seal(files: &mut dyn FileStore, content: &[u8]) -> SealedFile {
-    seal_into(files, &mut &content[..], &mut SeededRandomness::new(1)).unwrap()
+    seal_into(
+        files.adder(),
+        &mut &content[..],
+        &mut SeededRandomness::new(1),
+    )
+    .unwrap()
 }
 
 #[test]
@@ -87,7 +92,7 @@ fn failed_add_leaves_nothing_behind() {
         let mut broken = chunks(&stored)
             .take(1)
             .chain([Err(io::Error::other("gone"))]);
-        assert!(matches!(files.add(&mut broken), Err(FileError::Io(_))));
+        assert!(matches!(files.adder()(&mut broken), Err(FileError::Io(_))));
         // Chunks of the wrong size are rejected too.
         let mut missized = [
             Ok(vec![1; 10]),
@@ -95,7 +100,10 @@ fn failed_add_leaves_nothing_behind() {
             Ok(vec![3]),
         ]
         .into_iter();
-        assert!(matches!(files.add(&mut missized), Err(FileError::Io(_))));
+        assert!(matches!(
+            files.adder()(&mut missized),
+            Err(FileError::Io(_))
+        ));
         assert_eq!(files.file_ids().unwrap(), []);
     }
     assert_eq!(file_names(&folder), Vec::<String>::new());

@@ -35,16 +35,32 @@ impl<'a> Confirmations<'a> {
         self.database.commit()
     }
 
+    /// Like [`confirm`](Confirmations::confirm), without a disk sync, for this device's versions. If a power failure
+    /// loses the record, the peer's next hello confirms them again.
+    pub(crate) fn confirm_versions(self, ids: &[ContentId], peer: Did) {
+        for id in ids {
+            if let Some(peers) = self.with_peer(id, peer) {
+                self.database
+                    .write_cache(|sql, space| save(sql, space, id, &peers));
+            }
+        }
+        self.database.save_caches();
+    }
+
     /// Like [`confirm`](Confirmations::confirm), without the commit.
     pub(crate) fn stage(self, ids: &[ContentId], peer: Did) {
         for id in ids {
-            if let Some(mut peers) = self.load(id)
-                && peers.insert(peer)
-            {
+            if let Some(peers) = self.with_peer(id, peer) {
                 self.database
                     .write(|sql, space| save(sql, space, id, &peers));
             }
         }
+    }
+
+    /// Returns the acknowledgements of `id` with that of `peer`, unless that changes nothing.
+    fn with_peer(self, id: &ContentId, peer: Did) -> Option<BTreeSet<Did>> {
+        let mut peers = self.load(id)?;
+        peers.insert(peer).then_some(peers)
     }
 
     /// Returns whether `peer` acknowledged this version or file.

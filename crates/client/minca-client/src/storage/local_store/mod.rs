@@ -47,10 +47,10 @@ const SINGLE_SPACE: [u8; 32] = [0; 32];
 
 /// The versions of one space, in an SQLite database.
 ///
-/// A query that fails returns nothing, and [`check_usable`](LocalStore::check_usable) and every commit then
-/// return its error. Check that before you act on an absence.
+/// A query that fails returns nothing, and every later commit fails. A deletion that depends on a query therefore
+/// takes a [`Checked`] argument.
 ///
-/// The store does not check permissions; see [`gatekeeper`](crate::sync::gatekeeper).
+/// The store does not check permissions; see `gatekeeper`.
 #[derive(Debug)]
 pub struct LocalStore {
     database: SpaceDatabase,
@@ -60,6 +60,17 @@ pub struct LocalStore {
     revision: u64,
     /// The versions stored since the last `take_changes`. `None` unless `track_changes` was called.
     changes: Option<Vec<ContentId>>,
+}
+
+/// A value that was computed from queries of which none has failed. Only [`LocalStore::checked`] creates one.
+#[derive(Debug)]
+pub struct Checked<T>(T);
+
+impl<T> Checked<T> {
+    /// Returns the value.
+    pub fn into_inner(self) -> T {
+        self.0
+    }
 }
 
 /// The state of one collection that stays in memory.
@@ -203,12 +214,12 @@ impl LocalStore {
         self.database.commit()
     }
 
-    /// Confirms that all results so far were complete.
+    /// Confirms that all results so far, and thus `value`, were complete.
     ///
     /// # Errors
     /// [`DatabaseError`] if the store is closed, or a query or a commit has failed.
-    pub fn check_usable(&self) -> Result<(), DatabaseError> {
-        self.database.check()
+    pub fn checked<T>(&self, value: T) -> Result<Checked<T>, DatabaseError> {
+        self.database.check().map(|()| Checked(value))
     }
 
     /// Commits the changes to the indexes and watermarks, if the disk allows it.
@@ -281,7 +292,7 @@ impl LocalStore {
     pub(crate) fn references_file(&self, file: &FileId) -> bool {
         self.file_references().contains(file)
             || self.lost_edits().references_file(file)
-            || self.check_usable().is_err()
+            || self.database.check().is_err()
     }
 
     /// Takes the files referenced by bodies dropped since the last call. Other versions may still

@@ -147,7 +147,7 @@ impl LocalStore {
     }
 
     /// Returns the keys that have a version in a collection, sorted. They include those of deleted records.
-    pub fn keys_in(&self, collection: &str) -> Vec<String> {
+    pub(crate) fn keys_in(&self, collection: &str) -> Vec<String> {
         let Some(collection) = self.collections.get(collection) else {
             return Vec::new();
         };

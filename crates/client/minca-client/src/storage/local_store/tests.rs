@@ -214,7 +214,7 @@ fn a_rollback_fails_exactly_the_spaces_that_had_staged_writes() {
         .database
         .write(|sql, _| sql.execute("INSERT INTO spaces (id) VALUES (NULL)", []));
 
-    assert!(failing.check_usable().is_err() && failing.references_file(&file(1).id));
+    assert!(failing.checked(()).is_err() && failing.references_file(&file(1).id));
     assert!(staged.commit().is_err());
     assert_eq!(open(2).get(&version.id()), None);
     assert!(committed.contains(&version.id()) && committed.commit().is_ok());

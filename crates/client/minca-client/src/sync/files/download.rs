@@ -29,6 +29,7 @@ pub(in crate::sync) struct Downloads {
     /// When the peer last made enough progress to reset the stall timer.
     last_progress_at: u64,
     bytes_since_progress: usize,
+    has_received_chunk: bool,
 }
 
 /// The download of one file.
@@ -56,6 +57,10 @@ impl Downloads {
     /// Returns whether a file is being fetched from a host that limits the rate.
     pub(in crate::sync) fn is_slowed(&self, file: &FileId) -> bool {
         (self.position(file)).is_some_and(|index| self.active[index].is_slowed)
+    }
+
+    pub(in crate::sync) fn has_received_chunk(&self) -> bool {
+        self.has_received_chunk
     }
 
     /// Returns whether any file is being fetched.
@@ -119,6 +124,7 @@ impl Downloads {
                 .store_part(part, &pieces.concat(), cx.files)
                 .map_err(TransferError::from),
         };
+        self.has_received_chunk |= download.chunks_received > 0;
         // A complete part always counts as progress, since the last chunk may be short.
         self.reset_stall_timer(cx.now);
         if result.is_err() {

@@ -46,6 +46,10 @@ impl Probes {
         !self.in_flight.is_empty()
     }
 
+    pub(in crate::sync) fn is_pending_for(&self, file: &FileId) -> bool {
+        self.in_flight.contains_key(file)
+    }
+
     pub(in crate::sync) fn on_file(&mut self, message: FileBytes) {
         let file = message.file;
         if let Some((fetch, _)) = self.in_flight.get_mut(&file)

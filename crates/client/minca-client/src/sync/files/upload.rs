@@ -33,6 +33,7 @@ pub(in crate::sync) struct Uploads {
     responses: VecDeque<FileResponse>,
     /// The chunks sent so far, by file.
     served: BTreeMap<FileId, BTreeSet<u32>>,
+    total_served: usize,
     /// When the last byte was sent in [`ServeMode::Trickle`].
     last_byte_at: Option<u64>,
 }
@@ -80,7 +81,8 @@ impl Uploads {
         *sent = end;
         if end == bytes.len() {
             if let Part::Chunk(index) = part {
-                self.served.entry(file).or_default().insert(*index);
+                self.total_served +=
+                    usize::from(self.served.entry(file).or_default().insert(*index));
             }
             response.sending = None;
             // Round-robin by chunk, so that only one chunk is in memory.
@@ -94,6 +96,10 @@ impl Uploads {
     /// Returns the number of a file's chunks sent so far.
     pub(in crate::sync) fn chunks_served(&self, file: &FileId) -> usize {
         self.served.get(file).map_or(0, BTreeSet::len)
+    }
+
+    pub(in crate::sync) fn total_served(&self) -> usize {
+        self.total_served
     }
 
     /// Handles a `want-file`. Only complete files that a whole version references are served; all

@@ -1,6 +1,7 @@
 //! Splits outgoing versions into size-limited messages, newest first and grouped by record (05
 //! §6.3, 04 §7.1).
 
+use std::borrow::Borrow;
 use std::collections::HashMap;
 use std::sync::Arc;
 
@@ -19,12 +20,12 @@ pub(super) type Batch = Vec<Vec<u8>>;
 /// record's versions stay adjacent, at the position of the record's newest version. A single larger
 /// version gets its own batch.
 pub(super) fn split_newest_first(
-    versions: &[Arc<Version>],
+    versions: &[impl Borrow<Version>],
     max_bytes: usize,
 ) -> Vec<(Vec<ContentId>, Batch)> {
     let mut record_indices: HashMap<&str, usize> = HashMap::new();
     let mut records: Vec<Vec<&Version>> = Vec::new();
-    for version in versions.iter().rev() {
+    for version in versions.iter().rev().map(Borrow::borrow) {
         let index = *record_indices.entry(version.key()).or_insert_with(|| {
             records.push(Vec::new());
             records.len() - 1

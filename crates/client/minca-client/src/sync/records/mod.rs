@@ -12,7 +12,7 @@ mod refusals;
 mod sessions;
 mod wants;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use minca_record::content_id::ContentId;
 use minca_record::json::Value;
@@ -21,6 +21,7 @@ use minca_sync::message::{
     Hello, Holds, MAX_HELLO_COLLECTIONS, Reconciled, RequestId, Want, add_checks_files, is_system,
     write_hello, write_versions,
 };
+use minca_sync::sum::Sum;
 
 pub(super) use batches::MAX_BATCH_BYTES;
 pub(super) use sessions::respond_to_round;
@@ -28,7 +29,7 @@ pub(super) use wants::Wanted;
 
 use super::context::Context;
 use super::event::{Event, SyncStatus};
-use crate::storage::local_store::{DatabaseError, LocalStore};
+use crate::storage::local_store::LocalStore;
 use refusals::Refusals;
 use sessions::{SessionResult, Sessions};
 use wants::Wants;
@@ -52,6 +53,8 @@ pub(super) struct RecordSync {
     not_held: Option<Box<str>>,
     /// Collections that are known to differ.
     differing: BTreeSet<Box<str>>,
+    /// Those of `differing` in which the peer lacks only unacknowledged versions, and has no others.
+    trailing: BTreeSet<Box<str>>,
     /// Collections whose session, or the requests that follow it, have not finished.
     in_progress: BTreeSet<Box<str>>,
     /// Collections whose session or requests failed. They are not level until a hello compares them
@@ -65,6 +68,8 @@ pub(super) struct RecordSync {
     refusals: Refusals,
     /// Versions sent but not yet acknowledged, with their collections.
     unacknowledged: BTreeMap<ContentId, Box<str>>,
+    /// Those of `unacknowledged` that were sent before the last [`mark`](RecordSync::mark).
+    marked: HashSet<ContentId>,
     /// When versions were last sent after a session, or last acknowledged.
     last_transfer_at: u64,
 }
@@ -74,7 +79,7 @@ impl RecordSync {
         let is_idle = self.sessions.is_empty() && self.wants.is_empty();
         match self.unacknowledged.len() {
             _ if self.holds.is_none() => SyncStatus::NoHello,
-            _ if !is_idle || !self.differing.is_empty() => SyncStatus::InProgress,
+            _ if !is_idle || !self.differing.is_subset(&self.trailing) => SyncStatus::InProgress,
             _ if !self.aborted.is_empty() || self.has_dropped => SyncStatus::InProgress,
             0 if self.not_held.is_some() => SyncStatus::NotHeld,
             0 => SyncStatus::Level,
@@ -92,6 +97,14 @@ impl RecordSync {
 
     pub(super) fn unacknowledged_count(&self) -> usize {
         self.unacknowledged.len()
+    }
+
+    pub(super) fn mark(&mut self) {
+        self.marked = self.unacknowledged.keys().copied().collect();
+    }
+
+    pub(super) fn marked_count(&self) -> usize {
+        self.marked.len()
     }
 
     pub(super) fn has_requests(&self) -> bool {
@@ -118,14 +131,21 @@ impl RecordSync {
         is_held
     }
 
+    /// Sends versions in batches, the access changes and keys first.
+    pub(super) fn push_batches(&mut self, versions: &[Version], cx: &mut Context) {
+        let held = versions.iter().filter(|version| self.track_push(version));
+        let (system, records): (Vec<&Version>, _) =
+            held.partition(|version| is_system(version.collection()));
+        for versions in [system, records] {
+            for (_, batch) in batches::split_newest_first(&versions, cx.max_batch_bytes) {
+                cx.send(|out| write_versions(out, None, batch.iter().map(Vec::as_slice)));
+            }
+        }
+    }
+
     /// Compares the peer's sums with ours and starts reconciling the collections that differ (05
     /// §6.2).
-    pub(super) fn on_hello(
-        &mut self,
-        hello: Hello,
-        store: &mut LocalStore,
-        cx: &mut Context,
-    ) -> Result<(), DatabaseError> {
+    pub(super) fn on_hello(&mut self, hello: Hello, store: &mut LocalStore, cx: &mut Context) {
         let mut names: BTreeSet<Box<str>> = hello.sums.keys().cloned().collect();
         names.extend(store.sums().map(|(name, _)| Box::from(name)));
         let is_page = hello.sums.len() >= MAX_HELLO_COLLECTIONS;
@@ -139,11 +159,12 @@ impl RecordSync {
             let mut sums = sums.into_iter().flatten().filter(|sum| sum.count() > 0);
             sums.any(|sum| hello.sums.get(name) == Some(&Some(sum.fingerprint())))
         });
+        let trailing = self.trailing_collections(&hello, if_stored, store);
         if initiates && is_page && self.holds.is_none() && differing.is_empty() {
             // More pages may be in transit. The peer's answer to a session arrives after all of them.
             differing.extend(level.pop_first());
         }
-        self.confirm_level(level, store, cx)?;
+        self.confirm_level(level, store, cx);
         self.not_held = store
             .sums()
             .find(|(name, sum)| sum.count() > 0 && !hello.holds.includes(name))
@@ -151,6 +172,9 @@ impl RecordSync {
         // The peer never acknowledges a version of a collection that it does not hold.
         self.unacknowledged
             .retain(|_, collection| hello.holds.includes(collection));
+        self.marked
+            .retain(|id| self.unacknowledged.contains_key(id));
+        self.trailing = trailing;
         self.holds = Some(hello.holds);
         // Sessions in progress continue regardless of the new sums.
         self.differing = differing;
@@ -166,7 +190,26 @@ impl RecordSync {
         } else if !hello.reply {
             send_hello(true, store, cx);
         }
-        Ok(())
+    }
+
+    /// Returns the collections whose sums match once the unacknowledged versions are left out. The sums of a device
+    /// that writes without pause never match otherwise. `sums` overrides those of the store.
+    fn trailing_collections<'a>(
+        &'a self,
+        hello: &Hello,
+        mut sums: HashMap<&'a str, Sum>,
+        store: &LocalStore,
+    ) -> BTreeSet<Box<str>> {
+        for (id, name) in &self.unacknowledged {
+            let sum = sums.entry(name).or_insert_with(|| store.sum(name));
+            sum.remove(id.digest());
+        }
+        let is_page = hello.sums.len() >= MAX_HELLO_COLLECTIONS;
+        sums.retain(|name, sum| match hello.sums.get(*name) {
+            Some(fingerprint) => *fingerprint == Some(sum.fingerprint()),
+            None => sum.count() == 0 && !is_page,
+        });
+        sums.into_keys().map(Box::from).collect()
     }
 
     /// Adds the collections that earlier hellos found to differ. Returns whether all of them fit.
@@ -190,20 +233,19 @@ impl RecordSync {
         level: BTreeSet<Box<str>>,
         store: &mut LocalStore,
         cx: &mut Context,
-    ) -> Result<(), DatabaseError> {
+    ) {
         let peer = cx.peer;
         let confirmations = store.confirmations();
         let ids = level
             .iter()
             .flat_map(|name| confirmations.versions_not_at(&peer, name))
             .collect();
-        confirm_implicitly(ids, store, cx)?;
+        confirm_implicitly(ids, store, cx);
         self.unacknowledged
             .retain(|_, collection| !level.contains(collection));
         for collection in level {
             cx.outbox.emit(Event::Level { peer, collection });
         }
-        Ok(())
     }
 
     /// Handles the peer's acknowledgement of versions.
@@ -212,15 +254,15 @@ impl RecordSync {
         ids: Vec<ContentId>,
         store: &mut LocalStore,
         cx: &mut Context,
-    ) -> Result<(), DatabaseError> {
+    ) {
         self.last_transfer_at = cx.now;
         for id in &ids {
             self.unacknowledged.remove(id);
+            self.marked.remove(id);
         }
         self.start_sessions(store, cx);
-        confirm_own(ids.clone(), store, cx)?;
+        confirm_own(ids.clone(), store, cx);
         cx.outbox.emit(Event::Stored { by: cx.peer, ids });
-        Ok(())
     }
 
     /// Handles the peer's response to a reconciliation round.
@@ -229,15 +271,14 @@ impl RecordSync {
         response: Reconciled,
         store: &mut LocalStore,
         cx: &mut Context,
-    ) -> Result<(), DatabaseError> {
+    ) {
         if let Some(result) = self.sessions.on_response(response, cx) {
             let unconfirmed = store
                 .confirmations()
                 .versions_not_at(&cx.peer, &result.collection);
-            confirm_implicitly(result.shared_among(unconfirmed, store), store, cx)?;
+            confirm_implicitly(result.shared_among(unconfirmed, store), store, cx);
             self.transfer_differences(result, store, cx);
         }
-        Ok(())
     }
 
     /// See [`Wants::on_response`].
@@ -359,28 +400,19 @@ impl RecordSync {
 }
 
 /// Records that the peer has those of `ids` that this device signed. Returns the newly confirmed.
-fn confirm_own(
-    mut ids: Vec<ContentId>,
-    store: &mut LocalStore,
-    cx: &Context,
-) -> Result<Vec<ContentId>, DatabaseError> {
+fn confirm_own(mut ids: Vec<ContentId>, store: &LocalStore, cx: &Context) -> Vec<ContentId> {
     let confirmations = store.confirmations();
     ids.retain(|id| store.is_own(id) && !confirmations.is_stored_by(id, &cx.peer));
-    confirmations.confirm(&ids, cx.peer)?;
-    Ok(ids)
+    confirmations.confirm_versions(&ids, cx.peer);
+    ids
 }
 
 /// Treats versions that a hello or a session found at the peer as acknowledged (05 §9).
-fn confirm_implicitly(
-    ids: Vec<ContentId>,
-    store: &mut LocalStore,
-    cx: &mut Context,
-) -> Result<(), DatabaseError> {
-    let ids = confirm_own(ids, store, cx)?;
+fn confirm_implicitly(ids: Vec<ContentId>, store: &LocalStore, cx: &mut Context) {
+    let ids = confirm_own(ids, store, cx);
     if !ids.is_empty() {
         cx.outbox.emit(Event::Stored { by: cx.peer, ids });
     }
-    Ok(())
 }
 
 /// Sends the sums of the collections that this device syncs. The peer does not answer a `reply`.

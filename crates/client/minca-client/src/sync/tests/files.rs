@@ -33,7 +33,7 @@ fn pair_with_raw_file(stored: &[u8]) -> ([Replica; 2], TestLink, FileRef) {
     let mut chunks = stored
         .chunks(CHUNK_SIZE as usize)
         .map(|chunk| Ok(chunk.to_vec()));
-    let list = pair[0].sync_mut().files_mut().add(&mut chunks).unwrap();
+    let list = pair[0].sync_mut().files_mut().adder()(&mut chunks).unwrap();
     let reference = FileRef {
         id: list.id(),
         size: list.size(),

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use minca_client::Account;
-use minca_client::advanced::hosts::api::{CallError, HostClient, MAX_RESPONSE_BYTES};
+use minca_client::advanced::hosts::{CallError, HostClient, MAX_RESPONSE_BYTES};
 use minca_hosting::status::{SignedStatus, StatusError};
 use minca_record::derive::identity_key;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

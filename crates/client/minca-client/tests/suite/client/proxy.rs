@@ -10,7 +10,7 @@ use data_encoding::BASE64;
 use futures::{SinkExt, StreamExt};
 use minca_client::Visibility;
 use minca_client::advanced::connection::{Connection, Options, mailbox};
-use minca_client::advanced::hosts::api::HostClient;
+use minca_client::advanced::hosts::HostClient;
 use minca_record::url::NodeUrl;
 use rustls::ServerConfig;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -41,12 +41,30 @@ async fn every_connection_follows_the_proxy_variables() {
     let tls_proxy = format!("https://ada:p%40ss@localhost:{tls_port}");
     let wrong_password = format!("http://ada:wrong@127.0.0.1:{port}");
     let socks = "socks5://127.0.0.1:1";
-    let cases: [(&[(&str, &str)], &str); 6] = [
+    let cases: [(&[(&str, &str)], &str); 12] = [
         (&[("HTTPS_PROXY", &proxy), ("HTTP_PROXY", socks)], ""),
         (&[("https_proxy", &tls_proxy)], ""),
         (&[("ALL_PROXY", &proxy), ("NO_PROXY", "other.invalid")], ""),
         (&[("HTTPS_PROXY", &wrong_password)], "proxy authorization"),
         (&[("ALL_PROXY", socks)], "SOCKS"),
+        (
+            &[("HTTPS_PROXY", "socks://127.0.0.1:1")],
+            "HTTPS_PROXY is not",
+        ),
+        (
+            &[("https_proxy", "htp://127.0.0.1:1")],
+            "https_proxy is not",
+        ),
+        (&[("ALL_PROXY", "http://127.0.0.1:1 ")], "ALL_PROXY is not"),
+        (
+            &[("HTTPS_PROXY", "http://ada:p ä@127.0.0.1:1")],
+            "HTTPS_PROXY is not",
+        ),
+        (
+            &[("HTTPS_PROXY", "a b"), ("ALL_PROXY", &proxy)],
+            "HTTPS_PROXY is not",
+        ),
+        (&[("HTTPS_PROXY", ""), ("ALL_PROXY", &proxy)], ""),
         (
             &[
                 ("HTTP_PROXY", socks),

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clock::UnixTime;
 use minca_client::advanced::connection::{ConnectError, Connection, DialError, Options};
-use minca_client::advanced::hosts::api::{CallError, HostClient};
+use minca_client::advanced::hosts::{CallError, HostClient};
 use minca_client::advanced::identity::randomness::SeededRandomness;
 use minca_client::advanced::replica::Replica;
 use minca_client::advanced::storage::local_store::LocalStore;

@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use clock::UnixTime;
-use minca_client::advanced::connection::reconnect::DisconnectReason;
+use minca_client::advanced::connection::DisconnectReason;
 use minca_client::advanced::connection::{
     ConnectError, Connection, ConnectionError, ConnectionEvent, DialError, Options,
 };

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use minca_client::OpenedBody;
 use minca_client::advanced::folder::entry::Purpose;
 use minca_client::advanced::hosts::account_spaces;
-use minca_client::advanced::hosts::registry::list_hosts;
+use minca_client::advanced::hosts::list_hosts;
 use minca_hosting::call::Call;
 use minca_hosting::constants::{CARRY_CLOSED, PASSES};
 use minca_record::content_id::ContentId;

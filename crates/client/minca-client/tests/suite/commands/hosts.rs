@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use clock::UnixTime;
 use minca_client::OpenedBody;
-use minca_client::advanced::hosts::passes::close_carry_space;
+use minca_client::advanced::hosts::close_carry_space;
 use minca_hosting::call::Call;
 use minca_hosting::pass::{pass_body, pass_key};
 use minca_hosting::policy::Policy;

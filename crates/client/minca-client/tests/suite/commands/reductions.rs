@@ -146,3 +146,22 @@ async fn a_space_without_a_host_needs_its_mirror_to_close_an_invite() {
     std::fs::rename(&unplugged, &mirror).unwrap();
     assert!(run_ok(&folder, &close).await.contains("Closed the invite"));
 }
+
+#[tokio::test]
+async fn a_file_is_uploaded_although_a_promotion_withdraws_its_record() {
+    let mut group = TestGroup::found(&["--public"]).await;
+    let bob = group.add_member("editor").await;
+    let account = group.account(bob);
+    group
+        .run(0, &["role", "define", "author", "--grant", "/record"])
+        .await;
+    group.run(0, &["role", "assign", &account, "author"]).await;
+    group
+        .run(0, &["role", "unassign", &account, "editor"])
+        .await;
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let output = group
+        .run(bob, &["file", "put", file.path().to_str().unwrap()])
+        .await;
+    assert!(output.contains("Stored on"), "{output}");
+}

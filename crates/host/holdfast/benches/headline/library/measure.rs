@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use minca_client::advanced::replica::RecordRange;
 use minca_client::json::{self, Object, Value};
-use minca_client::{Client, ContentId, HostInfo, Order, UnixTime, Visibility};
+use minca_client::{Client, ContentId, HostInfo, Order, Visibility};
 use minca_record::envelope;
 use rusqlite::Connection;
 use rustix::time::{ClockId, clock_gettime};
@@ -17,6 +17,7 @@ use serde::{Deserialize, Serialize};
 const COLLECTION: &str = "app.note";
 const BODY_BYTES: usize = 100;
 const PAGE_RECORDS: usize = 50;
+const IMPORT_BATCH: usize = 1_000;
 const TIMED_WRITES: usize = 100;
 /// Each reading step reports the run with the median CPU time.
 const RUNS: usize = 3;
@@ -139,12 +140,14 @@ async fn fill(directory: &Path, url: &str, count: usize) -> Result<f64> {
         .hosts()
         .subscribe(&HostInfo::fetch(url).await?)
         .await?;
-    let id = client.found("Notes", Visibility::Private)?.id();
-    let mut replica = client.manual().replica(id)?;
-    for number in 0..count {
-        replica.create(COLLECTION, body(number), UnixTime::now())?;
+    let space = client.found("Notes", Visibility::Private)?;
+    for start in (0..count).step_by(IMPORT_BATCH) {
+        let bodies: Vec<Value> = (start..count.min(start + IMPORT_BATCH)).map(body).collect();
+        for result in space.create_all(COLLECTION, &bodies)? {
+            result?;
+        }
     }
-    drop(replica);
+    drop(space);
     for outcome in client.sync().await? {
         outcome.result?;
     }

@@ -1,0 +1,25 @@
+//! Syncs one of the user's spaces with its hosts and mirrors.
+//!
+//! `steps` decides what a sync does. `single` runs those steps for a call, and the background task runs them without
+//! end. `reducer` reads and uploads for a change that takes access away.
+
+mod delivery;
+mod fetch;
+mod gaps;
+mod maintenance;
+mod mirror_check;
+mod reducer;
+mod replication;
+mod single;
+mod steps;
+
+pub(crate) use delivery::{DeliveryStatus, FileScope};
+pub(crate) use fetch::{FetchState, advance_fetch, explain_failure, needs_download};
+pub(crate) use gaps::{GapMonitor, report_gaps};
+pub(crate) use maintenance::{find_invite, maintain};
+pub(crate) use mirror_check::MirrorCheck;
+pub use reducer::{ReduceOptions, Reduced};
+pub(crate) use reducer::{Reducer, is_former_member};
+pub(crate) use single::SingleSync;
+pub use single::{SyncOutcome, SyncStats};
+pub(crate) use steps::SpaceSync;

@@ -1,0 +1,3 @@
+//! Tests of whole clients that need the crate's private items.
+
+mod access_model;
