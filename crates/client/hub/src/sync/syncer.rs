@@ -1,7 +1,10 @@
 //! The steps of `hub sync`, in order.
 
-use anyhow::{Result, anyhow};
+use std::collections::HashSet;
+
+use anyhow::{Error, Result, anyhow};
 use minca_client::ClientError;
+use minca_record::files::FileId;
 
 use super::download::Fetcher;
 use super::exchange::exchange;
@@ -59,7 +62,8 @@ impl Syncer {
     ///
     /// If a file has changed meanwhile, the sync is repeated once. A later change makes it incomplete.
     pub(crate) async fn sync(self, options: &SyncOptions) -> Result<(Repository, SyncResult)> {
-        let (repository, mut first) = Box::pin(self.sync_once(options)).await?;
+        let (repository, mut first) =
+            Box::pin(Attempt::new(self.repository, options.clone()).run()).await?;
         if !first.is_complete || repository.first_unrecorded_path()?.is_none() {
             return Ok((repository, first));
         }
@@ -71,8 +75,7 @@ impl Syncer {
             timeout: options.timeout,
             ..SyncOptions::default()
         };
-        let (repository, mut synced) =
-            Box::pin(Syncer::new(repository).sync_once(&options)).await?;
+        let (repository, mut synced) = Box::pin(Attempt::new(repository, options).run()).await?;
         synced.recording.changes.extend(first.recording.changes);
         synced.recording.records.extend(first.recording.records);
         synced.recording.deleted_files += first.recording.deleted_files;
@@ -88,108 +91,64 @@ impl Syncer {
         }
         Ok((repository, synced))
     }
+}
 
-    async fn sync_once(mut self, options: &SyncOptions) -> Result<(Repository, SyncResult)> {
-        let mut options = options.clone();
-        let mut synced = SyncResult::default();
-        let mut recorded = Ok(());
-        let mut updated = Ok(());
-        let mut failure = None;
+/// One attempt to sync the folder. Each step runs even if an earlier one has failed.
+struct Attempt {
+    repository: Repository,
+    options: SyncOptions,
+    synced: SyncResult,
+    failures: Failures,
+}
+
+/// The latest failure of each kind of step. A later round can clear it.
+#[derive(Default)]
+struct Failures {
+    hosts: Option<Error>,
+    recording: Option<Error>,
+    checkout: Option<Error>,
+}
+
+impl Failures {
+    /// Keeps the round's first failure with a host.
+    fn note_hosts<T>(&mut self, result: Result<T>) {
+        self.hosts = self.hosts.take().or(result.err());
+    }
+}
+
+impl Attempt {
+    fn new(repository: Repository, options: SyncOptions) -> Attempt {
+        Attempt {
+            repository,
+            options,
+            synced: SyncResult::default(),
+            failures: Failures::default(),
+        }
+    }
+
+    async fn run(mut self) -> Result<(Repository, SyncResult)> {
+        self.plan_repair();
         // The first exchange with the hosts does not wait for uploads of file contents. Otherwise an upload
         // that a host refuses would delay the recording and the checkout that follow.
         let mut unawaited = self.repository.store.unsent_packs(&self.repository.replica);
-        if let Some(host) = options
-            .host
-            .as_ref()
-            .filter(|_| options.repair == Repair::NoHost)
-        {
-            options.repair = Uploads::new(&mut self.repository).repair_for_added(host.node());
-        }
-        if options.repair == Repair::AllHosts {
-            self.repository.replica.recheck_mirrors();
-        }
         let mut exchanged = ExchangeOutcome::Nothing;
         for round in 0..MAX_ROUNDS {
             let awaited = &ids(&self.repository.replica.files().complete_files()) - &unawaited;
             // Sync with the hosts before recording, to receive any new space key. Otherwise new changes
             // could be encrypted with a key that a removed member has.
-            (self.repository, failure) =
-                Box::pin(exchange(self.repository, &options, unawaited.clone())).await?;
-            options.host.take_if(|_| failure.is_none());
-            let refusal = failure
-                .take_if(|error| matches!(error.downcast_ref(), Some(ClientError::FilesNotStored)));
-            if refusal.is_some() {
-                self.repository
-                    .refused
-                    .note_unsent(&self.repository.store, &self.repository.replica);
-            }
-            // Save the summary now, so that `hub status` is current during the sync. Ignore an error,
-            // because the call of `save_caches` at the end of the sync reports errors.
-            self.repository.save_caches().ok();
+            let is_refused;
+            (self, is_refused) = Box::pin(self.exchange(unawaited.clone())).await?;
             let known = self.repository.replica.store().len();
-            match recover_withdrawn(&mut self.repository) {
-                Ok((batches, _)) => synced.rescued += batches,
-                Err(error) => failure = failure.or(Some(error)),
-            }
-            if recorded.is_err() {
-                // The last recording failed, perhaps for lack of a membership, key or folder version that
-                // the exchange has now brought. Reload the index before recording again.
-                self.repository.load_index()?;
-            }
-            if round == 0 || recorded.is_err() {
-                recorded = self
-                    .record_unless_pinned(&options)
-                    .map(|recording| synced.recording = recording);
-                self.repository.save_caches().ok();
-            }
-            // Skip the checkout if the account was removed from the space. The latest version then lacks
-            // the account's last changes, so a checkout would undo them. Also skip it after a prune. The old
-            // space does not learn of later removals, so this device would build on a removed member's changes.
-            let is_behind =
-                round == 0 || self.repository.index().base() != self.repository.store.head();
-            if is_behind
-                && !self.repository.index().is_pinned()
-                && !self.repository.is_removed()
-                && !self.repository.has_moved()
-            {
-                let head = self.repository.store.head().clone();
-                let missing = Fetcher::new(&mut self.repository).missing_contents(&head)?;
-                failure = failure.or(Box::pin(
-                    Fetcher::new(&mut self.repository).download(missing, options.timeout),
-                )
-                .await
-                .err());
-                updated = Merger::new(&mut self.repository)
-                    .merge()
-                    .and_then(|(merged, _)| {
-                        synced.merged += merged;
-                        synced.updated += self.repository.checkout(None, LocalChanges::Keep)?;
-                        Ok(())
-                    });
-            }
-            // Copy contents into new packs only if a host refused a pack in this iteration, or if the user
-            // asked for a repair. An earlier refusal is not enough, because the host may since have
-            // accepted that pack.
-            if refusal.is_some() || options.repair == Repair::AllHosts {
-                failure = failure.or(Box::pin(
-                    Uploads::new(&mut self.repository).repack(&options.repair),
-                )
-                .await
-                .err());
-            }
-            // If a host is unreachable, wait for it again only if the user asked for a repair.
-            if failure.is_none() || options.repair == Repair::AllHosts {
-                let supplied =
-                    supply_mirrors(&mut self.repository, &options.repair, options.timeout);
-                failure = failure.or(Box::pin(supplied).await.err());
-            }
+            self.record(round == 0)?;
+            Box::pin(self.check_out(round == 0)).await?;
+            Box::pin(self.supply_contents(is_refused)).await;
             let dispensable = Uploads::new(&mut self.repository).dispensable_packs()?;
             let must_upload = round == 0 && !unawaited.is_subset(&dispensable);
             if self.repository.replica.store().len() == known && !must_upload {
-                exchanged = match (&failure, refusal) {
+                exchanged = match (&self.failures.hosts, is_refused) {
                     (Some(_), _) => ExchangeOutcome::Nothing,
-                    (None, Some(_)) => ExchangeOutcome::Refused(awaited),
-                    (None, None) => ExchangeOutcome::Stored(awaited),
+                    (None, true) => ExchangeOutcome::Refused(awaited),
+                    (None, false) => ExchangeOutcome::Stored(awaited),
                 };
                 break;
             }
@@ -197,12 +156,121 @@ impl Syncer {
         }
         // If a repair is wanted, run it even after a failure, so that an unreachable host does not prevent
         // the repair of the other hosts.
-        if !self.repository.is_removed() && (failure.is_none() || options.repair != Repair::NoHost)
+        if !self.repository.is_removed()
+            && (self.failures.hosts.is_none() || self.options.repair != Repair::NoHost)
         {
             let mut uploads = Uploads::new(&mut self.repository);
-            let checked = uploads.check_hosts(exchanged, &options.repair, options.timeout);
-            failure = failure.or(Box::pin(checked).await.err());
+            let checked =
+                uploads.check_hosts(exchanged, &self.options.repair, self.options.timeout);
+            self.failures.note_hosts(Box::pin(checked).await);
         }
+        self.finish()
+    }
+
+    fn plan_repair(&mut self) {
+        match (&self.options.repair, &self.options.host) {
+            (Repair::NoHost, Some(host)) => {
+                self.options.repair =
+                    Uploads::new(&mut self.repository).repair_for_added(host.node());
+            }
+            (Repair::AllHosts, _) => self.repository.replica.recheck_mirrors(),
+            _ => {}
+        }
+    }
+
+    /// Exchanges records with the hosts. Returns whether a host has refused a pack, which is no failure.
+    async fn exchange(mut self, unawaited: HashSet<FileId>) -> Result<(Attempt, bool)> {
+        (self.repository, self.failures.hosts) =
+            exchange(self.repository, &self.options, unawaited).await?;
+        self.options.host.take_if(|_| self.failures.hosts.is_none());
+        let is_refusal =
+            |error: &mut Error| matches!(error.downcast_ref(), Some(ClientError::FilesNotStored));
+        let is_refused = self.failures.hosts.take_if(is_refusal).is_some();
+        let repository = &mut self.repository;
+        if is_refused {
+            repository
+                .refused
+                .note_unsent(&repository.store, &repository.replica);
+        }
+        // Save the summary now, so that `hub status` is current during the sync. The end of the sync reports errors.
+        repository.save_caches().ok();
+        Ok((self, is_refused))
+    }
+
+    /// Restores the withdrawn changes, and records the local ones unless an earlier round has.
+    fn record(&mut self, is_first: bool) -> Result<()> {
+        let recovered = recover_withdrawn(&mut self.repository);
+        self.failures
+            .note_hosts(recovered.map(|(batches, _)| self.synced.rescued += batches));
+        if self.failures.recording.is_some() {
+            // The last recording failed, perhaps for lack of a membership, key or folder version that
+            // the exchange has now brought. Reload the index before recording again.
+            self.repository.load_index()?;
+        } else if !is_first {
+            return Ok(());
+        }
+        let recorded = self.record_unless_pinned();
+        self.failures.recording = recorded
+            .map(|recording| self.synced.recording = recording)
+            .err();
+        self.repository.save_caches().ok();
+        Ok(())
+    }
+
+    fn record_unless_pinned(&mut self) -> Result<Recording> {
+        self.repository.resume_checkout()?;
+        if self.repository.index().is_pinned() {
+            return Ok(Recording::default());
+        }
+        self.repository.adopt_files()?;
+        self.repository
+            .record(RecordOptions::new(self.options.confirm_deletions))
+    }
+
+    /// Downloads, merges and checks out the latest version, if the working directory is behind.
+    async fn check_out(&mut self, is_first: bool) -> Result<()> {
+        let repository = &mut self.repository;
+        let is_behind = is_first || repository.index().base() != repository.store.head();
+        // Skip the checkout if the account was removed from the space. The latest version then lacks
+        // the account's last changes, so a checkout would undo them. Also skip it after a prune. The old
+        // space does not learn of later removals, so this device would build on a removed member's changes.
+        if !is_behind
+            || repository.index().is_pinned()
+            || repository.is_removed()
+            || repository.has_moved()
+        {
+            return Ok(());
+        }
+        let head = repository.store.head().clone();
+        let missing = Fetcher::new(repository).missing_contents(&head)?;
+        self.failures.note_hosts(
+            Box::pin(Fetcher::new(repository).download(missing, self.options.timeout)).await,
+        );
+        let updated = Merger::new(repository).merge().and_then(|(merged, _)| {
+            self.synced.merged += merged;
+            self.synced.updated += repository.checkout(None, LocalChanges::Keep)?;
+            Ok(())
+        });
+        self.failures.checkout = updated.err();
+        Ok(())
+    }
+
+    /// Obtains the contents that the hosts or the mirrors lack. `is_refused` is the result of this round's exchange.
+    async fn supply_contents(&mut self, is_refused: bool) {
+        let repair = &self.options.repair;
+        // An earlier round's refusal does not justify new packs, because the host may since have accepted the old ones.
+        if is_refused || *repair == Repair::AllHosts {
+            self.failures
+                .note_hosts(Box::pin(Uploads::new(&mut self.repository).repack(repair)).await);
+        }
+        // If a host is unreachable, wait for it again only if the user asked for a repair.
+        if self.failures.hosts.is_none() || *repair == Repair::AllHosts {
+            let supplied = supply_mirrors(&mut self.repository, repair, self.options.timeout);
+            self.failures.note_hosts(Box::pin(supplied).await);
+        }
+    }
+
+    fn finish(mut self) -> Result<(Repository, SyncResult)> {
         self.repository.correct_times();
         self.repository.flush_mirrors();
         let summary = self.repository.save_caches();
@@ -212,79 +280,82 @@ impl Syncer {
         if self.repository.has_moved() {
             return Err(anyhow!(MOVED));
         }
-        synced.problems = [
-            synced.recording.problems(),
-            self.repository.checkout_problems(),
-        ]
-        .concat();
-        if has_unfinished_prune(self.repository.login()) {
-            synced.problems.push(UNFINISHED.to_owned());
-        }
-        synced
-            .problems
-            .extend(describe_unreceived(&self.repository));
-        synced.problems.extend(mirror_problems(&self.repository)?);
-        let unsent = unsent_report(&mut self.repository)?;
-        match &failure {
-            // Report only the files that this device cannot upload. The failed sync already explains why
-            // the host lacks the other files.
-            Some(_) => synced.problems.extend(unsent.describe_unsendable()),
-            None if summary.as_ref().is_ok_and(|summary| !summary.has_host) => {}
-            None => synced.problems.extend(unsent.problems()),
-        }
-        let console = self.repository.console();
-        for warning in self.repository.store.warnings() {
-            if matches!(warning, Warning::Abandoned(_)) {
-                console.warn(warning);
-                break;
-            }
-        }
-        let warn = |error| console.warn(console.explain(error));
-        if failure.is_some() || recorded.is_err() || updated.is_err() {
-            synced
-                .problems
-                .iter()
-                .for_each(|problem| console.warn(problem));
-        }
-        if let Some(failure) = failure {
-            let context = match synced.recording.changes.len() {
-                0 => "the sync with the host failed",
-                _ => "local changes are recorded, but the sync with the host failed",
-            };
-            recorded.and(updated).map_err(warn).ok();
-            return Err(failure.context(context));
-        }
-        if let Err(error) = recorded {
-            self.repository
-                .describe_outdated(|reason| reason == Reason::Unrecorded)
-                .iter()
-                .for_each(|problem| console.warn(problem));
-            updated
-                .map_err(|cause| warn(cause.context("the files were not updated")))
-                .ok();
-            return Err(error);
-        }
-        updated?;
-        self.repository.replica.sync_mirrors()?;
-        (synced.hosts, synced.summary) = (self.repository.nodes()?, summary?);
+        self.list_problems(summary.as_ref().map_or(true, |summary| summary.has_host))?;
+        self.report_failures()?;
+        let Attempt {
+            mut repository,
+            mut synced,
+            ..
+        } = self;
+        repository.replica.sync_mirrors()?;
+        (synced.hosts, synced.summary) = (repository.nodes()?, summary?);
         synced.is_complete = synced.problems.is_empty()
             && synced.recording.is_complete()
-            && self.repository.is_checked_out()
-            && self
-                .repository
-                .mirrors()
-                .iter()
-                .all(MirrorReport::is_current);
-        Ok((self.repository, synced))
+            && repository.is_checked_out()
+            && repository.mirrors().iter().all(MirrorReport::is_current);
+        Ok((repository, synced))
     }
 
-    fn record_unless_pinned(&mut self, options: &SyncOptions) -> Result<Recording> {
-        self.repository.resume_checkout()?;
-        if self.repository.index().is_pinned() {
-            return Ok(Recording::default());
+    fn list_problems(&mut self, has_host: bool) -> Result<()> {
+        let repository = &mut self.repository;
+        let mut problems = [
+            self.synced.recording.problems(),
+            repository.checkout_problems(),
+        ]
+        .concat();
+        if has_unfinished_prune(repository.login()) {
+            problems.push(UNFINISHED.to_owned());
         }
-        self.repository.adopt_files()?;
-        self.repository
-            .record(RecordOptions::new(options.confirm_deletions))
+        problems.extend(describe_unreceived(repository));
+        problems.extend(mirror_problems(repository)?);
+        let unsent = unsent_report(repository)?;
+        if self.failures.hosts.is_some() {
+            // Report only the files that this device cannot upload. The failed sync already explains why
+            // the host lacks the other files.
+            problems.extend(unsent.describe_unsendable());
+        } else if has_host {
+            problems.extend(unsent.problems());
+        }
+        self.synced.problems = problems;
+        let mut warnings = repository.store.warnings().into_iter();
+        if let Some(warning) = warnings.find(|warning| matches!(warning, Warning::Abandoned(_))) {
+            repository.console().warn(warning);
+        }
+        Ok(())
+    }
+
+    /// Returns the most important failure, and prints the others with the problems.
+    fn report_failures(&mut self) -> Result<()> {
+        let Failures {
+            hosts,
+            recording,
+            checkout,
+        } = std::mem::take(&mut self.failures);
+        let console = self.repository.console();
+        let mut problems = self.synced.problems.clone();
+        let (error, other) = match (hosts, recording, checkout) {
+            (None, None, None) => return Ok(()),
+            (None, None, Some(error)) => (error, None),
+            (None, Some(error), checkout) => {
+                problems.extend(
+                    self.repository
+                        .describe_outdated(|reason| reason == Reason::Unrecorded),
+                );
+                (
+                    error,
+                    checkout.map(|cause| cause.context("the files were not updated")),
+                )
+            }
+            (Some(error), recording, checkout) => {
+                let context = match self.synced.recording.changes.len() {
+                    0 => "the sync with the host failed",
+                    _ => "local changes are recorded, but the sync with the host failed",
+                };
+                (error.context(context), recording.or(checkout))
+            }
+        };
+        problems.extend(other.map(|error| console.explain(error)));
+        problems.iter().for_each(|problem| console.warn(problem));
+        Err(error)
     }
 }
