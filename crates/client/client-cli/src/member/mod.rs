@@ -101,6 +101,11 @@ impl MemberArgs {
         !reduce.no_sync && reduce.common.selector.selects(id)
     }
 
+    /// Whether the command leaves a space, and must not lose anything.
+    pub fn is_unforced_leave(&self) -> bool {
+        matches!(&self.command, Command::Leave(args) if !args.force)
+    }
+
     /// Whether the command adds an account to the data folder, so that `--account` is a new name.
     pub fn adds_account(&self) -> bool {
         matches!(self.command, Command::Init(_) | Command::Recover(_))

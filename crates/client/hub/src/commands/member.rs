@@ -4,14 +4,16 @@
 use std::ffi::OsString;
 use std::io::{stderr, stdout};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use clap::Parser;
 use client_cli::member::{self, FolderArgs, HostChange, MemberArgs};
 use minca_client::Client;
+use units::plural;
 
 use super::hosts::{self, Departure};
 use super::{Session, mirrors};
 use crate::repository::{Location, Login, Repository};
+use crate::sync::{SyncOptions, exchange_records, recover_withdrawn};
 
 /// Manage the account: its members, keys, hosts and recovery.
 ///
@@ -77,6 +79,9 @@ pub(super) async fn run(session: &Session<'_>, arguments: &[OsString]) -> Result
         // The embedded client is another device, which does not know the folder's drives.
         let account = args.folder().unlock_account(&mut stderr())?;
         if let Some(login) = Login::with_account(location.clone(), account, &session.console)? {
+            if args.is_unforced_leave() {
+                Box::pin(check_nothing_is_withdrawn(&login)).await?;
+            }
             let reduce =
                 async |client: &Client| member::run_reduction(client, &args, &mut stdout()).await;
             return Box::pin(Repository::with_client_only(&login, reduce)).await;
@@ -106,4 +111,21 @@ pub(super) async fn run(session: &Session<'_>, arguments: &[OsString]) -> Result
         }
         _ => member::run(args, &mut stdout()).await,
     }
+}
+
+/// Fails if leaving would delete withdrawn changes. The library does not keep hub's batches as lost edits.
+async fn check_nothing_is_withdrawn(login: &Login) -> Result<()> {
+    let repository = Box::pin(Repository::open(login)).await?;
+    // The departure itself reports a host that cannot be read.
+    let (mut repository, _) =
+        Box::pin(exchange_records(repository, &SyncOptions::default())).await?;
+    recover_withdrawn(&mut repository)?;
+    let withdrawn = repository.store.rescue_plan(&repository.replica).batches;
+    ensure!(
+        withdrawn.is_empty(),
+        "nothing was changed, because leaving deletes {} that an access change has withdrawn: see `hub warnings`, \
+         and restore them with `hub reid --rescue`, or add --force",
+        plural(withdrawn.len(), "recorded change")
+    );
+    Ok(())
 }

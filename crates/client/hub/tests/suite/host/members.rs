@@ -235,4 +235,22 @@ fn offline_changes_return_after_a_promotion_unless_it_has_no_cutoff() {
     bob.command(&["sync"]).output().unwrap();
     alice.sync();
     assert_eq!(alice.read("stopped"), None);
+    let error = failure(&mut bob.command(&["member", "leave"]));
+    assert!(error.contains("hub reid --rescue"), "{error}");
+}
+
+#[test]
+#[ignore = "slow"]
+fn giving_up_the_last_role_first_uploads_the_recorded_files() {
+    let host = Host::start(&[]);
+    let alice = host.init("alice");
+    let bob = host.join("bob", &alice);
+    let content: String = (0..200_000_u32)
+        .map(|number| number.wrapping_mul(2_654_435_761).to_string())
+        .collect();
+    bob.write("large", &content);
+    bob.run(&["record"]);
+    bob.run(&["member", "role", "leave", "editor"]);
+    alice.sync();
+    assert!(alice.read("large").unwrap() == content);
 }
