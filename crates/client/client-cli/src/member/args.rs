@@ -76,6 +76,16 @@ pub(crate) struct CommonArgs {
     pub(super) json: bool,
 }
 
+/// Calls `read` with the replica of any space, including the account's own. Fails if one of its queries has failed.
+pub(super) fn inspect<T>(
+    folder: &MemberFolder,
+    entry: &SpaceEntry,
+    read: impl FnOnce(&Replica) -> T,
+) -> Result<T> {
+    let replica = folder.replica(entry)?;
+    Ok(replica.store().checked(read(&replica))?.into_inner())
+}
+
 /// Parses an account DID. `me` stands for this member's account.
 pub(super) fn parse_account(folder: &MemberFolder, input: &str) -> Result<Did> {
     if input == "me" {

@@ -6,7 +6,7 @@ use minca_client::{Client, ClientError, MemberFolder, OpenedBody, Record};
 use minca_record::json::{Object, Value};
 use minca_record::version::Version;
 
-use super::args::{CommonArgs, SpaceSelector, find_key, parse_body};
+use super::args::{CommonArgs, SpaceSelector, find_key, inspect, parse_body};
 use super::hints::print_notices;
 use super::output::{
     NOT_IN_FOLDER, Output, SAVED_LOCALLY, app_records, escape_control, print_json, with_hint,
@@ -84,15 +84,16 @@ pub(super) fn delete(client: &Client, args: &DeleteArgs, out: Output<'_>) -> Res
 }
 
 pub(super) fn list(folder: &MemberFolder, args: &ListArgs, out: Output<'_>) -> Result<()> {
-    let replica = folder.replica(&args.selector.find(folder)?)?;
-    let records = match &args.collection {
-        Some(collection) => replica.records(Some(collection)),
-        None => app_records(&replica),
-    };
+    let (records, unconfirmed) = inspect(folder, &args.selector.find(folder)?, |replica| {
+        let records = match &args.collection {
+            Some(collection) => replica.records(Some(collection)),
+            None => app_records(replica),
+        };
+        (records, replica.unconfirmed_writes())
+    })?;
     if records.is_empty() && !args.json {
         writeln!(out, "No records.")?;
     }
-    let unconfirmed = replica.unconfirmed_writes();
     for record in records {
         let is_confirmed = unconfirmed.binary_search(&record.id).is_err();
         if args.json {

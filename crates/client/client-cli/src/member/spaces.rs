@@ -8,7 +8,7 @@ use clock::UnixTime;
 use minca_record::base64url;
 use minca_record::json::{Object, Value};
 
-use super::args::{SpaceSelector, parse_space_id};
+use super::args::{SpaceSelector, inspect, parse_space_id};
 use super::output::{
     Output, app_records, display_name, escape_control, print_json, visibility_label,
 };
@@ -118,15 +118,16 @@ pub(super) fn list(folder: &MemberFolder, args: &SpacesArgs, out: Output<'_>) ->
     // One damaged space must not hide the others.
     let mut failure = Ok(());
     for entry in spaces {
-        let replica = match folder.replica(&entry) {
-            Ok(replica) => replica,
+        let counts = inspect(folder, &entry, |replica| {
+            (replica.store().len(), app_records(replica).len())
+        });
+        let (versions, records) = match counts {
+            Ok(counts) => counts,
             Err(error) => {
                 failure = Err(error);
                 continue;
             }
         };
-        let versions = replica.store().len();
-        let records = app_records(&replica).len();
         if args.json {
             let nodes: Vec<Value> = entry
                 .nodes
@@ -166,7 +167,7 @@ pub(super) fn list(folder: &MemberFolder, args: &SpacesArgs, out: Output<'_>) ->
             writeln!(out, "  host     {}", escape_control(node))?;
         }
     }
-    Ok(failure?)
+    failure
 }
 
 pub(super) fn show(folder: &MemberFolder, selector: &SpaceSelector, out: Output<'_>) -> Result<()> {
@@ -180,7 +181,7 @@ pub(super) fn card(folder: &MemberFolder, args: &CardArgs, out: Output<'_>) -> R
         bail!("{} already exists", args.file.display());
     }
     // Use the replica's keys, which include those received in key boxes.
-    let space = folder.replica(&entry)?.space().clone();
+    let space = inspect(folder, &entry, |replica| replica.space().clone())?;
     let mut card = SpaceEntry {
         space,
         ..entry.clone()

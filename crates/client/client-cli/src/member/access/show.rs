@@ -9,7 +9,7 @@ use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::json::{Object, Text, Value};
 
-use crate::member::args::CommonArgs;
+use crate::member::args::{CommonArgs, inspect};
 use crate::member::output::{
     Output, display_name, escape_control, print_json, visibility_label, warn_if_key_due,
 };
@@ -20,15 +20,28 @@ use minca_client::advanced::replica::Replica;
 
 pub(crate) fn show(folder: &MemberFolder, args: &CommonArgs, out: Output<'_>) -> Result<()> {
     let entry = args.selector.find(folder)?;
-    let replica = folder.replica(&entry)?;
+    let mut text = Vec::new();
+    inspect(folder, &entry, |replica| {
+        print_access(folder, &entry, replica, args.json, &mut text)
+    })??;
+    Ok(out.write_all(&text)?)
+}
+
+fn print_access(
+    folder: &MemberFolder,
+    entry: &SpaceEntry,
+    replica: &Replica,
+    json: bool,
+    out: Output<'_>,
+) -> Result<()> {
     let state = replica.gatekeeper().history().current();
     let known_spaces = folder.spaces()?;
     let working_key = match working_state() {
         Some(path) => folder.device_in(path)?,
         None => None,
     };
-    if args.json {
-        let mut json = to_json(&replica, &state, &known_spaces);
+    if json {
+        let mut json = to_json(replica, &state, &known_spaces);
         if let Some(key) = working_key {
             json.insert("workingDirectory", key.to_string());
         }
@@ -37,24 +50,24 @@ pub(crate) fn show(folder: &MemberFolder, args: &CommonArgs, out: Output<'_>) ->
     writeln!(
         out,
         "{:?}, a {} space",
-        display_name(&entry),
-        visibility_label(&entry)
+        display_name(entry),
+        visibility_label(entry)
     )?;
     writeln!(out, "  id       {}", entry.space.id())?;
-    print_members(&replica, out)?;
+    print_members(replica, out)?;
     print_roles(&state, out)?;
     print_invites(&state, out)?;
-    print_space_keys(&state, &replica, out)?;
-    print_signing_keys(&replica, working_key, out)?;
+    print_space_keys(&state, replica, out)?;
+    print_signing_keys(replica, working_key, out)?;
     print_network(&state, out)?;
-    print_successors(&state, &replica, &known_spaces, out)?;
-    print_revocations_and_forks(&replica, out)?;
+    print_successors(&state, replica, &known_spaces, out)?;
+    print_revocations_and_forks(replica, out)?;
     let heads = replica.gatekeeper().history().heads();
     print_heading(out, "Heads", heads.is_empty())?;
     for head in heads {
         writeln!(out, "  {head}")?;
     }
-    warn_if_key_due(&replica, out)
+    warn_if_key_due(replica, out)
 }
 
 /// Returns the state's JSON plus `members`, `names`, `successorStatus`, `heads`, `localKeys`,
