@@ -228,6 +228,7 @@ impl Session {
         if let Some(connection) = self.take_connection() {
             Box::pin(connection.close(replica)).await;
         }
+        self.detach();
     }
 
     /// Drops the connection of a replica that was closed, so that the session can continue with a reopened
@@ -410,12 +411,17 @@ impl Session {
         if let Some(connection) = self.take_connection() {
             connection.abort(replica);
         }
+        self.detach();
     }
 
+    /// Takes the connection. An attempt to connect continues.
     pub(crate) fn take_connection(&mut self) -> Option<Connection> {
         match std::mem::replace(&mut self.state, State::Waiting) {
             State::Connected(link) => Some(link.connection),
-            State::Waiting | State::Dialing(_) => None,
+            other => {
+                self.state = other;
+                None
+            }
         }
     }
 
@@ -638,6 +644,14 @@ mod tests {
         assert_eq!(delays, [2, 4, 8, 16, 30, 30]);
         assert_eq!(next_delay(SyncStatus::Level), 30);
         assert_eq!(next_delay(SyncStatus::InProgress), 2);
+    }
+
+    #[test]
+    fn asking_for_the_connection_does_not_cancel_an_attempt() {
+        let mut session = Session::new(vec!["first".to_owned()]);
+        session.state = State::Dialing(Box::pin(std::future::pending()));
+        assert!(session.take_connection().is_none());
+        assert!(matches!(session.state, State::Dialing(_)));
     }
 
     #[test]
