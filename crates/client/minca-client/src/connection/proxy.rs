@@ -23,21 +23,10 @@ pub(crate) fn for_url(url: &Uri) -> io::Result<Option<Intercept>> {
     let Some((name, value)) = variable(specific).or_else(|| variable("ALL_PROXY")) else {
         return Ok(None);
     };
-    let exempt = variable("NO_PROXY")
-        .map(|(_, hosts)| hosts)
-        .unwrap_or_default();
-    let select = |proxy: &str| {
-        Matcher::builder()
-            .all(proxy)
-            .no(&exempt)
-            .build()
-            .intercept(url)
-    };
-    // The matcher returns `None` both for an exempt host and for a value that it cannot parse.
-    if select("http://proxy.invalid").is_none() {
+    if variable("NO_PROXY").is_some_and(|(_, hosts)| is_exempt(url, &hosts)) {
         return Ok(None);
     }
-    match select(&value) {
+    match Matcher::builder().all(value).build().intercept(url) {
         Some(proxy) if matches!(proxy.uri().scheme_str(), Some("http" | "https")) => {
             Ok(Some(proxy))
         }
@@ -47,6 +36,13 @@ pub(crate) fn for_url(url: &Uri) -> io::Result<Option<Intercept>> {
              supported, and special characters must be percent-encoded. Correct it, or add the host to NO_PROXY"
         ))),
     }
+}
+
+/// Returns whether `hosts`, the value of `NO_PROXY`, covers `url`.
+fn is_exempt(url: &Uri, hosts: &str) -> bool {
+    let matcher = Matcher::builder().all("http://proxy.invalid").no(hosts);
+    // The matcher applies `*` only to names.
+    hosts.trim() == "*" || matcher.build().intercept(url).is_none()
 }
 
 /// Returns the name and the value of a variable that is set and not empty, in upper or else in lower case.
@@ -65,6 +61,20 @@ fn is_loopback(host: &str) -> bool {
         Err(_) => {
             let last_label = host.trim_end_matches('.').rsplit('.').next();
             last_label.is_some_and(|label| label.eq_ignore_ascii_case("localhost"))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_asterisk_exempts_names_and_addresses() {
+        for url in ["https://host.example", "https://192.0.2.1"] {
+            let url = url.parse().unwrap();
+            assert!(is_exempt(&url, "*"));
+            assert!(!is_exempt(&url, "other.example"));
         }
     }
 }
