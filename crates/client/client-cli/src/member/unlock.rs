@@ -218,7 +218,7 @@ impl FolderArgs {
         match data.select(self.account.as_deref()) {
             Err(error @ FolderError::NoAccount(_)) => bail!(
                 "{error}: create one with `holdfast member init`, or join a space with `holdfast \
-                 member join`"
+                 member join`. If your data folder has moved, pass its new path with --folder instead"
             ),
             Err(FolderError::AmbiguousAccount(accounts)) => {
                 let mut message = "select one of the folder's accounts with --account:".to_owned();
