@@ -162,18 +162,28 @@ async fn a_space_without_founders_has_only_its_roles_permissions() {
 async fn a_removal_whose_cutoff_cannot_list_every_line_needs_force() {
     let (_alice, hers) = founder();
     let (bob, his) = guest(&hers, Some("editor")).await;
-    for number in 0..1030 {
-        his.create(&format!("app.part{number}"), note("kept"))
-            .unwrap();
+    bob.sync().await.unwrap();
+    // Each key has one line in each collection.
+    let laptop = Client::in_memory_for(bob.account().clone()).unwrap();
+    laptop.sync().await.unwrap();
+    for space in [his, laptop.space(hers.id()).unwrap()] {
+        for number in 0..515 {
+            space
+                .create(&format!("app.part{number}"), note("kept"))
+                .unwrap();
+        }
+        space.until_synced().await.unwrap();
     }
-    his.until_synced().await.unwrap();
     let bob = bob.account().did();
     let mut options = ReduceOptions::default();
     let refused = hers.members().remove(&bob, options).await;
     let Err(ClientError::Obstructed(obstacles)) = refused else {
         panic!("{refused:?}");
     };
-    assert!(matches!(&obstacles[..], [Obstacle::Records(keys)] if keys.len() == 6));
+    assert!(
+        matches!(&obstacles[..], [Obstacle::Records(keys)] if keys.len() == 6),
+        "{obstacles:?}"
+    );
     assert_eq!(hers.members().list().unwrap().len(), 2);
 
     options.force = true;

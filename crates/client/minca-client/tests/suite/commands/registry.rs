@@ -129,7 +129,8 @@ async fn leaving_reaches_the_other_device_and_a_later_join_is_not_undone() {
     let fixture = Fixture::start().await;
     let [first, second] = &fixture.devices;
     assert_eq!(fixture.guests().await, 1);
-    fixture.in_club(first, &["leave"]).await;
+    // The account subscribes at the club's only host, and cannot know that the owner does too.
+    fixture.in_club(first, &["leave", "--force"]).await;
     assert_eq!(fixture.guests().await, 0);
     assert!(run_ok(second, &["sync"]).await.contains("Left the space"));
     assert!(!has_club(first).await && !has_club(second).await);
@@ -196,9 +197,10 @@ async fn leaving_a_space_that_this_device_never_synced_removes_the_account() {
         &["host", "use", &fixture.host.url, "--timeout", "1"],
     )
     .await;
-    run_err(&third, &["leave", "--space", &fixture.club]).await;
+    let error = run_err(&third, &["leave", "--space", &fixture.club]).await;
+    assert!(error.contains("nothing was changed"), "{error}");
     fixture.host.state().over_quota_space = None;
-    fixture.in_club(&third, &["leave"]).await;
+    fixture.in_club(&third, &["leave", "--force"]).await;
     assert_eq!(fixture.guests().await, 0);
 }
 
