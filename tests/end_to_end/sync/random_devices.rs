@@ -13,7 +13,8 @@ use std::time::Duration;
 use minca_client::files::content_length;
 use minca_client::json::Object;
 use minca_client::{
-    Client, ContentId, DataFolder, Edit, HostInfo, Record, ReduceOptions, SpaceHandle, Visibility,
+    Client, ContentId, DataFolder, Edit, HostInfo, LossCause, Record, ReduceOptions, SpaceHandle,
+    Visibility,
 };
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
@@ -269,6 +270,14 @@ impl World {
             .unwrap();
         for write in &mut self.writes[first_unseen..] {
             write.may_be_lost = options.skip_sync;
+        }
+        self.sync_all().await;
+        // The devices restore their own account's content, and only offer the guest's.
+        for edit in self.devices[LAPTOP].space().lost_edits().unwrap() {
+            if edit.cause() == LossCause::Hidden {
+                assert_eq!(edit.record().author, guest.client().account().did());
+                edit.restore().unwrap();
+            }
         }
         self.sync_all().await;
     }
