@@ -15,6 +15,7 @@ use crate::replica::mirrors::MirrorFailure;
 use crate::replica::reduction::{Keep, Preview, Reduction};
 use crate::reports::{ClientError, Notice, Obstacle, Result};
 use crate::sync::SyncStatus;
+use crate::sync::gatekeeper::is_access_change;
 use crate::transfer::{PassAge, Transfers, Visit};
 
 /// How long a forced change waits for each step with a host, even if that step makes progress.
@@ -230,6 +231,7 @@ impl<'a> Reducer<'a> {
     async fn upload_to(&self, url: &str) -> Result<()> {
         let mut visit = Visit::new(self.transfers, self.replica, url, PassAge::Established);
         let mut is_queued = false;
+        let mut has_access_changes = false;
         let upload = visit.until_replica(|session, replica| {
             let Some(node) = session.connection().map(|connection| connection.node()) else {
                 return false;
@@ -239,9 +241,10 @@ impl<'a> Reducer<'a> {
                 session.send(replica, &self.written);
             }
             let confirmations = replica.store().confirmations();
-            self.written
-                .iter()
-                .all(|version| confirmations.is_stored_by(&version.id(), &node))
+            let is_missing = |version: &&Version| !confirmations.is_stored_by(&version.id(), &node);
+            let mut missing = self.written.iter().filter(is_missing);
+            has_access_changes = !missing.clone().any(is_access_change);
+            missing.next().is_none()
         });
         let result = self.options.bound(self.transfers, upload).await.flatten();
         match visit.close(result).await {
@@ -249,6 +252,11 @@ impl<'a> Reducer<'a> {
             Err(error) if error.is_former_member() && self.replica.read(is_former_member)? => {
                 Ok(())
             }
+            // At its ceiling, a host stores the access changes but not the key boxes. Those stay pending.
+            Err(ClientError::Sync {
+                source: ConnectionError::TimedOut { .. },
+                ..
+            }) if has_access_changes => Ok(()),
             result => result,
         }
     }
