@@ -707,13 +707,11 @@ fn a_copied_device_rescues_both_branches_and_their_labels() {
                 .checkpoints(peer.store.history())
                 .is_empty()
         );
-        let plan = peer
-            .store
-            .rescue_plan(&peer.replica)
-            .unasked(&mut peer.replica);
+        let plan = peer.store.rescue_plan(&peer.replica);
         assert!(plan.needs_new_key);
-        assert_eq!(plan.batches.len(), 3);
         peer.replica.rotate_device_key().unwrap();
+        let plan = plan.unasked(&mut peer.replica);
+        assert_eq!(plan.batches.len(), 3);
         peer.store.rescue(&mut peer.replica, &plan, now()).unwrap();
         let plan = peer.store.rescue_plan(&peer.replica);
         assert!(plan.batches.is_empty() && !plan.needs_new_key);

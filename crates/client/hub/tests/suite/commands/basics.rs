@@ -24,7 +24,7 @@ fn init_creates_one_account_and_its_hints_name_the_data_folder() {
     let other = first.sibling("other");
     let error = other.error(&["clone", &text(&created["space"]), "--folder", "../empty"]);
     assert_contains(&error, "/empty init`");
-    assert_eq!(error.matches("--folder").count(), 2, "{error}");
+    assert_eq!(error.matches("--folder /").count(), 2, "{error}");
 
     let second = first.json(&["init", "../second"]);
     assert_eq!(second["account"], created["account"]);
