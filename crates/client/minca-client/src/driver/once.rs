@@ -55,7 +55,7 @@ impl Syncer {
         self.spaces.folder().space(space)?;
         let pass_age = self.account.sync_account().await?;
         // The registry may have shown that the account left the space.
-        let entries = Vec::from_iter(self.spaces.entry(space)?);
+        let entries = self.spaces.entry(space)?.into_iter().collect();
         self.sync_spaces(entries, new_nodes, pass_age).await
     }
 

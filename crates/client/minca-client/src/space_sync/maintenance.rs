@@ -18,7 +18,8 @@ pub(crate) fn maintain(spaces: &Spaces, replica: &mut Replica) -> Result<Vec<Ver
     else {
         return Ok(Vec::new());
     };
-    let mut written = Vec::from_iter(complete_join(spaces, &entry, replica)?);
+    let join = complete_join(spaces, &entry, replica)?;
+    let mut written: Vec<_> = join.into_iter().collect();
     written.extend(maintain_records(spaces, replica)?);
     if entry.purpose == Purpose::Records {
         spaces.update_registry(|registry| {

@@ -138,7 +138,8 @@ const _: () = {
 #[test]
 fn no_account_is_created_beside_the_state_of_another() {
     let root = tempfile::tempdir().unwrap();
-    let (data, away) = (root.path().join("data"), root.path().join("away"));
+    let data = root.path().join("data");
+    let away = root.path().join("away");
     let account = Client::open_or_create(root.path(), None)
         .unwrap()
         .account()

@@ -38,7 +38,8 @@ fn slow_source() -> (SlowSource, Receiver<()>, SyncSender<()>) {
 async fn while_writing<T>(space: &SpaceHandle, call: impl Future<Output = T>) -> T {
     let is_done = Arc::new(AtomicBool::new(false));
     let writer = thread::spawn({
-        let (space, is_done) = (space.clone(), Arc::clone(&is_done));
+        let space = space.clone();
+        let is_done = Arc::clone(&is_done);
         move || {
             while !is_done.load(Ordering::SeqCst) {
                 space.create("app.tick", note("")).unwrap();
