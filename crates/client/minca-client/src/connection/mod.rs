@@ -47,7 +47,7 @@ use crate::replica::Replica;
 use crate::sync::{Effect, Event, SyncStatus, TransferError};
 use alarm::Alarm;
 use dial::Socket;
-use error::{MAX_QUEUED_BYTES, message_or_error};
+use error::message_or_error;
 use polling::{Ping, Wait};
 use sync_clock::{SyncClock, TICK_INTERVAL};
 
@@ -266,48 +266,26 @@ impl Connection {
         mut done: impl FnMut(&Replica) -> bool,
     ) -> Result<(), ConnectionError> {
         let deadline = Instant::now() + timeout;
-        let mut next_tick = Instant::now();
-        // This call counts the silence itself.
-        self.wait = None;
         loop {
-            {
-                let replica = replica.replica();
-                self.check_replica(&replica)?;
-                if done(&replica) {
-                    return Ok(());
-                }
+            self.check_replica(&replica.replica())?;
+            if done(&replica.replica()) {
+                return Ok(());
             }
-            if self.queued_bytes > MAX_QUEUED_BYTES {
-                return Err(ConnectionError::SendQueueFull);
-            }
-            let now = Instant::now();
-            if now >= deadline {
+            if Instant::now() >= deadline {
                 let status = replica.replica().sync().status(&self.node);
                 return Err(ConnectionError::TimedOut {
                     elapsed: timeout,
                     status,
                 });
             }
-            if now >= next_tick {
-                next_tick = now + TICK_INTERVAL;
-                let effects = replica.replica().tick(self.clock.tick(now));
-                self.apply_effects(effects);
-                continue;
-            }
-            let wake_at = deadline.min(next_tick);
-            let received = self.socket.get_ref().received;
-            let message = poll_fn(|context| self.poll_message(context, &mut replica.replica()));
-            let next = tokio::time::timeout_at(wake_at, message).await;
-            if next.is_ok() || self.socket.get_ref().received > received {
-                self.silence = Duration::ZERO;
-            } else if let Err(error) = self.add_silence(wake_at - now) {
-                return Err(self.on_disconnect(&mut replica.replica(), error));
-            }
-            match next {
-                Err(_) => {}
-                Ok(Ok(message)) => self.handle_message(message, &mut replica.replica())?,
-                Ok(Err(error)) => return Err(self.on_disconnect(&mut replica.replica(), error)),
-            }
+            let wake_at = deadline.min(Instant::now() + TICK_INTERVAL);
+            let step = poll_fn(|context| self.poll_step(context, &mut replica.replica()));
+            let result = match tokio::time::timeout_at(wake_at, step).await {
+                Ok(result) => result,
+                // The caller's own work until the next call must not count as silence.
+                Err(_) => self.end_wait(Instant::now()),
+            };
+            result.map_err(|error| self.on_disconnect(&mut replica.replica(), error))?;
         }
     }
 

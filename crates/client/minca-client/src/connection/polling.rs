@@ -1,5 +1,5 @@
-//! Drives a [`Connection`] by polling, for sessions that last. The replica is borrowed only during each
-//! poll, and an idle connection does not tick.
+//! Drives a [`Connection`] by polling. The replica is borrowed only during each poll, and an idle connection does not
+//! tick.
 
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
@@ -154,7 +154,7 @@ impl Connection {
         ends_at
     }
 
-    fn end_wait(&mut self, now: Instant) -> Result<(), ConnectionError> {
+    pub(super) fn end_wait(&mut self, now: Instant) -> Result<(), ConnectionError> {
         let Some(wait) = self.wait.take() else {
             return Ok(());
         };
