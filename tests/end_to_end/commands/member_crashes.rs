@@ -668,56 +668,6 @@ async fn recover_resumes() {
 }
 
 #[tokio::test]
-async fn migration_from_journals_loses_nothing() {
-    let device = Device::empty();
-    let unpacked = tempfile::tempdir().unwrap();
-    let archive = concat!(
-        env!("CARGO_MANIFEST_DIR"),
-        "/../../../tests/upgrade/fixtures/0.2.0-sqlite.tar.gz"
-    );
-    let mut tar = Command::new("tar");
-    assert!(
-        tar.args(["-xzf", archive, "-C"])
-            .arg(unpacked.path())
-            .status()
-            .unwrap()
-            .success()
-    );
-    fs::rename(
-        unpacked.path().join("alice/data/holdfast/member"),
-        device.folder(),
-    )
-    .unwrap();
-    fs::rename(
-        unpacked.path().join("alice/state/holdfast"),
-        state_dir(&device.folder()),
-    )
-    .unwrap();
-    let stored = |device: &Device| {
-        let mut versions = BTreeSet::new();
-        let mut files = Vec::new();
-        for replica in replicas(&open_folder(&device.folder())) {
-            let store = replica.store();
-            versions.extend(
-                store
-                    .versions()
-                    .map(|version| (version.encode(), store.is_own(&version.id()))),
-            );
-            files.extend(replica.files().complete_files());
-        }
-        (versions, files)
-    };
-    // The state directory now has the only copies.
-    for account in children(&device.path("folder/accounts")) {
-        fs::remove_dir_all(account.join("stores/spaces")).unwrap();
-    }
-    let expected = stored(&device.copy());
-    assert!(expected.0.iter().any(|(_, is_own)| *is_own) && !expected.1.is_empty());
-    let check = async |device: &Device, _| assert!(stored(device) == expected);
-    device.kill_at_every_change(&["recovery-code"], check).await;
-}
-
-#[tokio::test]
 async fn a_kill_while_a_write_is_synced_keeps_the_device_key() {
     let device = Device::with_note().await;
     let key = open_folder(&device.folder()).device().did();

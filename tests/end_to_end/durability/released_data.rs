@@ -288,6 +288,20 @@ impl Site {
         assert!(host.stop());
     }
 
+    /// Only release 0.3.0 converts the journals of earlier releases. Without them, a device reads its data folder,
+    /// which 0.3.0 leaves as those releases wrote it.
+    fn check_refusal_and_delete_journals(&self) {
+        for (device, line) in [
+            ("alice", "holdfast member list"),
+            ("bob", "hub -C tree sync"),
+        ] {
+            let refusal = expect_failure(&mut self.command(device, line));
+            assert!(refusal.contains("release 0.3.0"), "{refusal}");
+        }
+        let delete = ["-name", "versions.jsonl", "-delete"];
+        expect_success(Command::new("find").arg(&self.root).args(delete));
+    }
+
     /// Serves an archive from its database, or else from its bucket alone.
     fn check(&self, archive: &Path, keeps_database: bool) {
         expect_success(
@@ -296,6 +310,12 @@ impl Site {
                 .arg(archive)
                 .current_dir(&self.root),
         );
+        let name = archive.file_name().unwrap().to_string_lossy();
+        let is_after_first_release = !name.starts_with("0.1.0-");
+        let has_journals = !is_after_first_release || name.starts_with("0.2.0-");
+        if has_journals {
+            self.check_refusal_and_delete_journals();
+        }
         match (&self.postgres, keeps_database) {
             (Some(server), true) => server.load_from(&self.root.join("dump.sql")),
             (None, false) => {
@@ -358,9 +378,7 @@ impl Site {
             ["todo", "recorded", "later"].map(|name| self.read(&format!("copy/{name}.txt")));
         assert_eq!(files, ["second\n", "not yet sent\n", "later\n"]);
 
-        let name = archive.file_name().unwrap().to_string_lossy();
-        let is_after_first_release = !name.starts_with("0.1.0-");
-        if is_after_first_release && !name.starts_with("0.2.0-") {
+        if !has_journals {
             self.check_devices();
             self.check_wallet();
         }

@@ -15,7 +15,6 @@
 mod accounts;
 mod data_folder;
 pub(crate) mod entry;
-mod migration;
 mod mirror_list;
 mod monitor;
 mod spaces;
@@ -116,6 +115,12 @@ pub enum FolderError {
         /// The data folder.
         folder: PathBuf,
     },
+    /// Release 0.1.0 or 0.2.0 was the last to use this state directory. Nothing was changed.
+    #[error(
+        "{0} has the format of release 0.2.0 or earlier, which only release 0.3.0 (commit 39a04d6c) converts: run \
+         that release's `holdfast member sync` once, or its `hub sync` in a hub folder, and then try again"
+    )]
+    NeedsIntermediateRelease(PathBuf),
     /// Another process has locked the state directory.
     #[error(
         "{0}: another process is using this state directory: stop it, or use another directory"

@@ -29,7 +29,7 @@ use minca_record::did::Did;
 use minca_record::signing::SigningKey;
 
 use super::vault::WrapKey;
-use super::{FolderError, migration, mirror_list};
+use super::{FolderError, mirror_list};
 use crate::identity::randomness::{SystemRandomness, random_bytes};
 use crate::storage::database::{Database, DatabaseFiles};
 use crate::storage::directory::Directory;
@@ -53,6 +53,8 @@ const DATABASE: &str = "database";
 const DAMAGED_DATABASE: &str = "database.damaged";
 const FILE_CACHE: &str = "cache";
 const ORIGIN: &str = "origin";
+/// A space's versions in releases 0.1.0 and 0.2.0. Release 0.3.0 converts every journal when it opens the account.
+const JOURNAL: &str = "versions.jsonl";
 /// The entry name that the sealed device key is bound to.
 const DEVICE_KEY_ENTRY: &str = "holdfast:device-key";
 
@@ -98,24 +100,16 @@ impl DeviceState {
             Err(TryLockError::WouldBlock) => return Err(FolderError::InUse(path)),
             Err(TryLockError::Error(error)) => return Err(StorageError::at(&path)(error).into()),
         }
-        let mut journaled = space_directories(&path)?;
-        journaled.retain(|id| migration::has_journal(&space_path(&path, *id)));
+        let has_journal = |id| space_path(&path, id).join(JOURNAL).exists();
+        if space_directories(&path)?.into_iter().any(has_journal) {
+            return Err(FolderError::NeedsIntermediateRelease(path));
+        }
         // Any other database may lack versions that the key has signed, so the next write could fork its
         // line (02 §4.10). The key must be gone before the database gets a new stamp.
-        if !DatabaseFiles::new(&path.join(DATABASE)).are_unchanged() || !journaled.is_empty() {
+        if !DatabaseFiles::new(&path.join(DATABASE)).are_unchanged() {
             discard_device_key(&path, &key)?;
         }
         let database = open_database(&path, &key, Arc::new(lock), warnings)?;
-        for id in journaled {
-            let directory = space_path(&path, id);
-            let mut store = LocalStore::open_space(&database, id).map_err(StorageError::from)?;
-            migration::migrate(
-                &directory,
-                &directory.join(FILE_CACHE),
-                &mut store,
-                warnings,
-            )?;
-        }
         Ok(DeviceState {
             path,
             key,

@@ -116,6 +116,7 @@ fn folder_kind(error: &FolderError) -> ErrorKind {
         Locked { .. } | WrongSecret => ErrorKind::Locked,
         Storage(_) | Malformed { .. } | InUse(_) | Randomness(_) => ErrorKind::Device,
         StateOfOtherFolder { .. } | MissingDataFolder { .. } => ErrorKind::Device,
+        NeedsIntermediateRelease(_) => ErrorKind::Device,
         _ => ErrorKind::Invalid,
     }
 }

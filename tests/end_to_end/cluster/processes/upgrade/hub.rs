@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use super::previous_release;
-use crate::support::{BINARY, RunningHost};
+use crate::support::{BINARY, RunningHost, expect_failure};
 
 /// A device with its own account and one working directory.
 struct Device {
@@ -24,17 +24,21 @@ impl Device {
         self.home.join("tree")
     }
 
-    /// Runs hub in the working directory, asserts that it succeeds, and returns its standard output.
-    #[track_caller]
-    fn run(&self, line: &str) -> String {
-        let output = Command::new(&self.program)
+    fn command(&self, line: &str) -> Command {
+        let mut command = Command::new(&self.program);
+        command
             .args(line.split(' '))
             .current_dir(self.tree())
             .env("XDG_DATA_HOME", self.home.join("data"))
             .env("XDG_STATE_HOME", self.home.join("state"))
-            .env("HOLDFAST_PASSPHRASE", "")
-            .output()
-            .unwrap();
+            .env("HOLDFAST_PASSPHRASE", "");
+        command
+    }
+
+    /// Runs hub in the working directory, asserts that it succeeds, and returns its standard output.
+    #[track_caller]
+    fn run(&self, line: &str) -> String {
+        let output = self.command(line).output().unwrap();
         assert!(output.status.success(), "hub {line}: {output:?}");
         String::from_utf8(output.stdout).unwrap()
     }
@@ -82,12 +86,12 @@ fn sides<'a>(files: &'a BTreeMap<String, String>, stem: &str) -> Vec<&'a str> {
 }
 
 #[test]
-fn hub_0_2_0_shares_a_folder_with_this_release_and_is_upgraded() {
+fn hub_0_2_0_shares_a_folder_with_this_release() {
     let root = tempfile::tempdir().unwrap();
     let host = RunningHost::start(&root.path().join("host"), &[]);
     let old_hub = previous_release().with_file_name("hub");
     let new_hub = Path::new(BINARY).with_file_name("hub");
-    let mut old = Device::new(old_hub, root.path().join("old"));
+    let old = Device::new(old_hub, root.path().join("old"));
     let new = Device::new(new_hub, root.path().join("new"));
 
     old.run(&format!("init . --host http://{}", host.address));
@@ -119,27 +123,17 @@ fn hub_0_2_0_shares_a_folder_with_this_release_and_is_upgraded() {
     let mut expected = exchange(&new, &old);
     assert_eq!(sides(&expected, "second"), ["new\n", "old\n"]);
 
-    // The upgraded device has a change that it has not sent, and one that it has not recorded.
+    // This release refuses a folder of 0.2.0. That folder has a change that it has not sent, and one that it has not recorded.
     old.write("unsent.txt", "unsent\n");
     old.run("record");
     old.write("unrecorded.txt", "unrecorded\n");
-    old.program.clone_from(&new.program);
+    let upgraded = Device::new(new.program.clone(), old.home.clone());
+    let refusal = expect_failure(&mut upgraded.command("sync"));
+    assert!(refusal.contains("release 0.3.0"), "{refusal}");
     for stem in ["unsent", "unrecorded"] {
         expected.insert(format!("{stem}.txt"), format!("{stem}\n"));
     }
     assert_eq!(exchange(&old, &new), expected);
 
-    // Each release finds a change that the other has recorded in the migrated folder, but not sent.
-    let old_hub = previous_release().with_file_name("hub");
-    for (stem, next) in [
-        ("before-downgrade", &old_hub),
-        ("before-upgrade", &new.program),
-    ] {
-        old.write(&format!("{stem}.txt"), stem);
-        old.run("record");
-        old.program.clone_from(next);
-        expected.insert(format!("{stem}.txt"), stem.to_owned());
-        assert_eq!(exchange(&old, &new), expected);
-    }
     assert!(host.stop());
 }

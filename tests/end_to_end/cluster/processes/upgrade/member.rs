@@ -1,4 +1,4 @@
-//! `holdfast member` of 0.2.0 and of this release take turns on one device.
+//! `holdfast member` of this release refuses a state directory of 0.2.0, and recovers its account from a host.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -26,7 +26,7 @@ fn word_after(output: &str, label: &str) -> String {
 }
 
 #[test]
-fn both_releases_write_to_one_state_directory_without_losing_an_unsent_record_or_file() {
+fn a_refused_state_directory_keeps_its_unsent_records_and_files() {
     let root = tempfile::tempdir().unwrap();
     let host = RunningHost::start(&root.path().join("host"), &[]);
     let url = format!("http://{}", host.address);
@@ -60,19 +60,14 @@ fn both_releases_write_to_one_state_directory_without_losing_an_unsent_record_or
             fs::remove_file(home.join("fetched")).unwrap();
         }
     };
-    for (turn, program) in [&old, &new, &old, &new, &old].into_iter().enumerate() {
-        assert_complete(program, &home, &file_keys);
-        if turn > 0 && *program == old {
-            // Release 0.2.0 takes this release's writes for those of a copy of the device.
-            let refusal = expect_failure(&mut member(&old, &home, "write app.note 0"));
-            assert!(refusal.contains("Run `holdfast member sync`"), "{refusal}");
-            run(&old, "sync");
-        }
-        run(program, &format!("write app.note \"note-{turn}\""));
+    for turn in 0..2 {
+        run(&old, &format!("write app.note \"note-{turn}\""));
         fs::write(home.join("attachment"), format!("file-{turn}")).unwrap();
-        file_keys.push(word_after(&run(program, "file put attachment"), "Wrote"));
+        file_keys.push(word_after(&run(&old, "file put attachment"), "Wrote"));
+        let refusal = expect_failure(&mut member(&new, &home, "sync"));
+        assert!(refusal.contains("release 0.3.0"), "{refusal}");
+        assert_complete(&old, &home, &file_keys);
     }
-    run(&new, "sync");
     run(&old, "sync");
 
     let laptop = root.path().join("laptop");
@@ -80,6 +75,6 @@ fn both_releases_write_to_one_state_directory_without_losing_an_unsent_record_or
         member(&new, &laptop, &format!("recover {url}")).stdin(fs::File::open(code).unwrap()),
     );
     assert_complete(&new, &laptop, &file_keys);
-    assert_complete(&new, &home, &file_keys);
+
     assert!(host.stop());
 }

@@ -31,7 +31,12 @@ impl<'a> Confirmations<'a> {
     /// # Errors
     /// The errors of [`commit`](super::LocalStore::commit).
     pub fn confirm(self, ids: &[ContentId], peer: Did) -> Result<(), DatabaseError> {
-        self.stage(ids, peer);
+        for id in ids {
+            if let Some(peers) = self.with_peer(id, peer) {
+                self.database
+                    .write(|sql, space| save(sql, space, id, &peers));
+            }
+        }
         self.database.commit()
     }
 
@@ -45,16 +50,6 @@ impl<'a> Confirmations<'a> {
             }
         }
         self.database.save_caches();
-    }
-
-    /// Like [`confirm`](Confirmations::confirm), without the commit.
-    pub(crate) fn stage(self, ids: &[ContentId], peer: Did) {
-        for id in ids {
-            if let Some(peers) = self.with_peer(id, peer) {
-                self.database
-                    .write(|sql, space| save(sql, space, id, &peers));
-            }
-        }
     }
 
     /// Returns the acknowledgements of `id` with that of `peer`, unless that changes nothing.

@@ -81,22 +81,19 @@ fn settings_entry(folder: &Path, space: &ContentId) -> PathBuf {
     stores_dir(folder).join(format!("registry/kv/holdfast%3A{space}"))
 }
 
-/// Removes the last `lines` versions of a space, simulating a crash before they were
-/// written.
-fn truncate_journal(folder: &Path, space: &ContentId, lines: usize) {
-    // Segments are written after the journal. The next command writes the remaining ones again.
+/// Removes the last `count` versions of a space, simulating a crash before they were written.
+fn remove_last_versions(folder: &Path, space: &ContentId, count: usize) {
+    // Segments are written after the database. The next command writes the remaining ones again.
     let _ = fs::remove_dir_all(stores_dir(folder).join(format!("spaces/{space}")));
-    let state = open_folder(folder).state_path().unwrap().to_owned();
-    folders::convert_to_journals(&state);
-    let path = state.join(format!("spaces/{space}/versions.jsonl"));
-    let journal = fs::read_to_string(&path).unwrap();
-    let remaining = journal.lines().count().checked_sub(lines).unwrap();
-    let remaining: String = journal
-        .lines()
-        .take(remaining)
-        .flat_map(|line| [line, "\n"])
-        .collect();
-    fs::write(path, remaining).unwrap();
+    let directory = open_folder(folder).state_path().unwrap().join("database");
+    let database = rusqlite::Connection::open(directory.join("store.sqlite")).unwrap();
+    database.execute_batch("PRAGMA foreign_keys = OFF").unwrap();
+    let statement = "DELETE FROM versions WHERE version IN
+        (SELECT version FROM versions JOIN spaces USING (space) WHERE spaces.id = ?1 ORDER BY version DESC LIMIT ?2)";
+    let removed = database.execute(statement, (space.to_string(), count));
+    assert_eq!(removed.unwrap(), count);
+    // The next start rebuilds the other tables from the remaining versions.
+    folders::plant(&directory.join("damaged"), "");
 }
 
 /// Returns the ids of the account registry and the only carry space.
@@ -121,14 +118,14 @@ async fn use_resumes_after_a_crash_at_any_write() {
         let snapshot = temp_dir.path().join(format!("cut-{cut}"));
         copy_folder(&folder, &snapshot);
         if cut < 4 {
-            truncate_journal(&snapshot, &registry, 1);
+            remove_last_versions(&snapshot, &registry, 1);
         }
         if cut < 3 {
             fs::remove_file(settings_entry(&snapshot, &carry)).unwrap();
         }
         if cut < 2 {
             open_folder(&snapshot).remove_space(carry).unwrap();
-            truncate_journal(&snapshot, &registry, 1);
+            remove_last_versions(&snapshot, &registry, 1);
         }
         if cut < 1 {
             fs::remove_file(settings_entry(&snapshot, &registry)).unwrap();
@@ -257,9 +254,9 @@ async fn leave_resumes_after_a_crash_at_any_write() {
     for written in 0..=carry_writes + registry_writes {
         let snapshot = temp_dir.path().join(format!("cut-{written}"));
         copy_folder(&folder, &snapshot);
-        truncate_journal(&snapshot, &carry, carry_writes - written.min(carry_writes));
+        remove_last_versions(&snapshot, &carry, carry_writes - written.min(carry_writes));
         let unwritten = (carry_writes + registry_writes - written).min(registry_writes);
-        truncate_journal(&snapshot, &registry, unwritten);
+        remove_last_versions(&snapshot, &registry, unwritten);
         // The database has erased the bodies that the removed versions superseded.
         for (path, bytes) in folders::snapshot(&stores_dir(&before).join("spaces")) {
             folders::plant(&snapshot.join(path.strip_prefix(&before).unwrap()), bytes);

@@ -7,13 +7,14 @@ use std::path::{Path, PathBuf};
 use clock::UnixTime;
 use minca_client::advanced::replica::Replica;
 use minca_client::advanced::storage::local_store::LocalStore;
+use minca_client::error::FolderError;
 use minca_client::{Account, MemberFolder, SystemRandomness};
 use minca_record::derive::SpaceKey;
 use minca_record::json::Value;
 
 use crate::support::folders::{
-    SharedFolder, convert_to_journals, film, new_space, notes, plant, plant_segment, read_file,
-    restore, snapshot, write_film, write_note,
+    SharedFolder, film, new_space, notes, plant, plant_segment, read_file, restore, snapshot,
+    write_film, write_note,
 };
 use crate::support::replicas::sync_pair;
 
@@ -170,7 +171,7 @@ fn restarts_compactions_and_moves_keep_the_key() {
 }
 
 #[test]
-fn migrated_state_takes_one_new_key_even_if_that_is_interrupted() {
+fn state_without_a_database_takes_one_new_key_even_if_that_is_interrupted() {
     for is_interrupted in [false, true] {
         let shared = SharedFolder::new();
         let entries = [shared.entry.clone(), new_space(&shared.account)];
@@ -183,7 +184,8 @@ fn migrated_state_takes_one_new_key_even_if_that_is_interrupted() {
         };
         let old = write_in_each();
         let state = shared.open("a").state_path().unwrap().to_owned();
-        convert_to_journals(&state);
+        fs::remove_dir_all(state.join("database")).unwrap();
+        fs::remove_file(state.join("origin")).unwrap();
         if is_interrupted {
             fs::remove_file(state.join("device.key")).unwrap();
         }
@@ -224,28 +226,26 @@ fn pending_version_by_the_device_key_retires_it() {
 }
 
 #[test]
-fn migration_keeps_unsynced_writes_and_confirmations_and_can_be_repeated() {
+fn state_with_a_journal_is_refused_and_left_unchanged() {
     let shared = SharedFolder::new();
-    let [sent, unsent] =
-        ["sent", "unsent"].map(|text| write_note(&mut shared.replica("a"), text).id());
-    let journal = space_state(&shared, "a").join("versions.jsonl");
-    let state = shared.open("a").state_path().unwrap().to_owned();
-    convert_to_journals(&state);
-    let host = shared.account.did();
-    let lines = fs::read_to_string(&journal).unwrap()
-        + &format!("{{\"stored\":{{\"by\":\"{host}\",\"ids\":[\"{sent}\"]}}}}\n");
-    for (text, is_damaged) in [
-        (format!("garbage\n{lines}"), true),
-        (format!("{lines}{{\"torn"), false),
-    ] {
-        fs::remove_dir_all(shared.stored("spaces")).unwrap();
-        fs::write(&journal, text).unwrap();
-        let replica = shared.replica("a");
-        assert_eq!(notes(&replica), ["sent", "unsent"]);
-        assert_eq!(replica.unconfirmed_writes(), [unsent]);
-        assert_eq!(shared.take_warnings().len(), usize::from(is_damaged));
-        assert!(!journal.exists());
+    write_note(&mut shared.replica("a"), "note");
+    let space = space_state(&shared, "a");
+    fs::remove_dir_all(database(&shared, "a")).unwrap();
+    plant(&space.join("versions.jsonl"), "");
+    let before = snapshot(&shared.path(""));
+
+    let data = shared.data("a");
+    let opened = data.open(&data.select(None).unwrap(), shared.account.clone());
+    let error = opened.unwrap_err();
+    assert!(matches!(error, FolderError::NeedsIntermediateRelease(_)));
+    for part in ["0.3.0", "39a04d6c", "`holdfast member sync`", "`hub sync`"] {
+        assert!(error.to_string().contains(part), "{error}");
     }
+    assert!(snapshot(&shared.path("")) == before);
+
+    // Release 0.3.0 keeps a journal with damaged lines under this name, once it has converted the other lines.
+    fs::rename(space.join("versions.jsonl"), space.join("versions.damaged")).unwrap();
+    assert_eq!(notes(&shared.replica("a")), ["note"]);
 }
 
 #[test]

@@ -11,8 +11,8 @@ use minca_client::advanced::replica::Replica;
 use minca_client::advanced::storage::files::OpenError;
 use minca_client::files::{SealedFile, content_length};
 use minca_client::{
-    Account, Client, ContentId, DataFolder, MemberFolder, OpenedBody, Space, SpaceHandle,
-    SystemRandomness, Visibility,
+    Account, Client, DataFolder, MemberFolder, OpenedBody, Space, SpaceHandle, SystemRandomness,
+    Visibility,
 };
 use minca_record::hash::sha256;
 use minca_record::hex;
@@ -184,34 +184,6 @@ pub(crate) fn exchange(one: &SpaceHandle, other: &SpaceHandle) {
     for space in [one, other, one] {
         space.sync_folder().unwrap();
     }
-}
-
-/// Replaces the database in an account's state directory with the journals that 0.2.0 would have.
-pub(crate) fn convert_to_journals(state: &Path) {
-    let database = rusqlite::Connection::open(state.join("database/store.sqlite")).unwrap();
-    let query = "SELECT spaces.id, versions.id, CAST(json AS TEXT) FROM versions JOIN spaces USING (space) ORDER BY version";
-    let mut statement = database.prepare(query).unwrap();
-    let mut own = database
-        .prepare("SELECT 1 FROM confirmations WHERE digest = ?1")
-        .unwrap();
-    let mut journals: BTreeMap<String, String> = BTreeMap::new();
-    for row in statement.query_map([], |row| row.try_into()).unwrap() {
-        let (space, id, json): (String, String, String) = row.unwrap();
-        let is_own = own
-            .exists([ContentId::parse(&id).unwrap().digest()])
-            .unwrap();
-        let flag = if is_own { "\"own\":true," } else { "" };
-        *journals.entry(space).or_default() += &format!("{{{flag}\"version\":{json}}}\n");
-    }
-    for (space, journal) in journals {
-        let directory = state.join("spaces").join(space);
-        plant(&directory.join("versions.jsonl"), journal);
-        if directory.join("cache").exists() {
-            fs::rename(directory.join("cache"), directory.join("files")).unwrap();
-        }
-    }
-    fs::remove_dir_all(state.join("database")).unwrap();
-    fs::remove_file(state.join("origin")).unwrap();
 }
 
 /// Replaces a directory with a [`snapshot`] of it.
