@@ -15,45 +15,16 @@ use super::local_store::{LocalStore, to_stub};
 /// The scan ends after this many unreadable rows in a row.
 const MAX_FAILURES: usize = 100_000;
 
-/// A table whose rows contain signed versions.
-#[derive(Clone, Copy)]
-enum Table {
-    Versions,
-    LostEdits,
-    /// Further lost edits, in a database of format 1.
-    KeptVersions,
-}
-
-impl Table {
-    const ALL: [Table; 3] = [Table::LostEdits, Table::KeptVersions, Table::Versions];
-
-    fn name(self) -> &'static str {
-        match self {
-            Table::Versions => "versions",
-            Table::LostEdits => "lost_edits",
-            Table::KeptVersions => "kept_versions",
-        }
-    }
-
-    /// A body outside `versions` is found through its stub, whose own row may be unreadable.
-    fn insert(self, store: &mut LocalStore, version: Version, is_own: bool) {
-        match self {
-            Table::Versions => {
-                store.stage_as(version, is_own);
-            }
-            Table::LostEdits | Table::KeptVersions => {
-                store.stage_as(to_stub(&version), is_own);
-                store.lost_edits().keep(&version);
-            }
-        }
-    }
-}
+const VERSIONS: &str = "versions";
+const LOST_EDITS: &str = "lost_edits";
+/// Further lost edits, in a database of format 1.
+const KEPT_VERSIONS: &str = "kept_versions";
 
 /// Adds each version in `directory` whose hashes and signature are correct. No space may be open.
 pub(crate) fn salvage(directory: &Path, database: &Database) -> Result<(), DatabaseError> {
     let mut stores: HashMap<ContentId, LocalStore> = HashMap::new();
     let copied = Database::read_damaged(directory, |sql| {
-        for table in Table::ALL {
+        for table in [LOST_EDITS, KEPT_VERSIONS, VERSIONS] {
             for (version, is_own) in readable_versions(sql, table) {
                 let is_valid = |space: &ContentId| {
                     version::check(version.object().clone().into(), *space).is_ok()
@@ -65,7 +36,13 @@ pub(crate) fn salvage(directory: &Path, database: &Database) -> Result<(), Datab
                     Entry::Occupied(entry) => entry.into_mut(),
                     Entry::Vacant(entry) => entry.insert(LocalStore::open_space(database, space)?),
                 };
-                table.insert(store, version, is_own);
+                if table == VERSIONS {
+                    store.stage_as(version, is_own);
+                } else {
+                    // A body outside `versions` is found through its stub, whose own row may be unreadable.
+                    store.stage_as(to_stub(&version), is_own);
+                    store.lost_edits().keep(&version);
+                }
             }
         }
         stores.values_mut().try_for_each(LocalStore::commit)
@@ -75,10 +52,9 @@ pub(crate) fn salvage(directory: &Path, database: &Database) -> Result<(), Datab
 
 /// Returns each version, and whether this device wrote it. Each row has its own query, so that a damaged page
 /// hides only its own rows.
-fn readable_versions(sql: Sql<'_>, table: Table) -> impl Iterator<Item = (Version, bool)> {
+fn readable_versions(sql: Sql<'_>, table: &str) -> impl Iterator<Item = (Version, bool)> {
     // If in doubt, a lost edit counts as this device's own, because those are kept longer.
-    let is_own_by_default = matches!(table, Table::LostEdits);
-    let table = table.name();
+    let is_own_by_default = table == LOST_EDITS;
     let is_listed = sql.exists("SELECT 1 FROM sqlite_schema WHERE name = ?1", [table]);
     let attempts = if matches!(is_listed, Ok(false)) {
         0

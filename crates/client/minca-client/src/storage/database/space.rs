@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use clock::UnixTime;
 use minca_record::content_id::ContentId;
 use minca_record::version::Version;
-use rusqlite::params;
+use rusqlite::{Params, Row, ToSql, params, params_from_iter};
 
 use super::sql::{Sql, checked_column, version_column};
 use super::{Database, DatabaseError, Failure};
@@ -53,6 +53,40 @@ impl SpaceDatabase {
     ) -> T {
         let result = self.database.0.lock().run(|sql| queries(sql, self.space));
         self.note(result).unwrap_or_default()
+    }
+
+    /// Returns the rows of one query. `?1` is the space's row number, so `params` begin at `?2`.
+    pub(crate) fn all<T>(
+        &self,
+        query: &str,
+        params: &[&dyn ToSql],
+        convert: impl FnMut(&Row<'_>) -> rusqlite::Result<T>,
+    ) -> Vec<T> {
+        self.read(|sql, _| sql.all(query, self.bind(params), convert))
+    }
+
+    /// Like [`all`](SpaceDatabase::all), for the first row.
+    pub(crate) fn first<T>(
+        &self,
+        query: &str,
+        params: &[&dyn ToSql],
+        convert: impl FnOnce(&Row<'_>) -> rusqlite::Result<T>,
+    ) -> Option<T> {
+        self.read(|sql, _| sql.first(query, self.bind(params), convert))
+    }
+
+    pub(crate) fn exists(&self, query: &str, params: &[&dyn ToSql]) -> bool {
+        self.first(query, params, |_| Ok(())).is_some()
+    }
+
+    /// Like [`write_cache`](SpaceDatabase::write_cache), for one statement with the parameters of [`all`](SpaceDatabase::all).
+    pub(crate) fn update_cache(&self, statement: &str, params: &[&dyn ToSql]) {
+        self.write_cache(|sql, _| sql.execute(statement, self.bind(params)));
+    }
+
+    fn bind<'a>(&'a self, params: &'a [&'a dyn ToSql]) -> impl Params + 'a {
+        let space: &dyn ToSql = &self.space;
+        params_from_iter([space].into_iter().chain(params.iter().copied()))
     }
 
     /// Stages statements as a unit. The next [`commit`](SpaceDatabase::commit) makes them durable.

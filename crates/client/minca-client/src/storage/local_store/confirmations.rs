@@ -86,7 +86,7 @@ impl<'a> Confirmations<'a> {
         let query = "SELECT collection FROM collections WHERE space = ?1 AND name = ?2";
         let row = self
             .database
-            .read(|sql, space| sql.first(query, params![space, collection], |row| row.get(0)));
+            .first(query, params![collection], |row| row.get(0));
         let digests = row.map(|row| self.digests_where(row..=row, |peers| !peers.contains(peer)));
         digests
             .into_iter()
@@ -104,8 +104,7 @@ impl<'a> Confirmations<'a> {
     pub(super) fn has_version(self, id: &ContentId) -> bool {
         let query =
             "SELECT 1 FROM confirmations WHERE space = ?1 AND digest = ?2 AND collection > ?3";
-        self.database
-            .read(|sql, space| sql.exists(query, params![space, id.digest(), FILES]))
+        self.database.exists(query, params![id.digest(), FILES])
     }
 
     /// A member can list a version's id as a file. The version's row then counts.
@@ -113,7 +112,7 @@ impl<'a> Confirmations<'a> {
         let query = "SELECT peers FROM confirmations CROSS JOIN peer_sets USING (peer_set)
                      WHERE space = ?1 AND digest = ?2 ORDER BY collection DESC";
         self.database
-            .read(|sql, space| sql.first(query, params![space, id.digest()], peers_column))
+            .first(query, params![id.digest()], peers_column)
     }
 
     fn digests_where(

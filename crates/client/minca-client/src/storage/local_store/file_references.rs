@@ -24,16 +24,9 @@ impl<'a> FileReferences<'a> {
     pub fn referrers(self, file: &FileId) -> Vec<(ContentId, FileRef)> {
         let query = "SELECT v.id, f.size FROM file_refs f CROSS JOIN versions v USING (version)
                      WHERE f.space = ?1 AND f.is_whole = 1 AND f.file = ?2";
-        self.database.read(|sql, space| {
-            sql.all(query, params![space, file.as_bytes()], |row| {
-                Ok((
-                    id_column(row, 0)?,
-                    FileRef {
-                        id: *file,
-                        size: row.get(1)?,
-                    },
-                ))
-            })
+        self.database.all(query, params![file.as_bytes()], |row| {
+            let size = row.get(1)?;
+            Ok((id_column(row, 0)?, FileRef { id: *file, size }))
         })
     }
 
@@ -42,10 +35,8 @@ impl<'a> FileReferences<'a> {
         let query = "SELECT f.file FROM versions v INDEXED BY versions_by_revision
                      CROSS JOIN file_refs f INDEXED BY file_refs_by_version USING (version)
                      WHERE v.space = ?1 AND v.revision > ?2 AND f.is_whole";
-        self.database.read(|sql, space| {
-            sql.all(query, params![space, revision], |row| {
-                row.get(0).map(FileId::from_bytes)
-            })
+        self.database.all(query, params![revision], |row| {
+            row.get(0).map(FileId::from_bytes)
         })
     }
 
@@ -53,11 +44,8 @@ impl<'a> FileReferences<'a> {
     pub(crate) fn origin(self, file: &FileId) -> Option<ContentId> {
         let query = "SELECT id FROM versions WHERE version =
                      (SELECT min(+version) FROM file_refs WHERE space = ?1 AND is_whole IN (0, 1) AND file = ?2)";
-        self.database.read(|sql, space| {
-            sql.first(query, params![space, file.as_bytes()], |row| {
-                id_column(row, 0)
-            })
-        })
+        self.database
+            .first(query, params![file.as_bytes()], |row| id_column(row, 0))
     }
 
     /// Returns the referenced files, sorted.
@@ -65,7 +53,7 @@ impl<'a> FileReferences<'a> {
         let query =
             "SELECT DISTINCT file FROM file_refs WHERE space = ?1 AND is_whole = 1 ORDER BY file";
         self.database
-            .read(|sql, space| sql.all(query, [space], |row| row.get(0).map(FileId::from_bytes)))
+            .all(query, params![], |row| row.get(0).map(FileId::from_bytes))
     }
 
     /// Returns whether a stub lists the file, and a later version of its record is whole.
@@ -75,15 +63,14 @@ impl<'a> FileReferences<'a> {
                      WHERE f.space = ?1 AND f.is_whole = 0 AND f.file = ?2
                      AND later.space = ?1 AND later.key = v.key AND NOT later.is_stub
                      AND (later.rank, later.id) < (v.rank, v.id)";
-        self.database
-            .read(|sql, space| sql.exists(query, params![space, file.as_bytes()]))
+        self.database.exists(query, params![file.as_bytes()])
     }
 
     /// Returns the files that only stubs list, and that the data folder may still have.
     pub(crate) fn pending_deletions(self) -> Vec<FileId> {
         let query = "SELECT file FROM pending_file_deletions WHERE space = ?1";
         self.database
-            .read(|sql, space| sql.all(query, [space], |row| row.get(0).map(FileId::from_bytes)))
+            .all(query, params![], |row| row.get(0).map(FileId::from_bytes))
     }
 
     /// Records that this device has no copy of the file in the data folder.

@@ -38,13 +38,11 @@ impl<'a> Gaps<'a> {
                      FROM gaps g CROSS JOIN versions v USING (version) CROSS JOIN lines l USING (line)
                      WHERE g.space = ?1 AND NOT g.is_reported
                      AND NOT EXISTS (SELECT 1 FROM refused_versions r WHERE r.space = ?1 AND r.id = g.missing)";
-        self.database.read(|sql, space| {
-            sql.all(query, [space], |row| {
-                Ok(Gap {
-                    missing: id_column(row, 0)?,
-                    author: row.get(1)?,
-                    collection: row.get(2)?,
-                })
+        self.database.all(query, params![], |row| {
+            Ok(Gap {
+                missing: id_column(row, 0)?,
+                author: row.get(1)?,
+                collection: row.get(2)?,
             })
         })
     }

@@ -44,13 +44,11 @@ impl<'a> Lines<'a> {
     /// Returns the keys that have signed a stored version, sorted.
     pub fn signers(self) -> Vec<Signer> {
         let query = "SELECT author, account, is_own FROM signers WHERE space = ?1 ORDER BY author";
-        self.database.read(|sql, space| {
-            sql.all(query, [space], |row| {
-                Ok(Signer {
-                    key: row.get(0)?,
-                    account: row.get(1)?,
-                    is_own: row.get(2)?,
-                })
+        self.database.all(query, params![], |row| {
+            Ok(Signer {
+                key: row.get(0)?,
+                account: row.get(1)?,
+                is_own: row.get(2)?,
             })
         })
     }
@@ -60,15 +58,13 @@ impl<'a> Lines<'a> {
     /// in each line is unknown.
     pub(crate) fn has_foreign_version_by(self, author: &Did) -> bool {
         let query = "SELECT 1 FROM signers WHERE space = ?1 AND author = ?2 AND is_own = 0";
-        self.database
-            .read(|sql, space| sql.exists(query, params![space, author.to_string()]))
+        self.database.exists(query, params![author.to_string()])
     }
 
     /// Returns whether this device has written a version with the key `author`.
     pub(crate) fn has_own_version_by(self, author: &Text) -> bool {
         let query = "SELECT 1 FROM signers WHERE space = ?1 AND author = ?2 AND is_own = 1";
-        self.database
-            .read(|sql, space| sql.exists(query, params![space, author.as_str()]))
+        self.database.exists(query, params![author.as_str()])
     }
 
     /// Returns the keys of the records that have gained a whole version after a store's `revision`, signed with a
@@ -85,7 +81,7 @@ impl<'a> Lines<'a> {
                      AND l.author IN (SELECT author FROM signers WHERE space = ?1 AND is_own = 1)";
         let rows: Vec<(String, String)> = self
             .database
-            .read(|sql, space| sql.all(query, params![space, revision], |row| row.try_into()));
+            .all(query, params![revision], |row| row.try_into());
         let wanted = rows.into_iter().filter(|(_, name)| is_wanted(name));
         wanted.map(|(key, _)| key).collect()
     }
@@ -93,9 +89,7 @@ impl<'a> Lines<'a> {
     /// Counts the absent versions that a stored version names as its `log.prev`.
     pub(crate) fn missing_predecessors(self) -> usize {
         let query = "SELECT DISTINCT missing FROM gaps WHERE space = ?1";
-        self.database
-            .read(|sql, space| sql.all(query, [space], |_| Ok(())))
-            .len()
+        self.database.all(query, params![], |_| Ok(())).len()
     }
 
     /// Returns the versions that a key has signed.
@@ -103,7 +97,7 @@ impl<'a> Lines<'a> {
         let query = "SELECT v.id FROM lines l CROSS JOIN versions v INDEXED BY versions_by_position USING (line)
                      WHERE l.space = ?1 AND l.author = ?2";
         self.database
-            .read(|sql, space| sql.all(query, params![space, author], |row| id_column(row, 0)))
+            .all(query, params![author], |row| id_column(row, 0))
     }
 
     /// Returns the next position in the line of `author` in a collection. The result is
@@ -112,17 +106,12 @@ impl<'a> Lines<'a> {
         let query = "SELECT position + 1, id FROM versions INDEXED BY versions_by_position
                      WHERE line = (SELECT line FROM lines WHERE space = ?1 AND author = ?2 AND collection = ?3)
                      ORDER BY position DESC";
-        let next = self.database.read(|sql, space| {
-            sql.first(
-                query,
-                params![space, author.to_string(), collection],
-                |row| {
-                    Ok(LogPosition {
-                        n: row.get(0)?,
-                        prev: Some(id_column(row, 1)?),
-                    })
-                },
-            )
+        let params = params![author.to_string(), collection];
+        let next = self.database.first(query, params, |row| {
+            Ok(LogPosition {
+                n: row.get(0)?,
+                prev: Some(id_column(row, 1)?),
+            })
         });
         next.unwrap_or(LogPosition { n: 0, prev: None })
     }
@@ -135,15 +124,13 @@ impl<'a> Lines<'a> {
                      CROSS JOIN versions other ON other.version = c.other
                      CROSS JOIN lines l ON l.line = faulty.line
                      WHERE c.space = ?1 ORDER BY faulty.position, faulty.id";
-        self.database.read(|sql, space| {
-            sql.all(query, [space], |row| {
-                Ok(ForkCandidate {
-                    faulty: id_column(row, 0)?,
-                    other: id_column(row, 1)?,
-                    author: row.get(2)?,
-                    collection: row.get(3)?,
-                    position: row.get(4)?,
-                })
+        self.database.all(query, params![], |row| {
+            Ok(ForkCandidate {
+                faulty: id_column(row, 0)?,
+                other: id_column(row, 1)?,
+                author: row.get(2)?,
+                collection: row.get(3)?,
+                position: row.get(4)?,
             })
         })
     }

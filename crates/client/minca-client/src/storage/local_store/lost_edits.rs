@@ -45,15 +45,13 @@ impl<'a> LostEdits<'a> {
     pub(crate) fn all(self) -> Vec<Version> {
         let query = "SELECT json FROM lost_edits WHERE space = ?1 ORDER BY rowid";
         self.database
-            .read(|sql, space| sql.all(query, [space], |row| version_column(row, 0)))
+            .all(query, params![], |row| version_column(row, 0))
     }
 
     /// Returns the keys of the records that have an edit.
     pub(crate) fn keys(self) -> BTreeSet<String> {
         let query = "SELECT key FROM lost_edits WHERE space = ?1";
-        let keys = self
-            .database
-            .read(|sql, space| sql.all(query, [space], |row| row.get(0)));
+        let keys = self.database.all(query, params![], |row| row.get(0));
         keys.into_iter().collect()
     }
 
@@ -62,15 +60,14 @@ impl<'a> LostEdits<'a> {
         let query = "SELECT json FROM lost_edits WHERE space = ?1 AND key = ?2";
         let mut edits = self
             .database
-            .read(|sql, space| sql.all(query, params![space, key], |row| version_column(row, 0)));
+            .all(query, params![key], |row| version_column(row, 0));
         edits.sort_by_key(|edit| (Reverse(edit.seq()), edit.id()));
         edits
     }
 
     pub(crate) fn was_reported(self, id: ContentId) -> bool {
         let query = "SELECT 1 FROM reported_versions WHERE space = ?1 AND id = ?2";
-        self.database
-            .read(|sql, space| sql.exists(query, params![space, id.to_string()]))
+        self.database.exists(query, params![id.to_string()])
     }
 
     /// Records that the user knows about a version. Returns `false` if that was already recorded.
@@ -104,7 +101,6 @@ impl<'a> LostEdits<'a> {
 
     pub(super) fn references_file(self, file: &FileId) -> bool {
         let query = "SELECT 1 FROM lost_edit_files WHERE space = ?1 AND file = ?2";
-        self.database
-            .read(|sql, space| sql.exists(query, params![space, file.as_bytes()]))
+        self.database.exists(query, params![file.as_bytes()])
     }
 }

@@ -67,11 +67,11 @@ impl MirrorIndex {
         let query =
             "SELECT segment FROM segments WHERE space = ?1 AND mirror = ?2 AND status != 'stored'
                      AND (status, client_version) != ('partly refused', ?3)";
-        let unsettled = index.database.read(|sql, space| {
-            sql.all(query, params![space, index.mirror, CLIENT_VERSION], |row| {
+        let unsettled = index
+            .database
+            .all(query, params![index.mirror, CLIENT_VERSION], |row| {
                 row.get(0)
-            })
-        });
+            });
         unsettled.into_iter().for_each(|row| index.remove_row(row));
         index
     }
@@ -80,14 +80,14 @@ impl MirrorIndex {
         let query = "SELECT writer, name, segment, stamp, is_small, status, status_value
                      FROM segments WHERE space = ?1 AND mirror = ?2";
         self.database
-            .read(|sql, space| sql.all(query, params![space, self.mirror], parse_segment))
+            .all(query, params![self.mirror], parse_segment)
     }
 
     /// Returns the segments that have a body which the store has dropped.
     pub(crate) fn segments_with_superseded_body(&self) -> Vec<SegmentKey> {
         let query = "SELECT writer, name FROM segments WHERE space = ?1 AND mirror = ?2 AND has_superseded_body";
         self.database
-            .read(|sql, space| sql.all(query, params![space, self.mirror], |row| row.try_into()))
+            .all(query, params![self.mirror], |row| row.try_into())
     }
 
     /// Adds a segment with its stored versions, and whether each is a stub in the segment.
@@ -144,9 +144,9 @@ impl MirrorIndex {
             "SELECT min(v.revision) FROM segment_versions CROSS JOIN versions v USING (version)
              WHERE segment = ?3 AND v.space = ?1 AND NOT {HAS_COPY}"
         );
-        let first_lost: Option<Option<u64>> = self.database.read(|sql, space| {
-            sql.first(&query, params![space, self.mirror, row], |row| row.get(0))
-        });
+        let first_lost: Option<Option<u64>> =
+            self.database
+                .first(&query, params![self.mirror, row], |row| row.get(0));
         if let Some(revision) = first_lost.flatten() {
             self.complete_through
                 .set(self.complete_through.get().min(revision.saturating_sub(1)));
@@ -162,13 +162,11 @@ impl MirrorIndex {
              WHERE v.space = ?1 AND v.revision > ?4 AND NOT {HAS_COPY}"
         );
         let after = self.complete_through.get();
-        let missing = self.database.read(|sql, space| {
-            sql.all(
-                &query,
-                params![space, self.mirror, None::<i64>, after],
-                parse_revision_and_id,
-            )
-        });
+        let missing = self.database.all(
+            &query,
+            params![self.mirror, None::<i64>, after],
+            parse_revision_and_id,
+        );
         missing.into_iter().collect()
     }
 

@@ -22,25 +22,22 @@ impl LocalStore {
     /// Returns a stored version's JSON, and whether it is a stub.
     pub(crate) fn get_encoded(&self, id: &ContentId) -> Option<(Vec<u8>, bool)> {
         let query = "SELECT json, checksum, is_stub FROM versions WHERE space = ?1 AND id = ?2";
-        self.database.read(|sql, space| {
-            sql.first(query, params![space, id.to_string()], |row| {
-                Ok((checked_column(row, 0)?.to_vec(), row.get(2)?))
-            })
+        self.database.first(query, params![id.to_string()], |row| {
+            Ok((checked_column(row, 0)?.to_vec(), row.get(2)?))
         })
     }
 
     /// Returns whether a version is stored, whole or as a stub.
     pub fn contains(&self, id: &ContentId) -> bool {
         let query = "SELECT 1 FROM versions WHERE space = ?1 AND id = ?2";
-        self.database
-            .read(|sql, space| sql.exists(query, params![space, id.to_string()]))
+        self.database.exists(query, params![id.to_string()])
     }
 
     pub(super) fn form(&self, id: &ContentId) -> Option<VersionForm> {
         let query = "SELECT is_stub FROM versions WHERE space = ?1 AND id = ?2";
-        let is_stub: bool = self.database.read(|sql, space| {
-            sql.first(query, params![space, id.to_string()], |row| row.get(0))
-        })?;
+        let is_stub: bool = self
+            .database
+            .first(query, params![id.to_string()], |row| row.get(0))?;
         Some(if is_stub {
             VersionForm::Stub
         } else {
@@ -66,9 +63,7 @@ impl LocalStore {
     /// Adds up the lengths of the stored bodies, in bytes of JSON.
     pub fn body_bytes(&self) -> u64 {
         let query = "SELECT coalesce(sum(body_length), 0) FROM versions INDEXED BY versions_by_revision WHERE space = ?1";
-        let total = self
-            .database
-            .read(|sql, space| sql.first(query, [space], |row| row.get(0)));
+        let total = self.database.first(query, params![], |row| row.get(0));
         total.unwrap_or(0)
     }
 
@@ -136,11 +131,11 @@ impl LocalStore {
         let key = key.to_owned();
         let mut after = (i64::MIN, String::new());
         std::iter::from_fn(move || {
-            let (rank, id) = self.database.read(|sql, space| {
-                sql.first(query, params![space, key, after.0, after.1], |row| {
+            let (rank, id) = self
+                .database
+                .first(query, params![key, after.0, after.1], |row| {
                     Ok((row.get(0)?, id_column(row, 1)?))
-                })
-            })?;
+                })?;
             after = (rank, id.to_string());
             self.get(&id)
         })
@@ -165,12 +160,10 @@ impl LocalStore {
     ) -> Vec<String> {
         let query = "SELECT v.key, c.name FROM versions v INDEXED BY versions_by_revision
                      CROSS JOIN collections c USING (collection) WHERE v.space = ?1 AND v.revision > ?2";
-        let keys: Vec<Option<String>> = self.database.read(|sql, space| {
-            sql.all(query, params![space, revision], |row| {
-                is_wanted(row.get_ref(1)?.as_str()?)
-                    .then(|| row.get(0))
-                    .transpose()
-            })
+        let keys: Vec<Option<String>> = self.database.all(query, params![revision], |row| {
+            is_wanted(row.get_ref(1)?.as_str()?)
+                .then(|| row.get(0))
+                .transpose()
         });
         let mut keys: Vec<String> = keys.into_iter().flatten().collect();
         keys.sort_unstable();

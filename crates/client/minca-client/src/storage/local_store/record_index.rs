@@ -63,47 +63,40 @@ impl<'a> RecordIndex<'a> {
     }
 
     pub(crate) fn put(self, record: &RecordSummary) {
-        self.database.write_cache(|sql, space| {
-            sql.execute(
-                "INSERT OR REPLACE INTO records
+        self.database.update_cache(
+            "INSERT OR REPLACE INTO records
                  SELECT space, key, collection, version, ?3, ?4, ?5, ?6, ?7, ?8
                  FROM versions WHERE space = ?1 AND id = ?2",
-                params![
-                    space,
-                    record.id.to_string(),
-                    record.author.to_string(),
-                    record.creator.to_string(),
-                    record.created_at.milliseconds(),
-                    record.updated_at.milliseconds(),
-                    record.is_unchecked,
-                    record.has_lists,
-                ],
-            )
-        });
+            params![
+                record.id.to_string(),
+                record.author.to_string(),
+                record.creator.to_string(),
+                record.created_at.milliseconds(),
+                record.updated_at.milliseconds(),
+                record.is_unchecked,
+                record.has_lists,
+            ],
+        );
     }
 
     /// Returns whether [`put`](RecordIndex::put) would change nothing.
     pub(crate) fn contains(self, record: &RecordSummary) -> bool {
         let query = "SELECT 1 FROM records r CROSS JOIN versions v USING (version)
                      WHERE r.space = ?1 AND r.key = ?2 AND v.id = ?3 AND r.is_unchecked = ?4 AND r.created_at = ?5";
-        self.database.read(|sql, space| {
-            sql.exists(
-                query,
-                params![
-                    space,
-                    record.key,
-                    record.id.to_string(),
-                    record.is_unchecked,
-                    record.created_at.milliseconds()
-                ],
-            )
-        })
+        self.database.exists(
+            query,
+            params![
+                record.key,
+                record.id.to_string(),
+                record.is_unchecked,
+                record.created_at.milliseconds()
+            ],
+        )
     }
 
     pub(crate) fn remove(self, key: &str) {
         let statement = "DELETE FROM records WHERE space = ?1 AND key = ?2";
-        self.database
-            .write_cache(|sql, space| sql.execute(statement, params![space, key]));
+        self.database.update_cache(statement, params![key]);
     }
 
     /// Returns the records in `range`, each with its stored body unless it is a stub.
@@ -118,13 +111,11 @@ impl<'a> RecordIndex<'a> {
         let key = range.after.map(|(_, key)| key);
         let limit = i64::try_from(range.limit).unwrap_or(i64::MAX);
         let mut accounts = HashMap::new();
-        self.database.read(|sql, space| {
-            sql.all(
-                &range_query(range),
-                params![space, collection, time, key, limit],
-                |row| parse_row(row, &mut accounts),
-            )
-        })
+        self.database.all(
+            &range_query(range),
+            params![collection, time, key, limit],
+            |row| parse_row(row, &mut accounts),
+        )
     }
 }
 

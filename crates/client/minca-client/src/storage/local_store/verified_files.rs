@@ -27,7 +27,7 @@ impl VerifiedFiles {
         let query = "SELECT file, stamp FROM mirrored_files WHERE space = ?1 AND mirror = ?2";
         let rows: Vec<([u8; 32], i64)> = self
             .database
-            .read(|sql, space| sql.all(query, params![space, self.mirror], |row| row.try_into()));
+            .all(query, params![self.mirror], |row| row.try_into());
         rows.into_iter()
             .map(|(file, stamp)| (FileId::from_bytes(file), stamp.cast_unsigned()))
             .collect()
@@ -36,31 +36,25 @@ impl VerifiedFiles {
     pub(crate) fn contains(&self, file: &FileId) -> bool {
         let query = "SELECT 1 FROM mirrored_files WHERE space = ?1 AND mirror = ?2 AND file = ?3";
         self.database
-            .read(|sql, space| sql.exists(query, params![space, self.mirror, file.as_bytes()]))
+            .exists(query, params![self.mirror, file.as_bytes()])
     }
 
     pub(crate) fn insert(&self, file: &FileId, stamp: Stamp) {
         let statement =
             "REPLACE INTO mirrored_files (space, mirror, file, stamp) VALUES (?1, ?2, ?3, ?4)";
         let stamp = stamp.cast_signed();
-        self.database.write_cache(|sql, space| {
-            sql.execute(
-                statement,
-                params![space, self.mirror, file.as_bytes(), stamp],
-            )
-        });
+        self.database
+            .update_cache(statement, params![self.mirror, file.as_bytes(), stamp]);
     }
 
     pub(crate) fn remove(&self, file: &FileId) {
         let statement = "DELETE FROM mirrored_files WHERE space = ?1 AND mirror = ?2 AND file = ?3";
-        self.database.write_cache(|sql, space| {
-            sql.execute(statement, params![space, self.mirror, file.as_bytes()])
-        });
+        self.database
+            .update_cache(statement, params![self.mirror, file.as_bytes()]);
     }
 
     pub(crate) fn clear(&self) {
         let statement = "DELETE FROM mirrored_files WHERE space = ?1 AND mirror = ?2";
-        self.database
-            .write_cache(|sql, space| sql.execute(statement, params![space, self.mirror]));
+        self.database.update_cache(statement, params![self.mirror]);
     }
 }

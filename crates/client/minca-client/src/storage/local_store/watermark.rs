@@ -25,21 +25,17 @@ impl Watermark {
     pub(crate) fn get(&self) -> u64 {
         let query =
             "SELECT revision FROM watermarks WHERE space = ?1 AND task = ?2 AND conditions = ?3";
-        let saved = self.database.read(|sql, space| {
-            sql.first(query, params![space, self.task, self.conditions], |row| {
-                row.get(0)
-            })
-        });
+        let saved = self
+            .database
+            .first(query, params![self.task, self.conditions], |row| row.get(0));
         saved.unwrap_or(0)
     }
 
     pub(crate) fn set(&self, revision: u64) {
-        self.database.write_cache(|sql, space| {
-            sql.execute(
+        self.database.update_cache(
                 "INSERT INTO watermarks (space, task, conditions, revision) VALUES (?1, ?2, ?3, ?4)
                  ON CONFLICT DO UPDATE SET conditions = ?3, revision = ?4 WHERE (conditions, revision) != (?3, ?4)",
-                params![space, self.task, self.conditions, revision],
-            )
-        });
+                params![self.task, self.conditions, revision],
+            );
     }
 }
