@@ -9,9 +9,9 @@ use minca_record::version::Version;
 use super::handle::SpaceHandle;
 use crate::components::Components;
 use crate::membership::{Closing, CreatedInvite, identify_invite};
-use crate::replica::access::{self, RoleDraft};
+
 use crate::replica::reduction::Reduction;
-use crate::replica::{Member, OpenInvite, Profile, Role};
+use crate::replica::{Member, OpenInvite, Profile, Role, access};
 use crate::reports::Result;
 use crate::space_sync::{ReduceOptions, Reduced, Reducer};
 
@@ -66,22 +66,9 @@ impl Members<'_> {
     /// # Errors
     /// The errors of [`SpaceHandle::write`], also if the role exceeds the limits that [`Role`] states.
     pub fn define_role(self, role: &Role) -> Result<Version> {
-        let grants: Vec<access::Grant<'_>> = role
-            .grants
-            .iter()
-            .map(|grant| (grant.command.as_str(), grant.policy.clone().into()))
-            .collect();
-        let nests: Vec<&str> = role.nests.iter().map(String::as_str).collect();
-        let draft = RoleDraft {
-            name: &role.name,
-            title: role.title.as_deref(),
-            grants: &grants,
-            nests: &nests,
-        };
         let issuer = self.parts.spaces.folder().account().did();
         self.space.change(|replica, now| {
-            let write =
-                access::define_role(self.space.id(), &issuer, &draft, replica.randomness())?;
+            let write = access::define_role(self.space.id(), &issuer, role, replica.randomness())?;
             replica.write(write, now)
         })
     }

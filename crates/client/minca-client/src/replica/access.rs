@@ -12,36 +12,29 @@ use minca_record::derive::SpaceKey;
 use minca_record::did::Did;
 use minca_record::json::{Object, Value};
 
-use super::{Write, WriteError};
+use super::{Role, Write, WriteError};
 use crate::identity::randomness::{Randomness, random_bytes};
 use crate::space::{Space, SpaceError};
 
 /// Assigns a role to an account.
 pub fn assign(account: &str, role: &str) -> Write {
-    access_write(
-        "sys.assign",
-        record_keys::assign(&account.into(), &role.into()),
-        assignment_body(account, role, true),
-    )
+    assignment(account, role, true, Object::new())
 }
 
 /// Removes a role from an account. An account leaves a role by unassigning itself. Versions covered
 /// by `cutoff` keep standing.
 pub fn unassign(account: &str, role: &str, cutoff: Object) -> Write {
-    let body = assignment_body(account, role, false);
-    access_write(
-        "sys.assign",
-        record_keys::assign(&account.into(), &role.into()),
-        with_cutoff(body, cutoff),
-    )
+    assignment(account, role, false, cutoff)
 }
 
-fn assignment_body(account: &str, role: &str, assigned: bool) -> Object {
-    Object::from([
+fn assignment(account: &str, role: &str, assigned: bool, cutoff: Object) -> Write {
+    let key = record_keys::assign(&account.into(), &role.into());
+    let body = Object::from([
         ("did", Value::from(account)),
         ("role", Value::from(role)),
         ("assigned", Value::from(assigned)),
-    ])
+    ]);
+    access_write("sys.assign", key, with_cutoff(body, cutoff))
 }
 
 /// Joins a space with an invite's secret, by assigning the invite's role to `account` (03 §7.3).
@@ -87,22 +80,6 @@ pub fn revoke(key: &Did, account: &Did, cutoff: Object) -> Write {
     )
 }
 
-/// A command that a role grants, with a policy on its arguments.
-pub type Grant<'a> = (&'a str, Value);
-
-/// The input to [`define_role`].
-#[derive(Clone, Debug)]
-pub struct RoleDraft<'a> {
-    /// The role's name.
-    pub name: &'a str,
-    /// The display name.
-    pub title: Option<&'a str>,
-    /// The commands that the role permits.
-    pub grants: &'a [Grant<'a>],
-    /// Other roles whose permissions this role includes.
-    pub nests: &'a [&'a str],
-}
-
 /// Defines or redefines a role. `issuer` is the account that writes the definition.
 ///
 /// # Errors
@@ -110,31 +87,21 @@ pub struct RoleDraft<'a> {
 pub fn define_role(
     space: ContentId,
     issuer: &Did,
-    role: &RoleDraft<'_>,
+    role: &Role,
     randomness: &mut dyn Randomness,
 ) -> Result<Write, SpaceError> {
-    let key = record_keys::role(role.name);
-    let mut delegations = Vec::with_capacity(role.grants.len());
-    for (command, policy) in role.grants {
-        let nonce = random_bytes::<12>(randomness)?;
-        delegations.push(Value::from(Object::from([
-            ("iss", Value::from(issuer.to_string())),
-            ("aud", Value::from(key.as_str())),
-            ("sub", Value::from(format!("space:{space}"))),
-            ("cmd", Value::from(*command)),
-            ("pol", policy.clone()),
-            ("nonce", Value::from(base64url::encode(&nonce))),
-        ])));
+    let key = record_keys::role(&role.name);
+    let mut delegations = Vec::new();
+    for grant in &role.grants {
+        let mut delegation = grant.to_json();
+        delegation.insert("iss", issuer.to_string());
+        delegation.insert("aud", key.as_str());
+        delegation.insert("sub", format!("space:{space}"));
+        delegation.insert("nonce", base64url::encode(&random_bytes::<12>(randomness)?));
+        delegations.push(delegation);
     }
-    let nests: Vec<Value> = role.nests.iter().map(|role| Value::from(*role)).collect();
-    let mut body = Object::from([
-        ("name", Value::from(role.name)),
-        ("grants", Value::from(delegations)),
-        ("nests", Value::from(nests)),
-    ]);
-    if let Some(title) = role.title {
-        body.insert("title", title);
-    }
+    let mut body = role.to_json();
+    body.insert("grants", Value::array(delegations));
     Ok(access_write("sys.role", key, body))
 }
 
@@ -144,22 +111,18 @@ pub fn define_role(
 /// `{"name": "app.note", "version": 1, "schema": {"type": "object"}, "rules": {"final": true}}`.
 /// Writing an invalid definition fails with [`WriteError::InvalidDefinition`] or [`WriteError::InvalidSchema`].
 pub fn define_collection(definition: Object) -> Write {
-    let name = definition
-        .get("name")
-        .and_then(Value::as_str)
-        .unwrap_or_default();
+    let name = definition.str_member("name").unwrap_or_default();
     let key = format!("{DEFINITION_KEY_PREFIX}{name}");
     access_write("sys.collection", key, definition)
 }
 
 /// Sets the space's keepers, given as `(DID, name)` pairs, and the desired number of copies.
 pub fn keepers(keepers: &[(&str, &str)], copies: Option<u64>) -> Write {
-    let keepers: Vec<Value> = keepers
+    let keepers = keepers
         .iter()
-        .map(|(did, name)| Object::from([("did", *did), ("name", *name)]).into())
-        .collect();
+        .map(|(did, name)| Object::from([("did", *did), ("name", *name)]));
     let body = Object::from([
-        ("keepers", Value::from(keepers)),
+        ("keepers", Value::array(keepers)),
         ("copies", copies.map_or(Value::Null, Value::from)),
     ]);
     access_write("sys.keepers", record_keys::KEEPERS.to_owned(), body)
@@ -167,12 +130,8 @@ pub fn keepers(keepers: &[(&str, &str)], copies: Option<u64>) -> Write {
 
 /// Sets the space's relays.
 pub fn relays(urls: &[&str]) -> Write {
-    let urls: Vec<Value> = urls.iter().map(|url| Value::from(*url)).collect();
-    access_write(
-        "sys.relays",
-        record_keys::RELAYS.to_owned(),
-        Object::from([("relays", urls)]),
-    )
+    let body = Object::from([("relays", Value::array(urls.iter().copied()))]);
+    access_write("sys.relays", record_keys::RELAYS.to_owned(), body)
 }
 
 /// Declares a successor of this space.

@@ -6,8 +6,7 @@ use minca_record::derive::invite_key;
 use minca_record::did::Did;
 use minca_record::json::Object;
 
-use super::access::{self, RoleDraft};
-use super::{Replica, WriteError};
+use super::{Replica, Role, WriteError, access};
 use crate::identity::randomness::random_bytes;
 use crate::space::SpaceError;
 
@@ -69,12 +68,7 @@ impl Action<'_> {
                 access::unassign(&member.to_string(), role, Object::new())
             }
             Action::DefineRole(name) => {
-                let role = RoleDraft {
-                    name,
-                    title: None,
-                    grants: &[],
-                    nests: &[],
-                };
+                let role = Role::new(name, []);
                 access::define_role(replica.space().id(), &account, &role, replica.randomness())?
             }
             Action::DefineCollection(name) => {

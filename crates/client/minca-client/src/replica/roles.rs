@@ -1,7 +1,7 @@
 //! [`Role`] and [`Grant`], which describe what a space's members may do (03 §2).
 
 use minca_access::history::RoleState;
-use minca_record::json::{Object, Value};
+use minca_record::json::{Object, Text, Value};
 
 use crate::storage::registry::parse_object;
 
@@ -57,7 +57,7 @@ impl Grant {
         })
     }
 
-    fn to_json(&self) -> Object {
+    pub(super) fn to_json(&self) -> Object {
         Object::from([
             ("cmd", Value::from(self.command.as_str())),
             ("pol", self.policy.clone().into()),
@@ -97,18 +97,18 @@ impl Role {
             common.grants.retain(|grant| rival.grants.contains(grant));
             common.nests.retain(|nested| rival.nests.contains(nested));
         }
-        Some(Role {
+        Some(Role::from_state(name, &common))
+    }
+
+    pub(super) fn from_state(name: &str, state: &RoleState) -> Role {
+        let title = state.title.as_ref().map(Text::to_string_lossy);
+        let grants = state.grants.iter().map(|grant| &grant.canonical);
+        Role {
             name: name.to_owned(),
-            title: common
-                .title
-                .map(|title| title.to_string_lossy().into_owned()),
-            grants: common
-                .grants
-                .iter()
-                .filter_map(|grant| Grant::parse(&grant.canonical))
-                .collect(),
-            nests: common.nests.into_iter().map(String::from).collect(),
-        })
+            title: title.map(String::from),
+            grants: grants.filter_map(|json| Grant::parse(json)).collect(),
+            nests: state.nests.iter().map(ToString::to_string).collect(),
+        }
     }
 
     /// Returns the role as an element of a constitution's `roles`.

@@ -15,13 +15,12 @@ use minca_record::agreement::{AgreementKey, AgreementPublicKey};
 use minca_record::content_id::ContentId;
 use minca_record::derive::{self, SpaceKey, hkdf};
 use minca_record::did::Did;
-use minca_record::json::{MAX_MESSAGE_DEPTH, Text, Value, from_slice};
+use minca_record::json::{Text, Value};
 use minca_record::time::parse_date_time;
 use minca_record::version::Version;
 
-use super::access::{self, Grant, RoleDraft};
 use super::reduction::{Keep, Reduction};
-use super::{Replica, Write, WriteError};
+use super::{Replica, Role, Write, WriteError, access};
 use crate::identity::randomness::random_bytes;
 use crate::space::{Space, SpaceError};
 use crate::sync::gatekeeper::author_account;
@@ -236,22 +235,10 @@ impl Inheritance<'_> {
             if role.by.is_none() || known.is_some_and(|known| known.by.is_some()) {
                 continue;
             }
-            let grants = role.grants.iter().filter_map(|grant| {
-                let json = from_slice(&grant.canonical, MAX_MESSAGE_DEPTH).ok()?;
-                Some((grant.cmd.as_str()?, json.into_object()?.remove("pol")?))
-            });
-            let grants: Vec<Grant<'_>> = grants.collect();
-            let nests: Vec<&str> = role.nests.iter().map(|nested| &**nested).collect();
-            let draft = RoleDraft {
-                name,
-                title: role.title.as_ref().and_then(Text::as_str),
-                grants: &grants,
-                nests: &nests,
-            };
+            let role = Role::from_state(name, role);
             let space = self.replica.space().id();
             let issuer = self.replica.device.account().did();
-            let definition =
-                access::define_role(space, &issuer, &draft, &mut *self.replica.randomness)?;
+            let definition = access::define_role(space, &issuer, &role, self.replica.randomness())?;
             self.replica.write(definition, now)?;
         }
         Ok(())

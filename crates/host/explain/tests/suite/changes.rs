@@ -1,8 +1,8 @@
 //! Explanations of every verdict on an access change.
 
 use explain::{ChangeFacts, Explainer, Explanation, RequirementFacts, Verdict};
-use minca_client::access;
 use minca_client::advanced::identity::randomness::SeededRandomness;
+use minca_client::{Role, access};
 use minca_record::content_id::ContentId;
 use minca_record::json::{Object, Value};
 
@@ -352,11 +352,9 @@ fn every_kind_of_change_is_described_with_its_subject() {
     let device = scenario.device(ALICE).did();
     let alice = scenario.device(ALICE).account().did();
     let successor = ContentId::of(b"successor");
-    let role = access::RoleDraft {
-        name: "guest",
-        title: Some(SECRET),
-        grants: &[],
-        nests: &[],
+    let role = Role {
+        title: Some(SECRET.to_owned()),
+        ..Role::new("guest", [])
     };
     let mut randomness = SeededRandomness::new(1);
     let role = access::define_role(scenario.id(), &alice, &role, &mut randomness);

@@ -4,7 +4,7 @@ use anyhow::{Context, Result, ensure};
 use clap::{Args, Subcommand};
 use minca_record::command::is_command;
 use minca_record::constitution::is_role_name;
-use minca_record::json::{MAX_MESSAGE_DEPTH, Value, from_slice};
+use minca_record::json::{MAX_MESSAGE_DEPTH, from_slice};
 use minca_record::policy::Policy;
 
 use super::editor::{Action, SpaceEditor};
@@ -12,8 +12,7 @@ use super::reduction::{CutoffArgs, ReduceArgs};
 use super::warnings;
 use crate::member::args::{CommonArgs, parse_account};
 use crate::member::output::Output;
-use minca_client::access::{self, Grant, RoleDraft};
-use minca_client::{Client, MemberFolder, SystemRandomness};
+use minca_client::{Client, Grant, MemberFolder, Role, SystemRandomness, access};
 
 /// `holdfast member role`
 #[derive(Clone, Debug, Subcommand)]
@@ -102,16 +101,14 @@ fn define(folder: &MemberFolder, args: &DefineArgs, out: Output<'_>) -> Result<(
     );
     let mut editor = SpaceEditor::open(folder, &args.common)?;
     let grants = args.grant.iter().map(|input| parse_grant(input));
-    let grants: Vec<Grant<'_>> = grants.collect::<Result<_>>()?;
-    let nests: Vec<&str> = args.nest.iter().map(String::as_str).collect();
-    let role = RoleDraft {
-        name: &args.name,
-        title: args.title.as_deref(),
-        grants: &grants,
-        nests: &nests,
+    let role = Role {
+        name: args.name.clone(),
+        title: args.title.clone(),
+        grants: grants.collect::<Result<_>>()?,
+        nests: args.nest.clone(),
     };
     let state = editor.state();
-    editor.warn(warnings::for_role_definition(&state, &grants, &nests));
+    editor.warn(warnings::for_role_definition(&state, &role));
     let space = editor.entry.space.id();
     let issuer = folder.account().did();
     let write = access::define_role(space, &issuer, &role, &mut SystemRandomness)?;
@@ -120,21 +117,22 @@ fn define(folder: &MemberFolder, args: &DefineArgs, out: Output<'_>) -> Result<(
 }
 
 /// Parses `/command` or `/command=policy`.
-fn parse_grant(input: &str) -> Result<Grant<'_>> {
+fn parse_grant(input: &str) -> Result<Grant> {
     let (command, policy) = match input.split_once('=') {
-        None => (input, Value::Array(Vec::new())),
+        None => (input, Vec::new()),
         Some((command, policy)) => {
             let policy = from_slice(policy.as_bytes(), MAX_MESSAGE_DEPTH);
             let policy = policy.with_context(|| format!("invalid policy in {input:?}"))?;
             Policy::from_json(&policy).with_context(|| format!("invalid policy in {input:?}"))?;
-            (command, policy)
+            (command, policy.as_array().unwrap_or_default().to_vec())
         }
     };
     ensure!(
         is_command(&command.into()),
         "expected a command such as /record/write in {input:?}"
     );
-    Ok((command, policy))
+    let command = command.to_owned();
+    Ok(Grant { command, policy })
 }
 
 fn assign(folder: &MemberFolder, args: &AssignArgs, out: Output<'_>) -> Result<()> {

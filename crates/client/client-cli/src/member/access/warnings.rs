@@ -7,17 +7,13 @@ use minca_record::did::Did;
 use minca_record::json::Text;
 use minca_record::version::Version;
 
-use minca_client::access::Grant;
+use minca_client::Role;
 use minca_client::advanced::replica::Replica;
 use minca_client::advanced::sync::gatekeeper::author_account;
 
 /// Warns about grants that peers do not enforce and nested roles that are undefined.
-pub(super) fn for_role_definition(
-    state: &State,
-    grants: &[Grant<'_>],
-    nests: &[&str],
-) -> Vec<String> {
-    let unenforced = grants.iter().map(|(command, _)| *command);
+pub(super) fn for_role_definition(state: &State, role: &Role) -> Vec<String> {
+    let unenforced = role.grants.iter().map(|grant| grant.command.as_str());
     let unenforced = unenforced.filter(|command| {
         let granted = Text::from(*command);
         !COMMANDS.iter().any(|known| covers(&granted, known))
@@ -28,8 +24,8 @@ pub(super) fn for_role_definition(
             COMMANDS.join(", ")
         )
     });
-    let undefined = nests.iter();
-    let undefined = undefined.filter(|role| !state.roles.contains_key(&Text::from(**role)));
+    let undefined = role.nests.iter();
+    let undefined = undefined.filter(|role| !state.roles.contains_key(&Text::from(role.as_str())));
     let undefined = undefined.map(|role| {
         format!("The role {role} is not defined yet, so nesting it has no effect for now")
     });

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use minca_client::advanced::replica::{Maintenance, Replica, cutoff};
 use minca_client::advanced::storage::local_store::LocalStore;
-use minca_client::{MaintenanceEvent, SystemRandomness, Visibility, Write, access};
+use minca_client::{MaintenanceEvent, Role, SystemRandomness, Visibility, Write, access};
 use minca_record::content_id::ContentId;
 use minca_record::json::{Object, Value};
 use minca_record::version::Version;
@@ -303,12 +303,7 @@ fn only_the_authors_account_repeats_and_only_the_latest_standing_version() {
 
 /// Takes a second role from `member`, which withdraws its unseen writes and leaves it an editor.
 fn take_second_role(founder: &mut Replica, member: &Replica) {
-    let role = access::RoleDraft {
-        name: "second",
-        title: None,
-        grants: &[],
-        nests: &[],
-    };
+    let role = Role::new("second", []);
     let space = founder.space().id();
     let role = access::define_role(space, &account_did(founder), &role, &mut SystemRandomness);
     apply_change(founder, role.unwrap());

@@ -1,13 +1,12 @@
 //! Tests of access changes between in-memory replicas, and of which records stand afterwards.
 
 use minca_access::history::{Refusal, Verdict};
-use minca_client::access::{self, RoleDraft};
 use minca_client::advanced::identity::randomness::SeededRandomness;
 use minca_client::advanced::replica::{Replica, cutoff};
 use minca_client::advanced::space::draft::{Draft, Position};
 use minca_client::advanced::storage::local_store::LocalStore;
 use minca_client::error::WriteError;
-use minca_client::{MaintenanceEvent, Space, Visibility, Write};
+use minca_client::{Grant, MaintenanceEvent, Role, Space, Visibility, Write, access};
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::json::{Object, Text, Value};
@@ -442,11 +441,10 @@ fn revoked_key_cannot_write_but_other_devices_can() {
 fn a_founder_that_steps_down_keeps_its_roles_and_can_then_be_removed() {
     let space = found_space(Visibility::Public);
     let mut founder = device(&space, 1, 11);
-    let admin = RoleDraft {
-        name: "admin",
-        title: Some("Admin"),
-        grants: &[("/member/remove", Value::Array(Vec::new()))],
-        nests: &["editor"],
+    let admin = Role {
+        title: Some("Admin".to_owned()),
+        nests: vec!["editor".to_owned()],
+        ..Role::new("admin", [Grant::new("/member/remove")])
     };
     let mut randomness = SeededRandomness::new(40);
     let defined = access::define_role(space.id(), &account_did(&founder), &admin, &mut randomness);

@@ -1,12 +1,12 @@
 //! The builders of access changes reproduce the protocol vectors.
 
 use minca_client::access::{
-    Grant, RoleDraft, assign, change_key, define_collection, define_role, invite, keepers, relays,
-    remove, revoke, step_down, succeed,
+    assign, change_key, define_collection, define_role, invite, keepers, relays, remove, revoke,
+    step_down, succeed,
 };
 use minca_client::error::RandomnessError;
 use minca_client::json::{MAX_MESSAGE_DEPTH, Object, Value, from_slice};
-use minca_client::{ContentId, Did, Randomness, Space, Write};
+use minca_client::{ContentId, Did, Grant, Randomness, Role, Space, Write};
 use minca_record::base64url;
 use minca_record::derive::SpaceKey;
 
@@ -144,15 +144,14 @@ fn role_definition_matches_the_vectors() {
     let issuer = Did::parse(str_at(version, &["proof", "payload", "iss"])).unwrap();
     let delegations = value_at(version, &["body", "grants"]).as_array().unwrap();
     let delegations = delegations.iter().map(|grant| grant.as_object().unwrap());
-    let grants: Vec<Grant<'_>> = delegations
-        .map(|grant| (str_at(grant, &["cmd"]), value_at(grant, &["pol"]).clone()))
-        .collect();
+    let grants = delegations.map(|grant| Grant {
+        command: str_at(grant, &["cmd"]).to_owned(),
+        policy: value_at(grant, &["pol"]).as_array().unwrap().to_vec(),
+    });
     let mut randomness = CountingBytes(0);
-    let role = RoleDraft {
-        name: "editor",
-        title: Some("Editor"),
-        grants: &grants,
-        nests: &[],
+    let role = Role {
+        title: Some("Editor".to_owned()),
+        ..Role::new("editor", grants)
     };
     let write = define_role(space, &issuer, &role, &mut randomness).unwrap();
     let mut actual = write.body.unwrap();

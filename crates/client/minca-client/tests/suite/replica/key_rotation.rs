@@ -1,10 +1,9 @@
 //! Tests of automatic key changes (03 §9.2–9.4).
 
-use minca_client::access::{self, RoleDraft};
 use minca_client::advanced::identity::randomness::SeededRandomness;
 use minca_client::advanced::replica::{Replica, cutoff};
 use minca_client::advanced::storage::local_store::LocalStore;
-use minca_client::{Space, Visibility, Write};
+use minca_client::{Grant, Role, Space, Visibility, Write, access};
 use minca_record::agreement::AgreementKey;
 use minca_record::content_id::ContentId;
 use minca_record::derive::{self, SpaceKey};
@@ -21,12 +20,7 @@ use crate::support::replicas::{
 fn team() -> [Replica; 4] {
     let space = found_space(Visibility::Private);
     let mut team = [1, 2, 3, 4].map(|number| device(&space, number, 10 + u64::from(number)));
-    let role = RoleDraft {
-        name: "admin",
-        title: None,
-        grants: &[("/", Value::Array(Vec::new()))],
-        nests: &[],
-    };
+    let role = Role::new("admin", [Grant::new("/")]);
     let randomness = &mut SeededRandomness::new(40);
     let defined = access::define_role(space.id(), &account(1).did(), &role, randomness);
     apply_change(&mut team[0], defined.unwrap());

@@ -2,7 +2,6 @@
 //! account's own spaces.
 
 use minca_access::history::Verdict;
-use minca_client::access::{self, RoleDraft};
 use minca_client::advanced::hosts::account_spaces;
 use minca_client::advanced::identity::randomness::SeededRandomness;
 use minca_client::advanced::replica::Replica;
@@ -10,7 +9,7 @@ use minca_client::advanced::space::draft::{Draft, new_record_key};
 use minca_client::advanced::storage::local_store::to_stub;
 use minca_client::advanced::sync::gatekeeper::Refusal;
 use minca_client::advanced::sync::{Event, SyncStatus};
-use minca_client::{OpenedBody, Space, Visibility, Write};
+use minca_client::{Grant, OpenedBody, Role, Space, Visibility, Write, access};
 use minca_record::json::{MAX_MESSAGE_DEPTH, Object, Value, from_slice};
 use minca_record::rules::RuleError;
 use minca_record::version::{Version, VersionError};
@@ -302,12 +301,10 @@ fn stub_does_not_count_if_its_grant_depends_on_the_body() {
     let space = found_space(Visibility::Private);
     let mut founder = device(&space, 1, 11);
     let mut writer = device(&space, 2, 12);
-    let role = RoleDraft {
-        name: "polite",
-        title: None,
-        grants: &[("/record", json(r#"[["==",".body.text","please"]]"#))],
-        nests: &[],
-    };
+    let role = Role::new(
+        "polite",
+        [Grant::new("/record").only_if("body.text", "please")],
+    );
     let randomness = &mut SeededRandomness::new(40);
     let defined = access::define_role(space.id(), &account_did(&founder), &role, randomness);
     apply_change(&mut founder, defined.unwrap());
@@ -343,12 +340,7 @@ fn only_the_account_itself_writes_in_its_own_spaces() {
         let mut reader = device(&space, 1, 11);
         let mut app = device(&space, 1, 12);
         let mut guest = device(&space, 2, 13);
-        let role = RoleDraft {
-            name: "guest",
-            title: None,
-            grants: &[("/record", json("[]"))],
-            nests: &[],
-        };
+        let role = Role::new("guest", [Grant::new("/record")]);
         let randomness = &mut SeededRandomness::new(40);
         let defined = access::define_role(space.id(), &owner.did(), &role, randomness);
         apply_change(&mut reader, defined.unwrap());
