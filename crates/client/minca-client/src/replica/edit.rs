@@ -85,11 +85,8 @@ impl Edit {
             write.key = derived_key(replica, &write)?;
         }
         let key = write.key.as_deref();
-        let base = key.and_then(|key| {
-            replica
-                .gatekeeper()
-                .visible_version(collection, key, &replica.store)
-        });
+        let gatekeeper = replica.gatekeeper();
+        let base = key.and_then(|key| gatekeeper.visible_version(collection, key, &replica.store));
         let base = base.filter(|base| !base.deleted());
         let (old_body, old_links) = match &base {
             Some(base) => replica.space().open_with_links(base),
@@ -175,27 +172,23 @@ impl FileChange<'_> {
     /// Returns the files that the caller attached, and those whose keys the body gained. The latter
     /// would otherwise be erased while the body still describes them.
     fn additions(&self, replica: &Replica) -> Result<Vec<FileRef>, WriteError> {
-        let exists = |file: &FileRef| {
-            replica.store.references_file(&file.id) || replica.sync.files().is_complete(&file.id)
+        let existing = |file: FileRef| {
+            let exists = replica.store.references_file(&file.id)
+                || replica.sync.files().is_complete(&file.id);
+            exists.then_some(file).ok_or(WriteError::NoFile(file))
         };
         let mut additions = Vec::new();
         for file in &self.attached {
             if !SealedFile::find_in_body(self.new_body, &[file.reference]).contains(file) {
                 return Err(WriteError::FileKeyMissing(file.reference));
             }
-            if !exists(&file.reference) {
-                return Err(WriteError::NoFile(file.reference));
-            }
-            additions.push(file.reference);
+            additions.push(existing(file.reference)?);
         }
         let described = self.old_body.map(SealedFile::all_in_body);
         let described = described.unwrap_or_default();
         for file in SealedFile::all_in_body(self.new_body) {
             if !described.contains(&file) && !self.detached.contains(&file.reference.id) {
-                if !exists(&file.reference) {
-                    return Err(WriteError::NoFile(file.reference));
-                }
-                additions.push(file.reference);
+                additions.push(existing(file.reference)?);
             }
         }
         Ok(additions)
@@ -212,15 +205,14 @@ fn entry_for(file: &FileRef, old_entries: &[Value]) -> Value {
     old_entry.map_or_else(|| files_entry(file), |entry| entry.clone().into())
 }
 
-fn elements(list: Option<&Value>) -> &[Value] {
+/// Returns the elements of an optional JSON array.
+pub(super) fn elements(list: Option<&Value>) -> &[Value] {
     list.and_then(Value::as_array).unwrap_or_default()
 }
 
 /// Returns the record key that the collection's `onePer` rule derives, if it has that rule.
 pub(crate) fn derived_key(replica: &Replica, write: &Write) -> Result<Option<String>, WriteError> {
-    let seen = replica.heads(&write.collection);
-    let gatekeeper = replica.gatekeeper();
-    let status = gatekeeper.definition(&write.collection, &seen, &replica.store);
+    let status = rules::current_definition(replica, &write.collection);
     let Some(definition) = status.definition() else {
         return Ok(None);
     };

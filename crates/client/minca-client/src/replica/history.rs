@@ -3,9 +3,10 @@
 use clock::UnixTime;
 use minca_access::history::Verdict;
 use minca_record::content_id::ContentId;
-use minca_record::json::Value;
+
 use minca_record::version::Version;
 
+use super::edit::elements;
 use super::forks::OwnForks;
 use super::{Record, Replica, Write, WriteError};
 use crate::space::{OpenedBody, Space};
@@ -139,11 +140,11 @@ pub(super) fn repetition(space: &Space, source: &Version) -> Result<Write, Write
         OpenedBody::Deleted => None,
         OpenedBody::Stub | OpenedBody::Unreadable => return Err(WriteError::ContentUnavailable),
     };
-    let items = |list: Option<&Value>| list.and_then(Value::as_array).unwrap_or_default().to_vec();
+
     Ok(Write {
-        links: items(links.as_ref()),
-        files: items(source.member("files")),
-        tags: items(source.member("tags")),
+        links: elements(links.as_ref()).to_vec(),
+        files: elements(source.member("files")).to_vec(),
+        tags: elements(source.member("tags")).to_vec(),
         retain: source.retain(),
         ..Write::new(source.collection(), Some(source.key().to_owned()), body)
     })

@@ -6,7 +6,7 @@ use minca_record::derive::invite_key;
 use minca_record::did::Did;
 use minca_record::json::Object;
 
-use super::{Replica, Role, WriteError, access};
+use super::{Replica, Role, WriteError, access, rules};
 use crate::identity::randomness::random_bytes;
 use crate::space::SpaceError;
 
@@ -48,16 +48,11 @@ impl Action<'_> {
             Action::Create(collection) => return Ok(self.is_granted(replica, collection, true)),
             Action::Edit(key) | Action::Delete(key) => {
                 return Ok(replica.record(key).is_some_and(|record| {
-                    !is_final(replica, &record.collection)
+                    !rules::is_final(&rules::current_definition(replica, &record.collection))
                         && self.is_granted(replica, &record.collection, record.creator == account)
                 }));
             }
-            Action::ChangeKey => {
-                let allowed = replica
-                    .keys()
-                    .accounts_allowed_to_change_key(&[account].into());
-                return Ok(allowed.contains(&account));
-            }
+            Action::ChangeKey => return Ok(replica.keys().may_change_key(account)),
             Action::Invite(role) => {
                 let key = invite_key(&random_bytes(replica.randomness())?).did();
                 access::invite(&key.to_string(), role, true)
@@ -102,14 +97,4 @@ impl Action<'_> {
         let judgement = replica.gatekeeper().history().standing(&record, None);
         judgement.verdict == Verdict::Stands
     }
-}
-
-fn is_final(replica: &Replica, collection: &str) -> bool {
-    let seen = replica.heads(collection);
-    let status = replica
-        .gatekeeper()
-        .definition(collection, &seen, &replica.store);
-    status
-        .definition()
-        .is_some_and(|definition| definition.rules.is_final)
 }

@@ -7,14 +7,14 @@ use clock::UnixTime;
 use minca_access::history::{Refusal, Requirement, Status, Verdict};
 use minca_record::content_id::ContentId;
 use minca_record::hex;
-use minca_record::json::{Text, Value};
+use minca_record::json::{Object, Text, Value};
 use minca_record::requirement::is_access_collection;
 use minca_record::rules::has_rules;
 use minca_record::version::{MAX_SEEN, VerifiedVersion, Version, check_owner};
 
 use super::{Replica, Write, WriteError, rules, validation};
 use crate::identity::randomness::random_bytes;
-use crate::space::OpenedBody;
+
 use crate::space::draft::{Draft, Position, new_record_key};
 use crate::sync::gatekeeper;
 
@@ -113,135 +113,75 @@ impl Drafter<'_> {
     /// # Errors
     /// [`WriteError`] if the device key is retired, or a key that the version needs is missing.
     pub fn draft(&mut self, write: Write, now: UnixTime) -> Result<Draft, WriteError> {
-        if self.replica.device_key_reused {
+        let replica = &mut *self.replica;
+        if replica.device_key_reused {
             return Err(WriteError::DeviceKeyReused);
         }
-        let root = self.replica.device.account().did();
-        let heads = self.replica.heads(&write.collection);
-        let gatekeeper = self.replica.sync.gatekeeper();
+        let root = replica.device.account().did();
+        let collection = write.collection.as_str();
+        let heads = replica.heads(collection);
+        let gatekeeper = replica.sync.gatekeeper();
+        let space = gatekeeper.space();
+        let store = &replica.store;
         let seen = write.seen.as_ref().unwrap_or(&heads);
-        let status = gatekeeper.definition(&write.collection, seen, &self.replica.store);
+        let (status, definition_body) = gatekeeper.definition_with_body(collection, seen, store);
         let mut derived_key = None;
         let mut tags = write.tags.clone();
         if let Some(definition) = status.definition() {
-            derived_key = rules::one_per_key(gatekeeper.space(), definition, &write, &root)?;
-            tags = rules::required_tags(gatekeeper.space(), definition, &write)?;
+            derived_key = rules::one_per_key(space, definition, &write, &root)?;
+            tags = rules::required_tags(space, definition, &write)?;
         }
-        let key = match write.key.or(derived_key) {
+        let key = match write.key.clone().or(derived_key) {
             Some(key) => key,
             // `sys.*` collections do not use owned keys (02 §4.1).
-            None if !has_rules(&write.collection) => {
-                hex::encode(&random_bytes::<16>(&mut *self.replica.randomness)?)
+            None if !has_rules(collection) => {
+                hex::encode(&random_bytes::<16>(&mut *replica.randomness)?)
             }
-            None => new_record_key(&root, &mut *self.replica.randomness)?,
+            None => new_record_key(&root, &mut *replica.randomness)?,
         };
         // Peers would not accept a successor of a version in another collection or a refused chain. A final
         // record has no successors, so one that was withdrawn is created again.
-        let is_final = status
-            .definition()
-            .is_some_and(|definition| definition.rules.is_final);
-        let previous = self
-            .replica
-            .latest_version(&write.collection, &key, |version| {
-                !gatekeeper.is_chain_refused(version, &self.replica.store)
-                    && (!is_final || self.replica.stands(version))
-            });
+        let is_final = rules::is_final(&status);
+        let previous = replica.latest_version(collection, &key, |version| {
+            !gatekeeper.is_chain_refused(version, store) && (!is_final || replica.stands(version))
+        });
         let position = previous.as_deref().map_or(Position::FIRST, Position::after);
         // A version that does not become current keeps its body only with `retain`.
-        let current = self.replica.store.current(&key);
+        let current = store.current(&key);
         let may_be_superseded = current.is_some_and(|current| current.seq() >= position.seq);
-        let log = self
-            .replica
-            .store
-            .lines()
-            .next_position(&self.replica.device.did(), &write.collection);
         let retain = write.retain
             || may_be_superseded
-            || self.should_retain(&write.collection, seen, position.seq, write.body.is_none());
-        let seen = match write.seen {
-            Some(seen) => Some(seen),
-            // Without heads, keep the draft's default `seen`, which lists only the constitution.
-            None => Some(heads).filter(|heads| !heads.is_empty()),
-        };
-        let space = self.replica.sync.gatekeeper().space();
-        let mut draft = Draft::new(space.id(), &write.collection, &key, position, log, now);
+            || should_retain(&write, definition_body.as_ref(), position.seq);
+        let log = store
+            .lines()
+            .next_position(&replica.device.did(), collection);
+        let mut draft = Draft::new(space.id(), collection, &key, position, log, now);
         match write.body {
             None => draft = draft.delete(),
             Some(body) => {
-                let links = if space.seals(&write.collection) {
-                    write.links
-                } else {
-                    if !write.links.is_empty() {
-                        draft = draft.set("links", write.links);
-                    }
-                    Vec::new()
-                };
-                let randomness = &mut *self.replica.randomness;
-                let body = space.seal(&write.collection, &key, body, links, randomness)?;
-                draft = draft.body(body);
-                if !write.files.is_empty() {
-                    draft = draft.set("files", write.files);
+                if !space.seals(collection) {
+                    draft = draft.list("links", write.links.clone());
                 }
+                let randomness = &mut *replica.randomness;
+                let body = space.seal(collection, &key, body, write.links, randomness)?;
+                draft = draft.body(body).list("files", write.files);
             }
         }
-        if !tags.is_empty() {
-            draft = draft.set("tags", tags);
-        }
+        draft = draft.list("tags", tags);
         if retain {
             draft = draft.set("retain", true);
         }
-        if let Some(seen) = seen {
-            let seen: Vec<Value> = seen.iter().map(|id| id.to_string().into()).collect();
-            // An empty list is left out (02 §3.1).
-            draft = if seen.is_empty() {
-                draft.without("seen")
-            } else {
-                draft.set("seen", seen)
-            };
+        // Without heads, keep the draft's default `seen`, which lists only the constitution.
+        if write.seen.is_some() || !heads.is_empty() {
+            draft = draft.list(
+                "seen",
+                seen.iter().map(|id| id.to_string().into()).collect(),
+            );
         }
-        if let Some(note) = self
-            .replica
-            .device
-            .note(now, &mut *self.replica.randomness)?
-        {
+        if let Some(note) = replica.note(now)? {
             draft = draft.set("proof", note);
         }
         Ok(draft)
-    }
-
-    /// Returns whether a new version must set `retain` (02 §4.5), based on the definition in force
-    /// as of `seen`.
-    fn should_retain(
-        &self,
-        collection: &str,
-        seen: &[ContentId],
-        seq: u64,
-        is_delete: bool,
-    ) -> bool {
-        if is_access_collection(&Text::from(collection))
-            || RETAINED_BY_CONVENTION.contains(&collection)
-        {
-            return true;
-        }
-        // Concurrent definitions are equal, or else the write is refused.
-        let ids = self
-            .replica
-            .gatekeeper()
-            .history()
-            .definition_candidates(collection, seen);
-        let definition = ids.first().and_then(|id| self.replica.store.get(id));
-        let Some(OpenedBody::Body(Value::Object(definition))) =
-            definition.map(|definition| self.replica.space().open(&definition))
-        else {
-            return false;
-        };
-        let keeps_history = definition.get("history").and_then(Value::as_str) == Some("all");
-        let rules = definition.get("rules").and_then(Value::as_object);
-        let has_rule =
-            rules.is_some_and(|rules| rules.contains("onePer") || rules.contains("fixed"));
-        keeps_history
-            || (!is_delete && seq == 0 && has_rule)
-            || (!is_delete && definition.contains("contract"))
     }
 
     fn check_allowed(&self, version: &Version) -> Result<(), WriteError> {
@@ -277,4 +217,19 @@ impl Drafter<'_> {
             }),
         }
     }
+}
+
+/// Returns whether a new version must set `retain` (02 §4.5) under the `definition` in force.
+fn should_retain(write: &Write, definition: Option<&Object>, seq: u64) -> bool {
+    let collection = write.collection.as_str();
+    if is_access_collection(&collection.into()) || RETAINED_BY_CONVENTION.contains(&collection) {
+        return true;
+    }
+    let Some(definition) = definition else {
+        return false;
+    };
+    let rules = definition.get("rules").and_then(Value::as_object);
+    let has_rule = rules.is_some_and(|rules| rules.contains("onePer") || rules.contains("fixed"));
+    let needs_body = (seq == 0 && has_rule) || definition.contains("contract");
+    definition.str_member("history") == Some("all") || (write.body.is_some() && needs_body)
 }

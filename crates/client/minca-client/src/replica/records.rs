@@ -11,6 +11,7 @@ use minca_record::json::Value;
 use minca_record::version::Version;
 use minca_sync::message::is_system;
 
+use super::edit::elements;
 use super::{Replica, validation};
 use crate::space::OpenedBody;
 use crate::storage::files::SealedFile;
@@ -74,11 +75,7 @@ impl Record {
             created_at: summary.created_at,
             updated_at: summary.updated_at,
             body,
-            links: links
-                .as_ref()
-                .and_then(Value::as_array)
-                .unwrap_or_default()
-                .to_vec(),
+            links: elements(links.as_ref()).to_vec(),
             files,
             is_unchecked: summary.is_unchecked,
         }

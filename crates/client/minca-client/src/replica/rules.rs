@@ -1,15 +1,27 @@
 //! Applies a collection's definition to a new version: derives the `onePer` record key and the
 //! topic tags (02 §7.3, §8).
 
-use minca_record::definition::Definition;
+use minca_record::definition::{Definition, DefinitionStatus};
 use minca_record::did::Did;
 use minca_record::json::Value;
 use minca_record::links::Link;
 use minca_record::one_per::derived_key;
 use minca_record::topics::{TagKey, tags};
 
-use super::{Write, WriteError};
+use super::{Replica, Write, WriteError};
 use crate::space::{Space, SpaceError};
+
+/// Returns the definition that applies to this device's next write in `collection`.
+pub(super) fn current_definition(replica: &Replica, collection: &str) -> DefinitionStatus {
+    let seen = replica.heads(collection);
+    let gatekeeper = replica.gatekeeper();
+    gatekeeper.definition(collection, &seen, &replica.store)
+}
+
+pub(super) fn is_final(status: &DefinitionStatus) -> bool {
+    let definition = status.definition();
+    definition.is_some_and(|definition| definition.rules.is_final)
+}
 
 /// Derives the record key under a `onePer` rule. Returns `None` without such a rule, or for a
 /// delete.

@@ -296,7 +296,7 @@ fn welcomes(replica: &Replica) -> BTreeMap<Did, Welcome> {
             && replica.stands(version)
     });
     let welcomes = versions.filter_map(|version| {
-        let body = replica.space().open(&version).as_value()?.clone();
+        let body = replica.space().open(&version).into_value()?;
         let fields = body.as_object()?;
         let recipient = Did::parse(fields.str_member("to")?).ok()?;
         let space = ContentId::parse(fields.str_member("space")?).ok()?;

@@ -16,7 +16,7 @@ use thiserror::Error;
 
 use super::schema::{self, pointer_to};
 use super::{Replica, Write, WriteError};
-use crate::space::{OpenedBody, Space, SpaceError};
+use crate::space::{Space, SpaceError};
 
 /// The version itself is one level. Encrypted bodies have the same limit as public ones.
 const MAX_BODY_DEPTH: usize = MAX_DEPTH - 1;
@@ -160,21 +160,11 @@ fn definition_body(
     seen: &[ContentId],
 ) -> Result<Option<Object>, WriteError> {
     let space = replica.space();
-    let ids = replica
-        .gatekeeper()
-        .history()
-        .definition_candidates(collection, seen);
-    let mut statuses = Vec::new();
-    let mut body = None;
-    for version in ids.iter().filter_map(|id| replica.store.get(id)) {
-        let opened = space.open(&version);
-        statuses.push(DefinitionStatus::from_version(&version, opened.as_value()));
-        if let OpenedBody::Body(opened) = opened {
-            body = opened.into_object();
-        }
-    }
-    match DefinitionStatus::resolve(statuses) {
-        // All candidates are equal.
+    let (status, body) =
+        replica
+            .gatekeeper()
+            .definition_with_body(collection, seen, &replica.store);
+    match status {
         DefinitionStatus::Valid(..) => Ok(body),
         // The gatekeeper refuses a version under contested definitions.
         DefinitionStatus::Absent | DefinitionStatus::Contested => Ok(None),

@@ -101,6 +101,15 @@ impl Draft {
         self
     }
 
+    /// Sets the field `name` to a list, or leaves the field out if the list is empty (02 §3.1).
+    pub(crate) fn list(self, name: &str, elements: Vec<Value>) -> Draft {
+        if elements.is_empty() {
+            self.without(name)
+        } else {
+            self.set(name, elements)
+        }
+    }
+
     /// Removes the field `name`.
     pub fn without(mut self, name: &str) -> Draft {
         self.object.remove(name);

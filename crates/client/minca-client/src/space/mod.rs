@@ -6,38 +6,23 @@ pub(crate) mod draft;
 use std::borrow::Cow;
 
 use clock::UnixTime;
+use minca_access::{BOXES, MEMBER_KEYS};
 use minca_record::base64url;
 use minca_record::constitution::{Constitution, ConstitutionError};
 use minca_record::content_id::ContentId;
-use minca_record::definition::is_sealed_body;
+use minca_record::definition::{DEFINITIONS, is_sealed_body};
 use minca_record::derive::SpaceKey;
 use minca_record::envelope::{self, RECORD_BODY, SealError};
 use minca_record::json::{MAX_MESSAGE_DEPTH, Object, Text, Value, from_slice};
 use minca_record::links::are_links;
 use minca_record::one_per::OnePerKey;
+use minca_record::requirement::ACCESS_COLLECTIONS;
 use minca_record::signing::SigningKey;
 use minca_record::topics::TagKey;
 use minca_record::version::Version;
 use thiserror::Error;
 
 use crate::identity::randomness::{Randomness, RandomnessError, random_bytes};
-
-/// Collections whose bodies are not encrypted, even in a private space (03 §8.2).
-const PLAINTEXT_COLLECTIONS: [&str; 13] = [
-    "sys.role",
-    "sys.assign",
-    "sys.remove",
-    "sys.invite",
-    "sys.revoke",
-    "sys.key",
-    "sys.box",
-    "sys.memberkey",
-    "sys.relays",
-    "sys.keepers",
-    "sys.fork",
-    "sys.stepdown",
-    "sys.succeed",
-];
 
 /// An error founding or importing a space, or encrypting a body.
 #[derive(Debug, Error)]
@@ -384,10 +369,9 @@ impl Space {
     pub fn from_card(card: &Object) -> Result<Space, SpaceError> {
         let space = card.get("space").ok_or(SpaceError::InvalidCard)?.clone();
         let key = |key: &Value| {
-            let bytes = key
-                .as_str()
-                .and_then(|key| base64url::decode_exact(key).ok());
-            bytes.map(SpaceKey::new).ok_or(SpaceError::InvalidCard)
+            key.as_str()
+                .and_then(SpaceKey::parse)
+                .ok_or(SpaceError::InvalidCard)
         };
         let first = card.get("spaceKey").map(key).transpose()?;
         let later_keys = card.get("laterKeys").and_then(Value::as_array);
@@ -411,7 +395,9 @@ impl Space {
 
     /// Returns whether bodies in this collection are encrypted (03 §8.2).
     pub(crate) fn seals(&self, collection: &str) -> bool {
-        self.is_private() && !PLAINTEXT_COLLECTIONS.contains(&collection)
+        let is_plaintext = (ACCESS_COLLECTIONS.contains(&collection) && collection != DEFINITIONS)
+            || [BOXES, MEMBER_KEYS].contains(&collection);
+        self.is_private() && !is_plaintext
     }
 
     /// Encrypts a body and its links with the current key (03 §8.3). Returns the body unchanged if
@@ -431,11 +417,8 @@ impl Space {
             return Ok(body);
         }
         let current = self.current_key_id.as_deref();
-        let keys = self
-            .keys
-            .iter()
-            .find(|keys| current == Some(&*keys.key_id))
-            .ok_or(SpaceError::CurrentKeyMissing)?;
+        let keys = self.keys.iter().find(|keys| current == Some(&*keys.key_id));
+        let keys = keys.ok_or(SpaceError::CurrentKeyMissing)?;
         let mut plaintext = Object::from([("body", body)]);
         if !links.is_empty() {
             plaintext.insert("links", links);
@@ -537,6 +520,13 @@ pub enum OpenedBody {
 impl OpenedBody {
     /// Returns the plaintext content, if there is any.
     pub fn as_value(&self) -> Option<&Value> {
+        match self {
+            OpenedBody::Body(body) => Some(body),
+            _ => None,
+        }
+    }
+
+    pub(crate) fn into_value(self) -> Option<Value> {
         match self {
             OpenedBody::Body(body) => Some(body),
             _ => None,

@@ -149,32 +149,19 @@ impl Gatekeeper {
             }
             Ok(ChainStatus::Complete) => {}
         }
-        match self.parse_event(verified) {
-            None => self.decide_record(version, &verified.root, store),
-            Some(Err(reason)) => Decision::Refuse(reason.into()),
-            Some(Ok(event)) => self.decide_access_change(&event),
-        }
-    }
-
-    fn decide_record(&self, version: &Version, root: &Did, store: &LocalStore) -> Decision {
-        match self.judge_record(version, root, store) {
-            Err(reason) => Decision::Refuse(reason),
-            Ok(judgement) => match judgement.missing.first() {
-                Some(missing) => wait_for(Dependency::Version(*missing)),
-                None => Decision::Accept,
+        let missing_seen = match self.parse_event(verified) {
+            None => match self.judge_record(version, &verified.root, store) {
+                Err(reason) => return Decision::Refuse(reason),
+                Ok(judgement) => judgement.missing.first().copied(),
             },
-        }
-    }
-
-    fn decide_access_change(&self, event: &Event) -> Decision {
-        match self.history().admit(event) {
-            Admission::Admitted => Decision::Accept,
-            Admission::SeenMissing(missing) => match missing.first() {
-                Some(missing) => wait_for(Dependency::Version(*missing)),
-                None => Decision::Accept,
+            Some(Err(reason)) => return Decision::Refuse(reason.into()),
+            Some(Ok(event)) => match self.history().admit(&event) {
+                Admission::Admitted => None,
+                Admission::SeenMissing(missing) => missing.first().copied(),
+                Admission::RootNotNamed => return wait_for(Dependency::AnyAccessChange),
             },
-            Admission::RootNotNamed => wait_for(Dependency::AnyAccessChange),
-        }
+        };
+        missing_seen.map_or(Decision::Accept, |id| wait_for(Dependency::Version(id)))
     }
 
     /// Adds an accepted or locally written version to the history. Returns `true` if it is a new
@@ -387,12 +374,26 @@ impl Gatekeeper {
         seen: &[ContentId],
         store: &LocalStore,
     ) -> DefinitionStatus {
+        self.definition_with_body(collection, seen, store).0
+    }
+
+    /// Also returns the first candidate's decrypted body. Concurrent definitions are equal, or else contested.
+    pub(crate) fn definition_with_body(
+        &self,
+        collection: &str,
+        seen: &[ContentId],
+        store: &LocalStore,
+    ) -> (DefinitionStatus, Option<Object>) {
         let ids = self.history().definition_candidates(collection, seen);
-        let versions = ids.iter().filter_map(|id| store.get(id));
-        DefinitionStatus::resolve(versions.map(|version| match self.space.open(&version) {
-            OpenedBody::Body(body) => DefinitionStatus::from_version(&version, Some(&body)),
-            _ => DefinitionStatus::from_version(&version, None),
-        }))
+        let mut bodies = Vec::new();
+        let statuses = ids.iter().filter_map(|id| store.get(id)).map(|version| {
+            let body = self.space.open(&version).into_value();
+            let status = DefinitionStatus::from_version(&version, body.as_ref());
+            bodies.push(body.and_then(Value::into_object));
+            status
+        });
+        let status = DefinitionStatus::resolve(statuses);
+        (status, bodies.into_iter().next().flatten())
     }
 
     /// Returns whether the space is public or this device has any of its keys.
