@@ -71,8 +71,8 @@ pub mod sync {
 /// One device's copy of a space, and its writes.
 pub mod replica {
     pub use crate::replica::{
-        BodyError, Drafter, FileTransfers, Files, Inheritance, KeyExposure, KeyWriter, Keys,
-        Maintenance, RecordRange, Reductions, Replica, Roster, WriteFileError,
+        BodyError, Drafter, FileTransfers, Files, Inheritance, Keep, KeyExposure, KeyWriter, Keys,
+        Maintenance, RecordRange, Reduction, Reductions, Replica, Roster, WriteFileError,
     };
 
     /// The cutoffs of access changes.

@@ -216,23 +216,21 @@ impl<'a> Keys<'a> {
         readers
     }
 
+    pub(super) fn may_change_key(self, account: Did) -> bool {
+        let allowed = self.accounts_allowed_to_change_key(&[account].into());
+        allowed.contains(&account)
+    }
+
     /// Returns the subset of `accounts` that may change the key. Each is tested by adding a dummy
     /// key change to a copy of the history.
     pub(super) fn accounts_allowed_to_change_key(self, accounts: &BTreeSet<Did>) -> BTreeSet<Did> {
         let mut scratch = replay_history(self.replica.space(), &self.replica.store);
         let seen = scratch.heads();
-        let probes: Vec<(Did, ContentId)> = accounts
-            .iter()
-            .map(|account| {
-                (
-                    *account,
-                    ContentId::of(format!("probe {account}").as_bytes()),
-                )
-            })
-            .collect();
-        for (account, id) in &probes {
+        let probe_id = |account: &Did| ContentId::of(format!("probe {account}").as_bytes());
+        for account in accounts {
+            let id = probe_id(account);
             scratch.add(Event {
-                id: *id,
+                id,
                 key: record_keys::SPACE_KEY.into(),
                 root: *account,
                 author: *account,
@@ -245,10 +243,9 @@ impl<'a> Keys<'a> {
                 },
             });
         }
-        let allowed = probes
-            .into_iter()
-            .filter(|(_, id)| scratch.status(id) == Some(Status::Applied));
-        allowed.map(|(account, _)| account).collect()
+        let is_allowed =
+            |account: &Did| scratch.status(&probe_id(account)) == Some(Status::Applied);
+        accounts.iter().copied().filter(is_allowed).collect()
     }
 }
 
@@ -262,7 +259,7 @@ impl KeyWriter<'_> {
     /// Adds keys that came from outside the space, such as from an invite.
     pub(crate) fn add_keys(&mut self, keys: impl IntoIterator<Item = SpaceKey>) {
         for key in keys {
-            self.replica.sync.gatekeeper_mut().space_mut().add_key(key);
+            self.replica.sync.space_mut().add_key(key);
         }
         self.learn_keys();
     }
@@ -287,7 +284,7 @@ impl KeyWriter<'_> {
         loop {
             for key in learned {
                 missing.remove(&*key.key_id());
-                self.replica.sync.gatekeeper_mut().space_mut().add_key(key);
+                self.replica.sync.space_mut().add_key(key);
             }
             // The newest change usually unlocks all other keys.
             let is_held = |key: &&ListedKey| {
@@ -308,11 +305,7 @@ impl KeyWriter<'_> {
         }
         let ids = listed.iter().filter_map(|key| key.key_id.as_str());
         let ids: Vec<String> = ids.map(str::to_owned).collect();
-        self.replica
-            .sync
-            .gatekeeper_mut()
-            .space_mut()
-            .apply_key_order(&ids);
+        self.replica.sync.space_mut().apply_key_order(&ids);
     }
 
     /// Publishes the account's member key. Returns `None` if it is already published, the space is

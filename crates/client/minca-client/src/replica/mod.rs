@@ -39,7 +39,7 @@ pub use permissions::Action;
 pub use prepare::Drafter;
 pub use profiles::Profile;
 pub use records::{Order, Record, RecordRange};
-pub use reduction::Reductions;
+pub use reduction::{Keep, Reduction, Reductions};
 pub use roles::{Grant, Role};
 pub use roster::{Member, OpenInvite, Roster};
 pub use rotation::KeyExposure;

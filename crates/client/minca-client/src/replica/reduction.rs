@@ -15,7 +15,7 @@ use crate::sync::lost_edits::is_restorable;
 
 /// A change that takes access away. It withdraws the versions that its writer has not received.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Reduction {
+pub enum Reduction {
     /// Removes another account, and closes the invites that it joined with.
     Remove(Did),
     /// Removes this account.
@@ -26,13 +26,18 @@ pub(crate) enum Reduction {
     StepDown,
     /// Revokes one of this account's keys.
     Revoke(Did),
-    /// Closes the open invite with this key and role.
-    CloseInvite { key: String, role: String },
+    /// Closes an open invite.
+    CloseInvite {
+        /// The invite's public key.
+        key: String,
+        /// The role that the invite assigns.
+        role: String,
+    },
 }
 
 /// Which versions of the affected account or key keep standing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Keep {
+pub enum Keep {
     /// Those that this device has, as far as a cutoff can list them.
     Stored,
     /// None. The change has no cutoff.
@@ -143,54 +148,32 @@ impl Reductions<'_> {
         Ok(preview)
     }
 
-    /// Writes `reduction` and the key change that it needs. Returns the new versions in order.
-    pub(crate) fn write(
+    /// Writes `reduction`, and then changes a private space's key if that is needed and this device
+    /// [can](crate::replica::KeyExposure::can_change_key). Returns the new versions in order.
+    ///
+    /// # Errors
+    /// [`WriteError`]. If only the key change failed, the next sync retries it.
+    pub fn write(
         &mut self,
         reduction: &Reduction,
         keep: Keep,
         now: UnixTime,
     ) -> Result<Vec<Version>, WriteError> {
         let write = reduction.to_write(self.replica, keep);
-        match reduction {
-            Reduction::Remove(account) => self.write_removal(account, write, now),
-            _ => self.write_reduction(write, now),
-        }
-    }
-
-    /// Closes the invites that an account joined with, if this account may, and removes it. Then changes a private
-    /// space's key if this device [can](crate::replica::KeyExposure::can_change_key). Returns the new versions in order.
-    ///
-    /// The account's versions that `cutoff` covers stay, and its others are withdrawn. To keep all that this device
-    /// has, pass [`cutoff::for_account(replica, account)`](crate::replica::cutoff::for_account).
-    ///
-    /// # Errors
-    /// [`WriteError`]. If only the key change failed, the next sync retries it.
-    pub fn remove_member(
-        &mut self,
-        account: &Did,
-        cutoff: Object,
-        now: UnixTime,
-    ) -> Result<Vec<Version>, WriteError> {
-        self.write_removal(account, access::remove(&account.to_string(), cutoff), now)
-    }
-
-    fn write_removal(
-        &mut self,
-        account: &Did,
-        removal: Write,
-        now: UnixTime,
-    ) -> Result<Vec<Version>, WriteError> {
-        self.replica.drafter().prepare(removal.clone(), now)?;
         let mut written = Vec::new();
-        // These come first, because nothing would retry them after a crash.
-        for closing in self.invite_closings(&account.to_string()) {
-            match self.replica.write(closing, now) {
-                Ok(version) => written.push(version),
-                Err(WriteError::ChangeNotGranted { .. } | WriteError::ChangeRefused(_)) => {}
-                Err(error) => return Err(error),
+        if let Reduction::Remove(account) = reduction {
+            self.replica.drafter().prepare(write.clone(), now)?;
+            // These come first, because nothing would retry them after a crash.
+            for closing in self.invite_closings(&account.to_string()) {
+                match self.replica.write(closing, now) {
+                    Ok(version) => written.push(version),
+                    Err(WriteError::ChangeNotGranted { .. } | WriteError::ChangeRefused(_)) => {}
+                    Err(error) => return Err(error),
+                }
             }
         }
-        written.extend(self.write_reduction(removal, now)?);
+        written.push(self.replica.write(write, now)?);
+        written.extend(self.change_key_if_needed(now)?);
         Ok(written)
     }
 
@@ -218,21 +201,6 @@ impl Reductions<'_> {
             Some(access::invite(key, invite.role.as_str()?, false))
         });
         closings.collect()
-    }
-
-    /// Writes a change that takes access away, then changes the space's key if that is needed and
-    /// this device can.
-    ///
-    /// # Errors
-    /// The errors of [`remove_member`](Reductions::remove_member).
-    pub fn write_reduction(
-        &mut self,
-        write: Write,
-        now: UnixTime,
-    ) -> Result<Vec<Version>, WriteError> {
-        let mut written = vec![self.replica.write(write, now)?];
-        written.extend(self.change_key_if_needed(now)?);
-        Ok(written)
     }
 
     /// Changes the key if it is exposed or its change is malformed, and this device can.

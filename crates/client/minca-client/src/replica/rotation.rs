@@ -39,12 +39,7 @@ impl<'a> KeyExposure<'a> {
     pub fn can_change_key(self) -> bool {
         let space = self.replica.space();
         let account = self.replica.device.account().did();
-        space.first_key().is_some()
-            && self
-                .replica
-                .keys()
-                .accounts_allowed_to_change_key(&[account].into())
-                .contains(&account)
+        space.first_key().is_some() && self.replica.keys().may_change_key(account)
     }
 
     /// Returns the members that may change the key.

@@ -217,10 +217,8 @@ impl Inheritance<'_> {
         });
         let derived =
             derived.filter(|key| self.replica.lists_key(&key.key_id(), &key.read_key().did()));
-        for key in welcomed.into_iter().chain(derived.cloned()) {
-            self.replica.sync.gatekeeper_mut().space_mut().add_key(key);
-        }
-        self.replica.key_writer().learn_keys();
+        let keys = welcomed.into_iter().chain(derived.cloned());
+        self.replica.key_writer().add_keys(keys);
     }
 
     /// Repeats the role definitions that members wrote in the predecessor. The founding roles are in the
@@ -265,15 +263,9 @@ impl Inheritance<'_> {
             if welcomed.contains_key(&account) {
                 continue;
             }
-            let ephemeral =
-                AgreementKey::from_uniform(&random_bytes(&mut *self.replica.randomness)?);
-            let sealed = seal_box(
-                self.replica.space().id(),
-                key,
-                &account,
-                &member_key,
-                &ephemeral,
-            );
+            let ephemeral = AgreementKey::from_uniform(&random_bytes(self.replica.randomness())?);
+            let successor = self.replica.space().id();
+            let sealed = seal_box(successor, key, &account, &member_key, &ephemeral);
             let mut body = sealed.map_err(SpaceError::from)?;
             body.insert("space", space.to_string());
             body.insert("memberKey", member_key.to_string());

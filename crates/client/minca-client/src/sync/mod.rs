@@ -35,6 +35,7 @@ pub use event::{Effect, Event, SyncStatus, TransferError};
 pub(crate) use files::CONCLUSIVE_ANSWER_MS;
 pub use files::ServeMode;
 
+use crate::space::Space;
 use crate::storage::files::{FileStore, MemoryFileStore};
 use crate::storage::local_store::{DatabaseError, LocalStore};
 use context::{Context, Outbox};
@@ -106,9 +107,9 @@ impl SyncMachine {
         &self.gatekeeper
     }
 
-    /// Returns the gatekeeper mutably.
-    pub(crate) fn gatekeeper_mut(&mut self) -> &mut Gatekeeper {
-        &mut self.gatekeeper
+    /// Returns the space mutably, to update its keys.
+    pub(crate) fn space_mut(&mut self) -> &mut Space {
+        self.gatekeeper.space_mut()
     }
 
     /// Registers a peer by its session DID and sends it a hello.

@@ -314,10 +314,7 @@ impl Mirrors {
         let mut keys = registry.keys(space).unwrap_or_default();
         keys.retain(|key| replica.space().space_keys().all(|known| known != key));
         if !keys.is_empty() {
-            for key in keys {
-                replica.sync.gatekeeper_mut().space_mut().add_key(key);
-            }
-            replica.key_writer().learn_keys();
+            replica.key_writer().add_keys(keys);
             // The cards lack these keys.
             self.all.iter_mut().for_each(|mirror| mirror.pushed = None);
         }

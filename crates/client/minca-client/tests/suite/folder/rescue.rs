@@ -3,7 +3,7 @@
 use std::fs;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use minca_client::advanced::replica::{Maintenance, Replica, cutoff};
+use minca_client::advanced::replica::{Keep, Maintenance, Reduction, Replica, cutoff};
 use minca_client::advanced::storage::local_store::LocalStore;
 use minca_client::{MaintenanceEvent, Role, SystemRandomness, Visibility, Write, access};
 use minca_record::content_id::ContentId;
@@ -67,11 +67,10 @@ fn add_editor(founder: &mut Replica, number: u8) -> Replica {
 }
 
 fn remove(founder: &mut Replica, member: &Replica) {
-    let account = account_did(member);
-    let cutoff = cutoff::for_account(founder, &account);
+    let removal = Reduction::Remove(account_did(member));
     founder
         .reductions()
-        .remove_member(&account, cutoff, at(30))
+        .write(&removal, Keep::Stored, at(30))
         .unwrap();
 }
 

@@ -1,7 +1,7 @@
 //! Tests of automatic key changes (03 §9.2–9.4).
 
 use minca_client::advanced::identity::randomness::SeededRandomness;
-use minca_client::advanced::replica::{Replica, cutoff};
+use minca_client::advanced::replica::{Keep, Reduction, Replica, cutoff};
 use minca_client::advanced::storage::local_store::LocalStore;
 use minca_client::{Grant, Role, Space, Visibility, Write, access};
 use minca_record::agreement::AgreementKey;
@@ -102,9 +102,10 @@ fn assert_locked_out(writer: &mut Replica, readers: &mut [&mut Replica], removed
 #[test]
 fn removal_and_unassigning_the_last_role_change_the_key() {
     let [mut founder, mut admin, mut one, mut other] = team();
-    let written = founder
-        .reductions()
-        .remove_member(&account_did(&one), Object::new(), at(20));
+    let written =
+        founder
+            .reductions()
+            .write(&Reduction::Remove(account_did(&one)), Keep::Nothing, at(20));
     let written = written.unwrap();
     let order: Vec<&str> = written.iter().map(Version::collection).collect();
     assert_eq!(
@@ -115,10 +116,10 @@ fn removal_and_unassigning_the_last_role_change_the_key() {
 
     apply_change(&mut founder, access::assign(&account_id(&other), "admin"));
     for (role, changes) in [("editor", 1), ("admin", 2)] {
-        let result = founder.reductions().write_reduction(
-            access::unassign(&account_id(&other), role, Object::new()),
-            at(21),
-        );
+        let reduction = Reduction::Unassign(account_did(&other), role.to_owned());
+        let result = founder
+            .reductions()
+            .write(&reduction, Keep::Nothing, at(21));
         result.unwrap();
         assert_eq!(key_changes(&founder), changes);
     }
@@ -128,9 +129,11 @@ fn removal_and_unassigning_the_last_role_change_the_key() {
 #[test]
 fn maintenance_completes_a_removal_that_crashed_at_any_write() {
     let [mut founder, admin, _, removed] = team();
-    let written = founder
-        .reductions()
-        .remove_member(&account_did(&removed), Object::new(), at(20));
+    let written = founder.reductions().write(
+        &Reduction::Remove(account_did(&removed)),
+        Keep::Nothing,
+        at(20),
+    );
     let written = written.unwrap();
     for kept in 1..written.len() {
         let mut founder = restart(&founder, &written[kept..], 50);
@@ -342,9 +345,11 @@ fn key_that_was_never_shared_can_be_replaced() {
     write_note(&mut founder, "writable again");
 
     withhold_key(&mut founder, 9);
-    let removed = founder
-        .reductions()
-        .remove_member(&account_did(&admin), Object::new(), at(21));
+    let removed = founder.reductions().write(
+        &Reduction::Remove(account_did(&admin)),
+        Keep::Nothing,
+        at(21),
+    );
     removed.unwrap();
     assert_locked_out(&mut founder, &mut [&mut editor], &mut admin);
 }
@@ -418,9 +423,11 @@ fn flood_of_heads_does_not_hide_later_members() {
         sync_pair(&mut founder, replica);
     }
     write_note(&mut newcomer, "still a member");
-    let removed = admin
-        .reductions()
-        .remove_member(&account_did(&newcomer), Object::new(), at(30));
+    let removed = admin.reductions().write(
+        &Reduction::Remove(account_did(&newcomer)),
+        Keep::Nothing,
+        at(30),
+    );
     removed.unwrap();
     assert_locked_out(&mut admin, &mut [&mut editor], &mut newcomer);
 }
