@@ -104,13 +104,12 @@ impl Device {
     pub fn adopt_keys(&mut self, space: &Space) {
         self.disconnect();
         let device = self.replica.device().clone();
-        let old = std::mem::replace(&mut self.replica, replica(space, device.clone()));
-        self.replica = Replica::new(
-            space.clone(),
-            device,
-            old.into_store(),
-            Box::new(SystemRandomness),
-        );
+        let old = self.replica.store();
+        let mut store = LocalStore::in_memory();
+        for version in old.versions() {
+            store.stage((*version).clone(), old.is_own(&version.id()));
+        }
+        self.replica = Replica::new(space.clone(), device, store, Box::new(SystemRandomness));
     }
 
     pub fn versions(&self) -> BTreeSet<ContentId> {

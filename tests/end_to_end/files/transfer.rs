@@ -6,6 +6,7 @@ use std::time::Duration;
 use minca_client::Edit;
 use minca_client::advanced::replica::Replica;
 use minca_client::advanced::storage::files::DiskFileStore;
+use minca_client::advanced::storage::files::files_entry;
 use minca_record::constitution::Visibility;
 use minca_record::files::MAX_FILE_SIZE;
 use server::storage::recovery;
@@ -152,7 +153,7 @@ async fn a_file_is_not_served_through_another_space() {
     let write = minca_client::Write {
         collection: "app.file".to_owned(),
         body: Some(body("mine")),
-        files: vec![file.to_files_entry()],
+        files: vec![files_entry(&file.reference)],
         ..Default::default()
     };
     let version = stranger.write(write, now()).unwrap();

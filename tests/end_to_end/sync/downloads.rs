@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use minca_client::advanced::storage::files::files_entry;
 use minca_client::error::TransferError;
 use minca_client::files::{SealedFile, content_length};
 use minca_client::{Client, ClientError, ContentId, Event, Notice, SpaceHandle};
@@ -52,7 +53,7 @@ async fn publish_reference(member: &Client, space: ContentId, file: &SealedFile)
     let record = minca_client::Write {
         collection: "app.file".to_owned(),
         body: Some(file.to_body_json()),
-        files: vec![file.to_files_entry()],
+        files: vec![files_entry(&file.reference)],
         ..minca_client::Write::default()
     };
     handle.write(record).unwrap();

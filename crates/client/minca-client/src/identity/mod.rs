@@ -127,12 +127,6 @@ impl Device {
         }
     }
 
-    /// Creates a device that signs with the account's root key, and therefore without a note.
-    pub fn from_root_key(account: Account) -> Device {
-        let key = account.root_key().clone();
-        Device::with_key(account, key)
-    }
-
     /// Returns the account that the device signs for.
     pub fn account(&self) -> &Account {
         &self.account
@@ -225,7 +219,7 @@ mod tests {
     fn the_root_key_signs_without_a_note() {
         let mut randomness = SeededRandomness::new(1);
         let account = Account::new(&mut randomness).unwrap();
-        let mut device = Device::from_root_key(account);
+        let mut device = Device::with_key(account.clone(), account.root_key().clone());
         assert_eq!(device.note(at(NOW), &mut randomness).unwrap(), None);
     }
 }

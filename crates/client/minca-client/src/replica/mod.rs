@@ -216,12 +216,6 @@ impl Replica {
         self.device.note(now, &mut *self.randomness)
     }
 
-    /// Consumes the replica and returns its store.
-    pub fn into_store(mut self) -> LocalStore {
-        self.close_mirrors();
-        std::mem::replace(&mut self.store, LocalStore::in_memory())
-    }
-
     /// Returns the effects that push a locally written version to the connected peers.
     pub fn push(&mut self, version: &Version) -> Vec<Effect> {
         self.sync.push(version)

@@ -37,10 +37,10 @@ pub(crate) fn salvage(directory: &Path, database: &Database) -> Result<(), Datab
                     Entry::Vacant(entry) => entry.insert(LocalStore::open_space(database, space)?),
                 };
                 if table == VERSIONS {
-                    store.stage_as(version, is_own);
+                    store.stage(version, is_own);
                 } else {
                     // A body outside `versions` is found through its stub, whose own row may be unreadable.
-                    store.stage_as(to_stub(&version), is_own);
+                    store.stage(to_stub(&version), is_own);
                     store.lost_edits().keep(&version);
                 }
             }

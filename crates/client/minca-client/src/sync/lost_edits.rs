@@ -39,7 +39,7 @@ pub(crate) fn stage(
         store.lost_edits().keep(&delete);
     }
     let key = version.key().to_owned();
-    let is_new = store.stage_as(version, is_own);
+    let is_new = store.stage(version, is_own);
     erase_obsolete(store, gatekeeper, &key);
     is_new
 }

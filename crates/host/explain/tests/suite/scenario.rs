@@ -58,7 +58,10 @@ impl Scenario {
         let device = |seed: u8, randomness: &mut SeededRandomness| {
             let account = Account::from_seed([seed; 16]);
             let second = account.new_device(randomness).unwrap();
-            [Device::from_root_key(account), second]
+            [
+                Device::with_key(account.clone(), account.root_key().clone()),
+                second,
+            ]
         };
         let devices: Vec<[Device; 2]> = (1..=5).map(|seed| device(seed, &mut randomness)).collect();
         let founders = [ALICE, AMY].map(|person| Value::from(devices[person][0].did().to_string()));

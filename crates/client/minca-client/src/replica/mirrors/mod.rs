@@ -534,7 +534,7 @@ impl Replica {
     }
 
     /// Syncs the mirrors a last time and detaches them.
-    pub(super) fn close_mirrors(&mut self) {
+    fn close_mirrors(&mut self) {
         let Some(mut mirrors) = self.mirrors.take() else {
             return;
         };

@@ -20,11 +20,6 @@ pub struct SealedFile {
 }
 
 impl SealedFile {
-    /// Returns the entry for a version's `files`.
-    pub fn to_files_entry(&self) -> Value {
-        files_entry(&self.reference)
-    }
-
     /// Returns the object that lets readers of a body decrypt the file: `hash`, `size`, `key` and
     /// `salt`.
     pub fn to_body_json(&self) -> Value {

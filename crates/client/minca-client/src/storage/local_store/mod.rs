@@ -17,7 +17,7 @@ mod watermark;
 mod tests;
 
 use std::collections::BTreeMap;
-use std::path::Path;
+
 use std::sync::Arc;
 
 use minca_access::BOXES;
@@ -32,7 +32,7 @@ use minca_sync::negentropy::SortedItems;
 use minca_sync::sum::Sum;
 
 pub use super::database::DatabaseError;
-use super::database::{Database, DatabaseFiles, SpaceDatabase};
+use super::database::{Database, SpaceDatabase};
 pub use confirmations::Confirmations;
 pub use file_references::FileReferences;
 pub use gaps::Gap;
@@ -41,9 +41,6 @@ use lost_edits::LostEdits;
 use mirror_index::MirrorIndex;
 use record_index::RecordIndex;
 use watermark::Watermark;
-
-/// The space id in a database that has only one space.
-const SINGLE_SPACE: [u8; 32] = [0; 32];
 
 /// The versions of one space, in an SQLite database.
 ///
@@ -87,16 +84,7 @@ struct Collection {
 impl LocalStore {
     /// Creates an empty store that uses no disk.
     pub fn in_memory() -> LocalStore {
-        LocalStore::load(&Database::in_memory(), ContentId::from_digest(SINGLE_SPACE))
-    }
-
-    /// Opens a database for a single space in `directory`, creating both if necessary.
-    ///
-    /// # Errors
-    /// [`DatabaseError`] if the database is in use or damaged, or cannot be read.
-    pub fn open(directory: &Path) -> Result<LocalStore, DatabaseError> {
-        let database = Database::open(DatabaseFiles::new(directory), None)?;
-        LocalStore::open_space(&database, ContentId::from_digest(SINGLE_SPACE))
+        LocalStore::load(&Database::in_memory(), ContentId::from_digest([0; 32]))
     }
 
     /// Opens or adds one of a database's spaces. The caller must ensure that it has no other open store.
@@ -135,20 +123,11 @@ impl LocalStore {
         store
     }
 
-    /// Adds a version that the gatekeeper accepted. Returns `false` if nothing changed.
+    /// Adds a version that the gatekeeper accepted, or that this device wrote. Returns `false` if nothing changed.
     ///
     /// The version is not durable until [`commit`](LocalStore::commit), and must not be
     /// acknowledged or sent to a peer before then.
-    pub fn stage(&mut self, version: Version) -> bool {
-        self.stage_as(version, false)
-    }
-
-    /// Like [`stage`](LocalStore::stage), for a version that this device wrote.
-    pub fn stage_own(&mut self, version: Version) -> bool {
-        self.stage_as(version, true)
-    }
-
-    pub(crate) fn stage_as(&mut self, version: Version, is_own: bool) -> bool {
+    pub fn stage(&mut self, version: Version, is_own: bool) -> bool {
         let stored_form = self.form(&version.id());
         let placement = self.placement(&version, stored_form);
         let version = match placement.store_as {

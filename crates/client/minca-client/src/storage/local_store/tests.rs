@@ -1,14 +1,22 @@
 //! Tests of the local store against a simple model, in any arrival order and across restarts.
 
+use std::path::Path;
+
 use super::*;
 use crate::identity::Account;
 use crate::space::draft::{Draft, Position};
+use crate::storage::database::DatabaseFiles;
 use clock::UnixTime;
 use minca_record::files::FileRef;
 use minca_record::version::LogPosition;
 use proptest::prelude::*;
 
 const SPACE: &str = "blm7z6wkumdjs43sxki3lv27z5x6qtwa345vmlzjco2mxxau3jmhq";
+
+fn open(directory: &Path) -> LocalStore {
+    let database = Database::open(DatabaseFiles::new(directory), None).unwrap();
+    LocalStore::open_space(&database, ContentId::parse(SPACE).unwrap()).unwrap()
+}
 
 /// Returns a reference to a dummy file.
 fn file(number: u8) -> FileRef {
@@ -103,7 +111,7 @@ proptest! {
         }
         let mut store = LocalStore::in_memory();
         for version in arriving {
-            store.stage(version);
+            store.stage(version, false);
         }
         prop_assert_eq!(stored_forms(&store), model(&versions));
         prop_assert!(file_index_is_consistent(&store));
@@ -123,7 +131,7 @@ proptest! {
         versions.rotate_left(order.index(choices.len()));
         let mut store = LocalStore::in_memory();
         for version in &versions {
-            store.stage(version.clone());
+            store.stage(version.clone(), false);
         }
         let (stubs, whole): (Vec<_>, Vec<_>) = versions.into_iter().partition(Version::is_stub);
         let mut expected: BTreeMap<_, _> = stubs.iter().map(|stub| (stub.id(), false)).collect();
@@ -136,15 +144,15 @@ proptest! {
         let versions = versions(&choices);
         let folder = tempfile::tempdir().unwrap();
         let by = Account::from_seed([1; 16]).did();
-        let mut store = LocalStore::open(folder.path()).unwrap();
+        let mut store = open(folder.path());
         for version in &versions {
-            store.stage_own(version.clone());
+            store.stage(version.clone(), true);
         }
         store.confirmations().confirm(&[versions[0].id()], by).unwrap();
         let sum = store.sum("app.note");
         drop(store);
 
-        let opened = LocalStore::open(folder.path()).unwrap();
+        let opened = open(folder.path());
         prop_assert_eq!(stored_forms(&opened), model(&versions));
         prop_assert!(file_index_is_consistent(&opened));
         prop_assert_eq!(opened.sum("app.note"), sum);
@@ -158,7 +166,7 @@ proptest! {
 fn dropped_bodies_are_erased_from_the_open_database() {
     let key = Account::from_seed([9; 16]).root_key().clone();
     let folder = tempfile::tempdir().unwrap();
-    let mut store = LocalStore::open(folder.path()).unwrap();
+    let mut store = open(folder.path());
     let mut current: BTreeMap<u8, (u64, Version)> = BTreeMap::new();
     for n in 0..1_500_u64 {
         let [record, size, scale, ..] = *ContentId::of(&n.to_le_bytes()).digest();
@@ -177,7 +185,7 @@ fn dropped_bodies_are_erased_from_the_open_database() {
         );
         let body = format!("<body {n:04}>").repeat(1 + ((usize::from(size) * 2) >> (scale % 4)));
         let version = Version::from_json(draft.body(body.into()).sign(&key).into()).unwrap();
-        store.stage(version.clone());
+        store.stage(version.clone(), false);
         current.insert(record, (n, version));
         if n % 100 == 99 {
             store.commit().unwrap();
@@ -207,9 +215,9 @@ fn a_rollback_fails_exactly_the_spaces_that_had_staged_writes() {
         |number| LocalStore::open_space(&database, ContentId::from_digest([number; 32])).unwrap();
     let [mut committed, mut staged, failing] = [1, 2, 3].map(open);
     let version = versions(&[(0, 1)]).remove(0);
-    committed.stage(version.clone());
+    committed.stage(version.clone(), false);
     committed.commit().unwrap();
-    staged.stage(version.clone());
+    staged.stage(version.clone(), false);
     failing
         .database
         .write(|sql, _| sql.execute("INSERT INTO spaces (id) VALUES (NULL)", []));
@@ -230,7 +238,7 @@ fn next_log_position_follows_the_highest_stored() {
         LogPosition { n: 0, prev: None }
     );
     for version in versions.iter().rev() {
-        store.stage(version.clone());
+        store.stage(version.clone(), false);
     }
     let next = LogPosition {
         n: 2,

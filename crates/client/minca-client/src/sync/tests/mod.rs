@@ -467,7 +467,7 @@ fn device_restored_from_a_backup_must_rotate_its_key() {
     let device = pair[0].device().clone();
     let mut store = LocalStore::in_memory();
     for version in pair[0].store().current_versions() {
-        store.stage((*version).clone());
+        store.stage((*version).clone(), false);
     }
     let randomness = Box::new(SeededRandomness::new(91));
     pair[0] = Replica::new(space, device, store, randomness);

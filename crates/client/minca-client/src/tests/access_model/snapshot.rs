@@ -81,7 +81,7 @@ impl Replay {
     pub(super) fn of(space: &Space, sets: &[&Versions]) -> Replay {
         let mut store = LocalStore::in_memory();
         for version in sets.iter().flat_map(|set| set.values()) {
-            store.stage(Version::clone(version));
+            store.stage(Version::clone(version), false);
         }
         store.commit().unwrap();
         let space = Space::with_keys(space.constitution().clone(), []);

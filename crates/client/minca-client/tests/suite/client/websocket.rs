@@ -373,7 +373,7 @@ async fn large_bidirectional_sync_does_not_deadlock() {
             .create("app.note", body(&big), UnixTime::now())
             .unwrap();
         let mut hosted = host.space.lock().await;
-        hosted.as_mut().unwrap().store.stage(version);
+        hosted.as_mut().unwrap().store.stage(version, false);
         device
             .create("app.note", body(&big), UnixTime::now())
             .unwrap();
@@ -407,7 +407,8 @@ async fn refused_version_is_reported_as_unacknowledged() {
         UnixTime::now(),
     );
     let author = device.device().did().to_string();
-    let forger = Device::from_root_key(Account::from_seed([66; 16]));
+    let stranger = Account::from_seed([66; 16]);
+    let forger = Device::with_key(stranger.clone(), stranger.root_key().clone());
     let forged = draft.unwrap().set("author", author).sign(forger.key());
     let forged = minca_record::version::Version::from_json(forged.into()).unwrap();
     device.insert_own(forged.clone()).unwrap();

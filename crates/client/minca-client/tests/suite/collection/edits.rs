@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use minca_client::advanced::storage::files::files_entry;
 use minca_client::error::EncodeError;
 use minca_client::json::{Object, Value};
 use minca_client::{ClientError, Link, Write, from_body, to_body};
@@ -253,7 +254,10 @@ async fn an_edit_keeps_links_tags_and_the_files_that_it_does_not_remove() {
     let write = Write {
         links: vec![Value::from(&link)],
         tags: vec!["tag".into()],
-        files: vec![known.to_files_entry(), unknown.to_files_entry()],
+        files: vec![
+            files_entry(&known.reference),
+            files_entry(&unknown.reference),
+        ],
         ..Write::new(NOTES, None, Some(body.into()))
     };
     let key = space.write(write).unwrap().key().to_owned();

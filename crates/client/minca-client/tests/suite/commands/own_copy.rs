@@ -66,7 +66,7 @@ impl Devices {
         space.create("app.note", "lost".into()).unwrap();
         let next = space.create("app.note", "next".into()).unwrap();
         let mut hosted = self.host.space.lock().await;
-        hosted.as_mut().unwrap().store.stage(next);
+        hosted.as_mut().unwrap().store.stage(next, false);
     }
 }
 

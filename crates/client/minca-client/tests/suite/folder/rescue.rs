@@ -4,6 +4,7 @@ use std::fs;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use minca_client::advanced::replica::{Keep, Maintenance, Reduction, Replica, cutoff};
+use minca_client::advanced::storage::files::files_entry;
 use minca_client::advanced::storage::local_store::LocalStore;
 use minca_client::{MaintenanceEvent, Role, SystemRandomness, Visibility, Write, access};
 use minca_record::content_id::ContentId;
@@ -22,11 +23,7 @@ use crate::support::replicas::{
 fn snapshot_of(replica: &Replica) -> Replica {
     let mut store = LocalStore::in_memory();
     for version in replica.store().versions() {
-        if replica.store().is_own(&version.id()) {
-            store.stage_own((*version).clone());
-        } else {
-            store.stage((*version).clone());
-        }
+        store.stage((*version).clone(), replica.store().is_own(&version.id()));
     }
     Replica::new(
         replica.space().clone(),
@@ -123,7 +120,7 @@ fn both_branches_are_rescued_whoever_proves_the_fork() {
         let file = copy.files_mut().add_file(&mut &film()[..]).unwrap();
         let write = Write {
             links: vec![Object::from([("rel", "about"), ("to", edited.key())]).into()],
-            files: vec![file.to_files_entry()],
+            files: vec![files_entry(&file.reference)],
             ..Write::new(NOTES, None, Some("copy".into()))
         };
         let linked = copy.write(write, at(22)).unwrap();
@@ -242,11 +239,9 @@ fn remover_keeps_bodies_and_files_across_restarts_and_crashes() {
     remove(&mut alice, &bob);
     let host = account(9).did();
     let file_id = ContentId::from_digest(*file.reference.id.as_bytes());
-    alice
-        .into_store()
-        .confirmations()
-        .confirm(&[file_id], host)
-        .unwrap();
+    let confirmations = alice.store().confirmations();
+    confirmations.confirm(&[file_id], host).unwrap();
+    drop(alice);
     assert_eq!(shared.replica("a").files().unconfirmed_files(&host), []);
 
     sync_pair(&mut shared.replica("a"), &mut bob);

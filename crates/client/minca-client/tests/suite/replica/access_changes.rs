@@ -294,7 +294,7 @@ fn reader_gets_a_key_box_after_publishing_its_member_key() {
     // The key is recovered after a restart.
     let mut store = LocalStore::in_memory();
     for version in editor.store().versions() {
-        store.stage_own((*version).clone());
+        store.stage((*version).clone(), true);
     }
     let randomness = Box::new(SeededRandomness::new(50));
     let space = found_space(Visibility::Private);

@@ -1,6 +1,7 @@
 //! Tests that an edit changes only what its caller names.
 
 use minca_client::advanced::replica::Replica;
+use minca_client::advanced::storage::files::files_entry;
 use minca_client::advanced::storage::local_store::to_stub;
 use minca_client::error::WriteError;
 use minca_client::files::SealedFile;
@@ -29,7 +30,7 @@ fn link() -> Value {
 fn note(file: SealedFile) -> Write {
     Write {
         links: vec![link()],
-        files: vec![file.to_files_entry()],
+        files: vec![files_entry(&file.reference)],
         ..Write::new(NOTES, None, Some(body("first", &[file])))
     }
 }

@@ -72,7 +72,7 @@ fn restart(replica: &Replica, lost: &[Version], seed: u64) -> Replica {
     let mut store = LocalStore::in_memory();
     for version in replica.store().versions() {
         if !lost.contains(&version) {
-            store.stage_own((*version).clone());
+            store.stage((*version).clone(), true);
         }
     }
     let space = found_space(Visibility::Private);

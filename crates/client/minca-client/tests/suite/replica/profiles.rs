@@ -1,6 +1,7 @@
 //! Tests of profiles (03 §11).
 
 use minca_client::advanced::replica::Replica;
+use minca_client::advanced::storage::files::files_entry;
 use minca_client::{Visibility, Write, access};
 use minca_record::derive::contact_key;
 use minca_record::json::{Object, Value};
@@ -71,7 +72,7 @@ fn renaming_keeps_the_avatar_and_its_file() {
         ("avatar", avatar.to_body_json()),
     ]);
     let write = Write {
-        files: vec![avatar.to_files_entry()],
+        files: vec![files_entry(&avatar.reference)],
         ..Write::new("sys.profile", Some(key), Some(body.into()))
     };
     apply_change(&mut founder, write);
