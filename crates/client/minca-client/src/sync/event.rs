@@ -43,20 +43,6 @@ pub enum Event {
         /// The reason for the refusal.
         reason: Refusal,
     },
-    /// A peer acknowledged versions from this device.
-    Stored {
-        /// The peer.
-        by: Did,
-        /// The version ids.
-        ids: Vec<ContentId>,
-    },
-    /// A collection is level with a peer, apart from versions that could not be accepted.
-    Level {
-        /// The peer.
-        peer: Did,
-        /// The collection.
-        collection: Box<str>,
-    },
     /// A session or request failed or timed out. The next hello restarts it.
     Aborted {
         /// The peer.

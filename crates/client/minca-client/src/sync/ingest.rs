@@ -30,7 +30,7 @@ pub(super) struct IngestOutcome {
 /// The ingestion of one inbound batch.
 pub(super) struct Ingest<'a> {
     /// This device's session DID, as it appears in a version's `author`.
-    author: &'a str,
+    author: String,
     gatekeeper: &'a Gatekeeper,
     pending: &'a mut PendingBuffer,
     store: &'a mut LocalStore,
@@ -48,14 +48,14 @@ pub(super) struct Ingest<'a> {
 
 impl<'a> Ingest<'a> {
     pub(super) fn new(
-        author: &'a str,
+        local: Did,
         gatekeeper: &'a Gatekeeper,
         pending: &'a mut PendingBuffer,
         store: &'a mut LocalStore,
         outbox: &'a mut Outbox,
     ) -> Ingest<'a> {
         Ingest {
-            author,
+            author: local.to_string(),
             gatekeeper,
             pending,
             store,
@@ -113,7 +113,7 @@ impl<'a> Ingest<'a> {
         // The signature alone proves that the line position is taken, whatever the decision.
         let id = verified.version.id();
         let author = verified.version.author();
-        if author.as_str() == Some(self.author) && !self.store.contains(&id) {
+        if author.as_str() == Some(&self.author) && !self.store.contains(&id) {
             self.outbox.emit(Event::DeviceKeyReused { id });
         }
         self.judge(verified, BTreeSet::from([from]));

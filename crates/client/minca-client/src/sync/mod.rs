@@ -61,8 +61,7 @@ struct Peer {
 #[derive(Debug)]
 pub struct SyncMachine {
     did: Did,
-    /// `did` as it appears in a version's `author`.
-    author: String,
+
     gatekeeper: Gatekeeper,
     holds: Holds,
     peers: BTreeMap<Did, Peer>,
@@ -80,7 +79,7 @@ impl SyncMachine {
     pub fn new(did: Did, gatekeeper: Gatekeeper, holds: Holds) -> SyncMachine {
         SyncMachine {
             did,
-            author: did.to_string(),
+
             gatekeeper,
             holds,
             peers: BTreeMap::new(),
@@ -96,7 +95,7 @@ impl SyncMachine {
     /// Switches to a new session DID and discards all peers and pending versions.
     pub(crate) fn reset_session(&mut self, did: Did) {
         self.did = did;
-        self.author = did.to_string();
+
         self.peers.clear();
         self.pending = PendingBuffer::default();
         self.outbox.take();
@@ -168,7 +167,7 @@ impl SyncMachine {
     ) -> Result<Vec<Effect>, DatabaseError> {
         let pending = &mut self.pending;
         let mut outbox = Outbox::default();
-        let ingest = Ingest::new(&self.author, &self.gatekeeper, pending, store, &mut outbox);
+        let ingest = Ingest::new(self.did, &self.gatekeeper, pending, store, &mut outbox);
         let outcome = ingest.run(self.did, batch, &self.holds)?;
         self.mark_evicted(outcome.evicted_from);
         self.remove_freed_files(store);
@@ -458,7 +457,7 @@ impl SyncMachine {
         let history_len = self.gatekeeper.history().len();
         let pending = &mut self.pending;
         let outbox = &mut self.outbox;
-        let ingest = Ingest::new(&self.author, &self.gatekeeper, pending, store, outbox);
+        let ingest = Ingest::new(self.did, &self.gatekeeper, pending, store, outbox);
         let outcome = ingest.run(from, batch, &self.holds)?;
         self.mark_evicted(outcome.evicted_from);
         for (sender, id, collection) in outcome.refused {

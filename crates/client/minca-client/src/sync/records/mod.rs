@@ -164,14 +164,20 @@ impl RecordSync {
             // More pages may be in transit. The peer's answer to a session arrives after all of them.
             differing.extend(level.pop_first());
         }
-        self.confirm_level(level, store, cx);
+        // Equal sums acknowledge everything in those collections (05 §9).
+        let confirmations = store.confirmations();
+        let unconfirmed = level
+            .iter()
+            .flat_map(|name| confirmations.versions_not_at(&cx.peer, name));
+        confirm_own(unconfirmed.collect(), store, cx);
         self.not_held = store
             .sums()
             .find(|(name, sum)| sum.count() > 0 && !hello.holds.includes(name))
             .map(|(name, _)| Box::from(name));
         // The peer never acknowledges a version of a collection that it does not hold.
-        self.unacknowledged
-            .retain(|_, collection| hello.holds.includes(collection));
+        self.unacknowledged.retain(|_, collection| {
+            hello.holds.includes(collection) && !level.contains(collection)
+        });
         self.marked
             .retain(|id| self.unacknowledged.contains_key(id));
         self.trailing = trailing;
@@ -227,27 +233,6 @@ impl RecordSync {
         true
     }
 
-    /// Treats equal sums as an acknowledgement of everything in those collections (05 §9).
-    fn confirm_level(
-        &mut self,
-        level: BTreeSet<Box<str>>,
-        store: &mut LocalStore,
-        cx: &mut Context,
-    ) {
-        let peer = cx.peer;
-        let confirmations = store.confirmations();
-        let ids = level
-            .iter()
-            .flat_map(|name| confirmations.versions_not_at(&peer, name))
-            .collect();
-        confirm_implicitly(ids, store, cx);
-        self.unacknowledged
-            .retain(|_, collection| !level.contains(collection));
-        for collection in level {
-            cx.outbox.emit(Event::Level { peer, collection });
-        }
-    }
-
     /// Handles the peer's acknowledgement of versions.
     pub(super) fn on_stored(
         &mut self,
@@ -261,8 +246,7 @@ impl RecordSync {
             self.marked.remove(id);
         }
         self.start_sessions(store, cx);
-        confirm_own(ids.clone(), store, cx);
-        cx.outbox.emit(Event::Stored { by: cx.peer, ids });
+        confirm_own(ids, store, cx);
     }
 
     /// Handles the peer's response to a reconciliation round.
@@ -276,7 +260,8 @@ impl RecordSync {
             let unconfirmed = store
                 .confirmations()
                 .versions_not_at(&cx.peer, &result.collection);
-            confirm_implicitly(result.shared_among(unconfirmed, store), store, cx);
+            // The session also acknowledges the versions that it found at the peer (05 §9).
+            confirm_own(result.shared_among(unconfirmed, store), store, cx);
             self.transfer_differences(result, store, cx);
         }
     }
@@ -342,9 +327,6 @@ impl RecordSync {
             let is_busy = self.sessions.is_running(name) || self.wants.has_collection(name);
             if !is_busy {
                 self.differing.remove(name);
-                let peer = cx.peer;
-                let collection = name.clone();
-                cx.outbox.emit(Event::Level { peer, collection });
             }
             is_busy
         });
@@ -399,20 +381,10 @@ impl RecordSync {
     }
 }
 
-/// Records that the peer has those of `ids` that this device signed. Returns the newly confirmed.
-fn confirm_own(mut ids: Vec<ContentId>, store: &LocalStore, cx: &Context) -> Vec<ContentId> {
-    let confirmations = store.confirmations();
-    ids.retain(|id| store.is_own(id) && !confirmations.is_stored_by(id, &cx.peer));
-    confirmations.confirm_versions(&ids, cx.peer);
-    ids
-}
-
-/// Treats versions that a hello or a session found at the peer as acknowledged (05 §9).
-fn confirm_implicitly(ids: Vec<ContentId>, store: &LocalStore, cx: &mut Context) {
-    let ids = confirm_own(ids, store, cx);
-    if !ids.is_empty() {
-        cx.outbox.emit(Event::Stored { by: cx.peer, ids });
-    }
+/// Records that the peer has those of `ids` that this device signed.
+fn confirm_own(mut ids: Vec<ContentId>, store: &LocalStore, cx: &Context) {
+    ids.retain(|id| store.is_own(id));
+    store.confirmations().confirm_versions(&ids, cx.peer);
 }
 
 /// Sends the sums of the collections that this device syncs. The peer does not answer a `reply`.

@@ -1,8 +1,9 @@
 //! Negentropy reconciliation sessions with one peer, as initiator and as responder (05 §6.3).
 
-use std::collections::{HashMap, HashSet, VecDeque};
+use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
+use hashlink::LinkedHashSet;
 use minca_record::content_id::ContentId;
 use minca_sync::item::Item;
 use minca_sync::message::{
@@ -31,13 +32,14 @@ const MAX_NEEDED_IDS: usize = 400_000;
 /// No session starts while the names of the running sessions' collections have this many bytes.
 const MAX_NAME_BYTES: usize = 1 << 20;
 
-/// The differences that an ended session found, oldest first and without duplicates.
+/// The differences that a session has found, oldest first.
+#[derive(Debug, Default)]
 pub(super) struct SessionResult {
     pub(super) collection: Box<str>,
     /// Versions that the peer lacks.
-    pub(super) have: Vec<ContentId>,
+    pub(super) have: LinkedHashSet<ContentId>,
     /// Versions that this device lacks.
-    pub(super) need: Vec<ContentId>,
+    pub(super) need: LinkedHashSet<ContentId>,
     /// This device's items, if the whole collection was compared. The peer has all but those in `have`.
     compared: Option<Arc<SortedItems>>,
     /// Whether the session failed or timed out, so that the differences may be incomplete.
@@ -54,7 +56,7 @@ impl SessionResult {
         let Some(compared) = &self.compared else {
             return Vec::new();
         };
-        let lacking: HashSet<&ContentId> = self.have.iter().collect();
+
         let was_compared = |(timestamp, id)| {
             compared
                 .as_slice()
@@ -62,7 +64,7 @@ impl SessionResult {
                 .is_ok()
         };
         ids.retain(|id| {
-            !lacking.contains(id)
+            !self.have.contains(id)
                 && store
                     .get(id)
                     .is_some_and(|version| was_compared(version.item()))
@@ -74,53 +76,17 @@ impl SessionResult {
 /// A session that this device initiated.
 #[derive(Debug)]
 struct Session {
-    collection: Box<str>,
+    found: SessionResult,
     /// A snapshot of the collection from the start of the session.
     items: Arc<SortedItems>,
     rounds: u32,
-    have: OrderedIds,
-    need: OrderedIds,
     last_response_at: u64,
 }
 
 impl Session {
-    fn finish(self) -> SessionResult {
-        SessionResult {
-            collection: self.collection,
-            have: self.have.order,
-            need: self.need.order,
-            compared: None,
-            is_aborted: false,
-        }
-    }
-
-    /// Finishes a session that has compared the whole collection.
-    fn complete(self) -> SessionResult {
-        SessionResult {
-            compared: Some(Arc::clone(&self.items)),
-            ..self.finish()
-        }
-    }
-
-    fn abort(self) -> SessionResult {
-        SessionResult {
-            is_aborted: true,
-            ..self.finish()
-        }
-    }
-}
-
-/// A set of ids that preserves insertion order.
-#[derive(Debug, Default)]
-struct OrderedIds {
-    order: Vec<ContentId>,
-    known: HashSet<ContentId>,
-}
-
-impl OrderedIds {
-    fn add_all(&mut self, ids: impl IntoIterator<Item = [u8; 32]>) {
-        let ids = ids.into_iter().map(ContentId::from_digest);
-        self.order.extend(ids.filter(|id| self.known.insert(*id)));
+    fn abort(mut self) -> SessionResult {
+        self.found.is_aborted = true;
+        self.found
     }
 }
 
@@ -143,7 +109,7 @@ impl Sessions {
     pub(super) fn is_running(&self, collection: &str) -> bool {
         self.running
             .values()
-            .any(|session| *session.collection == *collection)
+            .any(|session| *session.found.collection == *collection)
     }
 
     /// Adds up a measure of the running sessions.
@@ -166,7 +132,7 @@ impl Sessions {
     ) -> Vec<Box<str>> {
         let mut started = Vec::new();
         while self.running.len() < MAX_SESSIONS
-            && self.total(|session| session.collection.len()) < MAX_NAME_BYTES
+            && self.total(|session| session.found.collection.len()) < MAX_NAME_BYTES
             && let Some(collection) = self.dequeue(&is_ingesting_system)
         {
             let items = store.items(&collection);
@@ -178,11 +144,12 @@ impl Sessions {
                 cx.request(|out, id| write_reconcile(out, id, &collection, Depth::Full, &message));
             started.push(collection.clone());
             let session = Session {
-                collection,
+                found: SessionResult {
+                    collection,
+                    ..SessionResult::default()
+                },
                 items,
                 rounds: 1,
-                have: OrderedIds::default(),
-                need: OrderedIds::default(),
                 last_response_at: cx.now,
             };
             self.running.insert(id, session);
@@ -202,7 +169,7 @@ impl Sessions {
             || self
                 .running
                 .values()
-                .any(|session| is_system(&session.collection))
+                .any(|session| is_system(&session.found.collection))
             || is_ingesting_system()
         {
             return None;
@@ -220,25 +187,26 @@ impl Sessions {
         let id = response.id;
         let mut session = self.running.remove(&id)?;
         let round = match response.reply {
-            ReconcileReply::NotHeld => return Some(session.finish()),
+            ReconcileReply::NotHeld => return Some(session.found),
             ReconcileReply::Unreadable => None,
             ReconcileReply::Message(message) => run_initiator(message, &session.items),
         };
         let Some((found, next)) = round else {
             return Some(session.abort());
         };
-        session.have.add_all(found.have);
-        session.need.add_all(found.need);
+        add_new(&mut session.found.have, found.have);
+        add_new(&mut session.found.need, found.need);
         let Some(next) = next else {
-            return Some(session.complete());
+            session.found.compared = Some(session.items);
+            return Some(session.found);
         };
         session.rounds += 1;
-        let needed = session.need.order.len() + self.total(|other| other.need.order.len());
+        let needed = session.found.need.len() + self.total(|other| other.found.need.len());
         if session.rounds > MAX_ROUNDS || needed > MAX_NEEDED_IDS {
             return Some(session.abort());
         }
         session.last_response_at = cx.now;
-        cx.send(|out| write_reconcile(out, id, &session.collection, Depth::Full, &next));
+        cx.send(|out| write_reconcile(out, id, &session.found.collection, Depth::Full, &next));
         self.running.insert(id, session);
         None
     }
@@ -249,6 +217,13 @@ impl Sessions {
             .extract_if(|_, session| cx.is_expired(session.last_response_at))
             .map(|(_, session)| session.abort())
             .collect()
+    }
+}
+
+/// Appends the digests that `ids` lacks. The others keep their places.
+fn add_new(ids: &mut LinkedHashSet<ContentId>, digests: Vec<[u8; 32]>) {
+    for digest in digests {
+        ids.replace(ContentId::from_digest(digest));
     }
 }
 

@@ -127,7 +127,8 @@ impl Wants {
         id: RequestId,
         batch: &mut Vec<Value>,
     ) -> Option<Vec<Wanted>> {
-        let request = self.remove(id)?;
+        let (request, _) = self.in_flight.remove(&id)?;
+        self.forget(&request);
         let requested: HashSet<ContentId> = request.ids.iter().copied().collect();
         let mut received = HashSet::new();
         batch.retain(|entry| {
@@ -148,11 +149,11 @@ impl Wants {
     pub(super) fn expire(&mut self, cx: &Context) -> Vec<Box<str>> {
         let expired = self
             .in_flight
+            .extract_if(|_, (_, sent_at)| cx.is_expired(*sent_at));
+        let expired: Vec<Request> = expired.map(|(_, (request, _))| request).collect();
+        expired.iter().for_each(|request| self.forget(request));
+        expired
             .iter()
-            .filter(|(_, (_, sent_at))| cx.is_expired(*sent_at));
-        let expired: Vec<RequestId> = expired.map(|(id, _)| *id).collect();
-        let requests = expired.into_iter().filter_map(|id| self.remove(id));
-        requests
             .map(|request| Box::from(&*request.collection))
             .collect()
     }
@@ -167,12 +168,6 @@ impl Wants {
         self.in_flight.len() < MAX_IN_FLIGHT
             && id_counts.sum::<usize>() < MAX_IDS_IN_FLIGHT
             && sizes.sum::<usize>() < MAX_BYTES
-    }
-
-    fn remove(&mut self, id: RequestId) -> Option<Request> {
-        let (request, _) = self.in_flight.remove(&id)?;
-        self.forget(&request);
-        Some(request)
     }
 
     fn forget(&mut self, request: &Request) {
