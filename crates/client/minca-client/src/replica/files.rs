@@ -81,9 +81,7 @@ impl Files<'_> {
     pub(crate) fn awaited_among(self, mut files: Vec<FileId>, peer: &Did) -> Vec<FileRef> {
         let store = &self.replica.store;
         files.retain(|file| {
-            let peers = store
-                .confirmations()
-                .stored_by(&ContentId::from_digest(*file.as_bytes()));
+            let peers = store.confirmations().stored_by(&confirmation_id(file));
             let is_unsent = || {
                 peers.is_empty()
                     && store
@@ -224,21 +222,11 @@ impl FileTransfers<'_> {
     pub(crate) fn has_damaged_upload(&mut self, peer: &Did) -> bool {
         // A file that is known to be damaged counts as absent, so `unconfirmed_files` omits it.
         let files = self.replica.sync.files();
-        let is_damaged_upload = |file: &FileId| {
-            let confirmation = ContentId::from_digest(*file.as_bytes());
-            files.is_damaged(file)
-                && !self
-                    .replica
-                    .store
-                    .confirmations()
-                    .is_stored_by(&confirmation, peer)
-        };
-        if files
-            .file_ids()
-            .unwrap_or_default()
-            .iter()
-            .any(is_damaged_upload)
-        {
+        let confirmations = self.replica.store.confirmations();
+        let mut cached = files.file_ids().unwrap_or_default().into_iter();
+        if cached.any(|file| {
+            files.is_damaged(&file) && !confirmations.is_stored_by(&confirmation_id(&file), peer)
+        }) {
             return true;
         }
         let unconfirmed = self.replica.files().unconfirmed_files(peer);
@@ -264,7 +252,7 @@ impl FileTransfers<'_> {
         files: &[FileRef],
         peer: Did,
     ) -> Result<(), DatabaseError> {
-        let ids: Vec<ContentId> = files.iter().map(confirmation_id).collect();
+        let ids: Vec<ContentId> = files.iter().map(|file| confirmation_id(&file.id)).collect();
         self.replica.store.confirmations().confirm(&ids, peer)
     }
 
@@ -276,6 +264,6 @@ impl FileTransfers<'_> {
 }
 
 /// Files and versions are both identified by SHA-256 digests, so they share the confirmations.
-fn confirmation_id(file: &FileRef) -> ContentId {
-    ContentId::from_digest(*file.id.as_bytes())
+fn confirmation_id(file: &FileId) -> ContentId {
+    ContentId::from_digest(*file.as_bytes())
 }

@@ -9,13 +9,13 @@ use minca_record::files::FileId;
 use minca_record::segment::{SegmentWriter, segment_versions};
 use units::plural;
 
-use super::segments::{self, SegmentMirror};
+use super::segments;
 use crate::replica::Replica;
 use crate::space::OpenedBody;
+use crate::storage::StorageError;
 use crate::storage::directory::Directory;
 use crate::storage::files::{FileMirror, FileStore, chunk_indexes};
-use crate::storage::local_store::mirror_index::{SegmentKey, Status};
-use crate::storage::{StorageError, Warnings};
+use crate::storage::local_store::mirror_index::Status;
 
 /// A reason that a restored space is incomplete. Its `Display` form may quote untrusted names.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -105,27 +105,19 @@ impl<'a> Import<'a> {
     /// Passes all segments through the gatekeeper, and repeats the unsettled ones while that stores more.
     pub(crate) fn copy_versions(&mut self) -> Result<(), StorageError> {
         let writers = self.source.join(self.replica.space().id());
-        let mut unsettled = self.list_segments(&writers);
-        // The index stays empty, so a repeated import reads everything again.
-        let index = self.replica.store.mirror_index("import".to_owned());
-        let mirror = SegmentMirror::new(writers.clone(), index, Warnings::default());
+        let listed = segments::list(&writers, |error| self.note_unreadable(error));
+        let listed = listed.inspect_err(|error| self.note_unreadable(error));
+        let mut unsettled: Vec<_> = listed.unwrap_or_default().into_keys().collect();
         loop {
             let revision = self.replica.store.revision();
             let mut pending = Vec::new();
             for key in std::mem::take(&mut unsettled) {
-                let path = writers.join(&key.0).path(&key.1);
-                let vanished = || StorageError::at(&path)(io::ErrorKind::NotFound.into());
-                let bytes = match mirror
-                    .read(&key)
-                    .and_then(|bytes| bytes.ok_or_else(vanished))
-                {
-                    Ok(bytes) => bytes,
-                    Err(error) => {
-                        self.note_unreadable(&error);
-                        continue;
-                    }
+                let path = segments::path(&writers, &key);
+                let read = segments::read_existing(&writers, &key);
+                let Ok(bytes) = read.inspect_err(|error| self.note_unreadable(error)) else {
+                    continue;
                 };
-                let (_, status) = mirror.ingest(&key, &bytes, self.replica, &mut Vec::new())?;
+                let (_, status) = segments::ingest(&key, &bytes, self.replica, &mut Vec::new())?;
                 match status {
                     Status::Stored => {}
                     Status::Pending(_) => {
@@ -142,16 +134,6 @@ impl<'a> Import<'a> {
             if self.replica.store.revision() == revision {
                 self.problems.extend(pending);
                 return Ok(());
-            }
-        }
-    }
-
-    fn list_segments(&mut self, writers: &Directory) -> Vec<SegmentKey> {
-        match segments::list(writers, |error| self.note_unreadable(error)) {
-            Ok(listed) => listed.into_keys().collect(),
-            Err(error) => {
-                self.note_unreadable(&error);
-                Vec::new()
             }
         }
     }

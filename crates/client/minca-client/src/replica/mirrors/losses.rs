@@ -6,6 +6,7 @@ use std::path::Path;
 use minca_record::content_id::ContentId;
 use minca_record::files::{FileId, FileRef};
 
+use super::Mirror;
 use crate::replica::Replica;
 
 /// What a mirror had and then lacked. A sync may have replaced it since.
@@ -20,8 +21,8 @@ pub(crate) struct MirrorLosses {
 impl Replica {
     /// Takes the losses in the extra mirror at `path` that syncs have noticed since the replica was opened.
     pub(crate) fn take_mirror_losses(&mut self, path: &Path) -> MirrorLosses {
-        let mut all = self.mirrors.iter_mut().flat_map(|mirrors| &mut mirrors.all);
-        let Some(mirror) = all.find(|mirror| mirror.extra_path.as_deref() == Some(path)) else {
+        let is_at_path = |mirror: &&mut Mirror| mirror.extra_path.as_deref() == Some(path);
+        let Some(mirror) = self.extra_mirrors_mut().find(is_at_path) else {
             return MirrorLosses::default();
         };
         let versions = mirror.segments.take_lost();

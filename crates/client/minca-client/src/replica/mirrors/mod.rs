@@ -430,29 +430,29 @@ impl Replica {
         result
     }
 
+    fn extra_mirrors(&self) -> impl Iterator<Item = &Mirror> {
+        self.mirrors.iter().flat_map(|mirrors| &mirrors.all).skip(1)
+    }
+
+    fn extra_mirrors_mut(&mut self) -> impl Iterator<Item = &mut Mirror> {
+        let all = self.mirrors.iter_mut().flat_map(|mirrors| &mut mirrors.all);
+        all.skip(1)
+    }
+
     /// Returns whether the space's files are copied to an extra mirror.
     pub(crate) fn mirrors_files(&self) -> bool {
-        let has_extra = self
-            .mirrors
-            .as_ref()
-            .is_some_and(|mirrors| mirrors.all.len() > 1);
-        has_extra && !self.has_named_successor()
+        self.extra_mirrors().next().is_some() && !self.has_named_successor()
     }
 
     /// Returns whether the last sync could read any extra mirror.
     pub(crate) fn has_readable_mirror(&self) -> bool {
-        let mut all = self.mirrors.iter().flat_map(|mirrors| &mirrors.all);
-        all.any(|mirror| {
-            mirror.extra_path.is_some()
-                && mirror.is_pulled
-                && mirror.segments.describe_unread().is_none()
-        })
+        self.extra_mirrors()
+            .any(|mirror| mirror.is_pulled && mirror.segments.describe_unread().is_none())
     }
 
     /// Makes the next [sync](Replica::sync_mirrors) list each extra mirror's files, and repeat failed writes.
     pub(crate) fn rescan_mirrors(&mut self) {
-        let all = self.mirrors.iter_mut().flat_map(|mirrors| &mut mirrors.all);
-        for mirror in all.filter(|mirror| mirror.extra_path.is_some()) {
+        for mirror in self.extra_mirrors_mut() {
             mirror.is_pulled = false;
         }
     }
@@ -468,16 +468,14 @@ impl Replica {
 
     /// Returns the status of each extra mirror, without accessing it.
     pub fn mirror_statuses(&self) -> Vec<MirrorStatus> {
-        let all = self.mirrors.iter().flat_map(|mirrors| &mirrors.all);
-        all.filter_map(|mirror| mirror.status(&self.store))
-            .collect()
+        let status = |mirror: &Mirror| mirror.status(&self.store);
+        self.extra_mirrors().filter_map(status).collect()
     }
 
     /// Makes the next [sync](Replica::sync_mirrors) read all of each connected extra mirror again. That sync
     /// then replaces damaged copies even if their size and change time are unchanged.
     pub fn recheck_mirrors(&mut self) {
-        let all = self.mirrors.iter_mut().flat_map(|mirrors| &mut mirrors.all);
-        for mirror in all.filter(|mirror| mirror.extra_path.is_some() && mirror.is_pulled) {
+        for mirror in self.extra_mirrors_mut().filter(|mirror| mirror.is_pulled) {
             mirror.segments.forget_all();
             mirror.files.verified.clear();
             mirror.is_pulled = false;

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::io;
+use std::path::PathBuf;
 
 use minca_record::content_id::ContentId;
 use minca_record::json::{Value, count_values};
@@ -62,12 +63,36 @@ pub(super) fn list(
     Ok(listed)
 }
 
+pub(super) fn path(writers: &Directory, (writer, name): &SegmentKey) -> PathBuf {
+    writers.join(writer).path(name)
+}
+
+/// Returns `None` if the segment has vanished.
+fn read(writers: &Directory, key: &SegmentKey) -> Result<Option<Vec<u8>>, StorageError> {
+    match writers.join(&key.0).read(&key.1, MAX_SEGMENT_BYTES)? {
+        Some(bytes) if count_values(&bytes) > MAX_SEGMENT_VALUES => {
+            let cause = format!("the file has more than {MAX_SEGMENT_VALUES} values");
+            let error = io::Error::new(io::ErrorKind::FileTooLarge, cause);
+            Err(StorageError::at(&path(writers, key))(error))
+        }
+        bytes => Ok(bytes),
+    }
+}
+
+/// Like [`read`], but fails if the segment has vanished.
+pub(super) fn read_existing(
+    writers: &Directory,
+    key: &SegmentKey,
+) -> Result<Vec<u8>, StorageError> {
+    let vanished = || StorageError::at(&path(writers, key))(io::ErrorKind::NotFound.into());
+    read(writers, key)?.ok_or_else(vanished)
+}
+
 /// Returns whether a readable segment has an entry that satisfies `predicate`. The entries are unchecked.
 pub(super) fn any_entry(writers: &Directory, mut predicate: impl FnMut(Value) -> bool) -> bool {
     let listed = list(writers, |_| {}).unwrap_or_default();
-    listed.keys().any(|(writer, name)| {
-        let read = writers.join(writer).read(name, MAX_SEGMENT_BYTES);
-        let bytes = read.ok().flatten().unwrap_or_default();
+    listed.keys().any(|key| {
+        let bytes = read_existing(writers, key).unwrap_or_default();
         segment_versions(&bytes).into_iter().any(&mut predicate)
     })
 }
@@ -86,9 +111,8 @@ pub(crate) fn read_versions(
                 continue;
             };
             let Some(bytes) = directory.read(&name, MAX_SEGMENT_BYTES)? else {
-                return Err(StorageError::at(&directory.path(&name))(io::Error::from(
-                    io::ErrorKind::NotFound,
-                )));
+                let vanished = io::ErrorKind::NotFound.into();
+                return Err(StorageError::at(&directory.path(&name))(vanished));
             };
             if !parsed.matches(&bytes) || count_values(&bytes) > MAX_SEGMENT_VALUES {
                 continue;
@@ -166,9 +190,14 @@ impl SegmentMirror {
                 if known.is_some_and(|segment| !may_be_unblocked(segment, replica)) {
                     continue;
                 }
-                match self.read(&key) {
+                match read(&self.writers, &key) {
                     Ok(Some(bytes)) => {
-                        let (versions, status) = self.ingest(&key, &bytes, replica, pulled)?;
+                        let (versions, status) = ingest(&key, &bytes, replica, pulled)?;
+                        if status == Status::Damaged {
+                            let context = "an incomplete or damaged segment was skipped";
+                            self.warnings
+                                .report(context, &path(&self.writers, &key).display());
+                        }
                         // The segment that proves a key's reuse must be read again until that is recorded.
                         if let Some(reused) = replica.key_to_retire {
                             writer.retire(reused)?;
@@ -218,21 +247,6 @@ impl SegmentMirror {
         outdated
     }
 
-    pub(super) fn read(
-        &self,
-        (writer, name): &SegmentKey,
-    ) -> Result<Option<Vec<u8>>, StorageError> {
-        let directory = self.writers.join(writer);
-        match directory.read(name, MAX_SEGMENT_BYTES)? {
-            Some(bytes) if count_values(&bytes) > MAX_SEGMENT_VALUES => {
-                let cause = format!("the file has more than {MAX_SEGMENT_VALUES} values");
-                let error = io::Error::new(io::ErrorKind::FileTooLarge, cause);
-                Err(StorageError::at(&directory.path(name))(error))
-            }
-            bytes => Ok(bytes),
-        }
-    }
-
     fn skip(&mut self, context: &str, error: &StorageError) {
         self.warnings.report(context, error);
         self.read_error = Some(error.to_string());
@@ -247,7 +261,7 @@ impl SegmentMirror {
                 Status::Damaged if !self.has_later_segment(key) => "is incomplete or damaged",
                 _ => return None,
             };
-            let path = self.writers.join(&key.0).path(&key.1);
+            let path = path(&self.writers, key);
             Some(format!(
                 "{} {state}: sync the other devices with the mirror, or else delete that file",
                 path.display()
@@ -261,58 +275,6 @@ impl SegmentMirror {
         let counter = |name: &str| SegmentName::parse(name).map(|parsed| parsed.counter);
         let mut keys = self.segments.keys();
         keys.any(|other| other.0 == key.0 && counter(&other.1) > counter(&key.1))
-    }
-
-    /// Stores a segment's new versions. Returns those that the store has, with whether each is a stub in the
-    /// segment, and the segment's status.
-    pub(super) fn ingest(
-        &self,
-        key: &SegmentKey,
-        bytes: &[u8],
-        replica: &mut Replica,
-        pulled: &mut Vec<ContentId>,
-    ) -> Result<(Vec<(ContentId, bool)>, Status), StorageError> {
-        if !SegmentName::parse(&key.1).is_some_and(|name| name.matches(bytes)) {
-            let path = self.writers.join(&key.0).path(&key.1);
-            let context = "an incomplete or damaged segment was skipped";
-            self.warnings.report(context, &path.display());
-            return Ok((Vec::new(), Status::Damaged));
-        }
-        let entries = segment_versions(bytes);
-        let entry_count = entries.len();
-        let copies = entries
-            .into_iter()
-            .filter_map(|copy| Version::from_json(copy).ok());
-        let copies: Vec<Version> = copies.collect();
-        let new = copies.iter().filter(|copy| replica.store.lacks(copy));
-        let new: Vec<Value> = new.map(|copy| copy.object().clone().into()).collect();
-        let mut refused = HashSet::new();
-        let history_len = replica.gatekeeper().history().len();
-        if !new.is_empty() {
-            let effects = replica.sync.ingest_mirrored(new, &mut replica.store)?;
-            replica.after_ingest(&effects);
-            for effect in effects {
-                match effect {
-                    Effect::Event(Event::Ingested { ids, .. }) => pulled.extend(ids),
-                    Effect::Event(Event::Refused { id, .. }) => refused.extend(id),
-                    _ => {}
-                }
-            }
-        }
-        let store = &replica.store;
-        let (lacking, others): (Vec<_>, Vec<_>) = copies.iter().partition(|copy| store.lacks(copy));
-        let valid = others.into_iter().filter(|copy| is_valid_copy(copy, store));
-        let versions: Vec<_> = valid.map(|copy| (copy.id(), copy.is_stub())).collect();
-        // A version that is neither stored nor refused may have been evicted while pending.
-        let is_pending = |id| replica.sync.is_pending(&id) || !refused.contains(&id);
-        let status = if lacking.iter().any(|copy| is_pending(copy.id())) {
-            Status::Pending(store.revision())
-        } else if entry_count > 0 && versions.len() == entry_count {
-            Status::Stored
-        } else {
-            Status::PartlyRefused(history_len)
-        };
-        Ok((versions, status))
     }
 
     /// Returns whether a writer has a segment whose content is not yet known.
@@ -402,6 +364,51 @@ impl SegmentMirror {
         });
         due.map(|(key, _)| key.clone()).collect()
     }
+}
+
+/// Stores a segment's new versions. Returns those that the store has, with whether each is a stub in the
+/// segment, and the segment's status.
+pub(super) fn ingest(
+    key: &SegmentKey,
+    bytes: &[u8],
+    replica: &mut Replica,
+    pulled: &mut Vec<ContentId>,
+) -> Result<(Vec<(ContentId, bool)>, Status), StorageError> {
+    if !SegmentName::parse(&key.1).is_some_and(|name| name.matches(bytes)) {
+        return Ok((Vec::new(), Status::Damaged));
+    }
+    let entries = segment_versions(bytes);
+    let entry_count = entries.len();
+    let copies: Vec<Version> = entries.into_iter().flat_map(Version::from_json).collect();
+    let new = copies.iter().filter(|copy| replica.store.lacks(copy));
+    let new: Vec<Value> = new.map(|copy| copy.object().clone().into()).collect();
+    let mut refused = HashSet::new();
+    let history_len = replica.gatekeeper().history().len();
+    if !new.is_empty() {
+        let effects = replica.sync.ingest_mirrored(new, &mut replica.store)?;
+        replica.after_ingest(&effects);
+        for effect in effects {
+            match effect {
+                Effect::Event(Event::Ingested { ids, .. }) => pulled.extend(ids),
+                Effect::Event(Event::Refused { id, .. }) => refused.extend(id),
+                _ => {}
+            }
+        }
+    }
+    let store = &replica.store;
+    let (lacking, others): (Vec<_>, Vec<_>) = copies.iter().partition(|copy| store.lacks(copy));
+    let valid = others.into_iter().filter(|copy| is_valid_copy(copy, store));
+    let versions: Vec<_> = valid.map(|copy| (copy.id(), copy.is_stub())).collect();
+    // A version that is neither stored nor refused may have been evicted while pending.
+    let is_pending = |id| replica.sync.is_pending(&id) || !refused.contains(&id);
+    let status = if lacking.iter().any(|copy| is_pending(copy.id())) {
+        Status::Pending(store.revision())
+    } else if entry_count > 0 && versions.len() == entry_count {
+        Status::Stored
+    } else {
+        Status::PartlyRefused(history_len)
+    };
+    Ok((versions, status))
 }
 
 /// Returns whether `copy` is an unaltered copy of a stored version, with or without its body. This
