@@ -188,7 +188,7 @@ async fn run_first_device(
         keys.push(version.key().to_owned());
         connection.push(&mut replica, &version).await?;
         if number % 10 == 0 {
-            let stored = number - replica.sync().unacknowledged(&node).len();
+            let stored = number - replica.sync().unacknowledged_count(&node);
             progress(&Progress::Wrote {
                 written: number,
                 stored,
@@ -198,7 +198,7 @@ async fn run_first_device(
     }
     let mut reported = 0;
     let all_stored = |replica: &Replica| {
-        let stored = total - replica.sync().unacknowledged(&node).len();
+        let stored = total - replica.sync().unacknowledged_count(&node);
         if stored > reported {
             reported = stored;
             progress(&Progress::Wrote {

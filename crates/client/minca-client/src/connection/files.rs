@@ -128,7 +128,7 @@ impl Connection {
             loop {
                 for file in window {
                     if !is_stored(&replica.replica(), file) {
-                        let effects = replica.replica().files_mut().probe_file(node, *file);
+                        let effects = replica.replica().sync_mut().probe_file(node, *file);
                         self.apply_effects(effects);
                     }
                 }
@@ -187,7 +187,7 @@ impl Connection {
         for window in unknown.chunks(PROBE_WINDOW) {
             let started = Instant::now();
             for file in window {
-                let effects = replica.replica().files_mut().probe_file(node, *file);
+                let effects = replica.replica().sync_mut().probe_file(node, *file);
                 self.apply_effects(effects);
             }
             let is_answered = |replica: &Replica| !replica.sync().is_probing(&node);

@@ -476,7 +476,7 @@ impl Connection {
                 Poll::Pending => false,
             };
             let file_message = if is_writable {
-                replica.files_mut().next_file_message(self.node)
+                replica.sync_mut().next_file_message(self.node)
             } else {
                 None
             };

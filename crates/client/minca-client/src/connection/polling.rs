@@ -127,7 +127,7 @@ impl Connection {
 
     /// Queues the question whether the host has a file.
     pub(crate) fn queue_probe(&mut self, replica: &mut Replica, file: FileRef) {
-        let effects = replica.files_mut().probe_file(self.node, file);
+        let effects = replica.sync_mut().probe_file(self.node, file);
         self.apply_effects(effects);
     }
 

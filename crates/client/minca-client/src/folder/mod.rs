@@ -43,7 +43,7 @@ use crate::identity::randomness::{Randomness, RandomnessError, SystemRandomness}
 use crate::identity::{Account, Device};
 use crate::replica::Replica;
 use crate::replica::mirrors::{self, MirrorConfig};
-use crate::replica::rescue::RescueScope;
+
 use crate::storage::directory::{Access, Directory};
 use crate::storage::files::FileMirror;
 use crate::storage::local_store::LocalStore;
@@ -530,7 +530,7 @@ impl MemberFolder {
         let local = disk.state.open_space(id, self.device().did())?;
         let randomness = Box::new(SystemRandomness);
         let mut replica = Replica::new(entry.space.clone(), self.device(), local.store, randomness);
-        *replica.rescue_scope = RescueScope::excluding(disk.data.unrescued_prefix);
+        replica.unrescued_prefix = disk.data.unrescued_prefix;
         if local.writer.is_retired(replica.device().did()) {
             replica.require_key_rotation();
         }

@@ -212,12 +212,6 @@ impl FileTransfers<'_> {
         self.replica.sync.fetch_file(from, reference, chunks)
     }
 
-    /// Returns the next message of file data for a peer. Call this only when no other message is
-    /// queued.
-    pub fn next_file_message(&mut self, to: Did) -> Option<Vec<u8>> {
-        self.replica.sync.next_file_message(to)
-    }
-
     /// Returns whether this device's copy of a file that `peer` has not confirmed is unreadable.
     pub(crate) fn has_damaged_upload(&mut self, peer: &Did) -> bool {
         // A file that is known to be damaged counts as absent, so `unconfirmed_files` omits it.
@@ -254,12 +248,6 @@ impl FileTransfers<'_> {
     ) -> Result<(), DatabaseError> {
         let ids: Vec<ContentId> = files.iter().map(|file| confirmation_id(&file.id)).collect();
         self.replica.store.confirmations().confirm(&ids, peer)
-    }
-
-    /// Asks a peer whether it has a file.
-    /// [`peer_has_file`](crate::sync::SyncMachine::peer_has_file) reports the result.
-    pub(crate) fn probe_file(&mut self, peer: Did, reference: FileRef) -> Vec<Effect> {
-        self.replica.sync.probe_file(peer, reference)
     }
 }
 

@@ -51,7 +51,7 @@ impl Replica {
 
     /// An access change can make an edit obsolete before the next rescue erases it.
     fn is_offered(&self, edit: &Version) -> bool {
-        self.rescue_scope.includes(edit)
+        self.is_rescuable(edit)
             && !RecordVersions::of(edit, self.gatekeeper(), &self.store).is_obsolete(edit)
     }
 
@@ -87,7 +87,7 @@ impl Replica {
             self.store.is_own(&version.id())
                 || (forks.reaches(version) && author_account(version) == Some(account))
         };
-        let is_wanted = |name: &str| !self.rescue_scope.excludes(name);
+        let is_wanted = |name: &str| !self.is_rescued_by_app(name);
         for key in self
             .store
             .lines()
@@ -95,7 +95,7 @@ impl Replica {
         {
             if let Some(write) = self.store.versions_at(&key).find(|version| is_own(version))
                 && !write.is_stub()
-                && self.rescue_scope.includes(&write)
+                && self.is_rescuable(&write)
                 && self.gatekeeper().verdict(&write, &self.store) == Verdict::Withdrawn
                 && !self.store.lost_edits().was_reported(write.id())
             {

@@ -18,7 +18,7 @@ mod prepare;
 mod profiles;
 mod records;
 pub(crate) mod reduction;
-pub(crate) mod rescue;
+mod rescue;
 mod roles;
 mod roster;
 mod rotation;
@@ -83,7 +83,8 @@ pub struct Replica {
     has_unannounced: bool,
     /// `None` unless the replica was opened from a data folder.
     mirrors: Option<Box<mirrors::Mirrors>>,
-    pub(crate) rescue_scope: Box<rescue::RescueScope>,
+    /// The prefix of the collections that the app rescues itself.
+    pub(crate) unrescued_prefix: Option<&'static str>,
 }
 
 impl Replica {
@@ -130,7 +131,7 @@ impl Replica {
             unsent: None,
             has_unannounced: false,
             mirrors: None,
-            rescue_scope: Box::default(),
+            unrescued_prefix: None,
         };
         replica.key_writer().learn_keys();
         replica

@@ -168,7 +168,7 @@ impl Replica {
 
     /// Judges the records that may have changed since the last call. The caller must then save the store's caches.
     pub(super) fn update_record_index(&self) {
-        let excluded = self.rescue_scope.excluded_prefix();
+        let excluded = self.unrescued_prefix;
         let conditions = format!("{} {excluded:?}", self.gatekeeper().verdict_inputs());
         let watermark = self.store.watermark("records", conditions);
         let judged = watermark.get();
@@ -180,7 +180,7 @@ impl Replica {
         let index = self.store.record_index();
         for key in self
             .store
-            .keys_changed_after(judged, |name| !self.rescue_scope.excludes(name))
+            .keys_changed_after(judged, |name| !self.is_rescued_by_app(name))
         {
             let current = self
                 .store
@@ -198,7 +198,7 @@ impl Replica {
 
     /// The library reads the system collections after each access change, which must not judge the app's records.
     fn is_indexed(&self, collection: &str) -> bool {
-        !is_system(collection) && !self.rescue_scope.excludes(collection)
+        !is_system(collection) && !self.is_rescued_by_app(collection)
     }
 
     /// Returns the version that readers see in place of a record's `current` one, unless that is a delete.

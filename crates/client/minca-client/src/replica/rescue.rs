@@ -20,34 +20,18 @@ use crate::sync::lost_edits::{
     RecordVersions, erase_obsolete, is_restorable, is_same_write, outranks, written_at,
 };
 
-/// Selects the records that the rescue examines.
-#[derive(Default)]
-pub(crate) struct RescueScope {
-    /// The prefix of the collections that the app rescues itself.
-    excluded: Option<&'static str>,
-}
-
-impl RescueScope {
-    pub(crate) fn excluding(prefix: Option<&'static str>) -> RescueScope {
-        RescueScope { excluded: prefix }
-    }
-
-    pub(super) fn excluded_prefix(&self) -> Option<&'static str> {
-        self.excluded
-    }
-
+impl Replica {
     /// Returns whether the app reads and rescues a collection's versions itself.
-    pub(super) fn excludes(&self, collection: &str) -> bool {
-        self.excluded
+    pub(super) fn is_rescued_by_app(&self, collection: &str) -> bool {
+        self.unrescued_prefix
             .is_some_and(|prefix| collection.starts_with(prefix))
     }
 
-    pub(super) fn includes(&self, version: &Version) -> bool {
-        !self.excludes(version.collection()) && is_restorable(version)
+    /// Returns whether the rescue examines a version.
+    pub(super) fn is_rescuable(&self, version: &Version) -> bool {
+        !self.is_rescued_by_app(version.collection()) && is_restorable(version)
     }
-}
 
-impl Replica {
     /// Returns whether a device may restore a withdrawn version of its account without asking the user.
     ///
     /// That requires that the signing key is not revoked, and that the account has been a member ever since. It is
@@ -120,7 +104,7 @@ pub(super) fn run(replica: &mut Replica, outcome: &mut Maintenance) -> Result<()
     let with_lost_edits: BTreeSet<String> = replica.store.lost_edits().keys();
     let changed = replica
         .store
-        .keys_changed_after(watermark.get(), |name| !replica.rescue_scope.excludes(name));
+        .keys_changed_after(watermark.get(), |name| !replica.is_rescued_by_app(name));
 
     let mut findings = Findings::default();
     for key in changed {
@@ -128,7 +112,7 @@ pub(super) fn run(replica: &mut Replica, outcome: &mut Maintenance) -> Result<()
             continue;
         };
         let is_affected = with_lost_edits.contains(&key) || !replica.stands(&current);
-        if !is_affected || !replica.rescue_scope.includes(&current) {
+        if !is_affected || !replica.is_rescuable(&current) {
             continue;
         }
         erase_obsolete(&mut replica.store, replica.sync.gatekeeper(), &key);

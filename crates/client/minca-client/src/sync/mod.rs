@@ -237,14 +237,8 @@ impl SyncMachine {
         self.peers.get(peer)?.records.collection_not_held()
     }
 
-    /// Returns the versions sent to a peer on this connection that it has not acknowledged.
-    pub fn unacknowledged(&self, peer: &Did) -> Vec<ContentId> {
-        let peer = self.peers.get(peer);
-        peer.map_or_else(Vec::new, |peer| peer.records.unacknowledged())
-    }
-
-    /// Returns the number of [`unacknowledged`](SyncMachine::unacknowledged) versions.
-    pub(crate) fn unacknowledged_count(&self, peer: &Did) -> usize {
+    /// Returns the number of versions sent to a peer on this connection that it has not acknowledged.
+    pub fn unacknowledged_count(&self, peer: &Did) -> usize {
         let peer = self.peers.get(peer);
         peer.map_or(0, |peer| peer.records.unacknowledged_count())
     }

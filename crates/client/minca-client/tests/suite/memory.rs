@@ -38,7 +38,7 @@ fn exchange(pair: &mut [Replica; 2], mut effects: [Vec<Effect>; 2]) {
                     Effect::Event(_) => None,
                 })
                 .collect();
-            sent.extend(pair[side].files_mut().next_file_message(dids[other]));
+            sent.extend(pair[side].sync_mut().next_file_message(dids[other]));
             for payload in sent {
                 is_idle = false;
                 let payload = from_slice(&payload, MAX_MESSAGE_DEPTH).unwrap();

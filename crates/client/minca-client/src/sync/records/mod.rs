@@ -91,10 +91,6 @@ impl RecordSync {
         self.not_held.as_deref()
     }
 
-    pub(super) fn unacknowledged(&self) -> Vec<ContentId> {
-        self.unacknowledged.keys().copied().collect()
-    }
-
     pub(super) fn unacknowledged_count(&self) -> usize {
         self.unacknowledged.len()
     }

@@ -107,7 +107,7 @@ fn intercept(pair: &mut [Replica; 2], link: &mut TestLink, side: usize) -> Vec<u
     let to = pair[side].device().did();
     let queued = link.inbox[side].pop_front();
     queued
-        .or_else(|| pair[1 - side].files_mut().next_file_message(to))
+        .or_else(|| pair[1 - side].sync_mut().next_file_message(to))
         .unwrap()
 }
 
@@ -364,7 +364,7 @@ fn only_requested_chunks_are_fetched() {
         .collect();
     assert_eq!(present, [false, false, true, true, false]);
     // A partial file does not count as complete.
-    assert_eq!(pair[1].files_mut().probe_file(from, reference).len(), 1);
+    assert_eq!(pair[1].sync_mut().probe_file(from, reference).len(), 1);
     assert!(!pair[1].sync().files().is_complete(&reference.id));
 }
 
@@ -474,7 +474,7 @@ fn slow_peer_that_makes_progress_does_not_time_out() {
         tick(&mut pair, &mut link, second);
         while link.deliver(&mut pair, 0) {}
         // Deliver one file message per iteration.
-        link.inbox[1].extend(pair[0].files_mut().next_file_message(to));
+        link.inbox[1].extend(pair[0].sync_mut().next_file_message(to));
         let Some(payload) = link.inbox[1].pop_front() else {
             break;
         };
@@ -545,7 +545,7 @@ fn probe_succeeds_only_for_a_complete_file() {
     let (mut pair, mut link, reference) = pair_with_raw_file(&content(600_000));
     let dids = [pair[0].device().did(), pair[1].device().did()];
     let mut probe = |pair: &mut [Replica; 2]| {
-        let effects = pair[0].files_mut().probe_file(dids[1], reference);
+        let effects = pair[0].sync_mut().probe_file(dids[1], reference);
         link.apply_effects(0, effects);
         link.run(pair);
         pair[0].sync().peer_has_file(&dids[1], &reference.id)
@@ -575,7 +575,7 @@ fn only_a_prompt_answer_proves_that_a_peer_lacks_a_file() {
     for (delay_ms, is_proven) in [(1_000, true), (20_000, false), (40_000, false)] {
         let (mut pair, mut link, reference) = pair_with_raw_file(&content(600_000));
         let peer = pair[1].device().did();
-        let effects = pair[0].files_mut().probe_file(peer, reference);
+        let effects = pair[0].sync_mut().probe_file(peer, reference);
         link.apply_effects(0, effects);
         assert!(!pair[0].sync().peer_lacks_file(&peer, &reference.id));
         let effects = pair[0].tick(delay_ms);

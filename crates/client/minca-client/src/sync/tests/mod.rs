@@ -95,7 +95,7 @@ impl TestLink {
     fn deliver(&mut self, pair: &mut [Replica; 2], side: usize) -> bool {
         if self.inbox[side].is_empty() {
             let to = pair[side].device().did();
-            self.inbox[side].extend(pair[1 - side].files_mut().next_file_message(to));
+            self.inbox[side].extend(pair[1 - side].sync_mut().next_file_message(to));
         }
         let Some(payload) = self.inbox[side].pop_front() else {
             return false;

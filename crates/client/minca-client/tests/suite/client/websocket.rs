@@ -421,5 +421,5 @@ async fn refused_version_is_reported_as_unacknowledged() {
         panic!("{error}");
     };
     assert_eq!(status, SyncStatus::Unacknowledged(1));
-    assert_eq!(device.sync().unacknowledged(&host.node), [forged.id()]);
+    assert_eq!(device.sync().unacknowledged_count(&host.node), 1);
 }
