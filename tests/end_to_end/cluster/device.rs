@@ -10,6 +10,7 @@ use minca_client::advanced::connection::{
     ConnectError, Connection, ConnectionError, ConnectionEvent, FetchError, Options,
 };
 use minca_client::advanced::replica::Replica;
+use minca_client::advanced::storage::local_store::LocalStore;
 use minca_client::files::{SealedFile, content_length};
 use minca_client::{Account, Space, SystemRandomness};
 use minca_record::content_id::ContentId;

@@ -9,7 +9,6 @@ use minca_record::version::Version;
 use super::handle::SpaceHandle;
 use crate::components::Components;
 use crate::membership::{Closing, CreatedInvite, identify_invite};
-
 use crate::replica::reduction::Reduction;
 use crate::replica::{Member, OpenInvite, Profile, Role, access};
 use crate::reports::Result;

@@ -129,14 +129,9 @@ impl SpaceEntry {
     /// must be known to have the new key. Returns whether the entry changed.
     pub(crate) fn add_or_repin_node(&mut self, node: &str) -> bool {
         if !self.nodes.iter().any(|known| has_same_pin(known, node)) {
-            self.remove_node(node);
+            self.nodes.retain(|known| !is_same_node(known, node));
         }
         self.add_node(node)
-    }
-
-    /// Removes the nodes with the address or the key of `node`.
-    fn remove_node(&mut self, node: &str) {
-        self.nodes.retain(|known| !is_same_node(known, node));
     }
 
     /// Removes the nodes with the key of `node`. Returns whether there were any. The address does not
@@ -150,7 +145,7 @@ impl SpaceEntry {
     /// Serializes the entry for another device: the space's card plus the nodes and the purpose.
     pub fn to_exported_card(&self) -> Object {
         let mut card = self.space.to_card();
-        card.insert(NODES, to_json_strings(&self.nodes));
+        card.insert(NODES, Value::array(self.nodes.clone()));
         if let Some(purpose) = self.purpose.as_str() {
             card.insert(PURPOSE, purpose);
         }
@@ -210,10 +205,6 @@ pub(crate) fn other_address<'a>(nodes: &'a [String], node: &str) -> Option<&'a S
         return None;
     }
     with_key().next()
-}
-
-pub(super) fn to_json_strings(list: &[String]) -> Vec<Value> {
-    list.iter().map(|text| text.as_str().into()).collect()
 }
 
 pub(super) fn string_list(list: Option<&Value>) -> Vec<String> {

@@ -43,7 +43,7 @@ use crate::identity::randomness::{Randomness, RandomnessError, SystemRandomness}
 use crate::identity::{Account, Device};
 use crate::replica::Replica;
 use crate::replica::mirrors::{self, MirrorConfig};
-
+use crate::space::Space;
 use crate::storage::directory::{Access, Directory};
 use crate::storage::files::FileMirror;
 use crate::storage::local_store::LocalStore;
@@ -51,7 +51,6 @@ use crate::storage::registry::{LocalKey, Registry, parse_object};
 use crate::storage::space_locks::SpaceLocks;
 use crate::storage::{StorageError, Warnings};
 use data_folder::resolve;
-use durable_fs::write_atomic;
 use entry::SpaceEntry;
 use spaces::Removal;
 use state::DeviceState;
@@ -259,13 +258,11 @@ impl MemberFolder {
     /// Creates a space's replica for an account in memory. The caller must keep it until the space is removed.
     pub(crate) fn empty_replica(&self, entry: &SpaceEntry) -> Result<Replica, FolderError> {
         let space = self.space(entry.space.id())?.space;
-        let randomness = Box::new(SystemRandomness);
-        Ok(Replica::new(
-            space,
-            self.device(),
-            LocalStore::in_memory(),
-            randomness,
-        ))
+        Ok(self.new_replica(space, LocalStore::in_memory()))
+    }
+
+    fn new_replica(&self, space: Space, store: LocalStore) -> Replica {
+        Replica::new(space, self.device(), store, Box::new(SystemRandomness))
     }
 
     /// Returns the account.
@@ -450,7 +447,9 @@ impl MemberFolder {
             Removal { device, time }.save(&self.registry, id)?;
         }
         spaces::remove(&self.registry, id)?;
-        self.delete_contents(id)
+        self.blob_store()?.remove_tree(&id.to_string(), 1)?;
+        FileMirror::delete_space(&self.blob_store()?, id)?;
+        Ok(self.disk()?.state.remove_space(id, device)?)
     }
 
     /// Extends mirrors that are [limited to one space](DataFolder::manage_mirrors) to its successor `id`.
@@ -483,12 +482,6 @@ impl MemberFolder {
             FileMirror::delete_writer(&blob_store, id, &writer)?;
         }
         Ok(state.remove_space(id, device)?)
-    }
-
-    fn delete_contents(&self, id: ContentId) -> Result<(), FolderError> {
-        self.blob_store()?.remove_tree(&id.to_string(), 1)?;
-        FileMirror::delete_space(&self.blob_store()?, id)?;
-        Ok(self.disk()?.state.remove_space(id, self.device().did())?)
     }
 
     /// Deletes the leftovers of the spaces whose removal is recorded in the folder.
@@ -528,8 +521,7 @@ impl MemberFolder {
         }
         let lock = self.locks.lock(id).ok_or(FolderError::SpaceInUse(id))?;
         let local = disk.state.open_space(id, self.device().did())?;
-        let randomness = Box::new(SystemRandomness);
-        let mut replica = Replica::new(entry.space.clone(), self.device(), local.store, randomness);
+        let mut replica = self.new_replica(entry.space.clone(), local.store);
         replica.unrescued_prefix = disk.data.unrescued_prefix;
         if local.writer.is_retired(replica.device().did()) {
             replica.require_key_rotation();
@@ -737,5 +729,5 @@ pub fn read_object(path: &Path, expected: &'static str) -> Result<Object, Folder
 pub fn write_secret(path: &Path, object: &Object) -> Result<(), FolderError> {
     let mut bytes = object.canonical();
     bytes.push(b'\n');
-    Ok(write_atomic(path, &bytes, 0o600).map_err(StorageError::at(path))?)
+    Ok(state::write(path, &bytes)?)
 }

@@ -13,9 +13,7 @@ use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::json::{MAX_MESSAGE_DEPTH, Object, Value, from_slice};
 
-use super::entry::{
-    INVITED_NODES, NODES, PURPOSE, Purpose, SpaceEntry, string_list, to_json_strings,
-};
+use super::entry::{INVITED_NODES, NODES, PURPOSE, Purpose, SpaceEntry, string_list};
 use crate::space::Space;
 use crate::storage::StorageError;
 use crate::storage::registry::{KEYS, Registry, parse_object};
@@ -101,8 +99,8 @@ pub(super) fn save(registry: &Registry, entry: &SpaceEntry) -> Result<(), Storag
         Some(secret) => registry.put(INVITE, id, base64url::encode(secret).as_bytes())?,
         None => registry.remove(&[INVITE], id)?,
     }
-    settings.insert(NODES, to_json_strings(&entry.nodes));
-    settings.insert(INVITED_NODES, to_json_strings(&entry.invited_nodes));
+    settings.insert(NODES, Value::array(entry.nodes.clone()));
+    settings.insert(INVITED_NODES, Value::array(entry.invited_nodes.clone()));
     let constitution = entry.space.constitution_json();
     if let Some(purpose) = entry.purpose.as_str() {
         settings.insert(PURPOSE, purpose);

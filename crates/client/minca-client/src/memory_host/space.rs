@@ -15,7 +15,7 @@ use tokio::sync::mpsc::{Receiver, Sender, channel};
 
 use crate::space::Space;
 use crate::storage::local_store::{DatabaseError, LocalStore};
-use crate::sync::gatekeeper::Gatekeeper;
+use crate::sync::gatekeeper::{Gatekeeper, parse_did};
 use crate::sync::{Effect, Event, SyncMachine};
 
 /// A client that falls further behind is disconnected.
@@ -78,7 +78,7 @@ impl HostedSpace {
             .map(|key| key.read_key);
         valid
             .chain(history.read_keys())
-            .filter_map(|key| Did::parse(key.as_str()?).ok())
+            .filter_map(|key| parse_did(&key))
             .map(|current_read_key| SpaceAccess::Private { current_read_key })
             .collect()
     }

@@ -4,6 +4,7 @@ use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 
 use super::Replica;
+use crate::sync::gatekeeper::parse_did;
 
 /// The number of keepers that a write should reach if the space does not set `copies`.
 const DEFAULT_COPIES: u8 = 2;
@@ -19,7 +20,7 @@ impl Replica {
         let required = copies.min(state.keepers.len()).max(1);
         let keepers = state.keepers.iter();
         let keepers: Vec<Did> = keepers
-            .filter_map(|keeper| Did::parse(keeper.did.as_str()?).ok())
+            .filter_map(|keeper| parse_did(&keeper.did))
             .collect();
         let counts = |peer: &&Did| state.keepers.is_empty() || keepers.contains(peer);
         self.store

@@ -9,6 +9,7 @@ use minca_record::version::Version;
 
 use super::{Replica, Write, access};
 use crate::storage::local_store::without_body;
+use crate::sync::gatekeeper::parse_did;
 
 /// A fork or break in a writer's line.
 pub(super) struct DetectedFork {
@@ -43,7 +44,7 @@ impl OwnForks {
             .filter(|signer| signer.is_own);
         let used_keys: HashSet<Text> = own.map(|signer| signer.key.into()).collect();
         for (writer, collection, from, _) in forks {
-            if let Some(key) = writer.as_str().and_then(|did| Did::parse(did).ok())
+            if let Some(key) = parse_did(&writer)
                 && (key == replica.device.did() || used_keys.contains(&writer))
                 && !replica.is_revoked(&key)
             {

@@ -3,7 +3,6 @@
 use clock::UnixTime;
 use minca_access::history::Verdict;
 use minca_record::content_id::ContentId;
-
 use minca_record::version::Version;
 
 use super::edit::elements;
@@ -140,7 +139,6 @@ pub(super) fn repetition(space: &Space, source: &Version) -> Result<Write, Write
         OpenedBody::Deleted => None,
         OpenedBody::Stub | OpenedBody::Unreadable => return Err(WriteError::ContentUnavailable),
     };
-
     Ok(Write {
         links: elements(links.as_ref()).to_vec(),
         files: elements(source.member("files")).to_vec(),

@@ -19,7 +19,7 @@ use minca_record::version::{VerifiedVersion, Version};
 use super::{Replica, WriteError, access};
 use crate::identity::randomness::random_bytes;
 use crate::space::SpaceError;
-use crate::sync::gatekeeper::{author_account, replay_history};
+use crate::sync::gatekeeper::{author_account, parse_did, replay_history};
 
 /// The read keys that the history lists for each key id that this device lacks.
 type MissingKeys<'a> = HashMap<&'a str, Vec<&'a Text>>;
@@ -189,9 +189,7 @@ impl<'a> Keys<'a> {
     pub fn readers(self) -> BTreeSet<Did> {
         let state = self.replica.gatekeeper().history().current();
         let members = state.founders.iter().chain(state.assigned.keys());
-        members
-            .filter_map(|did| Did::parse(did.as_str()?).ok())
-            .collect()
+        members.filter_map(parse_did).collect()
     }
 
     /// Returns the DIDs of the keys that signed a stored version for `account`.

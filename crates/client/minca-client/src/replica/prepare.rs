@@ -14,7 +14,6 @@ use minca_record::version::{MAX_SEEN, VerifiedVersion, Version, check_owner};
 
 use super::{Replica, Write, WriteError, rules, validation};
 use crate::identity::randomness::random_bytes;
-
 use crate::space::draft::{Draft, Position, new_record_key};
 use crate::sync::gatekeeper;
 

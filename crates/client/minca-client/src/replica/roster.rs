@@ -4,6 +4,7 @@ use minca_record::did::Did;
 use minca_record::json::Text;
 
 use super::{Replica, Role};
+use crate::sync::gatekeeper::parse_did;
 
 /// A founder, or an account that has a role.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -83,11 +84,7 @@ impl Roster<'_> {
         open.map(|(key, invite)| OpenInvite {
             key: key.to_string_lossy().into_owned(),
             role: invite.role.to_string_lossy().into_owned(),
-            opened_by: invite
-                .by
-                .iter()
-                .filter_map(|did| Did::parse(did.as_str()?).ok())
-                .collect(),
+            opened_by: invite.by.iter().filter_map(parse_did).collect(),
         })
         .collect()
     }

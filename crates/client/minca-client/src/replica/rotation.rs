@@ -16,7 +16,7 @@ use minca_record::requirement::ACCESS_CHANGE;
 use minca_record::version::Version;
 
 use super::Replica;
-use crate::sync::gatekeeper::author_account;
+use crate::sync::gatekeeper::{author_account, parse_did};
 
 /// The access collections whose changes add or remove readers.
 const MEMBERSHIP_COLLECTIONS: [&str; 3] = ["sys.assign", "sys.remove", "sys.stepdown"];
@@ -78,7 +78,7 @@ impl<'a> KeyExposure<'a> {
         let seen = change.as_deref().map(Version::seen);
         // An account that had already left can sign any number of backdated departures.
         let was_member = |account: &Text| {
-            let account = account.as_str().and_then(|did| Did::parse(did).ok());
+            let account = parse_did(account);
             let mut history = self.replica.gatekeeper().history();
             account.and_then(|account| history.was_member(&account, seen.unwrap_or_default()))
         };
@@ -130,10 +130,7 @@ impl<'a> KeyExposure<'a> {
             arguments: Object::from([("space", &*space), ("collection", "sys.key")]),
         };
         version.proof().is_none_or(|proof| {
-            let author = version
-                .author()
-                .as_str()
-                .and_then(|did| Did::parse(did).ok());
+            let author = parse_did(version.author());
             let note = author.and_then(|author| Note::check(proof, &author).ok());
             note.is_some_and(|note| note.grants(&required))
         })

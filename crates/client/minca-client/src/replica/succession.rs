@@ -23,7 +23,7 @@ use super::reduction::{Keep, Reduction};
 use super::{Replica, Role, Write, WriteError, access};
 use crate::identity::randomness::random_bytes;
 use crate::space::{Space, SpaceError};
-use crate::sync::gatekeeper::author_account;
+use crate::sync::gatekeeper::{author_account, parse_did};
 
 const WELCOMES: &str = "holdfast.welcome";
 
@@ -163,7 +163,7 @@ impl Inheritance<'_> {
         let old_members = old.keys().readers();
         let state = self.replica.gatekeeper().history().current();
         for (account, roles) in &state.assigned {
-            let Some(account) = account.as_str().and_then(|did| Did::parse(did).ok()) else {
+            let Some(account) = parse_did(account) else {
                 continue;
             };
             let has_joined = roles.values().any(|assignment| {
@@ -192,7 +192,7 @@ impl Inheritance<'_> {
         let revocations = old.gatekeeper().history().revokes();
         for (key, owner, _) in revocations {
             if owner == account_text
-                && let Some(key) = key.as_str().and_then(|did| Did::parse(did).ok())
+                && let Some(key) = parse_did(&key)
                 && !self.replica.is_revoked(&key)
             {
                 let revocation = Reduction::Revoke(key);

@@ -17,7 +17,7 @@ use minca_access::{Event, EventError, parse_event, parse_stored_event};
 use minca_record::content_id::ContentId;
 use minca_record::definition::DefinitionStatus;
 use minca_record::did::{Did, DidCache};
-use minca_record::json::{Object, Value};
+use minca_record::json::{Object, Text, Value};
 use minca_record::links::Link;
 use minca_record::note::Note;
 use minca_record::requirement::{ACCESS_COLLECTIONS, is_access_collection};
@@ -447,6 +447,11 @@ pub(crate) fn is_access_change(version: &Version) -> bool {
 /// checked on receipt.
 pub fn author_account(version: &Version) -> Option<Did> {
     Did::parse_trusted(version.claimed_root()?).ok()
+}
+
+/// Parses a DID from the access history or from a version.
+pub(crate) fn parse_did(text: &Text) -> Option<Did> {
+    Did::parse(text.as_str()?).ok()
 }
 
 /// Returns the `id` field of an unverified version.

@@ -61,7 +61,6 @@ struct Peer {
 #[derive(Debug)]
 pub struct SyncMachine {
     did: Did,
-
     gatekeeper: Gatekeeper,
     holds: Holds,
     peers: BTreeMap<Did, Peer>,
@@ -79,7 +78,6 @@ impl SyncMachine {
     pub fn new(did: Did, gatekeeper: Gatekeeper, holds: Holds) -> SyncMachine {
         SyncMachine {
             did,
-
             gatekeeper,
             holds,
             peers: BTreeMap::new(),
@@ -95,7 +93,6 @@ impl SyncMachine {
     /// Switches to a new session DID and discards all peers and pending versions.
     pub(crate) fn reset_session(&mut self, did: Did) {
         self.did = did;
-
         self.peers.clear();
         self.pending = PendingBuffer::default();
         self.outbox.take();

@@ -75,6 +75,5 @@ fn a_refused_state_directory_keeps_its_unsent_records_and_files() {
         member(&new, &laptop, &format!("recover {url}")).stdin(fs::File::open(code).unwrap()),
     );
     assert_complete(&new, &laptop, &file_keys);
-
     assert!(host.stop());
 }

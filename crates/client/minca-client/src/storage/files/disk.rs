@@ -49,11 +49,7 @@ impl DiskFileStore {
     /// # Errors
     /// The directory exists but cannot be read.
     pub fn open(folder: PathBuf) -> io::Result<DiskFileStore> {
-        for entry in ignore_not_found(fs::read_dir(&folder))?
-            .into_iter()
-            .flatten()
-        {
-            let path = entry?.path();
+        for path in list_paths(&folder)? {
             if path.file_stem().is_some_and(|stem| stem == NEW) {
                 remove_if_exists(&path)?;
             }
@@ -212,11 +208,8 @@ impl FileStore for DiskFileStore {
         let state = self.load_state(file)?.ok_or_else(unknown_file_error)?;
         let (offset, _) = chunk_span(&state.list, index).ok_or_else(unknown_file_error)?;
         let mut options = OpenOptions::new();
-        let mut writer = options
-            .write(true)
-            .create(true)
-            .truncate(false)
-            .open(part)?;
+        options.write(true).create(true).truncate(false);
+        let mut writer = options.open(part)?;
         writer.seek(SeekFrom::Start(offset))?;
         writer.write_all(chunk)?;
         self.mark_present(file, index)
@@ -239,15 +232,8 @@ impl FileStore for DiskFileStore {
     }
 
     fn file_ids(&self) -> io::Result<Vec<FileId>> {
-        let Some(entries) = ignore_not_found(fs::read_dir(&self.folder))? else {
-            return Ok(Vec::new());
-        };
-        let mut files = BTreeSet::new();
-        for entry in entries {
-            let name = PathBuf::from(entry?.file_name());
-            let id = name.file_stem().and_then(|id| FileId::parse(id.to_str()?));
-            files.extend(id);
-        }
+        let id = |path: &PathBuf| FileId::parse(path.file_stem()?.to_str()?);
+        let files: BTreeSet<FileId> = list_paths(&self.folder)?.iter().filter_map(id).collect();
         Ok(files.into_iter().collect())
     }
 
@@ -259,6 +245,14 @@ impl FileStore for DiskFileStore {
         // Remove the list last, since the other files cannot be read without it.
         remove_if_exists(&self.path_with_extension(file, LIST))
     }
+}
+
+/// Returns the paths in a directory, which need not exist.
+fn list_paths(folder: &Path) -> io::Result<Vec<PathBuf>> {
+    let entries = ignore_not_found(fs::read_dir(folder))?
+        .into_iter()
+        .flatten();
+    entries.map(|entry| Ok(entry?.path())).collect()
 }
 
 /// Reads `length` bytes at `offset`. Returns `None` if the file is missing or too short.

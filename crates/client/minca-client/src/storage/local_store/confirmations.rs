@@ -12,7 +12,7 @@ use crate::storage::database::sql::{Sql, malformed};
 use crate::storage::database::{DatabaseError, SpaceDatabase};
 
 /// The value of the column `collection` for a file.
-const FILES: i64 = 0;
+pub(super) const FILES: i64 = 0;
 
 /// The acknowledgements in one space. A file's id here is the [`ContentId`] with its digest.
 #[derive(Clone, Copy, Debug)]
@@ -139,14 +139,6 @@ impl<'a> Confirmations<'a> {
     }
 }
 
-pub(super) fn add_version(sql: Sql<'_>, space: i64, collection: i64, id: ContentId) -> Result<()> {
-    add(sql, space, id.digest(), collection)
-}
-
-pub(super) fn add_file(sql: Sql<'_>, space: i64, file: &FileId) -> Result<()> {
-    add(sql, space, file.as_bytes(), FILES)
-}
-
 pub(super) fn remove_file(sql: Sql<'_>, space: i64, file: &FileId) -> Result<()> {
     let statement =
         "DELETE FROM confirmations WHERE space = ?1 AND digest = ?2 AND collection = ?3";
@@ -154,7 +146,8 @@ pub(super) fn remove_file(sql: Sql<'_>, space: i64, file: &FileId) -> Result<()>
         .map(drop)
 }
 
-fn add(sql: Sql<'_>, space: i64, digest: &[u8; 32], collection: i64) -> Result<()> {
+/// Starts to track a version of this device, or a file if `collection` is [`FILES`].
+pub(super) fn add(sql: Sql<'_>, space: i64, digest: &[u8; 32], collection: i64) -> Result<()> {
     let statement =
         "INSERT OR IGNORE INTO confirmations (space, digest, collection) VALUES (?1, ?2, ?3)";
     sql.execute(statement, params![space, digest, collection])

@@ -98,7 +98,7 @@ pub(super) fn update(sql: Sql<'_>, space: i64, row: i64, version: &Version) -> R
             params![space, is_whole, file.id.as_bytes(), row, file.size],
         )?;
         if is_whole {
-            confirmations::add_file(sql, space, &file.id)?;
+            confirmations::add(sql, space, file.id.as_bytes(), confirmations::FILES)?;
             remove_pending_deletion(sql, space, &file.id)?;
         } else if !is_referenced(sql, space, &file.id)? {
             // Peers delete an unreferenced file, so they must confirm it again if a later version references it.

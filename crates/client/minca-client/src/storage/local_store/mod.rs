@@ -17,7 +17,6 @@ mod watermark;
 mod tests;
 
 use std::collections::BTreeMap;
-
 use std::sync::Arc;
 
 use minca_access::BOXES;

@@ -92,7 +92,7 @@ pub(super) fn insert(
     )?;
     lines::compare_with_neighbours(sql, space, line, row, version)?;
     if is_own {
-        confirmations::add_version(sql, space, collection, version.id())?;
+        confirmations::add(sql, space, version.id().digest(), collection)?;
     }
     file_references::update(sql, space, row, version)
 }

@@ -56,7 +56,6 @@ impl SessionResult {
         let Some(compared) = &self.compared else {
             return Vec::new();
         };
-
         let was_compared = |(timestamp, id)| {
             compared
                 .as_slice()

@@ -422,4 +422,5 @@ async fn refused_version_is_reported_as_unacknowledged() {
     };
     assert_eq!(status, SyncStatus::Unacknowledged(1));
     assert_eq!(device.sync().unacknowledged_count(&host.node), 1);
+    assert!(device.unconfirmed_writes().contains(&forged.id()));
 }
