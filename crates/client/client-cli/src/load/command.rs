@@ -10,11 +10,9 @@ use clap::{Args, value_parser};
 use clock::UnixTime;
 use futures::future::LocalBoxFuture;
 use futures::{StreamExt, TryStreamExt, stream};
-use minca_client::advanced::hosts::Trial;
-use minca_client::advanced::hosts::{CallError, HostClient};
+use minca_client::advanced::hosts::{CallError, Trial};
 use minca_client::advanced::parse_node_url;
 use minca_client::{Account, Space, SystemRandomness};
-use minca_hosting::device::origin;
 use minca_record::base64url;
 use minca_record::constitution::Visibility;
 use minca_record::url::NodeUrl;
@@ -174,7 +172,8 @@ pub async fn prepare(
     let spaces: Vec<Space> = (0..args.spaces)
         .map(|_| Space::found("Load", visibility, &founder, now, &mut SystemRandomness))
         .collect::<Result<_, _>>()?;
-    let subscribed = subscribe(urls.first().context("set --url")?, &account, &spaces).await;
+    let url = urls.first().context("set --url")?;
+    let subscribed = Trial::start(url, &account, &spaces, SUBSCRIBE_TIMEOUT).await;
     let subscription = subscribed.map_err(|error| with_remedy(&error, &account))?;
     writeln!(
         progress,
@@ -222,12 +221,6 @@ fn open_account(path: &Path) -> Result<Account> {
             ))
         }
     }
-}
-
-async fn subscribe(url: &NodeUrl, account: &Account, spaces: &[Space]) -> Result<Trial> {
-    let client = HostClient::new(&origin(&url.address().replacen("ws", "http", 1))?);
-    let host = client.describe().await?;
-    Trial::start(client, &host, url, account, spaces, SUBSCRIBE_TIMEOUT).await
 }
 
 /// Adds a remedy to a failure to subscribe.

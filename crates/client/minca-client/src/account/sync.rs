@@ -16,7 +16,7 @@ use tokio::sync::{Mutex, MutexGuard};
 use super::departures::Departures;
 use super::links::Links;
 use crate::folder::entry::{Purpose, SpaceEntry, is_same_node};
-use crate::hosts::api::{CallError, HostClient};
+use crate::hosts::api::CallError;
 use crate::hosts::passes::{close_carry_space, update_passes};
 use crate::hosts::registry::{
     RegisteredHost, find_host, host_from_carrier, is_current_carrier, list_hosts, remove_carrier,
@@ -317,11 +317,7 @@ impl AccountSync {
 
     /// Fetches a subscription's status and records it in the registry.
     pub(crate) async fn host_status(&self, host: &RegisteredHost) -> Result<Status> {
-        let client = HostClient::new(&host.url);
-        let response = client
-            .subscription(host.host, host.subscription_key())
-            .status()
-            .await;
+        let response = host.client().status().await;
         let response = response.map_err(|error| self.call_error(host, error))?;
         let mut host = host.clone();
         host.update_receipt(&response.receipt, &response.status);
@@ -433,9 +429,7 @@ fn turn(host: &RegisteredHost) -> (Did, u64) {
 
 /// Asks a host whether it carries the account's spaces. Returns `None` without a signed answer.
 async fn is_carrying(host: &RegisteredHost) -> Option<bool> {
-    let client = HostClient::new(&host.url);
-    let subscription = client.subscription(host.host, host.subscription_key());
-    let response = subscription.status().await.ok()?;
+    let response = host.client().status().await.ok()?;
     Some(response.status.is_carrying)
 }
 

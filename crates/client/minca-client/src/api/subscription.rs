@@ -238,9 +238,7 @@ impl Hosts<'_> {
         self.check_host(info)?;
         // Another device may already have subscribed there, or at another address with that key.
         let is_fetched = self.parts.account.fetch_registry(&info.node()).await?;
-        self.parts
-            .addresses
-            .check_address(&info.node(), &self.parts.spaces.folder().spaces()?)?;
+        self.check_address(info)?;
         // A completed handshake proves the host's key, but anyone can deny admission.
         if !is_fetched && self.would_share_subscription(info)? {
             Box::pin(info.prove_key()).await?;
@@ -259,6 +257,12 @@ impl Hosts<'_> {
         Ok(())
     }
 
+    /// Fails if the key of `info` is known at another address.
+    fn check_address(self, info: &HostInfo) -> Result<()> {
+        let spaces = self.parts.spaces.folder().spaces()?;
+        self.parts.addresses.check_address(&info.node(), &spaces)
+    }
+
     /// Fails if the origin of `info` is known with another key, or its key with another address.
     fn check_host(self, info: &HostInfo) -> Result<()> {
         self.check_may_subscribe()?;
@@ -266,9 +270,7 @@ impl Hosts<'_> {
             Err(ClientError::UnknownHost(_)) => {}
             known => info.check_key(&known?)?,
         }
-        self.parts
-            .addresses
-            .check_address(&info.node(), &self.parts.spaces.folder().spaces()?)
+        self.check_address(info)
     }
 
     /// Attaches the carry space, uploads the passes, and adds the host to every space.
@@ -344,8 +346,7 @@ impl Hosts<'_> {
     async fn attach(self, info: &HostInfo) -> Result<RegisteredHost> {
         let registry = self.parts.spaces.open_registry()?;
         let mut host = registry.write(|registry| register_host(registry, info))?;
-        let client = HostClient::new(&info.origin);
-        let subscription = client.subscription(host.host, host.subscription_key());
+        let subscription = host.client();
         for _ in 0..=MAX_CLOSED_GENERATIONS {
             let now = UnixTime::now();
             let carry = self
@@ -383,9 +384,7 @@ impl Hosts<'_> {
         self.check_may_subscribe()?;
         let entry = self.parts.spaces.user_space(space)?;
         let node = info.node();
-        self.parts
-            .addresses
-            .check_address(&node, &self.parts.spaces.folder().spaces()?)?;
+        self.check_address(info)?;
         let keys = self
             .parts
             .spaces
@@ -425,9 +424,7 @@ impl Hosts<'_> {
     pub async fn unused_quota(self) -> Result<Option<i128>> {
         let mut unused = Vec::new();
         for host in self.parts.addresses.active_hosts()? {
-            let client = HostClient::new(&host.url);
-            let subscription = client.subscription(host.host, host.subscription_key());
-            if let Ok(response) = subscription.status().await
+            if let Ok(response) = host.client().status().await
                 && let Some((quota, used)) = response.status.quota.zip(response.status.bytes)
             {
                 unused.push(i128::from(quota) - i128::from(used));

@@ -97,8 +97,8 @@ pub struct HostClient {
 
 /// A client for one subscription.
 #[derive(Debug)]
-pub struct SubscriptionClient<'a> {
-    client: &'a HostClient,
+pub struct SubscriptionClient {
+    client: HostClient,
     host: Did,
     id: SubscriptionId,
     /// Signs an account's requests. A space's own subscription has no key.
@@ -141,9 +141,9 @@ impl HostClient {
     }
 
     /// Returns a client for the subscription with this key. Responses must be signed by `host`.
-    pub fn subscription(&self, host: Did, key: SigningKey) -> SubscriptionClient<'_> {
+    pub fn subscription(&self, host: Did, key: SigningKey) -> SubscriptionClient {
         SubscriptionClient {
-            client: self,
+            client: self.clone(),
             host,
             id: SubscriptionId::Account(key.did()),
             key: Some(key),
@@ -151,9 +151,9 @@ impl HostClient {
     }
 
     /// Returns a client for a space's own subscription. Responses must be signed by `host`.
-    pub fn space_subscription(&self, host: Did, space: ContentId) -> SubscriptionClient<'_> {
+    pub fn space_subscription(&self, host: Did, space: ContentId) -> SubscriptionClient {
         SubscriptionClient {
-            client: self,
+            client: self.clone(),
             host,
             id: SubscriptionId::Space(space),
             key: None,
@@ -212,7 +212,7 @@ fn client_builder(
     Ok(builder.proxy(proxy))
 }
 
-impl SubscriptionClient<'_> {
+impl SubscriptionClient {
     /// Fetches the subscription's status.
     ///
     /// # Errors

@@ -16,8 +16,9 @@ use minca_record::url::NodeUrl;
 use minca_record::version::Version;
 use zeroize::Zeroizing;
 
+use super::api::{HostClient, SubscriptionClient};
 use crate::folder::entry::pinned_url;
-use crate::replica::{Record, Replica, WriteError};
+use crate::replica::{Replica, WriteError};
 
 const HOSTING: &str = "sys.hosting";
 const CARRIERS: &str = "sys.carrier";
@@ -47,6 +48,11 @@ impl RegisteredHost {
     /// Derives the subscription's signing key.
     pub fn subscription_key(&self) -> SigningKey {
         identity_key(&*self.seed)
+    }
+
+    /// Returns a client for the subscription at this address.
+    pub fn client(&self) -> SubscriptionClient {
+        HostClient::new(&self.url).subscription(self.host, self.subscription_key())
     }
 
     /// Returns the pinned URL of the sync endpoint.
@@ -179,33 +185,36 @@ pub(crate) fn remove_host(
     registry.write_if_changed(HOSTING, &hosting_key(origin), None, now)
 }
 
+/// Returns the bodies of the carrier records that name `host`, each with its generation.
+fn carriers(registry: &Replica, host: &Did) -> Vec<(u64, Object)> {
+    let host = host.to_string();
+    let records = registry.records(Some(CARRIERS)).into_iter();
+    let bodies = records.filter_map(|record| record.body.as_object().cloned());
+    let named = bodies.filter(|body| body.str_member("did") == Some(&host));
+    named.map(|body| (generation(&body), body)).collect()
+}
+
+fn carrier(registry: &Replica, carry_space: &ContentId) -> Option<Object> {
+    let record = registry.record(&carrier_key(carry_space))?;
+    record.body.as_object().cloned()
+}
+
+fn generation(carrier: &Object) -> u64 {
+    carrier.get("gen").and_then(Value::as_u64).unwrap_or(0)
+}
+
 /// Returns the carry space generation to use with a host. This is the latest generation, or the
 /// following one if the latest was marked as removed.
 pub(crate) fn carry_generation(registry: &Replica, host: &Did) -> u64 {
-    let host = host.to_string();
-    let generation = |body: &Object| {
-        let generation = body.get("gen").and_then(Value::as_u64).unwrap_or(0);
-        (body.get("did")?.as_str()? == host)
-            .then(|| generation + u64::from(body.contains("removed")))
-    };
-    let records = registry.records(Some(CARRIERS)).into_iter();
-    records
-        .filter_map(|record| generation(record.body.as_object()?))
-        .max()
-        .unwrap_or(0)
+    let carriers = carriers(registry, host).into_iter();
+    let next = carriers.map(|(generation, body)| generation + u64::from(body.contains("removed")));
+    next.max().unwrap_or(0)
 }
 
 /// Returns whether `node` is pinned to a host that the account uses or has used.
 pub(crate) fn is_carrier(registry: &Replica, node: &str) -> bool {
     let pin = NodeUrl::parse(node).ok().and_then(|url| url.pin());
-    let is_pinned = |record: &Record| {
-        let did = record
-            .body
-            .as_object()
-            .and_then(|body| body.str_member("did"));
-        pin.is_some() && pin == did.and_then(|did| Did::parse(did).ok())
-    };
-    registry.records(Some(CARRIERS)).iter().any(is_pinned)
+    pin.is_some_and(|host| !carriers(registry, &host).is_empty())
 }
 
 /// Records that the account shares a carry space with a host, which makes the host a *carrier*
@@ -224,26 +233,18 @@ pub(crate) fn save_carrier(
     if host.generation > 0 {
         body.insert("gen", host.generation);
     }
-    let key = carrier_key(carry_space);
-    if let Some(record) = registry.record(&key)
-        && let Some(seed) = record
-            .body
-            .as_object()
-            .and_then(|known| known.str_member("seed"))
-    {
-        body.insert("seed", seed.to_owned());
+    if let Some(seed) = carrier(registry, carry_space).and_then(|mut known| known.remove("seed")) {
+        body.insert("seed", seed);
     }
-    registry.write_if_changed(CARRIERS, &key, Some(body.into()), now)
+    registry.write_if_changed(CARRIERS, &carrier_key(carry_space), Some(body.into()), now)
 }
 
 /// Returns the record of a carrier, unless it was removed or has a later generation.
 fn current_carrier(registry: &Replica, carry_space: &ContentId) -> Option<Object> {
-    let record = registry.record(&carrier_key(carry_space))?;
-    let body = record.body.as_object()?;
+    let body = carrier(registry, carry_space)?;
     let host = Did::parse(body.str_member("did")?).ok()?;
-    let generation = body.get("gen").and_then(Value::as_u64).unwrap_or(0);
     // The removal of a carrier also advances the host's generation.
-    (generation == carry_generation(registry, &host)).then(|| body.clone())
+    (generation(&body) == carry_generation(registry, &host)).then_some(body)
 }
 
 /// Returns whether the account has a carrier for this carry space that no device has removed or replaced.
@@ -274,26 +275,22 @@ pub(crate) fn keep_seed(
     host: &RegisteredHost,
     now: UnixTime,
 ) -> Result<Option<Version>, WriteError> {
-    let key = carrier_key(carry_space);
-    let record = registry.record(&key);
-    let Some(mut body) = record.and_then(|record| record.body.as_object().cloned()) else {
+    let Some(mut body) = carrier(registry, carry_space) else {
         return Ok(None);
     };
     body.insert("seed", base64url::encode(&*host.seed));
-    registry.write_if_changed(CARRIERS, &key, Some(body.into()), now)
+    registry.write_if_changed(CARRIERS, &carrier_key(carry_space), Some(body.into()), now)
 }
 
 /// Returns the seed of the subscription with which the account last left `host`. That subscription
 /// has its balance, its reminder address and the notice about its data.
 pub(crate) fn former_seed(registry: &Replica, host: &Did) -> Option<[u8; 32]> {
-    let host = host.to_string();
-    let seed = |body: &Object| {
-        let seed = base64url::decode_exact(body.str_member("seed")?).ok()?;
-        let generation = body.get("gen").and_then(Value::as_u64);
-        (body.str_member("did")? == host).then_some((generation, seed))
-    };
-    let records = registry.records(Some(CARRIERS)).into_iter();
-    let seeds = records.filter_map(|record| seed(record.body.as_object()?));
+    let seeds = carriers(registry, host)
+        .into_iter()
+        .filter_map(|(generation, body)| {
+            let seed = base64url::decode_exact(body.str_member("seed")?).ok()?;
+            Some((generation, seed))
+        });
     seeds.max().map(|(_, seed)| seed)
 }
 
@@ -303,13 +300,10 @@ pub(crate) fn remove_carrier(
     carry_space: &ContentId,
     now: UnixTime,
 ) -> Result<Option<Version>, WriteError> {
-    let key = carrier_key(carry_space);
-    let body = registry
-        .record(&key)
-        .and_then(|record| record.body.as_object().cloned());
+    let body = carrier(registry, carry_space);
     let Some(mut body) = body.filter(|body| !body.contains("removed")) else {
         return Ok(None);
     };
     body.insert("removed", now.to_string());
-    registry.write_if_changed(CARRIERS, &key, Some(body.into()), now)
+    registry.write_if_changed(CARRIERS, &carrier_key(carry_space), Some(body.into()), now)
 }

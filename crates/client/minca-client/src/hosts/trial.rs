@@ -4,14 +4,13 @@ use std::time::Duration;
 
 use anyhow::Context;
 use clock::UnixTime;
-use minca_hosting::device::ParsedDescription;
+use minca_hosting::device::origin;
 use minca_record::derive::{hkdf, identity_key};
-use minca_record::did::Did;
 use minca_record::signing::SigningKey;
 use minca_record::url::NodeUrl;
 
 use super::account_spaces;
-use super::api::HostClient;
+use super::api::{HostClient, SubscriptionClient};
 use super::passes::update_passes;
 use crate::connection::{Connection, Options};
 use crate::identity::Account;
@@ -25,39 +24,31 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// A subscription for a fixed set of spaces.
 #[derive(Debug)]
 pub struct Trial {
-    client: HostClient,
-    host: Did,
-    key: SigningKey,
+    subscription: SubscriptionClient,
 }
 
 impl Trial {
-    /// Subscribes, syncs a carry space with passes for `spaces` through `url`, and waits until all
+    /// Subscribes to the host at `url`, syncs a carry space with passes for `spaces`, and waits until all
     /// of them are hosted. `timeout` applies to each step.
     ///
     /// # Errors
     /// A call or the sync fails, or the host does not host the spaces in time.
     pub async fn start(
-        client: HostClient,
-        description: &ParsedDescription,
         url: &NodeUrl,
         account: &Account,
         spaces: &[Space],
         timeout: Duration,
     ) -> anyhow::Result<Trial> {
-        let key = Trial::subscription_key(account);
-        let trial = Trial {
-            client,
-            host: description.did,
-            key,
-        };
+        let client = HostClient::new(&origin(&url.address().replacen("ws", "http", 1))?);
+        let host = client.describe().await?.did;
         // A new carry space, so that passes from the account's earlier trials do not count.
         let generation = u64::from_be_bytes(random_bytes(&mut SystemRandomness)?);
-        let carry_space = account_spaces::carry_space(account, &trial.host, generation)?;
+        let carry_space = account_spaces::carry_space(account, &host, generation)?;
         let mut carry = Replica::in_memory(&carry_space, account)?;
         let carry_key = carry_space.current_key();
         let carry_key = carry_key.context("the new carry space has no key")?;
         let invite = account_spaces::create_invite(&mut carry, carry_key, UnixTime::now())?;
-        let subscription = trial.client.subscription(trial.host, trial.key.clone());
+        let subscription = client.subscription(host, Trial::subscription_key(account));
         let attached = subscription.attach(&account.did(), &invite).await;
         attached.context("attaching the carry space")?;
 
@@ -73,7 +64,7 @@ impl Trial {
         };
         let hosted = tokio::time::timeout(timeout, hosted).await;
         hosted.context("waiting for the host to apply the passes")??;
-        Ok(trial)
+        Ok(Trial { subscription })
     }
 
     /// Derives the subscription's key from the account, so that an operator can mark the
@@ -90,8 +81,7 @@ impl Trial {
     /// # Errors
     /// The host cannot be reached, or refuses the call.
     pub async fn end(self) -> anyhow::Result<()> {
-        let subscription = self.client.subscription(self.host, self.key);
-        subscription.detach().await?;
+        self.subscription.detach().await?;
         Ok(())
     }
 }

@@ -1,12 +1,17 @@
 //! Tests of `holdfast try` against a fake host.
 
-use client_cli::demo::output::DemoPrinter;
-use client_cli::demo::{BucketObject, DemoOptions, Progress, run_demo};
-use indicatif::ProgressDrawTarget;
+use std::time::Duration;
+
+use client_cli::demo::{BucketObject, DemoOptions, run_demo};
 use minca_client::{Account, Space};
 use minca_record::url::NodeUrl;
 
 use crate::support::fake_host::{Behavior, FakeHost};
+
+const OPTIONS: DemoOptions = DemoOptions {
+    records: 200,
+    step_timeout: Duration::from_secs(8),
+};
 
 #[tokio::test]
 async fn demo_reports_every_step_in_order() {
@@ -21,47 +26,35 @@ async fn demo_reports_every_step_in_order() {
         bytes: 7,
     }];
     let list_bucket = async || Ok(objects.clone());
-    let mut events = Vec::new();
     let mut output = Vec::new();
-    let mut printer = DemoPrinter::with_draw_target(&mut output, ProgressDrawTarget::hidden());
-    let mut progress = |progress: &Progress| {
-        printer.print_progress(progress).unwrap();
-        events.push(progress.clone());
-    };
-    let options = DemoOptions::default();
-    let report = run_demo(&url, options, host_space, list_bucket, &mut progress)
+    let summary = run_demo(&url, OPTIONS, host_space, list_bucket, &mut output)
         .await
         .unwrap();
-    printer.print_summary(&report).unwrap();
-    assert_eq!((report.records, report.versions), (199, 202));
-    assert_eq!(report.bucket, objects);
-
-    let mut steps: Vec<_> = events.iter().map(std::mem::discriminant).collect();
-    steps.dedup();
-    assert_eq!(steps.len(), 9, "{events:?}");
-    let last_wrote = events
-        .iter()
-        .rev()
-        .find(|p| matches!(p, Progress::Wrote { .. }))
-        .unwrap();
-    assert_eq!(
-        *last_wrote,
-        Progress::Wrote {
-            written: 200,
-            stored: 200,
-            total: 200
-        }
+    assert!(
+        summary.ends_with(": 199 records, 202 versions."),
+        "{summary}"
     );
+
     let output = String::from_utf8(output).unwrap();
-    for line in [
-        "host stored all of them",
+    let steps = [
+        "founded a private space",
+        "  account  did:key:",
+        "  space    b",
+        "The host stores the space",
+        "A first device connected",
+        "  host     did:key:",
+        "200 encrypted records, and the host stored all of them",
+        "The first device was discarded",
+        "A second device",
         "all 200 records",
-        "000001-c.seg",
-        "199 records",
-    ] {
-        assert!(output.contains(line), "{line:?} is not in:\n{output}");
+        "199 records remain",
+        "Backup objects",
+        "7  a/b/000001-c.seg",
+    ];
+    assert_eq!(output.lines().count(), steps.len(), "{output}");
+    for (line, step) in output.lines().zip(steps) {
+        assert!(line.contains(step), "{step:?} is out of place:\n{output}");
     }
-    assert_eq!(output.matches("stored all of them").count(), 1);
 }
 
 #[tokio::test]
@@ -70,14 +63,7 @@ async fn demo_reports_a_failure_to_host_the_space() {
     let url = NodeUrl::parse(&host.url()).unwrap();
     let host_space = async |_: &Account, _: &Space| anyhow::bail!("over quota");
     let list_bucket = async || Ok(Vec::new());
-    let error = run_demo(
-        &url,
-        DemoOptions::default(),
-        host_space,
-        list_bucket,
-        &mut |_| {},
-    )
-    .await;
+    let error = run_demo(&url, OPTIONS, host_space, list_bucket, &mut Vec::new()).await;
     let error = format!("{:#}", error.unwrap_err());
     assert_eq!(error, "adding the space to the host: over quota");
 }

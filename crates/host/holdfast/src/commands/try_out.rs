@@ -10,17 +10,15 @@ use std::time::Duration;
 use admin::{CarriedView, CarryRequest};
 use anyhow::{Context, Result};
 use clap::Args;
-use client_cli::demo::output::DemoPrinter;
 use client_cli::demo::{BucketObject, DemoOptions, run_demo};
 use hyper::Method;
-use minca_client::advanced::hosts::HostClient;
 use minca_client::advanced::hosts::Trial;
 use minca_client::{Account, Space};
 use minca_record::content_id::ContentId;
 use minca_record::hex;
 use minca_record::url::NodeUrl;
 
-use super::output::print;
+use super::output::{print, print_line};
 use crate::admin_client::{AdminClient, CallError};
 use server::admin_access::local_address;
 use server::config::{Config, ConfigArgs, LoadedConfig};
@@ -100,13 +98,10 @@ async fn with_host(config: &Config, address: SocketAddr, records: u16) -> Result
         .with_context(|| format!("cannot build a peer URL from the listen address {address}"))?;
     let client = AdminClient::from_config(config);
     let hosted = RefCell::new(None);
-    let mut out = std::io::stdout();
-    let mut printer = DemoPrinter::new(&mut out);
-    let mut print_result = Ok(());
     let hosted_ref = &hosted;
     let host_space = async |account: &Account, space: &Space| {
         let trial = if config.hosting.is_free_for_all() {
-            Some(subscribe(address, &url, account, space).await?)
+            Some(Trial::start(&url, account, std::slice::from_ref(space), STEP_TIMEOUT).await?)
         } else {
             // A canonical form is always UTF-8.
             let space = space.constitution_json().canonical();
@@ -133,13 +128,14 @@ async fn with_host(config: &Config, address: SocketAddr, records: u16) -> Result
     let options = DemoOptions {
         records: records.into(),
         step_timeout: STEP_TIMEOUT + Duration::from_millis(u64::from(records) * 10),
-        ..DemoOptions::default()
     };
-    let report = run_demo(&url, options, host_space, list_bucket, &mut |progress| {
-        if print_result.is_ok() {
-            print_result = printer.print_progress(progress);
-        }
-    })
+    let summary = run_demo(
+        &url,
+        options,
+        host_space,
+        list_bucket,
+        &mut std::io::stdout(),
+    )
     .await;
     // Stop hosting the test space.
     match hosted.into_inner() {
@@ -150,29 +146,7 @@ async fn with_host(config: &Config, address: SocketAddr, records: u16) -> Result
             client.send(Method::DELETE, &path, Vec::new()).await?;
         }
     }
-    let report = report?;
-    print_result?;
-    printer.print_summary(&report)?;
-    Ok(())
-}
-
-async fn subscribe(
-    address: SocketAddr,
-    url: &NodeUrl,
-    account: &Account,
-    space: &Space,
-) -> Result<Trial> {
-    let client = HostClient::new(&format!("http://{address}"));
-    let description = client.describe().await?;
-    Trial::start(
-        client,
-        &description,
-        url,
-        account,
-        std::slice::from_ref(space),
-        STEP_TIMEOUT,
-    )
-    .await
+    print_line(summary?)
 }
 
 /// Lists a space's segments in the bucket, with keys relative to the space's prefix.

@@ -15,7 +15,6 @@ use minca_client::{Client, ClientError, HostInfo};
 
 pub(super) async fn pay(client: &Client, args: &PayArgs, out: Output<'_>) -> Result<()> {
     let info = HostInfo::fetch(&args.subscription.url).await?;
-    let api = HostClient::new(&info.origin);
     let fund = info
         .description
         .fund
@@ -37,7 +36,7 @@ pub(super) async fn pay(client: &Client, args: &PayArgs, out: Output<'_>) -> Res
         (fund.is_recurring && !is_from_wallet) || !args.monthly,
         "this host takes no monthly payments: omit `--monthly`"
     );
-    let subscription = select(client, &api, &info, &args.subscription)?;
+    let subscription = select(client, &info, &args.subscription)?;
     if is_from_wallet {
         pay_from_wallet(&subscription, args, out).await?;
     } else {
@@ -53,7 +52,7 @@ pub(super) async fn pay(client: &Client, args: &PayArgs, out: Output<'_>) -> Res
 }
 
 async fn pay_by_card(
-    subscription: &SubscriptionClient<'_>,
+    subscription: &SubscriptionClient,
     fund: &FundOffer,
     args: &PayArgs,
     out: Output<'_>,
@@ -83,7 +82,7 @@ async fn pay_by_card(
 }
 
 async fn pay_from_wallet(
-    subscription: &SubscriptionClient<'_>,
+    subscription: &SubscriptionClient,
     args: &PayArgs,
     out: Output<'_>,
 ) -> Result<()> {
@@ -112,12 +111,11 @@ async fn pay_from_wallet(
 
 pub(super) async fn remind(client: &Client, args: &RemindArgs, out: Output<'_>) -> Result<()> {
     let info = HostInfo::fetch(&args.subscription.url).await?;
-    let api = HostClient::new(&info.origin);
     ensure!(
         info.description.sends_reminders,
         "this host sends no reminders"
     );
-    let subscription = select(client, &api, &info, &args.subscription)?;
+    let subscription = select(client, &info, &args.subscription)?;
     let requested = subscription.remind(&args.email).await;
     requested.map_err(ClientError::from)?;
     writeln!(
@@ -128,12 +126,7 @@ pub(super) async fn remind(client: &Client, args: &RemindArgs, out: Output<'_>) 
 }
 
 /// The subscription of the selected space, or else the account's.
-fn select<'a>(
-    client: &Client,
-    api: &'a HostClient,
-    info: &HostInfo,
-    args: &SubscriptionArgs,
-) -> Result<SubscriptionClient<'a>> {
+fn select(client: &Client, info: &HostInfo, args: &SubscriptionArgs) -> Result<SubscriptionClient> {
     if let Some(space) = &args.space {
         // Anyone may pay for a space, so a whole id need not be in this folder.
         let space = match ContentId::parse(space) {
@@ -143,9 +136,9 @@ fn select<'a>(
                 .space
                 .id(),
         };
-        return Ok(api.space_subscription(info.description.did, space));
+        return Ok(HostClient::new(&info.origin).space_subscription(info.description.did, space));
     }
     let host = client.hosts().get(&info.origin)?;
     info.check_key(&host)?;
-    Ok(api.subscription(host.host, host.subscription_key()))
+    Ok(host.client())
 }

@@ -1,15 +1,13 @@
-//! The scenario behind `holdfast try`: two devices sync a private space through a host, reporting
-//! each step. The caller starts the host and adds the space to it.
-
-pub mod output;
+//! The scenario behind `holdfast try`: two devices sync a private space through a host, and each step
+//! is printed. The caller starts the host and adds the space to it.
 
 use std::collections::HashSet;
+use std::io::Write;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use clock::UnixTime;
-use minca_record::content_id::ContentId;
-use minca_record::did::Did;
+use indicatif::{ProgressBar, ProgressStyle};
 use minca_record::json::{Object, Value};
 use minca_record::url::NodeUrl;
 
@@ -19,25 +17,19 @@ use minca_client::{Account, OpenedBody, Space, SystemRandomness, Visibility};
 
 const COLLECTION: &str = "app.note";
 
+/// How long to wait for the first object to appear in the bucket.
+const BUCKET_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Maximum number of bucket objects to print. The rest are only counted.
+const MAX_LISTED_OBJECTS: usize = 6;
+
 /// Options for [`run_demo`].
-#[derive(Clone, Debug)]
+#[derive(Clone, Copy, Debug)]
 pub struct DemoOptions {
     /// The number of records that the first device writes, at least 2.
     pub records: usize,
     /// Timeout for each step.
     pub step_timeout: Duration,
-    /// How long to wait for the first object to appear in the bucket.
-    pub bucket_timeout: Duration,
-}
-
-impl Default for DemoOptions {
-    fn default() -> DemoOptions {
-        DemoOptions {
-            records: 200,
-            step_timeout: Duration::from_secs(8),
-            bucket_timeout: Duration::from_secs(5),
-        }
-    }
 }
 
 /// An object in the bucket.
@@ -49,76 +41,17 @@ pub struct BucketObject {
     pub bytes: u64,
 }
 
-/// A completed step of the demo.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Progress {
-    /// A private space was founded on the first device.
-    Founded {
-        /// The space.
-        space: ContentId,
-        /// The account that founded it.
-        account: Did,
-    },
-    /// The space was added to the host, without its key.
-    Hosted,
-    /// A device connected and verified the host's identity.
-    Connected {
-        /// Which device, 1 or 2.
-        device: u8,
-        /// The node.
-        node: Did,
-    },
-    /// The first device's upload made progress.
-    Wrote {
-        /// Records written so far.
-        written: usize,
-        /// Records acknowledged by the host.
-        stored: usize,
-        /// Records to write in total.
-        total: usize,
-    },
-    /// The first device was discarded with all its data.
-    FirstDeviceDiscarded,
-    /// The second device downloaded and decrypted the records.
-    SecondDeviceRead {
-        /// The number of records.
-        records: usize,
-    },
-    /// The second device edited one record and deleted another, and the host stored both changes.
-    EditedAndDeleted {
-        /// The number of remaining records.
-        records: usize,
-    },
-    /// The bucket was listed.
-    Bucket(Vec<BucketObject>),
-}
-
-/// The result of the demo.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Report {
-    /// The space.
-    pub space: ContentId,
-    /// The host.
-    pub node: Did,
-    /// The final number of records.
-    pub records: usize,
-    /// The final number of versions.
-    pub versions: usize,
-    /// The objects in the bucket. Empty if none appeared in time.
-    pub bucket: Vec<BucketObject>,
-    /// The total duration.
-    pub elapsed: Duration,
-}
-
-/// Runs the demo against the host at `url`. `host_space` makes it host an account's space,
-/// `list_bucket` lists that space's objects, and `progress` is called after each step.
+/// Runs the demo against the host at `url`, and prints each step to `out`. Returns the summary, for the caller to print
+/// after its cleanup.
+///
+/// The demo calls `host_space` to have its new space hosted, and `list_bucket` to list that space's objects.
 pub async fn run_demo(
     url: &NodeUrl,
     options: DemoOptions,
     host_space: impl AsyncFnOnce(&Account, &Space) -> anyhow::Result<()>,
     list_bucket: impl AsyncFn() -> anyhow::Result<Vec<BucketObject>>,
-    progress: &mut (dyn FnMut(&Progress) + Send),
-) -> anyhow::Result<Report> {
+    out: &mut (dyn Write + Send),
+) -> anyhow::Result<String> {
     ensure!(options.records >= 2, "expected at least 2 records to write");
     let started_at = Instant::now();
     let mut randomness = SystemRandomness;
@@ -132,81 +65,73 @@ pub async fn run_demo(
         now,
         &mut randomness,
     )?;
-    progress(&Progress::Founded {
-        space: space.id(),
-        account: account.did(),
-    });
+    writeln!(out, "A new account founded a private space.")?;
+    writeln!(out, "  account  {founder}")?;
+    writeln!(out, "  space    {}", space.id())?;
 
     host_space(&account, &space)
         .await
         .context("adding the space to the host")?;
-    progress(&Progress::Hosted);
+    writeln!(
+        out,
+        "The host stores the space without its key, so it cannot read the content."
+    )?;
 
     let first = Replica::in_memory(&space, &account)?;
-    let written = run_first_device(url, &options, first, progress)
+    let written = run_first_device(url, options, first, out)
         .await
         .context("writing from the first device")?;
-    progress(&Progress::FirstDeviceDiscarded);
+    writeln!(out, "The first device was discarded with all its data.")?;
 
     let mut second = Replica::in_memory(&space, &account)?;
-    let node = run_second_device(url, &options, &mut second, &written, progress)
+    run_second_device(url, options, &mut second, &written, out)
         .await
         .context("syncing the second device")?;
 
-    let bucket = wait_for_bucket(options.bucket_timeout, list_bucket)
+    let bucket = wait_for_bucket(list_bucket)
         .await
         .context("listing the bucket")?;
-    progress(&Progress::Bucket(bucket.clone()));
-    Ok(Report {
-        space: space.id(),
-        node,
-        records: second.records(None).len(),
-        versions: second.store().len(),
-        bucket,
-        elapsed: started_at.elapsed(),
-    })
+    print_bucket(&bucket, out)?;
+    Ok(format!(
+        "Done in {:.1} s: {} records, {} versions.",
+        started_at.elapsed().as_secs_f64(),
+        second.records(None).len(),
+        second.store().len()
+    ))
 }
 
 /// Writes and pushes the records, waits until the host has stored them all, and returns their keys.
 async fn run_first_device(
     url: &NodeUrl,
-    options: &DemoOptions,
+    options: DemoOptions,
     mut replica: Replica,
-    progress: &mut (dyn FnMut(&Progress) + Send),
+    out: &mut (dyn Write + Send),
 ) -> anyhow::Result<Vec<String>> {
     let mut connection = Connection::open(url, &mut replica, Options::default()).await?;
     let node = connection.node();
-    progress(&Progress::Connected { device: 1, node });
+    writeln!(
+        out,
+        "A first device connected and verified the host's identity."
+    )?;
+    writeln!(out, "  host     {node}")?;
     connection
         .sync_until_level(&mut replica, options.step_timeout)
         .await?;
     let total = options.records;
+    let style = ProgressStyle::with_template("  {bar:40} {pos}/{len} stored")?;
+    let bar = ProgressBar::new(total as u64).with_style(style);
+    let unacknowledged = |replica: &Replica| replica.sync().unacknowledged_count(&node);
     let mut keys = Vec::with_capacity(total);
     for number in 1..=total {
         let body = note_body(format!("note number {number}"));
         let version = replica.create(COLLECTION, body, UnixTime::now())?;
         keys.push(version.key().to_owned());
         connection.push(&mut replica, &version).await?;
-        if number % 10 == 0 {
-            let stored = number - replica.sync().unacknowledged_count(&node);
-            progress(&Progress::Wrote {
-                written: number,
-                stored,
-                total,
-            });
-        }
+        bar.set_position((number - unacknowledged(&replica)) as u64);
     }
-    let mut reported = 0;
     let all_stored = |replica: &Replica| {
-        let stored = total - replica.sync().unacknowledged_count(&node);
-        if stored > reported {
-            reported = stored;
-            progress(&Progress::Wrote {
-                written: total,
-                stored,
-                total,
-            });
-        }
+        let stored = total - unacknowledged(replica);
+        bar.set_position(stored as u64);
         stored == total
     };
     connection
@@ -214,20 +139,24 @@ async fn run_first_device(
         .await
         .context("waiting for the host to store the records")?;
     connection.abort(&mut replica);
+    bar.finish_and_clear();
+    writeln!(
+        out,
+        "It wrote {total} encrypted records, and the host stored all of them."
+    )?;
     Ok(keys)
 }
 
 /// Downloads the first device's records, edits one and deletes another.
 async fn run_second_device(
     url: &NodeUrl,
-    options: &DemoOptions,
+    options: DemoOptions,
     replica: &mut Replica,
     written: &[String],
-    progress: &mut (dyn FnMut(&Progress) + Send),
-) -> anyhow::Result<Did> {
+    out: &mut (dyn Write + Send),
+) -> anyhow::Result<()> {
     let mut connection = Connection::open(url, replica, Options::default()).await?;
-    let node = connection.node();
-    progress(&Progress::Connected { device: 2, node });
+    writeln!(out, "A second device of the same account connected.")?;
     connection
         .sync_until_level(replica, options.step_timeout)
         .await?;
@@ -243,9 +172,11 @@ async fn run_second_device(
         written.len(),
         read.len()
     );
-    progress(&Progress::SecondDeviceRead {
-        records: read.len(),
-    });
+    writeln!(
+        out,
+        "It downloaded and decrypted all {} records.",
+        read.len()
+    )?;
 
     let [edited, deleted, ..] = written else {
         anyhow::bail!("expected at least 2 records");
@@ -263,10 +194,11 @@ async fn run_second_device(
         .await
         .context("waiting for the host to store an edit and a deletion")?;
     connection.close(replica).await;
-    progress(&Progress::EditedAndDeleted {
-        records: replica.records(None).len(),
-    });
-    Ok(node)
+    Ok(writeln!(
+        out,
+        "It edited one record and deleted another; the host stored both changes. {} records remain.",
+        replica.records(None).len()
+    )?)
 }
 
 fn note_body(text: impl Into<String>) -> Value {
@@ -275,15 +207,34 @@ fn note_body(text: impl Into<String>) -> Value {
 
 /// Polls until the bucket is non-empty. Returns an empty list on timeout.
 async fn wait_for_bucket(
-    timeout: Duration,
     list: impl AsyncFn() -> anyhow::Result<Vec<BucketObject>>,
 ) -> anyhow::Result<Vec<BucketObject>> {
-    let deadline = tokio::time::Instant::now() + timeout;
+    let deadline = tokio::time::Instant::now() + BUCKET_TIMEOUT;
     loop {
         let objects = list().await?;
         if !objects.is_empty() || tokio::time::Instant::now() >= deadline {
             return Ok(objects);
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+}
+
+fn print_bucket(objects: &[BucketObject], out: &mut dyn Write) -> std::io::Result<()> {
+    if objects.is_empty() {
+        return writeln!(
+            out,
+            "The bucket is still empty: backups are written shortly after each commit."
+        );
+    }
+    writeln!(
+        out,
+        "Backup objects in the bucket, from which the space can be restored:"
+    )?;
+    for object in objects.iter().take(MAX_LISTED_OBJECTS) {
+        writeln!(out, "  {:>9}  {}", object.bytes, object.key)?;
+    }
+    match objects.len().saturating_sub(MAX_LISTED_OBJECTS) {
+        0 => Ok(()),
+        more => writeln!(out, "  and {more} more"),
     }
 }
