@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
 
-use minca_client::advanced::hosts::HostClient;
 use minca_client::advanced::hosts::Trial;
 use minca_client::advanced::replica::cutoff;
 use minca_client::files::SealedFile;
@@ -17,7 +16,9 @@ use tokio::sync::watch;
 
 use super::device::Device;
 use super::{TIMEOUT, until};
-use crate::support::{body, content, new_account_with_space, now, texts, write_unchecked_note};
+use crate::support::{
+    body, content, new_account_with_space, now, texts, write_file_record, write_unchecked_note,
+};
 
 /// Two chunks.
 const FILE_BYTES: usize = 270_000;
@@ -28,17 +29,8 @@ const THINK_TIME: Duration = Duration::from_millis(400);
 /// Creates an account with one private space and subscribes through `front`.
 pub async fn subscribe(front: &Node) -> (Account, Space) {
     let (account, space) = new_account_with_space(Visibility::Private);
-    let client = HostClient::new(&format!("http://{}", front.address()));
-    let host = client.describe().await.unwrap();
     let url = front.url();
-    let trial = Trial::start(
-        client,
-        &host,
-        &url,
-        &account,
-        std::slice::from_ref(&space),
-        TIMEOUT,
-    );
+    let trial = Trial::start(&url, &account, std::slice::from_ref(&space), TIMEOUT);
     Box::pin(trial).await.unwrap();
     (account, space)
 }
@@ -123,13 +115,13 @@ impl Team {
         history.write_note(&mut guest).await;
         history.write_note(phone).await;
 
-        let written = laptop.replica.files_mut().write_file(
+        let (version, file) = write_file_record(
+            &mut laptop.replica,
             "app.file",
             "file",
             &mut &content(FILE_BYTES)[..],
             now(),
         );
-        let (version, file) = written.unwrap();
         history.commit(laptop, &[version]).await;
         laptop.offer(&file).await;
         self.files.push(file);

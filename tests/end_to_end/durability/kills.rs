@@ -15,7 +15,7 @@ use minca_record::url::NodeUrl;
 
 use crate::support::{
     RunningHost, WAIT, add_space, body, content, holdfast, kill_count, new_account_with_space,
-    new_device, now,
+    new_device, now, write_file_record,
 };
 
 fn serve(folder: &Path) -> RunningHost {
@@ -143,10 +143,7 @@ async fn a_kill_during_an_upload_refetches_only_the_parts_in_flight() {
     add_space(holdfast(folder.path(), "carry add"), &space);
     let mut device = new_device(&account, &space);
     let film = content(100 * MEBIBYTE);
-    let film = device
-        .files_mut()
-        .write_file("app.file", "a film", &mut &film[..], now());
-    let (_, film) = film.unwrap();
+    let (_, film) = write_file_record(&mut device, "app.file", "a film", &mut &film[..], now());
     let chunks = film.reference.size.div_ceil(CHUNK_SIZE) as usize;
     let mut served = 0;
     let mut is_stored = false;

@@ -17,7 +17,7 @@ use minca_sync::handshake::Nonce;
 use minca_sync::message::{PartSelection, RequestId, write_want_file};
 use tokio::task::JoinHandle;
 
-use crate::support::{FileFixture, Initiator, WAIT, body, content, now, texts};
+use crate::support::{FileFixture, Initiator, WAIT, body, content, now, texts, write_file_record};
 
 /// Copies a file's chunks from one device to another.
 fn copy_file(file: &FileRef, from: &mut Replica, to: &mut Replica) {
@@ -75,11 +75,13 @@ async fn devices_that_serve_files_badly_do_not_block_others() {
         let mut connection = fixture.kit.connect(&mut device).await;
         for _ in 0..3 {
             let bytes = content(700_000);
-            let written =
-                device
-                    .files_mut()
-                    .write_file("app.file", "bad", &mut Cursor::new(bytes), now());
-            let (version, file) = written.unwrap();
+            let (version, file) = write_file_record(
+                &mut device,
+                "app.file",
+                "bad",
+                &mut Cursor::new(bytes),
+                now(),
+            );
             if behavior == ServeMode::Corrupt {
                 copy_file(&file.reference, &mut device, &mut fixture.device);
                 corrupted = Some(file);

@@ -15,7 +15,7 @@ use testkit::{eventually, eventually_eq};
 
 use crate::support::{
     FileFixture, Initiator, Kit, WAIT, body, content, delete_database, flip_bit,
-    new_account_with_space, now, restart_after_sql, verify,
+    new_account_with_space, now, restart_after_sql, verify, write_file_record,
 };
 
 /// Counts the file bytes written to the bucket.
@@ -105,13 +105,13 @@ async fn a_file_survives_database_loss_and_corruption_is_repaired() {
 
 async fn assert_upload_resumes(mut fixture: FileFixture) {
     let bytes = content(16 << 20);
-    let written = fixture.device.files_mut().write_file(
+    let (version, file) = write_file_record(
+        &mut fixture.device,
         "app.file",
         "a film",
         &mut Cursor::new(&bytes),
         now(),
     );
-    let (version, file) = written.unwrap();
     fixture
         .connection
         .push(&mut fixture.device, &version)
@@ -254,11 +254,8 @@ async fn the_largest_file_round_trips() {
     store_files_in(&mut fixture.device, "one");
     let length = minca_client::files::content_length(MAX_FILE_SIZE);
     let mut zeros = std::io::repeat(0).take(length);
-    let written = fixture
-        .device
-        .files_mut()
-        .write_file("app.file", "a film", &mut zeros, now());
-    let (version, file) = written.unwrap();
+    let (version, file) =
+        write_file_record(&mut fixture.device, "app.file", "a film", &mut zeros, now());
     assert_eq!(file.reference.size, MAX_FILE_SIZE);
     // Encrypting the file took longer than the host's idle timeout.
     fixture.connection = fixture.kit.connect(&mut fixture.device).await;

@@ -2,11 +2,13 @@
 
 use std::path::PathBuf;
 
+use clock::UnixTime;
 use minca_client::advanced::connection::Connection;
 use minca_client::advanced::replica::Replica;
 use minca_client::files::SealedFile;
 use minca_client::{Account, Space};
 use minca_record::constitution::Visibility;
+use minca_record::json::{Object, Value};
 use minca_record::version::Version;
 
 use super::devices::{Initiator, new_account_with_space, now};
@@ -49,11 +51,8 @@ impl FileFixture {
 
     /// Writes a record with a file, and waits until the host has the file.
     pub async fn upload(&mut self, mut bytes: &[u8]) -> SealedFile {
-        let written = self
-            .device
-            .files_mut()
-            .write_file("app.file", "a file", &mut bytes, now());
-        let (version, file) = written.unwrap();
+        let (version, file) =
+            write_file_record(&mut self.device, "app.file", "a file", &mut bytes, now());
         self.push(&version, &file).await;
         file
     }
@@ -104,4 +103,17 @@ impl FileFixture {
         files.retain(|path| path.extension().is_none());
         files
     }
+}
+
+/// Creates a record with an attached file, as `SpaceHandle::write_file` does.
+pub fn write_file_record(
+    replica: &mut Replica,
+    collection: &str,
+    name: &str,
+    content: &mut dyn std::io::Read,
+    now: UnixTime,
+) -> (Version, SealedFile) {
+    let file = replica.files_mut().add_file(content).unwrap();
+    let body = Object::from([("name", Value::from(name)), ("file", file.to_body_json())]);
+    (replica.create(collection, body.into(), now).unwrap(), file)
 }

@@ -72,7 +72,7 @@ pub mod sync {
 pub mod replica {
     pub use crate::replica::{
         BodyError, Drafter, FileTransfers, Files, Inheritance, Keep, KeyExposure, KeyWriter, Keys,
-        Maintenance, RecordRange, Reduction, Reductions, Replica, Roster, WriteFileError,
+        Maintenance, RecordRange, Reduction, Reductions, Replica, Roster,
     };
 
     /// The cutoffs of access changes.
@@ -101,7 +101,7 @@ pub mod folder {
 
 /// The WebSocket between a replica and a host.
 pub mod connection {
-    pub use crate::connection::reconnect::DisconnectReason;
+    pub use crate::connection::reconnect::{DisconnectReason, ReconnectBackoff};
     pub use crate::connection::{
         BorrowedReplica, ConnectError, Connection, ConnectionError, ConnectionEvent, DialError,
         DialParams, FetchError, Observer, Options, ReplicaAccess,

@@ -17,7 +17,7 @@ use crate::cluster::device::Device;
 use crate::cluster::until;
 use crate::support::{
     BINARY, WAIT, assert_not_a_reader, body, content, new_account_with_space, new_device,
-    new_space_for, now, replica,
+    new_space_for, now, replica, write_file_record,
 };
 
 /// A device that dials once, so that every refusal and close code is visible.
@@ -109,11 +109,13 @@ async fn scenario() {
         [a, b].map(|front| Box::new(Device::new(&account, &shared, &[cluster[front].url()], 0)));
     reader.sync(&[], &[].into()).await;
     let bytes = content(270_000);
-    let (version, file) = writer
-        .replica
-        .files_mut()
-        .write_file("app.file", "file", &mut &bytes[..], now())
-        .unwrap();
+    let (version, file) = write_file_record(
+        &mut writer.replica,
+        "app.file",
+        "file",
+        &mut &bytes[..],
+        now(),
+    );
     until("the host stores the file", async || {
         writer.offer(&file).await
     })
@@ -157,11 +159,13 @@ async fn scenario() {
     let peer = join(&other).await;
     admin(&format!("admin quota {} 250000", key.did())).await;
     let mut uploader = Box::new(Device::new(&account, &other, &[cluster[b].url()], 0));
-    let (_, file) = uploader
-        .replica
-        .files_mut()
-        .write_file("app.file", "file", &mut &b"small"[..], now())
-        .unwrap();
+    let (_, file) = write_file_record(
+        &mut uploader.replica,
+        "app.file",
+        "file",
+        &mut &b"small"[..],
+        now(),
+    );
     assert!(!uploader.offer(&file).await);
     admin(&format!("admin quota {} default", key.did())).await;
     uploader

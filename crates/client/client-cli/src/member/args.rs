@@ -9,9 +9,9 @@ use minca_record::did::Did;
 use minca_record::json::{MAX_MESSAGE_DEPTH, Value, from_slice};
 
 use super::program::default_space;
-use minca_client::MemberFolder;
 use minca_client::advanced::folder::entry::{Purpose, SpaceEntry};
 use minca_client::advanced::replica::Replica;
+use minca_client::{Client, MemberFolder, SpaceHandle};
 
 /// Selects the space that a command applies to.
 #[derive(Clone, Debug, Args)]
@@ -38,6 +38,11 @@ impl SpaceSelector {
         self.space
             .as_ref()
             .is_none_or(|prefix| id.starts_with(prefix))
+    }
+
+    /// Opens the selected space, which must not be one of the account's own.
+    pub(super) fn open(&self, client: &Client) -> Result<SpaceHandle> {
+        Ok(client.space(self.find(client.folder())?.space.id())?)
     }
 
     pub(super) fn find(&self, folder: &MemberFolder) -> Result<SpaceEntry> {

@@ -2,10 +2,11 @@
 
 use anyhow::{Result, anyhow};
 
-use super::output::{Output, escape_control, format_error, write_hint};
-use super::program::Advice;
+use super::output::{Output, escape_control, format_error};
+use super::program::{Advice, MEMBER};
 use minca_client::advanced::connection::{ConnectError, DialError};
 use minca_client::advanced::hosts::CallError;
+use minca_client::error::{SpaceError, WriteError};
 use minca_client::subscription::{HostNotice, Subscriber, Warning};
 use minca_client::{Client, ClientError, MaintenanceEvent, Notice, Obstacle};
 use minca_hosting::retention::Cause;
@@ -15,6 +16,10 @@ const CHECK_URL: &str = "Check that the URL is that of a host that accepts subsc
 /// The remedy for an address at which nobody, or somebody else, answers.
 const MOVED: &str = "If the host's operator has announced a new address, run `holdfast member host move \
     <old URL> <new URL>`";
+
+/// The remedy for a host that does not answer while the account leaves it.
+const LEAVE_ANYWAY: &str = "If the host has moved, first run `holdfast member host move <old URL> <new URL>`. Use \
+    `--force` to leave anyway";
 
 /// The remedy for close code 4003, which has several causes.
 const ADMISSION_DENIED: &str = "The account may have been removed, or its invite predates a key change \
@@ -46,31 +51,27 @@ pub fn take_messages(client: &Client) -> Vec<String> {
 
 /// Formats a notice with its remedy.
 pub(super) fn describe_notice(notice: &Notice) -> String {
-    match notice {
+    let text = match notice {
         Notice::Failed(
             ClientError::PaidTimeUnknown(_)
             | ClientError::DetachFailed(_)
             | ClientError::DepartureUnconfirmed(_),
-        ) => escape_control(&notice.to_string()),
-        Notice::Host(warning) => escape_control(&format!("{notice} {}.", Advice(&remedy(warning)))),
-        Notice::AllAddressesLeft(url) => {
-            let remedy = format!(
-                "To keep the host, run `holdfast member host use {url}`. To end the subscription, run \
-                 `holdfast member host leave {url}`"
-            );
-            escape_control(&format!("{notice} {}.", Advice(&remedy)))
-        }
+        ) => notice.to_string(),
+        Notice::Host(warning) => format!("{notice} {}.", Advice(&remedy(warning))),
+        Notice::AllAddressesLeft(url) => format!(
+            "{notice} To keep the host, run `{MEMBER} host use {url}`. To end the subscription, run `{MEMBER} host \
+             leave {url}`."
+        ),
         Notice::Maintenance(
             MaintenanceEvent::WritesWithdrawn { .. } | MaintenanceEvent::ContentKept { .. },
-        ) => format!("{notice}. {}", Advice("See `holdfast member lost list`.")),
+        ) => format!("{notice}. See `{MEMBER} lost list`."),
         Notice::LinkStillOpen(_) => {
-            let remedy =
-                Advice("To close it now, run `holdfast member invite close <link> --force`.");
-            escape_control(&format!("{notice} {remedy}"))
+            format!("{notice} To close it now, run `{MEMBER} invite close <link> --force`.")
         }
         Notice::Failed(error) => with_hint(&notice.to_string(), error),
-        _ => escape_control(&notice.to_string()),
-    }
+        _ => notice.to_string(),
+    };
+    escape_control(&text)
 }
 
 /// Prints the member's notices, to standard error if the output is JSON.
@@ -219,28 +220,17 @@ fn hint(error: &ClientError) -> Option<String> {
             "To end the subscription, use `--all-addresses`. To remove only this address, use `--force`".to_owned()
         }
         ClientError::PaidTimeUnknown(cause) => {
-            let retry = hint(cause).unwrap_or_else(|| "Try again later".to_owned());
-            format!(
-                "{retry}. If the host has moved, first run `holdfast member host move <old URL> \
-                 <new URL>`. Use `--force` to leave anyway, although paid time is not refunded"
-            )
+            format!("{}. {LEAVE_ANYWAY}, although paid time is not refunded", retry_hint(cause))
         }
         ClientError::DetachFailed(cause) => {
-            let retry = hint(cause).unwrap_or_else(|| "Try again later".to_owned());
-            format!(
-                "{retry}. If the host has moved, first run `holdfast member host move <old URL> \
-                 <new URL>`. Use `--force` to leave anyway, although any monthly payment may then continue"
-            )
+            format!("{}. {LEAVE_ANYWAY}, although any monthly payment may then continue", retry_hint(cause))
         }
         ClientError::Connect(ConnectError::Dial(
             DialError::Io(_)
             | DialError::PinMismatch { .. }
             | DialError::UpgradeRejected { status: 200..=399 | 404 | 410, .. },
         )) => MOVED.to_owned(),
-        ClientError::DepartureUnconfirmed(cause) => {
-            let retry = hint(cause).unwrap_or_else(|| "Try again later".to_owned());
-            format!("{retry}. Use `--force` to leave anyway")
-        }
+        ClientError::DepartureUnconfirmed(cause) => format!("{}. Use `--force` to leave anyway", retry_hint(cause)),
         ClientError::FilesNotStored => "See `holdfast member host status`".to_owned(),
         ClientError::ViewOnlyInvite => "Run `holdfast member key change`".to_owned(),
         ClientError::InvalidInvite(_) | ClientError::UnknownInvite => {
@@ -257,13 +247,48 @@ fn hint(error: &ClientError) -> Option<String> {
     })
 }
 
+/// Returns the remedy for the cause of a failed step.
+fn retry_hint(cause: &ClientError) -> String {
+    hint(cause).unwrap_or_else(|| "Try again later".to_owned())
+}
+
+fn write_hint(error: &WriteError) -> Option<&'static str> {
+    Some(match error {
+        WriteError::DeviceKeyReused => "Run `holdfast member sync` to give this device a new key",
+        WriteError::FileKeyMissing(_) => {
+            "Nothing was written. Keep the file's object, which `holdfast member list` shows. To discard the \
+             file, delete the record first"
+        }
+        WriteError::ContentUnavailable | WriteError::DefinitionUnreadable => {
+            "Nothing was written. Run `holdfast member sync` to fetch missing keys"
+        }
+        WriteError::NotMember => {
+            "Nothing was written. If you have just joined, run `holdfast member sync` first"
+        }
+        WriteError::ChangeRefused(_)
+        | WriteError::ChangeNotGranted { .. }
+        | WriteError::NotGranted { .. } => {
+            "Nothing was written. Run `holdfast member access` to see the permissions known to \
+             this device"
+        }
+        WriteError::Space(SpaceError::CurrentKeyMissing) => {
+            "Nothing was written. Run `holdfast member sync` to fetch it, or pass another member's \
+             invite to `holdfast member join`. If no member has it, run `holdfast member key change`"
+        }
+        WriteError::KeyChangeDue => {
+            "Nothing was written. Run `holdfast member sync` or `holdfast member key change`"
+        }
+        _ => return None,
+    })
+}
+
 /// Returns each obstacle's remedy once, and then the option that overrides them.
 fn obstacle_hint(obstacles: &[Obstacle]) -> String {
     let mut sentences = Vec::new();
     for obstacle in obstacles {
         let remedy = match obstacle {
             Obstacle::HostNotRead { cause, .. } | Obstacle::UploadFailed { cause, .. } => {
-                hint(cause).unwrap_or_else(|| "Try again later".to_owned())
+                retry_hint(cause)
             }
             Obstacle::MirrorNotRead(_) => "Connect the mirror's drive".to_owned(),
             Obstacle::LostEdits(_) => "See `holdfast member lost list`".to_owned(),

@@ -9,7 +9,7 @@ use minca_record::base64url;
 use minca_record::json::{Object, Value};
 
 use super::hints::print_notices;
-use super::output::{Output, display_name, escape_control, print_json, visibility_label};
+use super::output::{Output, describe_space, display_name, escape_control, print_json};
 use super::program::Advice;
 use super::restore;
 use super::sync::print_space_summaries;
@@ -62,7 +62,7 @@ pub(super) async fn join(folder: &FolderArgs, args: &JoinArgs, out: Output<'_>) 
     }
     let name = display_name(&entry);
     if is_new {
-        writeln!(out, "Added {name:?}, a {} space", visibility_label(&entry))?;
+        writeln!(out, "Added {}", describe_space(&entry))?;
     } else {
         let keys = entry.space.space_keys().count();
         writeln!(

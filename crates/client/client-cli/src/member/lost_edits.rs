@@ -2,14 +2,15 @@
 
 use std::collections::HashSet;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Result, bail, ensure};
 use clap::{Args, Subcommand};
 use minca_client::{Client, LossCause, LostEdit, OpenedBody, Record, SpaceHandle};
-use minca_record::json::{Object, Value};
+use minca_record::json::Object;
 
 use super::args::CommonArgs;
 use super::hints::{explain, print_notices};
-use super::output::{NOT_IN_FOLDER, Output, SAVED_LOCALLY, escape_control};
+use super::output::{Output, SAVED_LOCALLY, print_json, print_line, save_to_folder};
+use super::records::{describe_body, print_record_json};
 
 /// `holdfast member lost`
 #[derive(Clone, Debug, Subcommand)]
@@ -39,45 +40,39 @@ pub(super) struct Selection {
     common: CommonArgs,
 }
 
-impl Selection {
-    fn find(&self, space: &SpaceHandle) -> Result<Vec<LostEdit>> {
-        let mut edits = space.lost_edits()?;
-        let Some(input) = &self.edit else {
-            return Ok(edits);
-        };
-        edits.retain(|edit| {
-            edit.record().id.to_string().starts_with(input) || edit.key().ends_with(input)
-        });
-        match edits.len() {
-            0 => bail!("no lost edit matches {input:?}: run `holdfast member lost list`"),
-            1 => Ok(edits),
-            count => bail!(
-                "{count} lost edits match {input:?}: use an id from `holdfast member lost list`"
-            ),
+/// Returns the lost edit that `input` names, or all for `None`.
+fn select(space: &SpaceHandle, input: Option<&str>) -> Result<Vec<LostEdit>> {
+    let mut edits = space.lost_edits()?;
+    let Some(input) = input else {
+        return Ok(edits);
+    };
+    edits.retain(|edit| {
+        edit.record().id.to_string().starts_with(input) || edit.key().ends_with(input)
+    });
+    match edits.len() {
+        0 => bail!("no lost edit matches {input:?}: run `holdfast member lost list`"),
+        1 => Ok(edits),
+        count => {
+            bail!("{count} lost edits match {input:?}: use an id from `holdfast member lost list`")
         }
     }
 }
 
 pub(super) fn run(client: &Client, command: &LostCommand, out: Output<'_>) -> Result<()> {
-    let common = match command {
-        LostCommand::List(common) => common,
+    let (common, input) = match command {
+        LostCommand::List(common) => (common, None),
         LostCommand::Show(selection)
         | LostCommand::Restore(selection)
-        | LostCommand::Dismiss(selection) => &selection.common,
+        | LostCommand::Dismiss(selection) => (&selection.common, selection.edit.as_deref()),
     };
-    let space = client.space(common.selector.find(client.folder())?.space.id())?;
-    let edits = match command {
-        LostCommand::List(_) => space.lost_edits()?,
-        LostCommand::Show(selection)
-        | LostCommand::Restore(selection)
-        | LostCommand::Dismiss(selection) => selection.find(&space)?,
-    };
+    let space = common.selector.open(client)?;
+    let edits = select(&space, input)?;
     if edits.is_empty() && !common.json {
         return Ok(writeln!(out, "No lost edits.")?);
     }
     match command {
         LostCommand::List(_) | LostCommand::Show(_) if common.json => {
-            edits.iter().try_for_each(|edit| print_json(edit, out))
+            edits.iter().try_for_each(|edit| print_as_json(edit, out))
         }
         LostCommand::List(_) => edits.iter().try_for_each(|edit| print_summary(edit, out)),
         LostCommand::Show(_) => edits.iter().try_for_each(|edit| show(&space, edit, out)),
@@ -115,7 +110,7 @@ fn restore(
             }
         }
     }
-    space.sync_folder().context(NOT_IN_FOLDER)?;
+    save_to_folder(space)?;
     print_notices(client, json, out)?;
     if !json && failed < keys.len() {
         writeln!(out, "{SAVED_LOCALLY}")?;
@@ -144,12 +139,7 @@ fn print_summary(edit: &LostEdit, out: Output<'_>) -> Result<()> {
     } else {
         "write"
     };
-    writeln!(
-        out,
-        "{}  {}",
-        record.key,
-        escape_control(&record.collection)
-    )?;
+    print_line(out, &format!("{}  {}", record.key, record.collection))?;
     writeln!(out, "  id       {}", record.id)?;
     writeln!(
         out,
@@ -176,38 +166,20 @@ fn show(space: &SpaceHandle, edit: &LostEdit, out: Output<'_>) -> Result<()> {
     Ok(writeln!(out, "  now      {current}")?)
 }
 
-fn describe_body(body: &OpenedBody) -> String {
-    match body {
-        OpenedBody::Body(body) => escape_control(&String::from_utf8_lossy(&body.ordered())),
-        OpenedBody::Unreadable => "(unreadable: encrypted with another key)".to_owned(),
-        OpenedBody::Deleted => "(deleted)".to_owned(),
-        OpenedBody::Stub => "(no content)".to_owned(),
-    }
-}
-
-fn print_json(edit: &LostEdit, out: Output<'_>) -> Result<()> {
+fn print_as_json(edit: &LostEdit, out: Output<'_>) -> Result<()> {
     let record = edit.record();
-    let mut object = Object::from([
-        ("key", Value::from(record.key.as_str())),
-        ("collection", Value::from(record.collection.as_str())),
-        ("id", Value::from(record.id.to_string())),
-        ("author", Value::from(record.author.to_string())),
-        ("createdAt", Value::from(record.updated_at.to_string())),
-        ("cause", Value::from(describe_cause(edit.cause()).0)),
-        ("deleted", Value::from(record.body == OpenedBody::Deleted)),
-    ]);
-    if let OpenedBody::Body(body) = &record.body {
-        object.insert("body", body.clone());
-    }
-    // The canonical form would sort the body's members.
-    out.write_all(&object.ordered())?;
-    Ok(writeln!(out)?)
+    let details = [
+        ("author", record.author.to_string().into()),
+        ("cause", describe_cause(edit.cause()).0.into()),
+        ("deleted", (record.body == OpenedBody::Deleted).into()),
+    ];
+    print_record_json(out, record, details)
 }
 
 fn print_outcome(verb: &str, record: &Record, json: bool, out: Output<'_>) -> Result<()> {
     if json {
         let summary = Object::from([("key", record.key.clone()), ("id", record.id.to_string())]);
-        return super::output::print_json(out, &summary);
+        return print_json(out, &summary);
     }
     Ok(writeln!(out, "{verb} the lost edit of {}", record.key)?)
 }

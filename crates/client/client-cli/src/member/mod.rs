@@ -242,16 +242,16 @@ async fn dispatch(args: &MemberArgs, out: output::Output<'_>) -> Result<()> {
         Command::Verify(args) => verify(&client()?, args, out).await,
         Command::Host(args) => hosts::run(client()?, args, out).await,
         Command::Access(args) => show::show(&folder()?, args, out),
-        Command::Define(args) => collections::define(&folder()?, args, out),
+        Command::Define(args) => collections::define(&client()?, args, out),
         Command::Role(_)
         | Command::Invite(_)
         | Command::Key(_)
         | Command::Remove(_)
         | Command::Leave(_)
         | Command::StepDown(_) => change_access(&client()?, &args.command, out).await,
-        Command::Relays(args) => relays_and_keepers::relays(&folder()?, args, out),
-        Command::Keepers(args) => relays_and_keepers::keepers(&folder()?, args, out),
-        Command::Succeed(args) => membership::succeed(&folder()?, args, out),
-        Command::Profile(args) => membership::profile(&folder()?, args, out),
+        Command::Relays(args) => relays_and_keepers::relays(&client()?, args, out),
+        Command::Keepers(args) => relays_and_keepers::keepers(&client()?, args, out),
+        Command::Succeed(args) => membership::succeed(&client()?, args, out),
+        Command::Profile(args) => membership::profile(&client()?, args, out),
     }
 }

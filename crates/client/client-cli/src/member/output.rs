@@ -1,14 +1,12 @@
 //! Output and error formatting that several commands share.
 
 use crate::member::program::Advice;
-use anyhow::{Result, anyhow};
+use anyhow::{Context, Result};
 use minca_record::json::Object;
 
 use minca_client::advanced::folder::entry::SpaceEntry;
 use minca_client::advanced::replica::Replica;
-use minca_client::advanced::space::SpaceError;
-use minca_client::error::WriteError;
-use minca_client::{Notice, Record};
+use minca_client::{Notice, Record, SpaceHandle};
 
 /// The destination of a command's output.
 pub(super) type Output<'a> = &'a mut (dyn std::io::Write + Send + 'a);
@@ -17,9 +15,17 @@ pub(super) type Output<'a> = &'a mut (dyn std::io::Write + Send + 'a);
 pub(super) const SAVED_LOCALLY: Advice =
     Advice("Saved locally. Run `holdfast member sync` to upload it.");
 
-/// The error context for a write that reached the database but not the data folder.
-pub(super) const NOT_IN_FOLDER: &str = "the change is saved on this device, and the next command \
-     will try again to write it to the data folder";
+/// Writes a space's new versions to the data folder.
+pub(super) fn save_to_folder(space: &SpaceHandle) -> Result<()> {
+    space.sync_folder().context(
+        "the change is saved on this device, and the next command will try again to write it to the data folder",
+    )
+}
+
+/// Prints a line that may quote untrusted text, with control characters escaped.
+pub(super) fn print_line(out: Output<'_>, line: &str) -> Result<()> {
+    Ok(writeln!(out, "{}", escape_control(line))?)
+}
 
 /// Prints `object` as one line of JSON.
 pub(super) fn print_json(out: Output<'_>, object: &Object) -> Result<()> {
@@ -42,49 +48,17 @@ pub(super) fn display_name(entry: &SpaceEntry) -> String {
     escape_control(name.as_str().unwrap_or("(unreadable)"))
 }
 
+/// Returns a space's quoted name and its visibility.
+pub(super) fn describe_space(entry: &SpaceEntry) -> String {
+    let name = display_name(entry);
+    format!("{name:?}, a {} space", visibility_label(entry))
+}
+
 /// Returns all records outside the `sys.*` collections.
 pub(super) fn app_records(replica: &Replica) -> Vec<Record> {
     let mut records = replica.records(None);
     records.retain(|record| !record.collection.starts_with("sys."));
     records
-}
-
-/// Adds a hint on how to recover from a write error.
-pub(super) fn with_hint<T>(result: Result<T, WriteError>) -> Result<T> {
-    result.map_err(|error| match write_hint(&error) {
-        Some(hint) => anyhow!("{error}. {hint}"),
-        None => error.into(),
-    })
-}
-
-pub(super) fn write_hint(error: &WriteError) -> Option<&'static str> {
-    Some(match error {
-        WriteError::DeviceKeyReused => "Run `holdfast member sync` to give this device a new key",
-        WriteError::FileKeyMissing(_) => {
-            "Nothing was written. Keep the file's object, which `holdfast member list` shows. To discard the \
-             file, delete the record first"
-        }
-        WriteError::ContentUnavailable | WriteError::DefinitionUnreadable => {
-            "Nothing was written. Run `holdfast member sync` to fetch missing keys"
-        }
-        WriteError::NotMember => {
-            "Nothing was written. If you have just joined, run `holdfast member sync` first"
-        }
-        WriteError::ChangeRefused(_)
-        | WriteError::ChangeNotGranted { .. }
-        | WriteError::NotGranted { .. } => {
-            "Nothing was written. Run `holdfast member access` to see the permissions known to \
-             this device"
-        }
-        WriteError::Space(SpaceError::CurrentKeyMissing) => {
-            "Nothing was written. Run `holdfast member sync` to fetch it, or pass another member's \
-             invite to `holdfast member join`. If no member has it, run `holdfast member key change`"
-        }
-        WriteError::KeyChangeDue => {
-            "Nothing was written. Run `holdfast member sync` or `holdfast member key change`"
-        }
-        _ => return None,
-    })
 }
 
 /// Warns a member if the space's key needs a change that this device cannot make.
@@ -107,11 +81,6 @@ pub fn format_error(error: &anyhow::Error) -> String {
         }
     }
     text
-}
-
-/// Like [`format_error`], with control characters escaped, since an error may quote a host.
-pub(super) fn display_error(error: &anyhow::Error) -> String {
-    escape_control(&format_error(error))
 }
 
 /// Escapes control characters in untrusted text.

@@ -1,15 +1,15 @@
 //! Record commands: `write`, `edit`, `delete` and `list`.
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use clap::Args;
-use minca_client::{Client, ClientError, MemberFolder, OpenedBody, Record};
+use minca_client::{Client, MemberFolder, OpenedBody, Record, SpaceHandle};
 use minca_record::json::{Object, Value};
 use minca_record::version::Version;
 
 use super::args::{CommonArgs, SpaceSelector, find_key, inspect, parse_body};
 use super::hints::print_notices;
 use super::output::{
-    NOT_IN_FOLDER, Output, SAVED_LOCALLY, app_records, escape_control, print_json, with_hint,
+    Output, SAVED_LOCALLY, app_records, escape_control, print_json, print_line, save_to_folder,
 };
 
 /// `holdfast member write`
@@ -57,30 +57,24 @@ pub(super) struct ListArgs {
 
 pub(super) fn write(client: &Client, args: &WriteArgs, out: Output<'_>) -> Result<()> {
     let body = parse_body(&args.body)?;
-    let space = client.space(args.common.selector.find(client.folder())?.space.id())?;
-    let version = with_write_hint(space.create(&args.collection, body))?;
-    space.sync_folder().context(NOT_IN_FOLDER)?;
-    print_notices(client, args.common.json, out)?;
-    print_version("Wrote", &version, args.common.json, out)
+    let space = args.common.selector.open(client)?;
+    let version = space.create(&args.collection, body)?;
+    report(client, &space, "Wrote", &version, args.common.json, out)
 }
 
 pub(super) fn edit(client: &Client, args: &EditArgs, out: Output<'_>) -> Result<()> {
     let body = parse_body(&args.body)?;
-    let space = client.space(args.common.selector.find(client.folder())?.space.id())?;
+    let space = args.common.selector.open(client)?;
     let key = space.inspect(|replica| find_key(replica, &args.key))??;
-    let version = with_write_hint(space.edit(&key, body))?;
-    space.sync_folder().context(NOT_IN_FOLDER)?;
-    print_notices(client, args.common.json, out)?;
-    print_version("Edited", &version, args.common.json, out)
+    let version = space.edit(&key, body)?;
+    report(client, &space, "Edited", &version, args.common.json, out)
 }
 
 pub(super) fn delete(client: &Client, args: &DeleteArgs, out: Output<'_>) -> Result<()> {
-    let space = client.space(args.common.selector.find(client.folder())?.space.id())?;
+    let space = args.common.selector.open(client)?;
     let key = space.inspect(|replica| find_key(replica, &args.key))??;
-    let version = with_write_hint(space.delete(&key))?;
-    space.sync_folder().context(NOT_IN_FOLDER)?;
-    print_notices(client, args.common.json, out)?;
-    print_version("Deleted", &version, args.common.json, out)
+    let version = space.delete(&key)?;
+    report(client, &space, "Deleted", &version, args.common.json, out)
 }
 
 pub(super) fn list(folder: &MemberFolder, args: &ListArgs, out: Output<'_>) -> Result<()> {
@@ -97,9 +91,11 @@ pub(super) fn list(folder: &MemberFolder, args: &ListArgs, out: Output<'_>) -> R
     for record in records {
         let is_confirmed = unconfirmed.binary_search(&record.id).is_err();
         if args.json {
-            // `print_json` would sort the body's members.
-            out.write_all(&to_json(record, is_confirmed).ordered())?;
-            writeln!(out)?
+            let details = [
+                ("seq", record.seq.into()),
+                ("confirmed", is_confirmed.into()),
+            ];
+            print_record_json(out, &record, details)?
         } else {
             print_record(out, &record)?
         }
@@ -107,47 +103,59 @@ pub(super) fn list(folder: &MemberFolder, args: &ListArgs, out: Output<'_>) -> R
     Ok(())
 }
 
-fn with_write_hint(result: Result<Version, ClientError>) -> Result<Version> {
-    match result {
-        Err(ClientError::Write(error)) => with_hint(Err(error)),
-        result => Ok(result?),
-    }
+fn print_record(out: Output<'_>, record: &Record) -> Result<()> {
+    print_line(out, &format!("{}  {}", record.key, record.collection))?;
+    let body = match &record.body {
+        OpenedBody::Stub | OpenedBody::Deleted => "(content not synced yet)".to_owned(),
+        body => describe_body(body),
+    };
+    Ok(writeln!(out, "  {body}")?)
 }
 
-fn print_record(out: Output<'_>, record: &Record) -> Result<()> {
-    let body = match &record.body {
-        // The ordered form is valid UTF-8 but leaves the control characters U+007F to U+009F
-        // unescaped.
+pub(super) fn describe_body(body: &OpenedBody) -> String {
+    match body {
+        // The ordered form is valid UTF-8 but leaves the control characters U+007F to U+009F unescaped.
         OpenedBody::Body(body) => escape_control(&String::from_utf8_lossy(&body.ordered())),
         OpenedBody::Unreadable => "(unreadable: encrypted with another key)".to_owned(),
-        OpenedBody::Stub | OpenedBody::Deleted => "(content not synced yet)".to_owned(),
-    };
-    writeln!(
-        out,
-        "{}  {}",
-        record.key,
-        escape_control(&record.collection)
-    )?;
-    writeln!(out, "  {body}")?;
-    Ok(())
-}
-
-fn to_json(record: Record, is_confirmed: bool) -> Object {
-    let mut object = Object::from([
-        ("key", Value::from(record.key)),
-        ("collection", Value::from(record.collection)),
-        ("id", Value::from(record.id.to_string())),
-        ("seq", Value::from(record.seq)),
-        ("createdAt", Value::from(record.updated_at.to_string())),
-        ("confirmed", Value::from(is_confirmed)),
-    ]);
-    if let OpenedBody::Body(body) = record.body {
-        object.insert("body", body);
+        OpenedBody::Deleted => "(deleted)".to_owned(),
+        OpenedBody::Stub => "(no content)".to_owned(),
     }
-    object
 }
 
-fn print_version(verb: &str, version: &Version, json: bool, out: Output<'_>) -> Result<()> {
+/// Prints a version of a record, and `details` about it, as one line of JSON.
+pub(super) fn print_record_json(
+    out: Output<'_>,
+    record: &Record,
+    details: impl IntoIterator<Item = (&'static str, Value)>,
+) -> Result<()> {
+    let mut object = Object::from([
+        ("key", record.key.clone()),
+        ("collection", record.collection.clone()),
+        ("id", record.id.to_string()),
+        ("createdAt", record.updated_at.to_string()),
+    ]);
+    for (name, value) in details {
+        object.insert(name, value);
+    }
+    if let OpenedBody::Body(body) = &record.body {
+        object.insert("body", body.clone());
+    }
+    // `print_json` would sort the body's members.
+    out.write_all(&object.ordered())?;
+    Ok(writeln!(out)?)
+}
+
+/// Saves a new version in the data folder, and prints it.
+fn report(
+    client: &Client,
+    space: &SpaceHandle,
+    verb: &str,
+    version: &Version,
+    json: bool,
+    out: Output<'_>,
+) -> Result<()> {
+    save_to_folder(space)?;
+    print_notices(client, json, out)?;
     if json {
         let summary = Object::from([
             ("key", Value::from(version.key())),

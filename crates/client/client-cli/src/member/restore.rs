@@ -8,7 +8,7 @@ use minca_client::restore::{Backup, RestoreProblem};
 use units::plural;
 
 use super::hints::print_notices;
-use super::output::{Output, display_name, escape_control};
+use super::output::{Output, display_name, print_line};
 use super::unlock::FolderArgs;
 
 /// Returns whether the argument of `recover` is a directory, and not a host's URL.
@@ -72,11 +72,7 @@ pub(super) fn run(folder: &FolderArgs, directory: &Path, out: Output<'_>) -> Res
 
 fn print_problems(problems: &[RestoreProblem], out: Output<'_>) -> Result<()> {
     for problem in problems {
-        writeln!(
-            out,
-            "  incomplete: {}",
-            escape_control(&problem.to_string())
-        )?;
+        print_line(out, &format!("  incomplete: {problem}"))?;
     }
     Ok(())
 }

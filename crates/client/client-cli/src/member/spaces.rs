@@ -10,7 +10,7 @@ use minca_record::json::{Object, Value};
 
 use super::args::{SpaceSelector, inspect, parse_space_id};
 use super::output::{
-    Output, app_records, display_name, escape_control, print_json, visibility_label,
+    Output, app_records, describe_space, display_name, escape_control, print_json, visibility_label,
 };
 use crate::member::program::MEMBER;
 use minca_client::advanced::folder::entry::{Purpose, SpaceEntry};
@@ -68,28 +68,18 @@ pub(super) fn found(client: Client, args: &FoundArgs, out: Output<'_>) -> Result
         Visibility::Private
     };
     let founder = client.folder().account().did().to_string();
+    let mut constitution = Space::default_constitution(&args.name, &founder);
+    if let Some(predecessor) = &args.succeeds {
+        constitution.insert("succeeds", parse_space_id(predecessor)?.to_string());
+    }
     let now = UnixTime::now();
-    let mut randomness = SystemRandomness;
-    let space = match &args.succeeds {
-        None => Space::found(&args.name, visibility, &founder, now, &mut randomness)?,
-        Some(predecessor) => {
-            let predecessor = parse_space_id(predecessor)?;
-            let mut constitution = Space::default_constitution(&args.name, &founder);
-            constitution.insert("succeeds", predecessor.to_string());
-            Space::found_with(constitution, visibility, now, &mut randomness)?
-        }
-    };
+    let space = Space::found_with(constitution, visibility, now, &mut SystemRandomness)?;
     let entry = SpaceEntry::new(space, args.node.clone());
     client.manual().add_space(entry.clone())?;
     if args.json {
         return print_json(out, &entry.space.constitution().to_object_with_id());
     }
-    writeln!(
-        out,
-        "Founded {:?}, a {} space",
-        display_name(&entry),
-        visibility_label(&entry)
-    )?;
+    writeln!(out, "Founded {}", describe_space(&entry))?;
     writeln!(out, "  id       {}", entry.space.id())?;
     if !client.hosts().active()?.is_empty() {
         writeln!(
@@ -129,11 +119,6 @@ pub(super) fn list(folder: &MemberFolder, args: &SpacesArgs, out: Output<'_>) ->
             }
         };
         if args.json {
-            let nodes: Vec<Value> = entry
-                .nodes
-                .iter()
-                .map(|node| node.as_str().into())
-                .collect();
             let mut space = Object::from([
                 ("id", Value::from(entry.space.id().to_string())),
                 (
@@ -143,7 +128,7 @@ pub(super) fn list(folder: &MemberFolder, args: &SpacesArgs, out: Output<'_>) ->
                 ("visibility", visibility_label(&entry).into()),
                 ("records", Value::from(records as u64)),
                 ("versions", Value::from(versions as u64)),
-                ("nodes", nodes.into()),
+                ("nodes", Value::array(entry.nodes.clone())),
             ]);
             if let Some(purpose) = entry.purpose.as_str() {
                 space.insert("purpose", purpose);
@@ -155,12 +140,8 @@ pub(super) fn list(folder: &MemberFolder, args: &SpacesArgs, out: Output<'_>) ->
             Purpose::Records => "",
             Purpose::Registry | Purpose::Carry => " (internal to the account)",
         };
-        writeln!(
-            out,
-            "{:?}, {}{marker}",
-            display_name(&entry),
-            visibility_label(&entry)
-        )?;
+        let name = display_name(&entry);
+        writeln!(out, "{name:?}, {}{marker}", visibility_label(&entry))?;
         writeln!(out, "  id       {}", entry.space.id())?;
         writeln!(out, "  records  {records} (versions: {versions})")?;
         for node in &entry.nodes {

@@ -10,8 +10,8 @@ use minca_record::json::{Object, Value};
 
 use super::args::SpaceSelector;
 use super::hints::{describe_notice, explain, print_notices, take_messages};
-use super::output::{Output, app_records, display_name, escape_control, print_json};
-use super::program::Advice;
+use super::output::{Output, app_records, display_name, print_json, print_line};
+use super::program::{Advice, MEMBER};
 use minca_client::{Client, ClientError, Event, Events, Space, SyncOutcome};
 
 /// `holdfast member sync`
@@ -115,13 +115,10 @@ fn print_outcome(client: &Client, outcome: &SyncOutcome, out: Output<'_>) -> Res
     let stats = match &outcome.result {
         Ok(stats) => stats,
         Err(error) => {
-            let host = outcome
-                .url
-                .as_ref()
-                .map(|url| format!(" with {}", escape_control(url)));
+            let host = outcome.url.as_ref().map(|url| format!(" with {url}"));
             let host = host.unwrap_or_default();
             let reason = explain(error);
-            return Ok(writeln!(out, "Sync of {name}{host} failed: {reason}")?);
+            return print_line(out, &format!("Sync of {name}{host} failed: {reason}"));
         }
     };
     writeln!(out, "Synced {name} with {}", stats.node)?;
@@ -257,76 +254,54 @@ async fn print_events(
                 prefix = format!("{}: ", space_name(client, space));
             }
         }
-        match event {
+        let line = match event {
             Event::Changed { space, .. } => {
                 // If the space has just been closed, another event says why.
                 let Ok((versions, records)) = counts(client, space) else {
                     continue;
                 };
                 let known = version_counts.insert(space, versions).unwrap_or_default();
-                if let new @ 1.. = versions.saturating_sub(known) {
-                    writeln!(
-                        out,
-                        "{prefix}New versions: {new} (total records: {records})"
-                    )?;
+                match versions.saturating_sub(known) {
+                    0 => continue,
+                    new => format!("New versions: {new} (total records: {records})"),
                 }
             }
             Event::Connected { url, .. } => {
-                let url = escape_control(&url);
-                writeln!(
-                    out,
-                    "{prefix}Connected. Waiting for changes from {url}; stop with Ctrl-C."
-                )?;
+                format!("Connected. Waiting for changes from {url}; stop with Ctrl-C.")
             }
             Event::Disconnected {
                 error, retry_in, ..
             } => {
                 writeln!(out, "{prefix}Not connected: {}", explain(&error))?;
-                writeln!(
-                    out,
-                    "{prefix}Reconnecting in {:.0} s",
-                    retry_in.as_secs_f64()
-                )?;
+                format!("Reconnecting in {:.0} s", retry_in.as_secs_f64())
             }
-            Event::Stalled {
-                url,
-                versions: 0,
-                files: 0,
-                ..
-            } => writeln!(
-                out,
-                "{prefix}The sync with {} makes no progress, so recent changes may not have arrived. It is retried.",
-                escape_control(&url)
-            )?,
             Event::Stalled {
                 url,
                 versions,
                 files,
                 ..
-            } => writeln!(
-                out,
-                "{prefix}The sync with {} is stalled (versions not stored: {versions}, files: {files}). {}.",
-                escape_control(&url),
-                Advice("It is retried; see `holdfast member host status`")
-            )?,
-            Event::Unresponsive { url, .. } => writeln!(
-                out,
-                "{prefix}Not connected: {} does not answer",
-                escape_control(&url)
-            )?,
-            Event::NoHost { .. } => writeln!(out, "{prefix}Not syncing: the space has no host")?,
+            } => match (versions, files) {
+                (0, 0) => format!(
+                    "The sync with {url} makes no progress, so recent changes may not have arrived. It is retried."
+                ),
+                _ => format!(
+                    "The sync with {url} is stalled (versions not stored: {versions}, files: {files}). It is retried; see `{MEMBER} host status`."
+                ),
+            },
+            Event::Unresponsive { url, .. } => format!("Not connected: {url} does not answer"),
+            Event::NoHost { .. } => "Not syncing: the space has no host".to_owned(),
             Event::Left { space, .. } => {
                 writeln!(out, "This account has left the space {space}")?;
                 version_counts.remove(&space);
                 ensure!(!version_counts.is_empty(), "no space is left to watch");
+                continue;
             }
             Event::Failed { error, .. } if version_counts.len() == 1 => bail!(explain(&error)),
-            Event::Failed { error, .. } => {
-                writeln!(out, "{prefix}Not syncing: {}", explain(&error))?
-            }
-            Event::Notice(notice) => writeln!(out, "{}", describe_notice(&notice))?,
-            _ => {}
-        }
+            Event::Failed { error, .. } => format!("Not syncing: {}", explain(&error)),
+            Event::Notice(notice) => describe_notice(&notice),
+            _ => continue,
+        };
+        print_line(out, &format!("{prefix}{line}"))?;
     }
     bail!("the sync stopped unexpectedly")
 }

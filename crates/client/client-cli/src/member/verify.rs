@@ -13,7 +13,7 @@ use units::{describe_size, plural};
 
 use super::args::SpaceSelector;
 use super::hints::print_notices;
-use super::output::{Output, escape_control, print_json};
+use super::output::{Output, print_json, print_line};
 use super::program::default_space;
 use super::sync::space_name;
 
@@ -137,17 +137,12 @@ fn print_places(client: &Client, reports: &[Report], out: Output<'_>) -> Result<
             .push(report);
     }
     for (place, reports) in places {
-        writeln!(
-            out,
-            "{}: {} ({})",
-            escape_control(&place),
-            status(&reports),
-            plural(reports.len(), "space")
-        )?;
+        let spaces = plural(reports.len(), "space");
+        print_line(out, &format!("{place}: {} ({spaces})", status(&reports)))?;
         for report in reports {
             let name = space_name(client, report.space);
             for finding in findings(report) {
-                writeln!(out, "  {name}: {}", escape_control(&finding))?;
+                print_line(out, &format!("  {name}: {finding}"))?;
             }
         }
     }

@@ -10,7 +10,7 @@ use crate::folder::entry::{SpaceEntry, is_same_node};
 use crate::local::{Claim, nodes_to_dial};
 use crate::replica::Replica;
 use crate::reports::Result;
-use crate::transfer::{PassAge, Visit, close_after_error};
+use crate::transfer::{PassAge, Visit, close_with};
 
 /// The files of one space that only one host has.
 #[derive(Debug)]
@@ -76,16 +76,10 @@ impl Hosts<'_> {
         visit.until_level().await?;
         let mut connection = visit.into_connection().await?;
         let absent = replica.read(|replica| replica.files().absent_files())?;
-        match connection
-            .missing_files(replica, &absent, self.parts.transfers.timeout())
-            .await
-        {
-            Ok(missing) => {
-                connection.close(replica).await;
-                Ok(missing.iter().map(|file| file.id).collect())
-            }
-            Err(error) => Err(close_after_error(connection, replica, error).await),
-        }
+        let timeout = self.parts.transfers.timeout();
+        let missing = connection.missing_files(replica, &absent, timeout).await;
+        let missing = close_with(connection, replica, missing).await?;
+        Ok(missing.iter().map(|file| file.id).collect())
     }
 }
 

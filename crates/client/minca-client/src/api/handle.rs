@@ -16,12 +16,14 @@ use crate::components::Components;
 use crate::driver::SyncState;
 use crate::folder::FolderError;
 use crate::identity::randomness::SystemRandomness;
-use crate::local::{SharedReplica, mirror_registry};
+use crate::local::{SharedReplica, mirror_registry, nodes_to_dial};
 use crate::replica::{Action, Edit, MaintenanceEvent, Record, Replica, Write, WriteError, access};
 use crate::reports::{ClientError, Notice, Result};
 use crate::space::Space;
-use crate::space_sync::{Reduced, SyncOutcome, explain_failure, needs_download};
+use crate::space_sync::{Reduced, SyncOutcome, explain_failure, maintain, needs_download};
 use crate::storage::files::{OpenError, SealedFile, chunks_for_range, content_length, seal_into};
+use crate::sync::{SyncStatus, TransferError};
+use crate::transfer::{PassAge, Visit, close_with};
 
 /// One space of a [`Client`](crate::Client). All handles of a space share one state, and keep the client open.
 ///
@@ -253,9 +255,73 @@ impl SpaceHandle {
         }
         let result = match self.parts.background.download(self.id, file).await {
             Some(result) => result,
-            None => Box::pin(self.parts.single.download_file(self.id, file)).await,
+            None => Box::pin(self.parts.single.download_file(self.id, file, None, |_| {})).await,
         };
         result.or_else(|error| Err(self.inspect(|replica| explain_failure(replica, file, error))?))
+    }
+
+    /// Returns the number of chunks that this device lacks for a byte range of a file.
+    ///
+    /// # Errors
+    /// [`ClientError::ReadFile`], or a local failure.
+    pub fn missing_chunks(&self, file: FileRef, content: &Range<u64>) -> Result<u64> {
+        self.replica()?.write(|replica| -> Result<u64, OpenError> {
+            let files = replica.sync_mut().files_mut();
+            let chunks = chunks_for_range(file.size, content);
+            chunks
+                .map(|index| Ok(u64::from(!files.has_chunk(&file.id, index)?)))
+                .sum()
+        })
+    }
+
+    /// Like [`download_file`](SpaceHandle::download_file) for a byte range, and asks each host once. `on_progress`
+    /// receives the number of chunks that the current connection has delivered.
+    ///
+    /// # Errors
+    /// The errors of `download_file`.
+    pub async fn download_range(
+        &self,
+        file: FileRef,
+        content: &Range<u64>,
+        on_progress: impl FnMut(usize),
+    ) -> Result<()> {
+        let chunks = Some(chunks_for_range(file.size, content));
+        let single = &self.parts.single;
+        Box::pin(single.download_file(self.id, file, chunks, on_progress)).await
+    }
+
+    /// Exchanges records with one of the space's [hosts](SpaceHandle::hosts), and waits until it has `file`. Unlike a
+    /// sync, this does not wait for other files. `on_progress` receives the number of chunks that the host has fetched.
+    ///
+    /// # Errors
+    /// A sync error, [`ClientError::Transfer`] if the file's record is deleted or withdrawn, or a local failure.
+    pub async fn upload_file(
+        &self,
+        file: FileRef,
+        host: &str,
+        mut on_progress: impl FnMut(usize),
+    ) -> Result<()> {
+        let spaces = &self.parts.spaces;
+        let transfers = &self.parts.transfers;
+        let mut replica = spaces.claim(&spaces.user_space(self.id)?).await?;
+        let mut visit = Visit::new(transfers, &replica, host, PassAge::Established);
+        visit.until(SyncStatus::has_all_versions).await?;
+        // An access change may have withdrawn the record, and the host then never fetches its file.
+        let maintained = replica.write(|replica| maintain(spaces, replica));
+        spaces.notify_all(maintained.err().map(Notice::Failed));
+        if !replica.read(|replica| replica.files().complete_files().contains(&file))? {
+            return visit.close(Err(TransferError::Unreferenced.into())).await;
+        }
+        // This sends the writes of the maintenance.
+        visit.until(SyncStatus::has_all_versions).await?;
+        let mut connection = visit.into_connection().await?;
+        let node = connection.node();
+        let report = |replica: &Replica| on_progress(replica.sync().chunks_served(&node, &file.id));
+        let files = [file];
+        let served =
+            connection.serve_until_stored(&mut replica, &files, transfers.timeout(), report);
+        let served = served.await;
+        close_with(connection, &mut replica, served).await
     }
 
     /// Returns a file's whole content in memory, and downloads the file first if necessary.
@@ -295,6 +361,15 @@ impl SpaceHandle {
             out.write_all(&buffer).map_err(OpenError::from)?;
         }
         Ok(())
+    }
+
+    /// Returns the node URLs of the hosts that the space syncs with.
+    ///
+    /// # Errors
+    /// A local failure.
+    pub fn hosts(&self) -> Result<Vec<String>> {
+        let entry = self.parts.spaces.user_space(self.id)?;
+        self.inspect(|replica| nodes_to_dial(&entry, replica))
     }
 
     /// Syncs the account's list of spaces, and then this space with each of its hosts.

@@ -204,6 +204,15 @@ impl Members<'_> {
             .change(|replica, now| replica.key_writer().change_key(now))
     }
 
+    /// Shares a private space's current key with the readers that lack it. Every sync does this.
+    ///
+    /// # Errors
+    /// The errors of [`SpaceHandle::write`].
+    pub fn share_key(self) -> Result<Vec<Version>> {
+        self.space
+            .change(|replica, now| replica.key_writer().share_key(now))
+    }
+
     async fn reduce(self, reduction: Reduction, options: ReduceOptions) -> Result<Reduced> {
         let target = reduction.account(self.parts.spaces.folder().account().did());
         let reduced = self

@@ -32,7 +32,7 @@ pub enum DisconnectReason {
 
 /// Backoff state for reconnecting to one host.
 #[derive(Debug)]
-pub(crate) struct ReconnectBackoff {
+pub struct ReconnectBackoff {
     delays: ExponentialBackoff,
 }
 
@@ -45,7 +45,7 @@ impl Default for ReconnectBackoff {
 
 impl ReconnectBackoff {
     /// Resets the delay. Call this once a connection has proven to work.
-    pub(crate) fn reset(&mut self) {
+    pub fn reset(&mut self) {
         *self = ReconnectBackoff::default();
     }
 
@@ -53,7 +53,7 @@ impl ReconnectBackoff {
     ///
     /// After close code `4003`, a client that has learned another key of the space may skip the
     /// delay.
-    pub(crate) fn next_delay(&mut self, reason: DisconnectReason) -> Duration {
+    pub fn next_delay(&mut self, reason: DisconnectReason) -> Duration {
         let delay = self.delays.next().unwrap_or_default();
         delay.max(min_delay(reason))
     }

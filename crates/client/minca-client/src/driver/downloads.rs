@@ -165,7 +165,7 @@ impl Request {
     /// Returns `None` while the request waits for a connection or a retry.
     fn advance(&mut self, session: &mut Session, replica: &mut Replica) -> Option<FetchState> {
         let connection = session.connection().filter(|_| self.failure.is_none())?;
-        match advance_fetch(connection, replica, self.file) {
+        match advance_fetch(connection, replica, self.file, None) {
             FetchState::Ended(Err(error)) if !error.is_local() => {
                 self.failure = Some(error);
                 let url = session.url().unwrap_or_default();

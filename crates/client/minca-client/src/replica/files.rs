@@ -3,33 +3,17 @@
 use std::io::{self, Read};
 use std::ops::Range;
 
-use clock::UnixTime;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::files::{FileId, FileRef, file_refs};
-use minca_record::json::{Object, Value};
-use minca_record::version::Version;
-use thiserror::Error;
 
-use super::{Edit, Replica, WriteError};
+use super::Replica;
 use crate::space::OpenedBody;
 use crate::storage::files::{
     FileError, OpenError, SealedFile, chunks_for_range, open_range, seal_into,
 };
 use crate::storage::local_store::DatabaseError;
 use crate::sync::{Effect, Event, TransferError};
-
-/// An error writing a record with a file.
-#[derive(Debug, Error)]
-#[non_exhaustive]
-pub enum WriteFileError {
-    /// The file could not be added.
-    #[error(transparent)]
-    File(#[from] FileError),
-    /// The record could not be written.
-    #[error(transparent)]
-    Write(#[from] WriteError),
-}
 
 impl Replica {
     /// Borrows the replica as [`Files`].
@@ -137,32 +121,6 @@ impl FileTransfers<'_> {
             content,
             &mut *self.replica.randomness,
         )
-    }
-
-    /// Creates a record with an attached file. The body has the fields `name` and `file`; the
-    /// latter contains the decryption key.
-    ///
-    /// # Errors
-    /// [`WriteFileError`]. Neither the record nor the file is kept.
-    pub fn write_file(
-        &mut self,
-        collection: &str,
-        name: &str,
-        content: &mut dyn Read,
-        now: UnixTime,
-    ) -> Result<(Version, SealedFile), WriteFileError> {
-        let file = self.add_file(content)?;
-        let body = Object::from([("name", Value::from(name)), ("file", file.to_body_json())]);
-        let edit = Edit::new().body(body).attach(file);
-        let write = edit.into_write(self.replica, collection, None);
-        match write.and_then(|write| self.replica.write(write, now)) {
-            Ok(version) => Ok((version, file)),
-            Err(error) => {
-                // If this fails, the file is removed when the space is next opened.
-                let _ = self.replica.sync.files_mut().remove(&file.reference.id);
-                Err(error.into())
-            }
-        }
     }
 
     /// Decrypts a byte range of a file into `out`. The chunks must be stored locally.

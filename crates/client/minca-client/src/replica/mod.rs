@@ -30,7 +30,7 @@ mod write;
 
 pub use edit::Edit;
 pub(crate) use edit::derived_key;
-pub use files::{FileTransfers, Files, WriteFileError};
+pub use files::{FileTransfers, Files};
 pub use history::LossCause;
 pub use keys::{KeyWriter, Keys};
 pub(crate) use maintenance::list_keys;

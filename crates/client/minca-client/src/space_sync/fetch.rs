@@ -1,5 +1,7 @@
 //! Downloads one attached file that the app has asked for (05 §16.6).
 
+use std::ops::Range;
+
 use minca_record::files::FileRef;
 
 use crate::connection::Connection;
@@ -17,16 +19,17 @@ pub(crate) enum FetchState {
     Ended(Result<(), TransferError>),
 }
 
-/// Asks the connected host for a file, unless that is under way or has just ended.
+/// Asks the connected host for a file or some of its `chunks`, unless that is under way or has just ended.
 pub(crate) fn advance_fetch(
     connection: &mut Connection,
     replica: &mut Replica,
     file: FileRef,
+    chunks: Option<Range<u32>>,
 ) -> FetchState {
     let node = connection.node();
     let mut result = connection.take_fetch_result(&file.id);
     if result.is_none() && !replica.sync().is_fetching(&node, &file.id) {
-        connection.queue_fetch(replica, file, None);
+        connection.queue_fetch(replica, file, chunks);
         result = connection.take_fetch_result(&file.id);
     }
     let sync = replica.sync();

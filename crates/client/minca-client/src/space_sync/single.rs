@@ -1,6 +1,7 @@
 //! [`SingleSync`], which runs a space's sync until each host has failed, or has exchanged what existed at the call.
 
 use std::collections::HashSet;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -138,8 +139,14 @@ impl SingleSync {
         Box::pin(self.visit(&mut self.start()?, replica, url, PassAge::Established)).await
     }
 
-    /// Asks each of the space's hosts for a file, until one delivers it.
-    pub(crate) async fn download_file(&self, space: ContentId, file: FileRef) -> Result<()> {
+    /// Asks each of the space's hosts for a file or some of its `chunks`, until one delivers them.
+    pub(crate) async fn download_file(
+        &self,
+        space: ContentId,
+        file: FileRef,
+        chunks: Option<Range<u32>>,
+        mut on_progress: impl FnMut(usize),
+    ) -> Result<()> {
         let replica = self
             .spaces
             .claim(&self.spaces.folder().space(space)?)
@@ -151,11 +158,12 @@ impl SingleSync {
         for url in self.nodes(&replica, &[])? {
             let mut visit = Visit::new(&self.transfers, &replica, &url, PassAge::Established);
             let fetched = visit.run(|session, replica| {
-                match session
-                    .connection()
-                    .map(|connection| advance_fetch(connection, replica, file))
-                {
-                    Some(FetchState::Ended(result)) => Ok(Step::Done(result?)),
+                let Some(connection) = session.connection() else {
+                    return Ok(Step::Wait(None));
+                };
+                on_progress(replica.sync().chunks_fetched(&connection.node(), &file.id));
+                match advance_fetch(connection, replica, file, chunks.clone()) {
+                    FetchState::Ended(result) => Ok(Step::Done(result?)),
                     // The sync state machine ends a stalled fetch itself.
                     _ => Ok(Step::Wait(None)),
                 }

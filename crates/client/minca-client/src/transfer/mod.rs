@@ -8,7 +8,7 @@ mod warnings;
 pub(crate) use session::HOSTING_TIMEOUT;
 pub use session::{Disconnection, Session, SessionEvent};
 pub(crate) use transfers::{
-    ROOM_CHECK_DELAY, Transfers, UploadProgress, close_after_error, fetch_access_history,
+    ROOM_CHECK_DELAY, Transfers, UploadProgress, close_with, fetch_access_history,
 };
 pub(crate) use visit::{PassAge, Step, Visit, timed_out};
 pub(crate) use warnings::{HostWarnings, offline_error};

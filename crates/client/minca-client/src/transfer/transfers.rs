@@ -181,20 +181,19 @@ impl UploadProgress<'_> {
     }
 }
 
-pub(crate) async fn close_after_error(
+/// Closes a connection after its last step, and returns that step's result.
+pub(crate) async fn close_with<T>(
     connection: Connection,
     replica: &mut dyn ReplicaAccess,
-    source: ConnectionError,
-) -> ClientError {
-    let unacknowledged = replica
-        .replica()
-        .sync()
-        .unacknowledged_count(&connection.node());
+    result: Result<T, ConnectionError>,
+) -> Result<T> {
+    let node = connection.node();
+    let unacknowledged = replica.replica().sync().unacknowledged_count(&node);
     connection.close(replica).await;
-    ClientError::Sync {
+    result.map_err(|source| ClientError::Sync {
         unacknowledged,
         source,
-    }
+    })
 }
 
 /// Downloads a space's access history into memory, on a new device of `account`. `timeout` defaults to 60 s.
@@ -218,9 +217,7 @@ pub(crate) async fn fetch_access_history(
     let mut connection =
         Box::pin(Connection::open(&url, &mut *replica, Options::default())).await?;
     let synced = connection.sync_until_level(&mut *replica, timeout.unwrap_or(DEFAULT_TIMEOUT));
-    if let Err(error) = synced.await {
-        return Err(close_after_error(connection, &mut *replica, error).await);
-    }
-    connection.close(&mut *replica).await;
+    let synced = synced.await;
+    close_with(connection, &mut *replica, synced).await?;
     Ok(replica)
 }

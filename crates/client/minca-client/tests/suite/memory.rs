@@ -14,6 +14,8 @@ use minca_client::files::content_length;
 use minca_client::{Account, Space, Visibility};
 use minca_record::json::{MAX_MESSAGE_DEPTH, from_slice};
 
+use crate::support::folders::write_file_record;
+
 const MEBIBYTE: u64 = 1024 * 1024;
 
 /// Returns the process's peak resident set size in bytes.
@@ -74,10 +76,7 @@ fn large_file_transfer_uses_bounded_memory() {
 
     let length = 48 * MEBIBYTE;
     let mut content = io::repeat(7).take(length);
-    let (_, file) = pair[0]
-        .files_mut()
-        .write_file("app.film", "film", &mut content, now)
-        .unwrap();
+    let (_, file) = write_file_record(&mut pair[0], "app.film", "film", &mut content, now);
     let hellos = [pair[0].on_connected(dids[1]), pair[1].on_connected(dids[0])];
     exchange(&mut pair, hellos);
     let wants = pair[1]

@@ -4,10 +4,10 @@ use anyhow::{Context, Result};
 use clap::Args;
 use minca_record::definition::{DEFINITION_KEY_PREFIX, parse_definition};
 
-use super::editor::{Action, SpaceEditor};
+use super::change::AccessChange;
 use crate::member::args::{CommonArgs, parse_body};
 use crate::member::output::Output;
-use minca_client::{MemberFolder, access};
+use minca_client::{Client, access};
 
 /// `holdfast member define`
 #[derive(Clone, Debug, Args)]
@@ -19,11 +19,7 @@ pub(crate) struct DefineCollectionArgs {
     common: CommonArgs,
 }
 
-pub(crate) fn define(
-    folder: &MemberFolder,
-    args: &DefineCollectionArgs,
-    out: Output<'_>,
-) -> Result<()> {
+pub(crate) fn define(client: &Client, args: &DefineCollectionArgs, out: Output<'_>) -> Result<()> {
     let body = parse_body(&args.definition)?;
     let name = body
         .as_object()
@@ -32,7 +28,6 @@ pub(crate) fn define(
     parse_definition(&format!("{DEFINITION_KEY_PREFIX}{name}"), &body)
         .context("invalid collection definition")?;
     let definition = body.into_object().unwrap_or_default();
-    let mut editor = SpaceEditor::open(folder, &args.common)?;
-    let action = Action::new("Defined", "defining", name);
-    editor.apply(&action, access::define_collection(definition), out)
+    let change = AccessChange::open(client, &args.common, ("Defined", "defining"), name)?;
+    change.write(access::define_collection(definition), out)
 }

@@ -6,7 +6,7 @@ use anyhow::{Result, ensure};
 use clap::{Args, Subcommand};
 use minca_record::json::Object;
 
-use super::editor::Action;
+use super::change::AccessChange;
 use super::reduction::ReduceArgs;
 use crate::member::args::CommonArgs;
 use crate::member::hints::print_notices;
@@ -69,8 +69,7 @@ async fn create(
     args: &CreateArgs,
     out: Output<'_>,
 ) -> Result<()> {
-    let space = args.common.selector.find(client.folder())?.space.id();
-    let handle = client.space(space)?;
+    let handle = args.common.selector.open(client)?;
     let lifetime = args.expires.unwrap_or(DEFAULT_LINK_LIFETIME);
     let invite = if args.link {
         Box::pin(handle.members().invite_link(role, lifetime)).await
@@ -110,18 +109,18 @@ async fn create(
 
 async fn close(client: &Client, args: &CloseArgs, out: Output<'_>) -> Result<()> {
     let reduce = &args.options;
-    let space = reduce.space(client)?;
+    let change = AccessChange::open(client, &reduce.common, ("Closed", "closing"), "the invite")?;
+    let space = change.space();
     let still_readable = Advice(if space.description()?.is_private() {
         "\nIts holders can still read the space until you run `holdfast member key change`."
     } else {
         ""
     });
-    let action = Action::new("Closed", "closing", "the invite");
     let closed = space
         .members()
         .close_invite(&args.invite, reduce.options())
         .await;
-    let (closing, reduced) = reduce.check(client, &action, closed, out)?;
+    let (closing, reduced) = change.check(closed, out)?;
     let (outcome, message) = match closing {
         Closing::Closed(key) => ("closed", format!("Closed the invite {key}{still_readable}")),
         Closing::AlreadyClosed => ("alreadyClosed", "The invite was already closed.".to_owned()),
@@ -138,7 +137,7 @@ async fn close(client: &Client, args: &CloseArgs, out: Output<'_>) -> Result<()>
     } else {
         writeln!(out, "{message}")?;
     }
-    reduce.report_upload(&space, &reduced, out)
+    reduce.report_upload(space, &reduced, out)
 }
 
 /// Parses the lifetime of a link, such as `12h`.

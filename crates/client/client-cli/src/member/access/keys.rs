@@ -2,14 +2,13 @@
 
 use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
-use clock::UnixTime;
 
-use super::editor::{Action, SpaceEditor};
+use super::change::AccessChange;
 use super::reduction::CutoffArgs;
 use super::warnings;
 use crate::member::args::{CommonArgs, parse_did};
-use crate::member::output::{Output, with_hint};
-use minca_client::{Client, MemberFolder};
+use crate::member::output::Output;
+use minca_client::Client;
 
 /// `holdfast member key`
 #[derive(Clone, Debug, Subcommand)]
@@ -37,37 +36,36 @@ pub(crate) struct RevokeArgs {
 
 pub(crate) async fn run(client: &Client, command: &KeyCommand, out: Output<'_>) -> Result<()> {
     match command {
-        KeyCommand::Change(args) => change(client.folder(), args, out),
-        KeyCommand::Share(args) => share(client.folder(), args, out),
+        KeyCommand::Change(args) => change(client, args, out),
+        KeyCommand::Share(args) => share(client, args, out),
         KeyCommand::Revoke(args) => revoke(client, args, out).await,
     }
 }
 
-fn change(folder: &MemberFolder, args: &CommonArgs, out: Output<'_>) -> Result<()> {
-    let mut editor = SpaceEditor::open(folder, args)?;
-    let action = Action::new("Changed", "changing", "the space's key");
-    let result = editor.replica.key_writer().change_key(UnixTime::now());
-    editor.report(&action, result, out)
+fn change(client: &Client, args: &CommonArgs, out: Output<'_>) -> Result<()> {
+    let change = AccessChange::open(client, args, ("Changed", "changing"), "the space's key")?;
+    let written = change.check(change.space().members().change_key(), out)?;
+    change.save(&written, out)
 }
 
-fn share(folder: &MemberFolder, args: &CommonArgs, out: Output<'_>) -> Result<()> {
-    let mut editor = SpaceEditor::open(folder, args)?;
-    let written = with_hint(editor.replica.key_writer().share_key(UnixTime::now()))?;
-    let message = match written.len() {
-        0 => "Every reader that has published a member key has the current key.".to_owned(),
-        count => format!("Shared the current key with {count} more readers"),
-    };
+fn share(client: &Client, args: &CommonArgs, out: Output<'_>) -> Result<()> {
+    let space = args.selector.open(client)?;
+    let written = space.members().share_key()?;
     if written.is_empty() && !args.json {
-        writeln!(out, "{message}")?;
-        return Ok(());
+        return Ok(writeln!(
+            out,
+            "Every reader that has published a member key has the current key."
+        )?);
     }
-    editor.print_written(&message, &written, out)
+    let object = format!("the current key with {} more readers", written.len());
+    AccessChange::open(client, args, ("Shared", "sharing"), object)?.save(&written, out)
 }
 
 async fn revoke(client: &Client, args: &RevokeArgs, out: Output<'_>) -> Result<()> {
     let key = parse_did(&args.key)?;
     let reduce = &args.options.reduce;
-    let space = reduce.space(client)?;
+    let mut change = AccessChange::open(client, &reduce.common, ("Revoked", "revoking"), key)?;
+    let space = change.space();
     let account = client.account().did();
     if let Some(owner) =
         space.inspect(|replica| warnings::foreign_key_owner(replica, &key, &account))?
@@ -82,25 +80,20 @@ async fn revoke(client: &Client, args: &RevokeArgs, out: Output<'_>) -> Result<(
         );
     }
     let is_own_key = key == client.folder().device().did();
-    let action = Action::new("Revoked", "revoking", key);
     let reduced = space
         .members()
         .revoke_key(&key, args.options.options())
         .await;
-    let reduced = reduce.check(client, &action, reduced, out)?;
+    let reduced = change.check(reduced, out)?;
     let warning = if is_own_key {
         Some("That was this device's key; the device now uses a new one".to_owned())
     } else {
         space.inspect(|replica| warnings::for_revocation(replica, &key, &account))?
     };
-    let state = space.inspect(|replica| replica.gatekeeper().history().current())?;
-    let invites = warnings::for_open_invites(&state, "The lost device can admit a new member")
-        .filter(|_| !is_own_key);
-    reduce.report(
-        &space,
-        &action,
-        &reduced,
-        warning.into_iter().chain(invites).collect(),
-        out,
-    )
+    change.warn(warning);
+    if !is_own_key {
+        let risk = "The lost device can admit a new member";
+        change.warn(warnings::for_open_invites(&change.state()?, risk));
+    }
+    reduce.report(&change, &reduced, out)
 }

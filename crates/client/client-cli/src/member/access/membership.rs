@@ -2,17 +2,15 @@
 
 use anyhow::{Result, ensure};
 use clap::Args;
-use clock::UnixTime;
-use minca_access::history::State;
 use minca_record::json::Object;
 
-use super::editor::{Action, SpaceEditor};
+use super::change::AccessChange;
 use super::reduction::{CutoffArgs, ReduceArgs, print_overridden};
 use super::warnings;
 use crate::member::args::{CommonArgs, parse_account, parse_space_id};
 use crate::member::hints::print_notices;
-use crate::member::output::{Output, display_name, escape_control, print_json};
-use minca_client::{Client, MemberFolder, SpaceHandle, access};
+use crate::member::output::{Output, display_name, print_json, print_line};
+use minca_client::{Client, access};
 
 /// `holdfast member remove`
 #[derive(Clone, Debug, Args)]
@@ -60,15 +58,11 @@ pub(crate) async fn remove(client: &Client, args: &RemoveArgs, out: Output<'_>) 
         "cannot remove your own account: use `holdfast member leave`"
     );
     let reduce = &args.options.reduce;
-    let space = reduce.space(client)?;
-    let action = Action::new("Removed", "removing", account);
-    let removed = space
-        .members()
-        .remove(&account, args.options.options())
-        .await;
-    let removed = reduce.check(client, &action, removed, out)?;
-    let warnings = warnings::for_removal(&current_state(&space)?, &removed.written);
-    reduce.report(&space, &action, &removed, warnings, out)
+    let mut change = AccessChange::open(client, &reduce.common, ("Removed", "removing"), account)?;
+    let members = change.space().members();
+    let removed = change.check(members.remove(&account, args.options.options()).await, out)?;
+    change.warn(warnings::for_removal(&change.state()?, &removed.written));
+    reduce.report(&change, &removed, out)
 }
 
 pub(crate) async fn leave(client: &Client, args: &LeaveArgs, out: Output<'_>) -> Result<()> {
@@ -90,30 +84,27 @@ pub(crate) async fn leave(client: &Client, args: &LeaveArgs, out: Output<'_>) ->
         let warning = format!(
             "Warning: the departure has not reached {url} ({cause}). Ask another member to remove this account."
         );
-        writeln!(out, "{}", escape_control(&warning))?;
+        print_line(out, &warning)?;
     }
     Ok(())
 }
 
 pub(crate) async fn step_down(client: &Client, args: &ReduceArgs, out: Output<'_>) -> Result<()> {
-    let space = args.space(client)?;
-    let action = Action::new("Stepped down", "stepping down", "as a founder");
-    let reduced = space.members().step_down(args.options()).await;
-    let reduced = args.check(client, &action, reduced, out)?;
-    let warnings = warnings::for_step_down(&current_state(&space)?);
-    args.report(&space, &action, &reduced, warnings, out)
+    let verb = ("Stepped down", "stepping down");
+    let mut change = AccessChange::open(client, &args.common, verb, "as a founder")?;
+    let members = change.space().members();
+    let reduced = change.check(members.step_down(args.options()).await, out)?;
+    change.warn(warnings::for_step_down(&change.state()?));
+    args.report(&change, &reduced, out)
 }
 
-fn current_state(space: &SpaceHandle) -> Result<State> {
-    Ok(space.inspect(|replica| replica.gatekeeper().history().current())?)
-}
-
-pub(crate) fn succeed(folder: &MemberFolder, args: &SucceedArgs, out: Output<'_>) -> Result<()> {
-    let mut editor = SpaceEditor::open(folder, &args.common)?;
+pub(crate) fn succeed(client: &Client, args: &SucceedArgs, out: Output<'_>) -> Result<()> {
     let successor = parse_space_id(&args.successor)?;
-    let space = editor.entry.space.id();
+    let object = format!("{successor} as successor");
+    let change = AccessChange::open(client, &args.common, ("Named", "naming"), object)?;
+    let space = change.space().id();
     ensure!(successor != space, "a space cannot be its own successor");
-    let known = folder.spaces()?;
+    let known = client.folder().spaces()?;
     if let Some(known) = known.iter().find(|entry| entry.space.id() == successor) {
         ensure!(
             known.space.constitution().succeeds() == Some(space),
@@ -121,15 +112,14 @@ pub(crate) fn succeed(folder: &MemberFolder, args: &SucceedArgs, out: Output<'_>
              `holdfast member found <name> --succeeds {space}`"
         );
     }
-    let action = Action::new("Named", "naming", format!("{successor} as successor"));
-    editor.apply(&action, access::succeed(successor), out)
+    change.write(access::succeed(successor), out)
 }
 
-pub(crate) fn profile(folder: &MemberFolder, args: &ProfileArgs, out: Output<'_>) -> Result<()> {
+pub(crate) fn profile(client: &Client, args: &ProfileArgs, out: Output<'_>) -> Result<()> {
     let name = args.name.trim();
     ensure!(!name.is_empty(), "the name cannot be empty");
-    let mut editor = SpaceEditor::open(folder, &args.common)?;
-    let result = editor.replica.set_profile(name, UnixTime::now());
-    let action = Action::new("Set", "setting", format!("this account's name to {name}"));
-    editor.report(&action, result.map(|version| vec![version]), out)
+    let object = format!("this account's name to {name}");
+    let change = AccessChange::open(client, &args.common, ("Set", "setting"), object)?;
+    let written = change.check(change.space().members().set_profile(name), out)?;
+    change.save(&[written], out)
 }

@@ -1,10 +1,9 @@
 //! Commands that show or change a space's access history (part 03).
 //!
-//! A command builds a change with [`minca_client::access`] and writes it through
-//! [`editor::SpaceEditor`]. A change that takes access away is a call of [`minca_client::Members`] instead.
+//! A command makes its change through a [`minca_client::SpaceHandle`], and prints it with [`change::AccessChange`].
 
+mod change;
 pub(super) mod collections;
-mod editor;
 pub(super) mod invites;
 pub(super) mod keys;
 pub(super) mod membership;

@@ -1,13 +1,13 @@
 //! The options and the output of every command that takes access away.
 
-use anyhow::{Result, anyhow, ensure};
+use anyhow::{Result, ensure};
 use clap::Args;
-use minca_client::{Client, ClientError, Obstacle, ReduceOptions, Reduced, SpaceHandle};
+use minca_client::{Obstacle, ReduceOptions, Reduced, SpaceHandle};
 
-use super::editor::{Action, print_key_change, print_versions};
+use super::change::AccessChange;
 use crate::member::args::CommonArgs;
-use crate::member::hints::{explain, print_notices};
-use crate::member::output::{NOT_IN_FOLDER, Output, SAVED_LOCALLY, escape_control};
+use crate::member::hints::explain;
+use crate::member::output::{Output, SAVED_LOCALLY, print_line, save_to_folder};
 use crate::member::program::Advice;
 
 /// The options of a command that takes access away.
@@ -53,41 +53,15 @@ impl ReduceArgs {
         }
     }
 
-    pub(super) fn space(&self, client: &Client) -> Result<SpaceHandle> {
-        let entry = self.common.selector.find(client.folder())?;
-        Ok(client.space(entry.space.id())?)
-    }
-
-    /// Prints the notices of a library call, and adds the action to its error.
-    pub(super) fn check<T>(
-        &self,
-        client: &Client,
-        action: &Action,
-        result: Result<T, ClientError>,
-        out: Output<'_>,
-    ) -> Result<T> {
-        print_notices(client, self.common.json, out)?;
-        match result {
-            Err(ClientError::Write(error)) => action.add_context(Err(error)),
-            result => Ok(result?),
-        }
-    }
-
-    /// Prints the change, where it has arrived, and `warnings`.
+    /// Prints the change, and where it has arrived.
     pub(super) fn report(
         &self,
-        space: &SpaceHandle,
-        action: &Action,
+        change: &AccessChange<'_>,
         reduced: &Reduced,
-        warnings: Vec<String>,
         out: Output<'_>,
     ) -> Result<()> {
-        print_versions(&action.describe(), &reduced.written, self.common.json, out)?;
-        if !self.common.json {
-            space
-                .inspect(|replica| print_key_change(replica, &reduced.written, &warnings, out))??;
-        }
-        self.report_upload(space, reduced, out)
+        change.print(&reduced.written, false, out)?;
+        self.report_upload(change.space(), reduced, out)
     }
 
     /// Prints which hosts have the change. Fails if none has it, unless the user has accepted that.
@@ -101,19 +75,16 @@ impl ReduceArgs {
         let out: Output<'_> = if self.common.json { &mut stderr } else { out };
         print_overridden(&reduced.overridden, out)?;
         for url in &reduced.confirmed_by {
-            writeln!(out, "Confirmed by {}", escape_control(url))?;
+            print_line(out, &format!("Confirmed by {url}"))?;
         }
         for (url, cause) in &reduced.unconfirmed_by {
-            let url = escape_control(url);
-            writeln!(
+            let cause = explain(cause);
+            print_line(
                 out,
-                "Warning: the change has not reached {url}: {}",
-                explain(cause)
+                &format!("Warning: the change has not reached {url}: {cause}"),
             )?;
         }
-        space
-            .sync_folder()
-            .map_err(|error| anyhow!(error).context(NOT_IN_FOLDER))?;
+        save_to_folder(space)?;
         if reduced.written.is_empty() {
             return Ok(());
         }
@@ -134,7 +105,7 @@ impl ReduceArgs {
 /// Prints a warning for each obstacle that `--force` has overridden.
 pub(super) fn print_overridden(obstacles: &[Obstacle], out: Output<'_>) -> Result<()> {
     for obstacle in obstacles {
-        writeln!(out, "Warning: {}.", escape_control(&obstacle.to_string()))?;
+        print_line(out, &format!("Warning: {obstacle}."))?;
     }
     Ok(())
 }

@@ -5,10 +5,10 @@ use clap::Args;
 use minca_access::check_relays;
 use minca_record::json::Text;
 
-use super::editor::{Action, SpaceEditor};
+use super::change::AccessChange;
 use crate::member::args::{CommonArgs, parse_did};
 use crate::member::output::Output;
-use minca_client::{MemberFolder, access};
+use minca_client::{Client, access};
 
 /// `holdfast member relays`
 #[derive(Clone, Debug, Args)]
@@ -40,28 +40,27 @@ pub(crate) struct KeepersArgs {
     common: CommonArgs,
 }
 
-pub(crate) fn relays(folder: &MemberFolder, args: &RelaysArgs, out: Output<'_>) -> Result<()> {
+pub(crate) fn relays(client: &Client, args: &RelaysArgs, out: Output<'_>) -> Result<()> {
     let texts: Vec<Text> = args.relay.iter().map(|url| url.as_str().into()).collect();
     for (url, text) in args.relay.iter().zip(&texts) {
         check_relays(std::slice::from_ref(text))
             .with_context(|| format!("cannot use the relay {url:?}"))?;
     }
     check_relays(&texts).context("invalid relay list")?;
-    let mut editor = SpaceEditor::open(folder, &args.common)?;
     let urls: Vec<&str> = args.relay.iter().map(String::as_str).collect();
-    let action = Action::new("Set", "setting", format!("{} relays", urls.len()));
-    editor.apply(&action, access::relays(&urls), out)
+    let object = format!("{} relays", urls.len());
+    let change = AccessChange::open(client, &args.common, ("Set", "setting"), object)?;
+    change.write(access::relays(&urls), out)
 }
 
-pub(crate) fn keepers(folder: &MemberFolder, args: &KeepersArgs, out: Output<'_>) -> Result<()> {
-    let mut editor = SpaceEditor::open(folder, &args.common)?;
+pub(crate) fn keepers(client: &Client, args: &KeepersArgs, out: Output<'_>) -> Result<()> {
     let mut keepers = Vec::with_capacity(args.keeper.len());
     for arg in &args.keeper {
         let (node, name) = arg.split_once('=').unwrap_or((arg, ""));
         parse_did(node)?;
         keepers.push((node, name));
     }
-    let action = Action::new("Set", "setting", format!("{} keepers", keepers.len()));
-    let write = access::keepers(&keepers, args.copies.map(u64::from));
-    editor.apply(&action, write, out)
+    let object = format!("{} keepers", keepers.len());
+    let change = AccessChange::open(client, &args.common, ("Set", "setting"), object)?;
+    change.write(access::keepers(&keepers, args.copies.map(u64::from)), out)
 }

@@ -7,12 +7,12 @@ use minca_record::constitution::is_role_name;
 use minca_record::json::{MAX_MESSAGE_DEPTH, from_slice};
 use minca_record::policy::Policy;
 
-use super::editor::{Action, SpaceEditor};
+use super::change::AccessChange;
 use super::reduction::{CutoffArgs, ReduceArgs};
 use super::warnings;
 use crate::member::args::{CommonArgs, parse_account};
 use crate::member::output::Output;
-use minca_client::{Client, Grant, MemberFolder, Role, SystemRandomness, access};
+use minca_client::{Client, Grant, Role, access};
 
 /// `holdfast member role`
 #[derive(Clone, Debug, Subcommand)]
@@ -78,16 +78,15 @@ pub(crate) struct LeaveRoleArgs {
 }
 
 pub(crate) async fn run(client: &Client, command: &RoleCommand, out: Output<'_>) -> Result<()> {
-    let folder = client.folder();
     match command {
-        RoleCommand::Define(args) => define(folder, args, out),
-        RoleCommand::Assign(args) => assign(folder, args, out),
+        RoleCommand::Define(args) => define(client, args, out),
+        RoleCommand::Assign(args) => assign(client, args, out),
         RoleCommand::Unassign(args) => unassign(client, args, out).await,
         RoleCommand::Leave(args) => leave(client, args, out).await,
     }
 }
 
-fn define(folder: &MemberFolder, args: &DefineArgs, out: Output<'_>) -> Result<()> {
+fn define(client: &Client, args: &DefineArgs, out: Output<'_>) -> Result<()> {
     for name in args.nest.iter().chain([&args.name]) {
         ensure!(
             is_role_name(name),
@@ -99,7 +98,6 @@ fn define(folder: &MemberFolder, args: &DefineArgs, out: Output<'_>) -> Result<(
         "the role {} cannot be nested in itself",
         args.name
     );
-    let mut editor = SpaceEditor::open(folder, &args.common)?;
     let grants = args.grant.iter().map(|input| parse_grant(input));
     let role = Role {
         name: args.name.clone(),
@@ -107,74 +105,59 @@ fn define(folder: &MemberFolder, args: &DefineArgs, out: Output<'_>) -> Result<(
         grants: grants.collect::<Result<_>>()?,
         nests: args.nest.clone(),
     };
-    let state = editor.state();
-    editor.warn(warnings::for_role_definition(&state, &role));
-    let space = editor.entry.space.id();
-    let issuer = folder.account().did();
-    let write = access::define_role(space, &issuer, &role, &mut SystemRandomness)?;
-    let action = Action::new("Defined", "defining", format!("the role {}", args.name));
-    editor.apply(&action, write, out)
+    let object = format!("the role {}", role.name);
+    let mut change = AccessChange::open(client, &args.common, ("Defined", "defining"), object)?;
+    change.warn(warnings::for_role_definition(&change.state()?, &role));
+    let written = change.check(change.space().members().define_role(&role), out)?;
+    change.save(&[written], out)
 }
 
 /// Parses `/command` or `/command=policy`.
 fn parse_grant(input: &str) -> Result<Grant> {
-    let (command, policy) = match input.split_once('=') {
-        None => (input, Vec::new()),
-        Some((command, policy)) => {
-            let policy = from_slice(policy.as_bytes(), MAX_MESSAGE_DEPTH);
-            let policy = policy.with_context(|| format!("invalid policy in {input:?}"))?;
-            Policy::from_json(&policy).with_context(|| format!("invalid policy in {input:?}"))?;
-            (command, policy.as_array().unwrap_or_default().to_vec())
-        }
-    };
+    let (command, policy) = input.split_once('=').unwrap_or((input, "[]"));
+    let context = || format!("invalid policy in {input:?}");
+    let policy = from_slice(policy.as_bytes(), MAX_MESSAGE_DEPTH).with_context(context)?;
+    Policy::from_json(&policy).with_context(context)?;
     ensure!(
         is_command(&command.into()),
         "expected a command such as /record/write in {input:?}"
     );
-    let command = command.to_owned();
-    Ok(Grant { command, policy })
+    Ok(Grant {
+        command: command.to_owned(),
+        policy: policy.as_array().unwrap_or_default().to_vec(),
+    })
 }
 
-fn assign(folder: &MemberFolder, args: &AssignArgs, out: Output<'_>) -> Result<()> {
-    let mut editor = SpaceEditor::open(folder, &args.common)?;
-    let account = parse_account(folder, &args.account)?;
-    let state = editor.state();
-    editor.warn(warnings::for_assignment(&state, &account, &args.role));
-    let write = access::assign(&account.to_string(), &args.role);
-    let action = Action::new(
-        "Assigned",
-        "assigning",
-        format!("{} to {account}", args.role),
-    );
-    editor.apply(&action, write, out)
+fn assign(client: &Client, args: &AssignArgs, out: Output<'_>) -> Result<()> {
+    let account = parse_account(client.folder(), &args.account)?;
+    let object = format!("{} to {account}", args.role);
+    let mut change = AccessChange::open(client, &args.common, ("Assigned", "assigning"), object)?;
+    let state = change.state()?;
+    change.warn(warnings::for_assignment(&state, &account, &args.role));
+    change.write(access::assign(&account.to_string(), &args.role), out)
 }
 
 async fn unassign(client: &Client, args: &UnassignArgs, out: Output<'_>) -> Result<()> {
     let account = parse_account(client.folder(), &args.account)?;
     let reduce = &args.options.reduce;
-    let space = reduce.space(client)?;
-    let action = Action::new(
-        "Unassigned",
-        "unassigning",
-        format!("{} from {account}", args.role),
-    );
-    let members = space.members();
-    let reduced = members
-        .unassign(&account, &args.role, args.options.options())
-        .await;
-    let reduced = reduce.check(client, &action, reduced, out)?;
-    reduce.report(&space, &action, &reduced, Vec::new(), out)
+    let object = format!("{} from {account}", args.role);
+    let change = AccessChange::open(
+        client,
+        &reduce.common,
+        ("Unassigned", "unassigning"),
+        object,
+    )?;
+    let members = change.space().members();
+    let reduced = members.unassign(&account, &args.role, args.options.options());
+    reduce.report(&change, &change.check(reduced.await, out)?, out)
 }
 
 async fn leave(client: &Client, args: &LeaveRoleArgs, out: Output<'_>) -> Result<()> {
-    let reduce = &args.options;
-    let space = reduce.space(client)?;
-    let action = Action::new("Left", "leaving", format!("the role {}", args.role));
     let account = client.account().did();
-    let reduced = space
-        .members()
-        .unassign(&account, &args.role, reduce.options())
-        .await;
-    let reduced = reduce.check(client, &action, reduced, out)?;
-    reduce.report(&space, &action, &reduced, Vec::new(), out)
+    let reduce = &args.options;
+    let object = format!("the role {}", args.role);
+    let change = AccessChange::open(client, &reduce.common, ("Left", "leaving"), object)?;
+    let members = change.space().members();
+    let reduced = members.unassign(&account, &args.role, reduce.options());
+    reduce.report(&change, &change.check(reduced.await, out)?, out)
 }

@@ -1,22 +1,23 @@
 //! `holdfast member access`: prints a space's members, roles, invites and keys from the local
 //! access history.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use anyhow::Result;
-use minca_access::history::{RoleState, State};
+use minca_access::history::State;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::json::{Object, Text, Value};
 
 use crate::member::args::{CommonArgs, inspect};
-use crate::member::output::{
-    Output, display_name, escape_control, print_json, visibility_label, warn_if_key_due,
-};
+use crate::member::output::{Output, describe_space, print_json, print_line, warn_if_key_due};
 use crate::member::program::working_state;
 use minca_client::MemberFolder;
 use minca_client::advanced::folder::entry::SpaceEntry;
 use minca_client::advanced::replica::Replica;
+
+/// The sections that are printed even if they are empty.
+const ALWAYS_SHOWN: [&str; 4] = ["Members", "Roles", "Invites", "Heads"];
 
 pub(crate) fn show(folder: &MemberFolder, args: &CommonArgs, out: Output<'_>) -> Result<()> {
     let entry = args.selector.find(folder)?;
@@ -47,25 +48,39 @@ fn print_access(
         }
         return print_json(out, &json);
     }
-    writeln!(
-        out,
-        "{:?}, a {} space",
-        display_name(entry),
-        visibility_label(entry)
-    )?;
+    writeln!(out, "{}", describe_space(entry))?;
     writeln!(out, "  id       {}", entry.space.id())?;
-    print_members(replica, out)?;
-    print_roles(&state, out)?;
-    print_invites(&state, out)?;
-    print_space_keys(&state, replica, out)?;
-    print_signing_keys(replica, working_key, out)?;
-    print_network(&state, out)?;
-    print_successors(&state, replica, &known_spaces, out)?;
-    print_revocations_and_forks(replica, out)?;
     let heads = replica.gatekeeper().history().heads();
-    print_heading(out, "Heads", heads.is_empty())?;
-    for head in heads {
-        writeln!(out, "  {head}")?;
+    let relays = state.relays.iter().map(text);
+    let keepers = match state.copies {
+        None => "Keepers".to_owned(),
+        Some(copies) => format!("Keepers (copies: {copies})"),
+    };
+    let sections = [
+        ("Members", members(replica)),
+        ("Roles", roles(&state)),
+        ("Invites", invites(&state)),
+        ("Keys", space_keys(&state, replica)),
+        (
+            "Signing keys of this account",
+            marked_signing_keys(replica, working_key),
+        ),
+        ("Relays", relays.map(str::to_owned).collect()),
+        (&keepers, keeper_lines(&state)),
+        ("Successors", successors(&state, replica, &known_spaces)),
+        ("Revoked keys", revoked_keys(replica)),
+        ("Forked lines", forks(replica)),
+        ("Heads", heads.iter().map(ContentId::to_string).collect()),
+    ];
+    for (heading, lines) in sections {
+        if !lines.is_empty() {
+            writeln!(out, "{heading}")?;
+        } else if ALWAYS_SHOWN.contains(&heading) {
+            writeln!(out, "{heading}: none")?;
+        }
+        for line in lines {
+            print_line(out, &format!("  {line}"))?;
+        }
     }
     warn_if_key_due(replica, out)
 }
@@ -75,18 +90,18 @@ fn print_access(
 /// account, its device key, and every key known to sign for the account.
 fn to_json(replica: &Replica, state: &State, known_spaces: &[SpaceEntry]) -> Object {
     let mut json = state.to_json();
-    json.insert("names", names(replica).into_iter().collect::<Object>());
+    let profiles = replica.profiles().into_iter();
+    let names = profiles.map(|(account, profile)| (account.to_string(), profile.name));
+    json.insert("names", names.collect::<Object>());
     let successors = state.successors.keys();
     let successors = successors.map(|id| (id.clone(), successor_status(replica, id, known_spaces)));
     json.insert("successorStatus", successors.collect::<Object>());
     let members = replica.roster().members().into_iter();
     let members = members.map(|member| (member.account.to_string(), Value::array(member.roles)));
-    let members: Object = members.collect();
-    json.insert("members", members);
+    json.insert("members", members.collect::<Object>());
     json.insert("account", replica.device().account().did().to_string());
     json.insert("device", replica.device().did().to_string());
-    let devices = signing_keys(replica).into_iter().map(Value::from);
-    json.insert("devices", devices.collect::<Vec<Value>>());
+    json.insert("devices", Value::array(signing_keys(replica)));
     json.insert("space", replica.space().id().to_string());
     let mut history = replica.gatekeeper().history();
     json.insert("heads", ids_to_json(&history.heads()));
@@ -124,102 +139,70 @@ fn ids_to_json(ids: &[ContentId]) -> Vec<Value> {
     ids.iter().map(|id| id.to_string().into()).collect()
 }
 
-/// Maps each account with a profile to its name.
-fn names(replica: &Replica) -> BTreeMap<Text, String> {
-    let profiles = replica.profiles().into_iter();
-    let names = profiles.map(|(account, profile)| (account.to_string().into(), profile.name));
-    names.collect()
-}
-
-fn print_members(replica: &Replica, out: Output<'_>) -> Result<()> {
+fn members(replica: &Replica) -> Vec<String> {
     let own_account = replica.device().account().did();
-    let members = replica.roster().members();
-    print_heading(out, "Members", members.is_empty())?;
-    for member in members {
-        let founder = member.is_founder.then(|| "founder".to_owned());
-        let roles = founder
-            .into_iter()
-            .chain(member.roles.iter().map(String::as_str).map(display_role));
-        let roles = roles.collect::<Vec<_>>().join(", ");
+    let mut lines = Vec::new();
+    for member in replica.roster().members() {
+        let founder = member.is_founder.then_some("founder");
+        let roles = member.roles.iter().map(|role| match role.as_str() {
+            // This role does not make its holder a founder.
+            "founder" => "founder (role name only)",
+            role => role,
+        });
+        let roles: Vec<&str> = founder.into_iter().chain(roles).collect();
+        let roles = roles.join(", ");
         let is_own = member.account == own_account;
         let marker = if is_own { " (this member)" } else { "" };
         // Quoted and escaped, so that a name cannot imitate the rest of the output.
         let name = member.name.map(|name| format!("  {name:?}"));
         let name = name.unwrap_or_default();
-        writeln!(out, "  {}  {roles}{marker}{name}", member.account)?;
+        lines.push(format!("{}  {roles}{marker}{name}", member.account));
     }
-    Ok(())
+    lines
 }
 
-fn print_roles(state: &State, out: Output<'_>) -> Result<()> {
-    print_heading(out, "Roles", state.roles.is_empty())?;
+fn roles(state: &State) -> Vec<String> {
+    let mut lines = Vec::new();
     for (role, definitions) in &state.roles {
-        let conflict_note = match definitions.len() {
-            1 => String::new(),
-            count => {
-                format!(" ({count} conflicting definitions; only permissions common to all apply)")
-            }
-        };
-        writeln!(out, "  {}{conflict_note}", display_text(role))?;
+        let role = text(role);
+        lines.push(match definitions.len() {
+            1 => role.to_owned(),
+            count => format!(
+                "{role} ({count} conflicting definitions; only permissions common to all apply)"
+            ),
+        });
         for definition in definitions {
-            print_role_definition(definition, out)?;
+            if let Some(title) = &definition.title {
+                lines.push(format!("  {:?}", text(title)));
+            }
+            for grant in &definition.grants {
+                // The canonical form of a grant is always UTF-8.
+                lines.push(format!("  {}", String::from_utf8_lossy(&grant.canonical)));
+            }
+            for nested in &definition.nests {
+                lines.push(format!("  includes the permissions of {nested}"));
+            }
+            lines.extend(definition.by.iter().map(|by| format!("  defined by {by}")));
         }
     }
-    Ok(())
+    lines
 }
 
-fn print_role_definition(definition: &RoleState, out: Output<'_>) -> Result<()> {
-    if let Some(title) = &definition.title {
-        writeln!(out, "    {:?}", display_text(title))?;
-    }
-    for grant in &definition.grants {
-        // The canonical form of a grant is always UTF-8.
-        writeln!(
-            out,
-            "    {}",
-            escape_control(&String::from_utf8_lossy(&grant.canonical))
-        )?;
-    }
-    for nested in &definition.nests {
-        writeln!(
-            out,
-            "    includes the permissions of {}",
-            escape_control(nested)
-        )?;
-    }
-    if let Some(by) = &definition.by {
-        writeln!(out, "    defined by {by}")?;
-    }
-    Ok(())
-}
-
-fn print_invites(state: &State, out: Output<'_>) -> Result<()> {
-    print_heading(out, "Invites", state.invites.is_empty())?;
-    for (key, invite) in &state.invites {
+fn invites(state: &State) -> Vec<String> {
+    let lines = state.invites.iter().map(|(key, invite)| {
         let status = if invite.open { "open" } else { "closed" };
-        writeln!(
-            out,
-            "  {}  {}, {status}",
-            display_text(key),
-            display_text(&invite.role)
-        )?;
-    }
-    Ok(())
+        format!("{}  {}, {status}", text(key), text(&invite.role))
+    });
+    lines.collect()
 }
 
-fn print_space_keys(state: &State, replica: &Replica, out: Output<'_>) -> Result<()> {
-    if state.keys.is_empty() {
-        return Ok(());
-    }
-    print_heading(out, "Keys", false)?;
+fn space_keys(state: &State, replica: &Replica) -> Vec<String> {
     let malformed = replica.keys().malformed_key_changes();
-    for (index, key) in state.keys.iter().enumerate() {
-        let key_id = key.key_id.as_str();
-        let local_key = key_id.and_then(|key_id| replica.space().key_by_id(key_id));
-        let location = if local_key.is_some() {
-            "on this device"
-        } else {
-            "not on this device"
+    let lines = state.keys.iter().enumerate().map(|(index, key)| {
+        let key_id = text(&key.key_id);
+        let location = match replica.space().key_by_id(key_id) {
+            Some(_) => "on this device",
+            None => "not on this device",
         };
         let is_last = index + 1 == state.keys.len();
         let current = if is_last { ", current" } else { "" };
@@ -228,13 +211,9 @@ fn print_space_keys(state: &State, replica: &Replica, out: Output<'_>) -> Result
         } else {
             ""
         };
-        writeln!(
-            out,
-            "  {}  {location}{current}{malformed}",
-            display_text(&key.key_id)
-        )?;
-    }
-    Ok(())
+        format!("{key_id}  {location}{current}{malformed}")
+    });
+    lines.collect()
 }
 
 /// Returns this device's key and every key that signed a stored version for this account. These are
@@ -248,47 +227,27 @@ fn signing_keys(replica: &Replica) -> BTreeSet<String> {
 }
 
 /// `working_key` is the key with which the current hub working directory signs its changes.
-fn print_signing_keys(replica: &Replica, working_key: Option<Did>, out: Output<'_>) -> Result<()> {
-    print_heading(out, "Signing keys of this account", false)?;
+fn marked_signing_keys(replica: &Replica, working_key: Option<Did>) -> Vec<String> {
     let device = replica.device().did().to_string();
     let working_key = working_key.map(|key| key.to_string());
     let mut keys = signing_keys(replica);
     keys.extend(working_key.clone());
-    for key in keys {
+    let lines = keys.iter().map(|key| {
         let marker = match &working_key {
-            Some(working_key) if key == *working_key => "  (this working directory)",
-            Some(_) if key == device => "  (`hub member` commands on this device)",
-            None if key == device => "  (this device)",
+            Some(working_key) if key == working_key => "  (this working directory)",
+            Some(_) if *key == device => "  (`hub member` commands on this device)",
+            None if *key == device => "  (this device)",
             _ => "",
         };
-        writeln!(out, "  {key}{marker}")?;
-    }
-    Ok(())
+        format!("{key}{marker}")
+    });
+    lines.collect()
 }
 
-fn print_network(state: &State, out: Output<'_>) -> Result<()> {
-    if !state.relays.is_empty() {
-        print_heading(out, "Relays", false)?;
-        for relay in &state.relays {
-            writeln!(out, "  {}", display_text(relay))?;
-        }
-    }
-    if !state.keepers.is_empty() {
-        let copies = match state.copies {
-            None => String::new(),
-            Some(copies) => format!(" (copies: {copies})"),
-        };
-        print_heading(out, &format!("Keepers{copies}"), false)?;
-        for keeper in &state.keepers {
-            writeln!(
-                out,
-                "  {}  {}",
-                display_text(&keeper.did),
-                display_text(&keeper.name)
-            )?;
-        }
-    }
-    Ok(())
+fn keeper_lines(state: &State) -> Vec<String> {
+    let keepers = state.keepers.iter();
+    let lines = keepers.map(|keeper| format!("{}  {}", text(&keeper.did), text(&keeper.name)));
+    lines.collect()
 }
 
 /// Checks a named successor against its constitution, if the folder has it (03 §2.7).
@@ -301,75 +260,29 @@ fn successor_status(replica: &Replica, id: &Text, known_spaces: &[SpaceEntry]) -
     }
 }
 
-fn print_successors(
-    state: &State,
-    replica: &Replica,
-    known_spaces: &[SpaceEntry],
-    out: Output<'_>,
-) -> Result<()> {
-    if !state.successors.is_empty() {
-        print_heading(out, "Successors", false)?;
-    }
-    for (id, by) in &state.successors {
+fn successors(state: &State, replica: &Replica, known_spaces: &[SpaceEntry]) -> Vec<String> {
+    let lines = state.successors.iter().map(|(id, by)| {
         let status = successor_status(replica, id, known_spaces);
-        let by: Vec<String> = by.iter().map(display_text).collect();
-        writeln!(
-            out,
-            "  {}  {status}, named by {}",
-            display_text(id),
-            by.join(", ")
-        )?;
-    }
-    Ok(())
+        let by: Vec<&str> = by.iter().map(text).collect();
+        format!("{}  {status}, named by {}", text(id), by.join(", "))
+    });
+    lines.collect()
 }
 
-/// Prints revoked keys and proven forks.
-fn print_revocations_and_forks(replica: &Replica, out: Output<'_>) -> Result<()> {
-    let (revoked, forks) = {
-        let mut history = replica.gatekeeper().history();
-        (history.revokes(), history.forks())
-    };
-    if !revoked.is_empty() {
-        print_heading(out, "Revoked keys", false)?;
-        for (key, account, _) in revoked {
-            writeln!(
-                out,
-                "  {}  of {}",
-                display_text(&key),
-                display_text(&account)
-            )?;
-        }
-    }
-    if !forks.is_empty() {
-        print_heading(out, "Forked lines", false)?;
-        for (key, collection, from, _) in forks {
-            writeln!(
-                out,
-                "  {}  {} from position {from}",
-                display_text(&key),
-                display_text(&collection)
-            )?;
-        }
-    }
-    Ok(())
+fn revoked_keys(replica: &Replica) -> Vec<String> {
+    let revoked = replica.gatekeeper().history().revokes().into_iter();
+    let lines = revoked.map(|(key, account, _)| format!("{}  of {}", text(&key), text(&account)));
+    lines.collect()
 }
 
-fn print_heading(out: Output<'_>, heading: &str, is_empty: bool) -> Result<()> {
-    let suffix = if is_empty { ": none" } else { "" };
-    Ok(writeln!(out, "{heading}{suffix}")?)
+fn forks(replica: &Replica) -> Vec<String> {
+    let forks = replica.gatekeeper().history().forks().into_iter();
+    let lines = forks.map(|(key, collection, from, _)| {
+        format!("{}  {} from position {from}", text(&key), text(&collection))
+    });
+    lines.collect()
 }
 
-/// Formats a role name. A role called `founder` is marked, because it does not make its holder a
-/// founder.
-fn display_role(role: &str) -> String {
-    if role == "founder" {
-        "founder (role name only)".to_owned()
-    } else {
-        escape_control(role)
-    }
-}
-
-/// Formats untrusted text with control characters escaped.
-fn display_text(text: &Text) -> String {
-    escape_control(text.as_str().unwrap_or("(unreadable)"))
+fn text(text: &Text) -> &str {
+    text.as_str().unwrap_or("(unreadable)")
 }

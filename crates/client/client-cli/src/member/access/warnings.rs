@@ -24,8 +24,8 @@ pub(super) fn for_role_definition(state: &State, role: &Role) -> Vec<String> {
             COMMANDS.join(", ")
         )
     });
-    let undefined = role.nests.iter();
-    let undefined = undefined.filter(|role| !state.roles.contains_key(&Text::from(role.as_str())));
+    let undefined = role.nests.iter().map(String::as_str);
+    let undefined = undefined.filter(|role| !state.roles.contains_key(&Text::from(*role)));
     let undefined = undefined.map(|role| {
         format!("The role {role} is not defined yet, so nesting it has no effect for now")
     });
@@ -63,11 +63,10 @@ pub(super) fn for_open_invites(state: &State, risk: &str) -> Option<String> {
 }
 
 /// Warns if the last founder has stepped down.
-pub(super) fn for_step_down(state: &State) -> Vec<String> {
+pub(super) fn for_step_down(state: &State) -> Option<String> {
     let warning = "The space has no founders left, and none can be added. Actions that no role grants are no \
                    longer possible, except in a successor space";
-    let warning = state.founders.is_empty().then(|| warning.to_owned());
-    warning.into_iter().collect()
+    state.founders.is_empty().then(|| warning.to_owned())
 }
 
 /// Warns if a key that was just revoked has an earlier revocation, or has signed no stored version.

@@ -1,7 +1,6 @@
 //! `holdfast member file`: uploads and downloads files attached to records.
 
 mod progress;
-mod transfer;
 
 use std::fs::{self, File};
 use std::io::{self, BufReader, BufWriter};
@@ -11,21 +10,18 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
 use clap::{Args, Subcommand};
-use clock::UnixTime;
 use indicatif::HumanBytes;
 use minca_record::files::{CHUNK_SIZE, MAX_FILE_SIZE, sealed_size};
 use minca_record::json::{Object, Value};
 
 use crate::member::args::{CommonArgs, find_key};
-use crate::member::output::{NOT_IN_FOLDER, Output, display_error, escape_control, print_json};
-use minca_client::Client;
-use minca_client::advanced::folder::entry::SpaceEntry;
-use minca_client::advanced::nodes_to_dial;
+use crate::member::hints::{explain, print_notices};
+use crate::member::output::{Output, escape_control, print_json, print_line, save_to_folder};
 use minca_client::advanced::replica::Replica;
-use minca_client::advanced::storage::files::chunks_for_range;
+use minca_client::error::{ConnectionError, SyncStatus, TransferError};
 use minca_client::files::{SealedFile, content_length};
+use minca_client::{Client, ClientError, SpaceHandle};
 use progress::FileProgress;
-use transfer::{Transfer, TransferOutcome, TransferTarget};
 
 /// `holdfast member file …`
 #[derive(Clone, Debug, Subcommand)]
@@ -86,9 +82,9 @@ pub(super) async fn run(client: &Client, command: &FileCommand, out: Output<'_>)
 }
 
 async fn put(client: &Client, args: &PutArgs, out: Output<'_>) -> Result<()> {
-    let entry = args.common.selector.find(client.folder())?;
-    let mut replica = client.manual().replica(entry.space.id())?;
-    let nodes = nodes_to_dial(&entry, &replica);
+    client.set_timeout(args.timeout);
+    let space = args.common.selector.open(client)?;
+    let nodes = space.hosts()?;
     let content = File::open(&args.path).with_context(|| args.path.display().to_string())?;
     if sealed_size(content.metadata()?.len()) > MAX_FILE_SIZE {
         bail!(
@@ -97,45 +93,43 @@ async fn put(client: &Client, args: &PutArgs, out: Output<'_>) -> Result<()> {
         );
     }
     let name = args.path.file_name().unwrap_or_default().to_string_lossy();
-    let mut content = BufReader::new(content);
-    let now = UnixTime::now();
     let (version, file) =
-        replica
-            .files_mut()
-            .write_file(&args.collection, &name, &mut content, now)?;
-    replica.sync_mirrors().context(NOT_IN_FOLDER)?;
+        space.write_file(&args.collection, &name, &mut BufReader::new(content))?;
+    save_to_folder(&space)?;
     if !args.common.json {
         writeln!(out, "Wrote {}", version.key())?;
         writeln!(out, "  version  {}", version.id())?;
         writeln!(out, "  file     {}", file.reference.id)?;
     }
-    let timeout = args.timeout;
     let mut stored_on = Vec::new();
     let mut failed = Vec::new();
     for node in &nodes {
         let mut progress = FileProgress::new(file.reference.size, args.common.json, &mut *out);
-        let target = TransferTarget {
-            client,
-            nodes: std::slice::from_ref(node),
+        let uploaded = loop {
+            let upload = space.upload_file(file.reference, node, |chunks| progress.update(chunks));
+            match Box::pin(upload).await {
+                Err(error) if progress.wait_to_reconnect(&error, args.timeout).await? => {}
+                uploaded => break uploaded,
+            }
         };
-        let upload = Transfer::Upload.run(target, &mut replica, &file, timeout, &mut progress);
-        match upload.await? {
-            TransferOutcome::Complete => stored_on.push(node),
-            TransferOutcome::Failed(failures) => failed.push(format_failures(&failures)),
-        }
         drop(progress);
-        if !args.common.json && stored_on.last() == Some(&node) {
-            writeln!(out, "Stored on {}", escape_control(node))?;
+        if let Err(error) = uploaded {
+            failed.push(describe_failure(node, &error));
+            continue;
+        }
+        stored_on.push(node.as_str());
+        if !args.common.json {
+            print_line(out, &format!("Stored on {node}"))?;
         }
     }
+    print_notices(client, args.common.json, out)?;
     if args.common.json {
-        let stored_on: Vec<Value> = stored_on.iter().map(|node| node.as_str().into()).collect();
         let summary = Object::from([
             ("key", Value::from(version.key())),
             ("id", Value::from(version.id().to_string())),
             ("file", Value::from(file.reference.id.to_string())),
             ("size", Value::from(file.reference.size)),
-            ("storedOn", stored_on.into()),
+            ("storedOn", Value::array(stored_on)),
         ]);
         print_json(out, &summary)?;
     }
@@ -154,38 +148,27 @@ async fn get(client: &Client, args: &GetArgs, out: Output<'_>) -> Result<()> {
     if fs::exists(&args.out)? {
         bail!("{} already exists", args.out.display());
     }
-    let entry = args.common.selector.find(client.folder())?;
-    let mut replica = client.manual().replica(entry.space.id())?;
-    let file = find_file(&replica, &args.key, args.file.as_deref())?;
+    client.set_timeout(args.timeout);
+    let space = args.common.selector.open(client)?;
+    let file = space.inspect(|replica| find_file(replica, &args.key, args.file.as_deref()))??;
     let content = match args.range {
         None => 0..content_length(file.reference.size),
         Some(range) => range.resolve(content_length(file.reference.size))?,
     };
-    let chunks = chunks_for_range(file.reference.size, &content);
-    let mut missing = 0;
-    for index in chunks.clone() {
-        let files = replica.sync_mut().files_mut();
-        missing += u64::from(!files.has_chunk(&file.reference.id, index)?);
-    }
+    let missing = space.missing_chunks(file.reference, &content)?;
     if missing > 0 {
-        let size = missing * CHUNK_SIZE;
-        let mut progress =
-            FileProgress::new(size.min(file.reference.size), args.common.json, &mut *out);
-        let nodes = host_urls(&entry, &replica)?;
-        let target = TransferTarget {
-            client,
-            nodes: &nodes,
-        };
-        let transfer = Transfer::Download(chunks);
-        let download = transfer.run(target, &mut replica, &file, args.timeout, &mut progress);
-        if let TransferOutcome::Failed(failures) = download.await? {
-            bail!(
-                "no host provided the complete file; run the same command again to resume. {}",
-                format_failures(&failures)
-            );
+        let size = file.reference.size.min(missing * CHUNK_SIZE);
+        let mut progress = FileProgress::new(size, args.common.json, &mut *out);
+        while let Err(error) = space
+            .download_range(file.reference, &content, |chunks| progress.update(chunks))
+            .await
+        {
+            if !progress.wait_to_reconnect(&error, args.timeout).await? {
+                return Err(explain_download(error));
+            }
         }
     }
-    save_to_path(&mut replica, &file, &content, &args.out)
+    save_to_path(&space, &file, &content, &args.out)
         .with_context(|| args.out.display().to_string())?;
     let length = content.end - content.start;
     if args.common.json {
@@ -200,31 +183,50 @@ async fn get(client: &Client, args: &GetArgs, out: Output<'_>) -> Result<()> {
     Ok(())
 }
 
-/// Returns the space's hosts, including those from an invite.
-fn host_urls(entry: &SpaceEntry, replica: &Replica) -> Result<Vec<String>> {
-    let nodes = nodes_to_dial(entry, replica);
-    if nodes.is_empty() {
-        bail!(
+fn explain_download(error: ClientError) -> anyhow::Error {
+    match error {
+        ClientError::NoHost => anyhow!(
             "the data folder lacks part of the file, and this space has no host: add one with `holdfast member sync --node`"
-        )
-    } else {
-        Ok(nodes)
+        ),
+        ClientError::FileUnavailable(failures) => {
+            let failures = failures
+                .iter()
+                .map(|(node, error)| describe_failure(node, error));
+            anyhow!(
+                "no host provided the complete file; run the same command again to resume. {}",
+                failures.collect::<Vec<_>>().join(". ")
+            )
+        }
+        error => error.into(),
     }
 }
 
-fn format_failures(failures: &[(String, anyhow::Error)]) -> String {
-    let sentences: Vec<String> = failures
-        .iter()
-        .map(|(node, error)| format!("{}: {}", escape_control(node), display_error(error)))
-        .collect();
-    sentences.join(". ")
+/// Describes a failed transfer with the host `node`. A timeout is replaced by its likely cause.
+fn describe_failure(node: &str, error: &ClientError) -> String {
+    let cause = match error {
+        ClientError::Transfer(TransferError::Unreferenced) => {
+            "the file's record was deleted or withdrawn: see `holdfast member lost list`".to_owned()
+        }
+        ClientError::Sync {
+            source: ConnectionError::TimedOut { elapsed, status },
+            ..
+        } => match (status, elapsed.as_secs()) {
+            (SyncStatus::Unacknowledged(_), seconds) => {
+                format!("the host did not store the record within {seconds} s")
+            }
+            (_, seconds) => format!(
+                "the host fetched no data for {seconds} s; the subscription may be over its quota, \
+                 or the host may be slowing its uploads; see `holdfast member host status`"
+            ),
+        },
+        error => explain(error),
+    };
+    format!("{}: {cause}", escape_control(node))
 }
 
 /// Finds a record's file by the record's key or key suffix, and an optional file id prefix.
 fn find_file(replica: &Replica, key: &str, id: Option<&str>) -> Result<SealedFile> {
-    let key = find_key(replica, key)?;
-    let mut records = replica.records(None).into_iter();
-    let record = records.find(|record| record.key == key);
+    let record = replica.record(&find_key(replica, key)?);
     let record = record.ok_or_else(|| anyhow!("the record was deleted"))?;
     let mut files = replica.files().attached_files(&record.id);
     if let Some(prefix) = id {
@@ -239,16 +241,16 @@ fn find_file(replica: &Replica, key: &str, id: Option<&str>) -> Result<SealedFil
 
 /// Decrypts a range into a `.part` file and renames it to `path` when complete.
 fn save_to_path(
-    replica: &mut Replica,
+    space: &SpaceHandle,
     file: &SealedFile,
     content: &Range<u64>,
     path: &Path,
 ) -> Result<()> {
     let mut part_path = path.as_os_str().to_owned();
     part_path.push(".part");
-    let mut write = || {
+    let write = || {
         let mut writer = BufWriter::new(File::create(&part_path)?);
-        replica.files_mut().read_file(file, content, &mut writer)?;
+        space.read_file(file, content, &mut writer)?;
         writer
             .into_inner()
             .map_err(io::IntoInnerError::into_error)?;

@@ -1,11 +1,13 @@
-//! Progress output for file transfers: a bar on a terminal, plain lines otherwise.
+//! Follows the progress of a file transfer: prints it as a bar or as plain lines, and decides whether to reconnect.
 
 use std::time::{Duration, Instant};
 
 use indicatif::{HumanBytes, ProgressBar, ProgressDrawTarget, ProgressStyle};
+use minca_client::ClientError;
+use minca_client::advanced::connection::{ConnectionError, DisconnectReason, ReconnectBackoff};
 use minca_record::files::CHUNK_SIZE;
 
-use crate::member::output::Output;
+use crate::member::output::{Output, escape_control};
 
 /// Number of progress lines printed over a whole transfer.
 const PROGRESS_LINES: u64 = 10;
@@ -19,9 +21,9 @@ pub(super) struct FileProgress<'a> {
     size: u64,
     /// Progress lines printed so far, or `None` if they are disabled.
     lines_printed: Option<u64>,
-    /// Chunks transferred on earlier connections.
-    earlier_chunks: usize,
-    chunks: usize,
+    /// Chunks transferred on the current connection.
+    connection_chunks: usize,
+    backoff: ReconnectBackoff,
     last_progress_at: Instant,
 }
 
@@ -48,26 +50,21 @@ impl<'a> FileProgress<'a> {
             bar,
             size,
             lines_printed,
-            earlier_chunks: 0,
-            chunks: 0,
+            connection_chunks: 0,
+            backoff: ReconnectBackoff::default(),
             last_progress_at: Instant::now(),
         }
     }
 
-    /// Call this for each new connection, whose chunk count starts at zero.
-    pub(super) fn start_connection(&mut self) {
-        self.earlier_chunks = self.chunks;
-    }
-
-    /// Records that `chunks` chunks have been transferred on the current connection.
+    /// Records that `chunks` chunks have been transferred on the current connection. A new one starts at zero.
     pub(super) fn update(&mut self, chunks: usize) {
-        let chunks = self.earlier_chunks + chunks;
-        if chunks <= self.chunks {
+        let added = chunks.saturating_sub(std::mem::replace(&mut self.connection_chunks, chunks));
+        if added == 0 {
             return;
         }
-        self.chunks = chunks;
         self.last_progress_at = Instant::now();
-        let position = (chunks as u64 * CHUNK_SIZE).min(self.size);
+        self.backoff.reset();
+        let position = (self.bar.position() + added as u64 * CHUNK_SIZE).min(self.size);
         self.bar.set_position(position);
         let lines = position * PROGRESS_LINES / self.size.max(1);
         if self.lines_printed.is_some_and(|printed| printed < lines) {
@@ -79,18 +76,50 @@ impl<'a> FileProgress<'a> {
         }
     }
 
-    /// Returns the time since the last progress.
-    pub(super) fn idle_time(&self) -> Duration {
-        self.last_progress_at.elapsed()
+    /// Waits for the next attempt after `error`. Returns `false` at once if the error is not a lost connection, or if
+    /// the transfer would by then have made no progress for `timeout`.
+    pub(super) async fn wait_to_reconnect(
+        &mut self,
+        error: &ClientError,
+        timeout: Duration,
+    ) -> std::io::Result<bool> {
+        let Some((lost, reason)) = lost_connection(error) else {
+            return Ok(false);
+        };
+        let delay = self.backoff.next_delay(reason);
+        if self.last_progress_at.elapsed() + delay > timeout {
+            return Ok(false);
+        }
+        let line = format!("{lost}; reconnecting in {:.0} s", delay.as_secs_f64());
+        self.println(&escape_control(&line))?;
+        tokio::time::sleep(delay).await;
+        Ok(true)
     }
 
     /// Prints a line above the bar, unless the output is JSON.
-    pub(super) fn println(&mut self, line: &str) -> std::io::Result<()> {
+    fn println(&mut self, line: &str) -> std::io::Result<()> {
         if self.json {
             Ok(())
         } else {
             self.bar.suspend(|| writeln!(self.out, "{line}"))
         }
+    }
+}
+
+/// Returns the first failure in `error` that a new connection may overcome.
+fn lost_connection(error: &ClientError) -> Option<(&ClientError, DisconnectReason)> {
+    match error {
+        ClientError::FileUnavailable(failures) => failures
+            .iter()
+            .find_map(|(_, error)| lost_connection(error)),
+        ClientError::Sync {
+            source: ConnectionError::TimedOut { .. },
+            ..
+        } => None,
+        _ => match error.disconnect_reason()? {
+            DisconnectReason::UntrustedNode => None,
+            reason => Some((error, reason)),
+        },
     }
 }
 
@@ -113,7 +142,6 @@ mod tests {
                 FileProgress::with_draw_target(99 * CHUNK_SIZE + 1, json, &mut out, hidden);
             (0..=50).for_each(|chunks| progress.update(chunks));
             progress.println("Lost").unwrap();
-            progress.start_connection();
             (0..=50).for_each(|chunks| progress.update(chunks));
             drop(progress);
             String::from_utf8(out).unwrap()

@@ -10,7 +10,7 @@ use units::{describe_duration_roughly, describe_size, format_date};
 
 use super::StatusArgs;
 use crate::member::hints::{explain, explain_warning};
-use crate::member::output::{Output, escape_control, print_json};
+use crate::member::output::{Output, escape_control, print_json, print_line};
 use crate::member::program::MEMBER;
 use minca_client::Client;
 use minca_client::advanced::hosts::RegisteredHost;
@@ -18,14 +18,6 @@ use minca_client::subscription::{Addresses, HostNotice};
 use minca_hosting::allowances::Traffic;
 use minca_hosting::limits_report::LimitsReport;
 use minca_hosting::retention::Cause;
-
-/// The result of a status request.
-pub(super) enum StatusOutcome {
-    /// The host returned this status.
-    Fresh(Status),
-    /// The request failed. Contains the last known status, if any, and the reason.
-    Stale(Option<Status>, String),
-}
 
 pub(super) async fn status(client: &Client, args: &StatusArgs, out: Output<'_>) -> Result<()> {
     let hosts = match &args.url {
@@ -40,17 +32,30 @@ pub(super) async fn status(client: &Client, args: &StatusArgs, out: Output<'_>) 
     }
     let mut failed = 0;
     for host in &hosts {
-        let outcome = match client.hosts().status(host).await {
-            Ok(status) => StatusOutcome::Fresh(status),
-            Err(error) => {
-                failed += 1;
-                StatusOutcome::Stale(host.last_status(), explain(&error))
-            }
+        let (status, error) = match client.hosts().status(host).await {
+            Ok(status) => (Some(status), None),
+            Err(error) => (host.last_status(), Some(explain(&error))),
         };
-        print_outcome(host, &outcome, args.json, out)?;
-        if !args.json {
-            print_other_addresses(client, host, out)?;
+        failed += usize::from(error.is_some());
+        if args.json {
+            print_json(out, &to_json(host, status.as_ref(), error.as_deref()))?;
+            continue;
         }
+        print_line(out, &format!("{} ({})", host.name, host.url))?;
+        if let Some(error) = error {
+            writeln!(out, "  status request failed: {error}")?;
+            if status.is_some() {
+                writeln!(
+                    out,
+                    "  This is the last saved status, which may be out of date:"
+                )?;
+            }
+        }
+        match status {
+            Some(status) => print_status(host, &status, out)?,
+            None => writeln!(out, "  No earlier status is available.")?,
+        }
+        print_other_addresses(client, host, out)?;
     }
     ensure!(
         failed == 0,
@@ -85,50 +90,9 @@ pub(super) fn print_other_addresses(
     Ok(())
 }
 
-/// Prints a host and its subscription status.
-pub(super) fn print_outcome(
-    host: &RegisteredHost,
-    outcome: &StatusOutcome,
-    json: bool,
-    out: Output<'_>,
-) -> Result<()> {
-    let now = UnixTime::now().seconds();
-    let (status, error) = match outcome {
-        StatusOutcome::Fresh(status) => (Some(status), None),
-        StatusOutcome::Stale(status, error) => (status.as_ref(), Some(error)),
-    };
-    if json {
-        return print_json(out, &to_json(host, status, error, now));
-    }
-    writeln!(
-        out,
-        "{} ({})",
-        escape_control(&host.name),
-        escape_control(&host.url)
-    )?;
-    if let Some(error) = error {
-        writeln!(out, "  status request failed: {error}")?;
-        if status.is_some() {
-            writeln!(
-                out,
-                "  This is the last saved status, which may be out of date:"
-            )?;
-        }
-    }
-    match status {
-        Some(status) => print_status(host, status, now, out),
-        None => Ok(writeln!(out, "  No earlier status is available.")?),
-    }
-}
-
 /// Prints a subscription status, with a hint if no carry space is attached.
-pub(super) fn print_status(
-    host: &RegisteredHost,
-    status: &Status,
-    now: u64,
-    out: Output<'_>,
-) -> Result<()> {
-    for line in format_status(status, now) {
+pub(super) fn print_status(host: &RegisteredHost, status: &Status, out: Output<'_>) -> Result<()> {
+    for line in format_status(status, UnixTime::now().seconds()) {
         writeln!(out, "  {line}")?;
     }
     for notice in HostNotice::all(&host.url, status) {
@@ -269,11 +233,11 @@ fn format_limits(report: &LimitsReport) -> Vec<String> {
     lines
 }
 
-fn to_json(
+/// `error` is the reason why `status` is the last saved one.
+pub(super) fn to_json(
     host: &RegisteredHost,
     status: Option<&Status>,
-    error: Option<&String>,
-    now: u64,
+    error: Option<&str>,
 ) -> Object {
     let mut json = Object::from([
         ("url", Value::from(host.url.as_str())),
@@ -286,7 +250,7 @@ fn to_json(
         ("fresh", error.is_none().into()),
     ]);
     if let Some(error) = error {
-        json.insert("error", error.as_str());
+        json.insert("error", error);
     }
     let Some(status) = status else { return json };
     json.insert("state", status.state.as_str());
@@ -294,36 +258,30 @@ fn to_json(
     json.insert("renews", status.renews);
     json.insert("carrying", status.is_carrying);
     json.insert("spaces", status.spaces);
-    for (name, bytes) in [("bytes", status.bytes), ("quota", status.quota)] {
-        if let Some(bytes) = bytes {
-            json.insert(name, bytes);
-        }
-    }
     json.insert("full", status.full.is_some());
-    if let Some(plan) = status.plan {
-        json.insert("plan", plan.as_str());
-    }
-    if let Some(fund) = status.fund {
-        json.insert("balance", Money::from_micros(fund.balance).to_string());
-        json.insert(
-            "daily",
-            Money::from_micros(fund.daily.cast_signed()).to_string(),
-        );
-    }
-    if let Some(at) = status.delete_at() {
-        json.insert("deleteAt", at);
-    }
-    if let Some(at) = status.deleted_at {
-        json.insert("deletedAt", at);
-    }
-    if let Some(amount) = status.quote.amount_due {
-        json.insert("amountDue", amount.to_string());
-    }
-    if let Some((amount, _)) = status.quote.offer {
-        json.insert("offer", amount.to_string());
-    }
-    if let Some(is_on) = status.has_reminders {
-        json.insert("reminders", is_on);
+    let dollars = |amount: Money| Value::from(amount.to_string());
+    let balance = status.fund.map(|fund| fund.balance);
+    let daily = status.fund.map(|fund| fund.daily.cast_signed());
+    let offer = status.quote.offer.as_ref().map(|(amount, _)| *amount);
+    let allowances = status.allowances.as_ref().map(LimitsReport::to_json);
+    let optional = [
+        ("bytes", status.bytes.map(Value::from)),
+        ("quota", status.quota.map(Value::from)),
+        ("plan", status.plan.map(|plan| plan.as_str().into())),
+        ("balance", balance.map(Money::from_micros).map(dollars)),
+        ("daily", daily.map(Money::from_micros).map(dollars)),
+        ("deleteAt", status.delete_at().map(Value::from)),
+        ("deletedAt", status.deleted_at.map(Value::from)),
+        ("amountDue", status.quote.amount_due.map(dollars)),
+        ("offer", offer.map(dollars)),
+        ("reminders", status.has_reminders.map(Value::from)),
+        ("ceiling", status.ceiling.map(Value::from)),
+        ("allowances", allowances),
+    ];
+    for (name, value) in optional {
+        if let Some(value) = value {
+            json.insert(name, value);
+        }
     }
     json.insert(
         "notices",
@@ -336,14 +294,8 @@ fn to_json(
     json.insert("suspended", status.is_suspended);
     let taken_down = status.taken_down.iter().map(ToString::to_string);
     json.insert("takenDown", Value::array(taken_down));
-    if let Some(ceiling) = status.ceiling {
-        json.insert("ceiling", ceiling);
-    }
-    if let Some(report) = &status.allowances {
-        json.insert("allowances", report.to_json());
-    }
     json.insert("at", status.at);
-    json.insert("age", now.saturating_sub(status.at));
+    json.insert("age", UnixTime::now().seconds().saturating_sub(status.at));
     json
 }
 

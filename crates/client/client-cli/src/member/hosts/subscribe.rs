@@ -7,12 +7,10 @@ use clock::UnixTime;
 use minca_hosting::subscription::SubscriptionId;
 use units::describe_size;
 
-use super::status::{
-    StatusOutcome, format_status, print_other_addresses, print_outcome, print_status,
-};
+use super::status::{format_status, print_other_addresses, print_status, to_json};
 use super::{KeepSpaceArgs, LeaveArgs, MoveArgs, UseArgs};
 use crate::member::hints::print_notices;
-use crate::member::output::{Output, display_name, escape_control};
+use crate::member::output::{Output, display_name, escape_control, print_json};
 use crate::member::program::MEMBER;
 use crate::member::sync::print_space_summaries;
 use minca_client::advanced::hosts::CallError;
@@ -34,9 +32,9 @@ pub(super) async fn use_host(client: Client, args: &UseArgs, out: Output<'_>) ->
     let host = client.hosts().get(&info.origin)?;
     let status = client.hosts().status(&host).await?;
     if args.json {
-        print_outcome(&host, &StatusOutcome::Fresh(status), true, out)?
+        print_json(out, &to_json(&host, Some(&status), None))?
     } else {
-        print_status(&host, &status, UnixTime::now().seconds(), out)?;
+        print_status(&host, &status, out)?;
         print_other_addresses(&client, &host, out)?;
     }
     synced

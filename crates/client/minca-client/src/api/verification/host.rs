@@ -18,7 +18,7 @@ use crate::connection::audit::{Audit, Inconclusive};
 use crate::local::Claim;
 use crate::replica::mirrors::is_valid_copy;
 use crate::reports::{ClientError, Result};
-use crate::transfer::{PassAge, Transfers, Visit, close_after_error};
+use crate::transfer::{PassAge, Transfers, Visit, close_with};
 
 /// Why a check has ended early.
 #[derive(Debug, Error)]
@@ -75,7 +75,7 @@ impl<'a> HostCheck<'a> {
                     .resend(&mut self.replica, &version, self.transfers.timeout())
                     .await
             {
-                return Err(close_after_error(connection, &mut self.replica, error).await);
+                return close_with(connection, &mut self.replica, Err(error)).await;
             }
         }
         let mut files: Vec<FileRef> = absent.chunks.keys().copied().collect();
@@ -141,7 +141,7 @@ impl<'a> HostCheck<'a> {
         }
         match synced {
             Ok(()) => Ok(connection),
-            Err(error) => Err(close_after_error(connection, &mut self.replica, error).await),
+            Err(error) => close_with(connection, &mut self.replica, Err(error)).await,
         }
     }
 
@@ -150,14 +150,12 @@ impl<'a> HostCheck<'a> {
         mut connection: Connection,
         files: &[FileRef],
     ) -> Result<()> {
-        let upload = self
+        let replica = &mut self.replica;
+        let uploaded = self
             .transfers
-            .upload_files(&mut connection, &mut self.replica, files);
-        if let Err(error) = upload.await {
-            return Err(close_after_error(connection, &mut self.replica, error).await);
-        }
-        connection.close(&mut self.replica).await;
-        Ok(())
+            .upload_files(&mut connection, replica, files)
+            .await;
+        close_with(connection, replica, uploaded).await
     }
 
     async fn read(

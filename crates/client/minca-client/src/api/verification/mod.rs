@@ -271,7 +271,11 @@ impl Verification<'_> {
     /// Ignores failed transfers, because the check that follows shows what remains.
     async fn resend(&self, absent: &Sample, report: &mut Report) -> Result<()> {
         for file in absent.chunks.keys() {
-            let _ = self.parts.single.download_file(report.space, *file).await;
+            let _ = self
+                .parts
+                .single
+                .download_file(report.space, *file, None, |_| {})
+                .await;
         }
         match report.place.clone() {
             Place::Mirror(_) => self.open(report.space)?.write(|replica| -> Result<()> {

@@ -18,10 +18,9 @@ fn content(length: usize) -> Vec<u8> {
 fn pair_with_file(length: usize) -> ([Replica; 2], TestLink, SealedFile) {
     let mut pair = two_devices(Visibility::Private);
     let content = content(length);
-    let written = pair[0]
-        .files_mut()
-        .write_file(NOTES, "a file", &mut &content[..], at(1));
-    let (_, file) = written.unwrap();
+    let file = pair[0].files_mut().add_file(&mut &content[..]).unwrap();
+    let body = Object::from([("name", "a file".into()), ("file", file.to_body_json())]);
+    pair[0].create(NOTES, body.into(), at(1)).unwrap();
     let mut link = TestLink::connect(&mut pair);
     link.run(&mut pair);
     (pair, link, file)

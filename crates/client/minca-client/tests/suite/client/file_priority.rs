@@ -23,6 +23,7 @@ use tokio::sync::oneshot;
 use tokio_tungstenite::tungstenite::Message;
 
 use crate::support::fake_host::{Behavior, admit};
+use crate::support::folders::write_file_record;
 
 /// Requests 16 MiB of a file and reads nothing until `written` fires. Returns the number of bytes
 /// received before the first push.
@@ -73,10 +74,7 @@ async fn write_is_not_queued_behind_file_data() {
     let id = space.id().to_string();
     let mut replica = Replica::new(space, device, LocalStore::in_memory(), Box::new(randomness));
     let content = vec![7; 17 * 1024 * 1024];
-    let written = replica
-        .files_mut()
-        .write_file("app.film", "film", &mut &content[..], now);
-    let (_, file) = written.unwrap();
+    let (_, file) = write_file_record(&mut replica, "app.film", "film", &mut &content[..], now);
 
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     // Limit the host's receive buffer, which the device cannot control.

@@ -16,6 +16,7 @@ use minca_client::{
 };
 use minca_record::hash::sha256;
 use minca_record::hex;
+use minca_record::json::{Object, Value};
 use minca_record::version::Version;
 use parking_lot::Mutex;
 use tempfile::TempDir;
@@ -130,11 +131,26 @@ pub(crate) fn film() -> Vec<u8> {
 }
 
 pub(crate) fn write_film(replica: &mut Replica) -> (Version, SealedFile) {
-    let written =
-        replica
-            .files_mut()
-            .write_file("app.file", "film", &mut &film()[..], UnixTime::now());
-    written.unwrap()
+    write_file_record(
+        replica,
+        "app.file",
+        "film",
+        &mut &film()[..],
+        UnixTime::now(),
+    )
+}
+
+/// Creates a record with an attached file, as `SpaceHandle::write_file` does.
+pub(crate) fn write_file_record(
+    replica: &mut Replica,
+    collection: &str,
+    name: &str,
+    content: &mut dyn std::io::Read,
+    now: UnixTime,
+) -> (Version, SealedFile) {
+    let file = replica.files_mut().add_file(content).unwrap();
+    let body = Object::from([("name", Value::from(name)), ("file", file.to_body_json())]);
+    (replica.create(collection, body.into(), now).unwrap(), file)
 }
 
 pub(crate) fn read_file(replica: &mut Replica, file: &SealedFile) -> Result<Vec<u8>, OpenError> {
