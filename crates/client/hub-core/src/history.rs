@@ -3,23 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::graph::Graph;
-use crate::{Fold, Frontier, NodeId, Op, OpId, Rejection, ReplicaId, Tree};
+use crate::{Fold, Frontier, Op, OpId, Rejection, ReplicaId, Tree};
 
 /// A version names an op that the history lacks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the version includes op {0}, which has not been received; sync first")]
 pub struct MissingOp(pub OpId);
-
-/// The relation of one version to another (hub §3.2).
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Relation {
-    Equal,
-    /// The first version is a strict subset of the second.
-    Ancestor,
-    /// The first version is a strict superset of the second.
-    Descendant,
-    Concurrent,
-}
 
 /// A grow-only, causally closed set of ops. To persist it, store [`ops`](Self::ops) and insert them
 /// again.
@@ -128,16 +117,6 @@ impl History {
         Ok(other.into_iter().all(|op| closure.contains(op)))
     }
 
-    /// The relation of `a` to `b`.
-    pub fn compare(&self, a: &Frontier, b: &Frontier) -> Result<Relation, MissingOp> {
-        Ok(match (self.includes(a, b)?, self.includes(b, a)?) {
-            (true, true) => Relation::Equal,
-            (false, true) => Relation::Ancestor,
-            (true, false) => Relation::Descendant,
-            (false, false) => Relation::Concurrent,
-        })
-    }
-
     /// The ops of `version`, sorted by id.
     pub fn closure(&self, version: &Frontier) -> Result<Vec<&Op>, MissingOp> {
         self.difference(version, &Frontier::default())
@@ -146,20 +125,12 @@ impl History {
     /// The ops of `version` that are not in `base`, sorted by id. The cost depends on their number,
     /// not on the size of the history.
     pub fn difference(&self, version: &Frontier, base: &Frontier) -> Result<Vec<&Op>, MissingOp> {
-        Ok(self.sorted_difference(self.resolve(version)?, self.resolve(base)?))
-    }
-
-    /// The ops to send to a peer that is at version `have`, sorted by id (hub §4.3). Unknown ids in
-    /// `have` are ignored, so the peer may already have some of the ops.
-    pub fn delta(&self, have: &Frontier) -> Vec<&Op> {
-        let known = |ids: &[OpId]| ids.iter().filter_map(|&id| self.position(id)).collect();
-        self.sorted_difference(known(&self.frontier()), known(have))
-    }
-
-    /// The ops of `version` that create or target `node`, sorted by id. Scans the whole version.
-    pub fn ops_on(&self, node: NodeId, version: &Frontier) -> Result<Vec<&Op>, MissingOp> {
-        let mut ops = self.closure(version)?;
-        ops.retain(|op| op.node() == node);
+        let [outside, _] = self
+            .graph
+            .difference(self.resolve(version)?, self.resolve(base)?);
+        let mut ops: Vec<_> = outside.into_iter().rev().map(|at| &self.ops[at]).collect();
+        // The stable sort is linear on the long sorted runs of insertion order.
+        ops.sort_by_key(|op| op.id);
         Ok(ops)
     }
 
@@ -186,13 +157,5 @@ impl History {
     fn maximal(&self, ops: Vec<usize>) -> Frontier {
         let maximal = self.graph.maximal(ops);
         maximal.into_iter().map(|at| self.ops[at].id).collect()
-    }
-
-    fn sorted_difference(&self, heads: Vec<usize>, known: Vec<usize>) -> Vec<&Op> {
-        let [outside, _] = self.graph.difference(heads, known);
-        let mut ops: Vec<_> = outside.into_iter().rev().map(|at| &self.ops[at]).collect();
-        // The stable sort is linear on the long sorted runs of insertion order.
-        ops.sort_by_key(|op| op.id);
-        ops
     }
 }

@@ -59,7 +59,7 @@ pub enum RefRejection {
 pub struct RefWarning {
     /// The sender.
     pub peer: String,
-    pub stamp: Stamp,
+    pub record: RefMove,
     pub reason: RefRejection,
 }
 
@@ -103,7 +103,6 @@ pub struct PublishedRef {
     pub warnings: Vec<RefWarning>,
     /// The ops that the next target must include.
     required: Frontier,
-    rejected: BTreeSet<RefMove>,
 }
 
 impl PublishedRef {
@@ -128,14 +127,6 @@ pub struct Labels {
 }
 
 impl Labels {
-    /// Labels with nothing published.
-    pub fn new(private: PrivateLabels) -> Self {
-        Self {
-            private,
-            ..Self::default()
-        }
-    }
-
     /// The part to persist locally.
     pub fn private(&self) -> &PrivateLabels {
         &self.private
@@ -209,17 +200,6 @@ impl Labels {
         removed.map(drop).ok_or(LabelError::UnknownRef)
     }
 
-    /// Moves the published ref `name` to the target of the local ref `name`, which is kept.
-    pub fn publish_ref(
-        &mut self,
-        history: &History,
-        name: &str,
-        author: ReplicaId,
-    ) -> Result<RefMove, LabelError> {
-        let target = self.private.refs.get(name).ok_or(LabelError::UnknownRef)?;
-        self.move_published_ref(history, name, Some(&target.clone()), author)
-    }
-
     /// Creates, fast-forwards or (without a target) deletes a published ref. Returns the record to
     /// replicate, which has already been added here.
     pub fn move_published_ref(
@@ -264,20 +244,6 @@ impl Labels {
         self.moves.values().flat_map(BTreeMap::keys)
     }
 
-    /// Adds the published labels that `peer` would send from `other`: those whose versions are in
-    /// its history, except for rejected moves.
-    pub fn merge_published(&mut self, other: &Self, other_history: &History, peer: &str) {
-        let known = |version: &Frontier| other_history.has_version(version);
-        let checkpoints = other.checkpoints.iter().filter(|c| known(&c.frontier));
-        self.checkpoints.extend(checkpoints.cloned());
-        let refs = other.published_refs(other_history);
-        for record in other.moves().filter(|m| m.target.iter().all(known)) {
-            if !refs[record.name.as_str()].rejected.contains(record) {
-                self.receive_move(record.clone(), peer);
-            }
-        }
-    }
-
     /// Every published ref by name, including deleted ones.
     pub fn published_refs(&self, history: &History) -> BTreeMap<&str, PublishedRef> {
         let names = self.moves.keys().map(String::as_str);
@@ -306,15 +272,11 @@ impl Labels {
                     heads.insert(stamp, record);
                 }
                 Ok(false) => state.pending.push(stamp),
-                Err(reason) => {
-                    state.rejected.insert(record.clone());
-                    let peer = peer.clone();
-                    state.warnings.push(RefWarning {
-                        peer,
-                        stamp,
-                        reason,
-                    });
-                }
+                Err(reason) => state.warnings.push(RefWarning {
+                    peer: peer.clone(),
+                    record: record.clone(),
+                    reason,
+                }),
             }
         }
         state.required = required_ops(heads.keys(), &last_values);

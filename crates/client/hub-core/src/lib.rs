@@ -39,14 +39,14 @@ mod version;
 pub use conflict::{Conflict, ConflictKind};
 pub use draft::{Draft, DraftError};
 pub use fold::Fold;
-pub use history::{History, MissingOp, Relation};
+pub use history::{History, MissingOp};
 pub use id::{BlobId, NodeId, OpId, ParseIdError, ROOT, ReplicaId, TRASH, VersionId};
 pub use labels::{
     Checkpoint, LabelError, Labels, PrivateLabels, PublishedRef, RefMove, RefRejection, RefWarning,
     Stamp, Visibility,
 };
-pub use op::{InvalidOp, Kind, MAX_COUNTER_GAP, Op, Payload, Rejection, Warning, is_valid_name};
+pub use op::{InvalidOp, Kind, MAX_COUNTER_GAP, Op, Payload, Rejection};
 pub use projection::{Change, Entry, MAX_PATH_BYTES, Projection};
 pub use sibling::{sibling_name, sibling_original};
 pub use tree::{Node, Tree};
-pub use version::{Frontier, ResolveError, VersionIndex};
+pub use version::{Frontier, ResolveError, resolve_id};

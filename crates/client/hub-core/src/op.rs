@@ -109,17 +109,6 @@ pub enum Rejection {
     MissingDependency { dep: OpId },
 }
 
-/// A local record of a rejected op or message. It is never replicated.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Warning {
-    /// The sender.
-    pub peer: String,
-    /// The rejected op, or `None` for a malformed message.
-    pub op: Option<OpId>,
-    /// The failed check.
-    pub reason: Rejection,
-}
-
 /// The reason why an op in the history has no effect (hub §2.2).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum InvalidOp {
@@ -138,7 +127,7 @@ pub enum InvalidOp {
 }
 
 /// Whether a node may have this name (hub §1.2). A file system may accept fewer names.
-pub fn is_valid_name(name: &str) -> bool {
+fn is_valid_name(name: &str) -> bool {
     !matches!(name, "" | "." | "..") && !name.contains('/')
 }
 

@@ -20,11 +20,11 @@ pub struct Entry {
     pub executable: bool,
 }
 
-/// The live nodes by path. Paths are relative, like `a/b`, and the root has no entry.
+/// The live nodes by path. Paths are relative, like `a/b`, and the root has no entry. The nodes
+/// whose paths exceed [`MAX_PATH_BYTES`] are omitted.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Projection {
     entries: Vec<(String, Entry)>,
-    too_long: Vec<NodeId>,
     /// Sorted.
     untracked: Vec<NodeId>,
 }
@@ -44,7 +44,6 @@ pub enum Change<'a> {
     Modified {
         path: &'a str,
         entry: Entry,
-        old_blob: BlobId,
     },
     /// The node has another parent or name. Descendants that merely follow it are not listed.
     Moved {
@@ -67,17 +66,9 @@ impl<'a> Change<'a> {
 }
 
 impl Projection {
-    pub(crate) fn new(
-        mut entries: Vec<(String, Entry)>,
-        too_long: Vec<NodeId>,
-        untracked: Vec<NodeId>,
-    ) -> Self {
+    pub(crate) fn new(mut entries: Vec<(String, Entry)>, untracked: Vec<NodeId>) -> Self {
         entries.sort_by(|a, b| a.0.cmp(&b.0));
-        Self {
-            entries,
-            too_long,
-            untracked,
-        }
+        Self { entries, untracked }
     }
 
     /// The entry at `path`.
@@ -99,11 +90,6 @@ impl Projection {
     /// Whether there are no entries.
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
-    }
-
-    /// The live nodes that are omitted, with their descendants, because of [`MAX_PATH_BYTES`].
-    pub fn too_long(&self) -> &[NodeId] {
-        &self.too_long
     }
 
     /// Whether the node has no path because it was untracked, so that a checkout must leave its file alone.
@@ -128,11 +114,7 @@ impl Projection {
                 changes.push(Change::Moved { from, path, entry });
             }
             if (before.blob, before.executable) != (entry.blob, entry.executable) {
-                changes.push(Change::Modified {
-                    path,
-                    entry,
-                    old_blob: before.blob,
-                });
+                changes.push(Change::Modified { path, entry });
             }
         }
         changes.extend((old.into_values()).map(|(path, entry)| Change::Removed { path, entry }));

@@ -218,7 +218,6 @@ impl Tree {
     /// Maps the paths of the live nodes to their entries (hub §1.5).
     pub fn projection(&self) -> Projection {
         let mut entries = Vec::with_capacity(self.siblings.len());
-        let mut too_long = Vec::new();
         let mut directories = vec![(ROOT_SLOT, String::new())];
         while let Some((directory, prefix)) = directories.pop() {
             let first = self
@@ -235,7 +234,6 @@ impl Tree {
                 } = self.slots[slot];
                 let path = [&prefix, self.projected_name(slot)].concat();
                 if path.len() > MAX_PATH_BYTES {
-                    too_long.push(id);
                     continue;
                 }
                 if kind == Kind::Directory {
@@ -252,7 +250,7 @@ impl Tree {
                 ));
             }
         }
-        Projection::new(entries, too_long, self.untracked.clone())
+        Projection::new(entries, self.untracked.clone())
     }
 
     /// Whether the node's last move was a delete, which an edit has undone.

@@ -1,13 +1,12 @@
 //! Frontiers, version ids and the resolution of short ids (hub §3.1, §3.4).
 
+use std::collections::BTreeMap;
 use std::ops::Deref;
 
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use crate::{History, OpId, VersionId};
-
-const SHORT_ID_DIGITS: usize = 8;
 
 /// The name of a version: its maximal ops, sorted and without duplicates. The default is the empty
 /// version.
@@ -77,58 +76,24 @@ pub enum ResolveError {
     Ambiguous(Vec<VersionId>),
 }
 
-/// The versions that a short id can name.
-#[derive(Clone, Debug)]
-pub struct VersionIndex {
-    /// Sorted by id.
-    versions: Vec<(VersionId, Frontier)>,
-}
-
-impl VersionIndex {
-    /// Indexes the empty version, the version that ends at each op, and `extra`, such as heads,
-    /// merges and checkpoints. This computes one hash per op.
-    pub fn new(history: &History, extra: impl IntoIterator<Item = Frontier>) -> Self {
-        let principal = history.ops().iter().map(|op| Frontier::from(op.id));
-        let all = principal.chain(extra).chain([Frontier::default()]);
-        let mut versions: Vec<_> = all.map(|version| (version.id(), version)).collect();
-        versions.sort_unstable();
-        versions.dedup();
-        Self { versions }
+/// Returns the version whose id starts with `prefix`, in either case. The candidates are the empty version, the
+/// version that ends at each op, and `extra`, such as heads, merges and checkpoints. This computes one hash per op.
+pub fn resolve_id(
+    history: &History,
+    extra: impl IntoIterator<Item = Frontier>,
+    prefix: &str,
+) -> Result<Frontier, ResolveError> {
+    let padded = |text: String| text.parse::<VersionId>().or(Err(ResolveError::Invalid));
+    if prefix.len() < 4 {
+        return Err(ResolveError::Invalid);
     }
-
-    /// The version whose id starts with `prefix`, in either case.
-    pub fn resolve(&self, prefix: &str) -> Result<&Frontier, ResolveError> {
-        let padded = |text: String| text.parse::<VersionId>().or(Err(ResolveError::Invalid));
-        if prefix.len() < 4 {
-            return Err(ResolveError::Invalid);
-        }
-        let low = padded(format!("{prefix:0<64}"))?;
-        let high = padded(format!("{prefix:f<64}"))?;
-        let start = self.versions.partition_point(|(id, _)| *id < low);
-        let end = self.versions.partition_point(|(id, _)| *id <= high);
-        match &self.versions[start..end] {
-            [] => Err(ResolveError::NotFound),
-            [(_, version)] => Ok(version),
-            many => Err(ResolveError::Ambiguous(
-                many.iter().map(|(id, _)| *id).collect(),
-            )),
-        }
+    let range = padded(format!("{prefix:0<64}"))?..=padded(format!("{prefix:f<64}"))?;
+    let principal = history.ops().iter().map(|op| Frontier::from(op.id));
+    let all = principal.chain(extra).chain([Frontier::default()]);
+    let all = all.map(|version| (version.id(), version));
+    let matches: BTreeMap<_, _> = all.filter(|(id, _)| range.contains(id)).collect();
+    if matches.len() > 1 {
+        return Err(ResolveError::Ambiguous(matches.into_keys().collect()));
     }
-
-    /// The shortest prefix of `id`, of at least 8 digits, that matches no other indexed version.
-    pub fn short_id(&self, id: VersionId) -> String {
-        let mut text = id.to_string();
-        let at = self.versions.partition_point(|(other, _)| *other < id);
-        let neighbours = self.versions.iter().skip(at.saturating_sub(1)).take(3);
-        let digits = neighbours
-            .filter(|(other, _)| *other != id)
-            .map(|(other, _)| {
-                let other = other.to_string();
-                let pairs = other.bytes().zip(text.bytes());
-                pairs.take_while(|(a, b)| a == b).count() + 1
-            })
-            .fold(SHORT_ID_DIGITS, usize::max);
-        text.truncate(digits);
-        text
-    }
+    matches.into_values().next().ok_or(ResolveError::NotFound)
 }

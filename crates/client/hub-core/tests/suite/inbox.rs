@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use hub_core::{History, Op, OpId, Payload, Rejection, Warning};
+use hub_core::{History, Op, OpId, Payload, Rejection};
 
 const DEFAULT_CAPACITY_BYTES: usize = 64 << 20;
 const MAX_WARNINGS: usize = 1024;
@@ -20,6 +20,15 @@ pub(crate) enum Receipt {
     Dropped,
     /// The op was discarded with a warning.
     Rejected(Rejection),
+}
+
+/// A local record of a rejected op or message.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Warning {
+    pub(crate) peer: String,
+    /// The rejected op, or `None` for a malformed message.
+    pub(crate) op: Option<OpId>,
+    pub(crate) reason: Rejection,
 }
 
 #[derive(Clone, Debug)]

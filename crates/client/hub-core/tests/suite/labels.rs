@@ -28,7 +28,8 @@ impl Peer {
     }
 
     fn publish_main(&mut self) -> Result<RefMove, LabelError> {
-        self.labels.publish_ref(&self.history, "main", self.id)
+        let target = self.labels.local_refs().get("main").cloned();
+        self.move_main(&target.ok_or(LabelError::UnknownRef)?)
     }
 
     fn published(&self) -> BTreeSet<Checkpoint> {
@@ -46,7 +47,7 @@ impl Peer {
         self.main()
             .warnings
             .iter()
-            .map(|warning| (warning.stamp, warning.reason))
+            .map(|warning| (warning.record.stamp, warning.reason))
             .collect()
     }
 }
@@ -140,11 +141,11 @@ fn receiver(random: &mut Random, source: &Peer, extra: &[RefMove]) -> Peer {
             main.value()
                 .is_none_or(|value| peer.history.has_version(value))
         );
-        assert!(
-            main.warnings
+        assert!(main.warnings.iter().all(|warning| {
+            extra
                 .iter()
-                .all(|w| extra.iter().any(|record| record.stamp == w.stamp))
-        );
+                .any(|record| record.stamp == warning.record.stamp)
+        }));
     }
     peer
 }
@@ -304,7 +305,8 @@ properties! { 24;
         let [mut peer, ..] = random_labels(random, |_, _| {});
         let known = peer.moves();
         let refs = peer.labels.local_refs().clone();
-        peer.labels = Labels::new(peer.labels.private().clone());
+        let private = std::mem::take(&mut peer.labels).private().clone();
+        peer.labels.set_private(private);
         known.iter().for_each(|record| peer.labels.receive_move(record.clone(), "disk"));
         let stamp = peer.move_main(&peer.head()).unwrap().stamp;
         assert!(known.iter().all(|old| old.stamp.counter < stamp.counter));

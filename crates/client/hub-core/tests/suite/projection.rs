@@ -100,13 +100,12 @@ fn a_diff_follows_nodes() {
             },
             Change::Modified {
                 path: "x",
-                entry: entry("x"),
-                old_blob: BlobId::EMPTY
+                entry: entry("x")
             },
         ]
     );
     assert_eq!(
-        ids(peer.history.ops_on(x, &peer.head()).unwrap()),
+        ids(peer.history.ops().iter().filter(|op| op.node() == x)),
         [x, moved, edited].into()
     );
 }

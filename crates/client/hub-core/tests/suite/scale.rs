@@ -119,8 +119,11 @@ fn an_edit_revives_a_deep_tree() {
         (depth, 2 * depth + 1)
     );
     assert_eq!(
-        (projection.len(), projection.too_long()),
-        (2048, &nodes[2048..=2048])
+        projection
+            .iter()
+            .map(|(_, entry)| entry.node)
+            .collect::<Vec<_>>(),
+        nodes[..2048]
     );
 
     let mut draft = Draft::new(&tree, replica(u128::MAX), 0);

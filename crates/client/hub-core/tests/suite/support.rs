@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use hub_core::*;
 use proptest::prelude::*;
 
-pub(crate) use crate::inbox::{Inbox, Receipt};
+pub(crate) use crate::inbox::{Inbox, Receipt, Warning};
 
 pub(crate) fn config(cases: u32) -> ProptestConfig {
     let default = ProptestConfig {
@@ -206,16 +206,45 @@ impl Peer {
 
     /// Pulls ops, then labels. Returns the delta.
     pub(crate) fn pull(&mut self, other: &Self) -> Vec<OpId> {
-        let delta = other.history.delta(&self.head());
+        let delta = other.delta(&self.head());
         for op in &delta {
             assert!(matches!(
                 self.receive(op),
                 Receipt::Applied | Receipt::Duplicate
             ));
         }
-        self.labels
-            .merge_published(&other.labels, &other.history, &other.id.to_string());
+        self.pull_labels(other);
         delta.iter().map(|op| op.id).collect()
+    }
+
+    /// The ops to send to a peer that is at version `have`, whose unknown ids are ignored (hub §4.3).
+    pub(crate) fn delta(&self, have: &Frontier) -> Vec<&Op> {
+        let known = have.iter().copied().filter(|&id| self.history.contains(id));
+        self.history
+            .difference(&self.head(), &known.collect())
+            .unwrap()
+    }
+
+    /// Adds the published labels whose versions `other` has, except for the moves that it rejects.
+    fn pull_labels(&mut self, other: &Self) {
+        for (checkpoint, visibility) in other.labels.checkpoints(&other.history) {
+            if visibility == Visibility::Published {
+                self.labels.receive_checkpoint(checkpoint.clone());
+            }
+        }
+        let refs = other.labels.published_refs(&other.history);
+        for record in other.labels.moves() {
+            let mut warnings = refs[record.name.as_str()].warnings.iter();
+            if record
+                .target
+                .iter()
+                .all(|target| other.history.has_version(target))
+                && !warnings.any(|warning| warning.record == *record)
+            {
+                self.labels
+                    .receive_move(record.clone(), &other.id.to_string());
+            }
+        }
     }
 
     pub(crate) fn sync(&mut self, other: &mut Self) {

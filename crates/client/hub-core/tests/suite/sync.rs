@@ -226,7 +226,7 @@ properties! { 48;
     fn property_05_every_prefix_of_a_delta_is_closed(random) {
         let [a, b, _] = random_peers(random);
         let mut ops = a.history.ops().to_vec();
-        for op in b.history.delta(&a.head()) {
+        for op in b.delta(&a.head()) {
             ops.push(op.clone());
             assert!(is_closed(&ops));
         }
@@ -235,7 +235,7 @@ properties! { 48;
     fn property_06_an_interrupted_pull_resumes(random) {
         let [mut a, b, _] = random_peers(random);
         let union = &a.ids() | &b.ids();
-        let delta = b.history.delta(&a.head());
+        let delta = b.delta(&a.head());
         for op in &delta[..random.below(delta.len() + 1)] {
             a.receive(op);
         }
@@ -259,7 +259,7 @@ properties! { 48;
     fn property_08_duplicates_and_reordering_are_harmless(random) {
         let [mut a, b, _] = random_peers(random);
         let union = &a.ids() | &b.ids();
-        for op in random.shuffled(&b.history.delta(&a.head()).repeat(2)) {
+        for op in random.shuffled(&b.delta(&a.head()).repeat(2)) {
             a.receive(op);
         }
         assert_eq!((a.ids(), a.inbox.pending_len(), a.inbox.warnings()), (union, 0, &[][..]));
@@ -331,7 +331,7 @@ fn example_variant_with_an_interruption() {
     let [mut a, b, mut c] = example();
     let [_, a2, b1, c1] = example_ops();
     c.pull(&b);
-    a.receive(c.history.delta(&a.head())[0]);
+    a.receive(c.delta(&a.head())[0]);
     assert_eq!((a.head(), a.pull(&c)), (frontier(&[a2, b1]), vec![c1]));
     assert_example_result(&a);
 }

@@ -125,13 +125,8 @@ properties! { 32;
             let [a, b] = &[(); 2].map(|()| random.version(&sets.history));
             let set_a = sets.closure(a);
             let set_b = sets.closure(b);
-            let expected = match (set_a.is_subset(&set_b), set_b.is_subset(&set_a)) {
-                (true, true) => Relation::Equal,
-                (true, false) => Relation::Ancestor,
-                (false, true) => Relation::Descendant,
-                (false, false) => Relation::Concurrent,
-            };
-            assert_eq!(sets.history.compare(a, b), Ok(expected));
+            assert_eq!(sets.history.includes(a, b), Ok(set_b.is_subset(&set_a)));
+            assert_eq!(sets.history.includes(b, a), Ok(set_a.is_subset(&set_b)));
             let [a, b] = [a, b].map(|version| version_vector(&sets.history, version));
             assert_eq!(a.iter().all(|(author, counter)| b.get(author) >= Some(counter)), set_a.is_subset(&set_b));
         }
@@ -189,15 +184,10 @@ fn the_worked_example() {
     );
 
     b.pull(&c);
-    assert_eq!(b.history.compare(&head_a, &head_c), Ok(Relation::Ancestor));
-    assert_eq!(
-        b.history.compare(&head_a, &head_b),
-        Ok(Relation::Concurrent)
-    );
-    assert_eq!(
-        b.history.compare(&head_b, &head_c),
-        Ok(Relation::Concurrent)
-    );
+    let inclusions = |x, y| [(x, y), (y, x)].map(|(x, y)| b.history.includes(x, y).unwrap());
+    assert_eq!(inclusions(&head_a, &head_c), [false, true]);
+    assert_eq!(inclusions(&head_a, &head_b), [false, false]);
+    assert_eq!(inclusions(&head_b, &head_c), [false, false]);
     assert_eq!(b.history.meet(&head_b, &head_c), Ok(id(1, 1).into()));
     let merged = frontier(&[id(2, 2), id(3, 3)]);
     assert_eq!(b.history.merge(&head_b, &head_c).as_ref(), Ok(&merged));
@@ -216,31 +206,29 @@ fn the_worked_example() {
 }
 
 #[test]
-fn short_ids_resolve_and_grow_until_they_are_unique() {
+fn short_ids_resolve_if_they_are_unique() {
     // Found by search: the ids of these two versions share their first 8 digits.
     let twins = [id(48574, 1), id(168765, 1)].map(Frontier::from);
     let [peer, ..] = example();
-    let index = VersionIndex::new(&peer.history, twins.clone());
+    let resolve = |prefix: &str| resolve_id(&peer.history, twins.clone(), prefix);
     for version in [Frontier::default(), id(1, 1).into(), peer.head()] {
-        let short = index.short_id(version.id());
-        assert_eq!(short, format!("{:.8}", version.id()));
-        assert_eq!(index.resolve(&short.to_uppercase()), Ok(&version));
-        assert_eq!(index.resolve(&version.id().to_string()), Ok(&version));
+        let short = format!("{:.8}", version.id());
+        assert_eq!(resolve(&short.to_uppercase()).as_ref(), Ok(&version));
+        assert_eq!(resolve(&version.id().to_string()).as_ref(), Ok(&version));
     }
     let shared = format!("{:.8}", twins[0].id());
     let sorted: BTreeSet<_> = twins.iter().map(Frontier::id).collect();
     assert_eq!(
-        index.resolve(&shared),
+        resolve(&shared),
         Err(ResolveError::Ambiguous(
             sorted.into_iter().collect::<Vec<_>>()
         ))
     );
     for twin in &twins {
-        let short = index.short_id(twin.id());
-        assert_eq!((short.len(), index.resolve(&short)), (9, Ok(twin)));
+        assert_eq!(resolve(&format!("{:.9}", twin.id())).as_ref(), Ok(twin));
     }
-    assert_eq!(index.resolve("00000000"), Err(ResolveError::NotFound));
+    assert_eq!(resolve("00000000"), Err(ResolveError::NotFound));
     for invalid in ["abc", "abcg", "éééé", &"0".repeat(65)] {
-        assert_eq!(index.resolve(invalid), Err(ResolveError::Invalid));
+        assert_eq!(resolve(invalid), Err(ResolveError::Invalid));
     }
 }

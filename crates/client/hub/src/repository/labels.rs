@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, Result, bail, ensure};
 use clock::UnixTime;
-use hub_core::{Checkpoint, Frontier, Labels, ResolveError, VersionIndex, Visibility};
+use hub_core::{Checkpoint, Frontier, Labels, ResolveError, Visibility, resolve_id};
 
 use super::dates::{parse_date, version_at};
 use super::open::Repository;
@@ -51,8 +51,8 @@ pub(crate) fn resolve_version(repository: &Repository, name: &str) -> Result<Fro
         .chain(past)
         .cloned()
         .chain(label_names(repository)?.into_keys());
-    match VersionIndex::new(history, others).resolve(name) {
-        Ok(version) => Ok(version.clone()),
+    match resolve_id(history, others, name) {
+        Ok(version) => Ok(version),
         Err(error @ ResolveError::Ambiguous(_)) => Err(error.into()),
         Err(_) => match parse_date(name) {
             Some(time) => version_at(&repository.store, time),
