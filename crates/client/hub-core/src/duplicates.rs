@@ -7,7 +7,7 @@
 use std::collections::HashMap;
 
 use crate::fold::{ROOT_SLOT, Slot, Step, edit_steps};
-use crate::{BlobId, History, Kind, Payload};
+use crate::{History, Kind, Payload};
 
 /// A node is compared with at most this many distinct siblings of its name, which bounds the cost.
 const MAX_COMPARED: usize = 16;
@@ -94,10 +94,8 @@ fn includes(history: &History, steps: &[Step], shown: &Slot, other: &Slot) -> bo
         Some(Payload::Create { name, .. }) => Some(name),
         _ => None,
     };
-    let mut past_blobs = edit_steps(steps, shown).map(|at| match payload(steps[at].op) {
-        Some(Payload::SetContent { blob, .. }) => *blob,
-        _ => BlobId::EMPTY,
-    });
+    let mut past_blobs =
+        edit_steps(steps, shown).filter_map(|at| history.get(steps[at].op)?.content());
     match (shown.kind, other.kind) {
         (Kind::File, Kind::File) if shown.blob == other.blob => true,
         _ if shown.kind != other.kind || first_name(shown) != first_name(other) => false,

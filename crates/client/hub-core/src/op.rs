@@ -77,6 +77,14 @@ impl Op {
         }
     }
 
+    /// The content that the op gives to its node, if it is an edit.
+    pub fn content(&self) -> Option<BlobId> {
+        match self.payload {
+            Payload::SetContent { blob, .. } => Some(blob),
+            _ => None,
+        }
+    }
+
     /// Checks the op's id against its dependencies. All replicas reach the same result.
     pub fn check(&self) -> Result<(), Rejection> {
         match self.deps.last() {

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{BlobId, Kind, NodeId};
+use crate::{BlobId, Kind, NodeId, ROOT};
 
 /// The length limit of a projected path. Longer paths cannot be checked out, and their total size
 /// would be quadratic in the depth of the tree.
@@ -75,6 +75,14 @@ impl Projection {
     pub fn get(&self, path: &str) -> Option<&Entry> {
         let found = self.entries.binary_search_by_key(&path, |(path, _)| path);
         found.ok().map(|at| &self.entries[at].1)
+    }
+
+    /// The directory at `path`. The empty path means the root.
+    pub fn directory(&self, path: &str) -> Option<NodeId> {
+        match self.get(path) {
+            Some(entry) if entry.kind == Kind::Directory => Some(entry.node),
+            _ => path.is_empty().then_some(ROOT),
+        }
     }
 
     /// The entries in byte order of their paths, so a directory precedes its contents.

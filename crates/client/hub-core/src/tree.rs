@@ -174,6 +174,16 @@ impl Tree {
         &self.conflicts
     }
 
+    /// The conflicts that are not settled, sorted by node.
+    pub fn open_conflicts(&self) -> impl Iterator<Item = &Conflict> {
+        self.conflicts.iter().filter(|conflict| !conflict.settled)
+    }
+
+    /// `id` and the ids of its ancestors, innermost first.
+    pub fn ancestors(&self, id: NodeId) -> impl Iterator<Item = NodeId> {
+        std::iter::successors(Some(id), |id| self.node(*id)?.parent)
+    }
+
     /// The unchanged [conflict siblings](ConflictKind::Sibling) that repeat one which a user has already
     /// moved or deleted. They come from a device that merged the same conflict concurrently, and should be
     /// deleted.
@@ -225,29 +235,21 @@ impl Tree {
                 .partition_point(|sibling| sibling.0 < directory);
             let children = self.siblings[first..].iter();
             for &(_, slot) in children.take_while(|sibling| sibling.0 == directory) {
-                let Slot {
-                    id,
-                    kind,
-                    blob,
-                    executable,
-                    ..
-                } = self.slots[slot];
+                let node = self.node_at(slot);
                 let path = [&prefix, self.projected_name(slot)].concat();
                 if path.len() > MAX_PATH_BYTES {
                     continue;
                 }
-                if kind == Kind::Directory {
+                if node.kind == Kind::Directory {
                     directories.push((slot, format!("{path}/")));
                 }
-                entries.push((
-                    path,
-                    Entry {
-                        node: id,
-                        kind,
-                        blob,
-                        executable,
-                    },
-                ));
+                let entry = Entry {
+                    node: node.id,
+                    kind: node.kind,
+                    blob: node.blob,
+                    executable: node.executable,
+                };
+                entries.push((path, entry));
             }
         }
         Projection::new(entries, self.untracked.clone())

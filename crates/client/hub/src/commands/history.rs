@@ -227,8 +227,8 @@ pub(super) fn log(repository: &mut Repository, path: Option<&Path>) -> Result<Lo
         .map(|path| nodes_at(repository, &tree, path))
         .transpose()?;
     let mut changes = changes_by_batch(repository, &tree, selected.as_ref());
-    let open = tree.conflicts().iter().filter(|conflict| !conflict.settled);
-    let losers: HashSet<_> = open
+    let losers: HashSet<_> = tree
+        .open_conflicts()
         .filter_map(|conflict| Some(conflict.kind.ops().get(1)?.replica))
         .collect();
     let mut labels = label_names(repository)?;

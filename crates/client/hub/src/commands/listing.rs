@@ -3,12 +3,12 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashSet};
 use std::fmt::{self, Display};
-use std::iter::successors;
 
 use client_cli::member::escape_control;
 use units::{format_grouped, plural};
 
-use crate::repository::{Change, ConflictReport, UnsentFile, split};
+use crate::repository::{Change, ConflictReport, UnsentFile};
+use crate::worktree::{ancestors, split};
 
 /// The length up to which a list of paths is complete.
 const MAX_PATHS: usize = 20;
@@ -206,11 +206,6 @@ fn summarize_kind<R: Row>(rows: &[&R], limit: usize) -> Vec<String> {
         lines.push(describe(count, &place));
     }
     lines
-}
-
-/// Returns `path` and the directories above it, without the root.
-fn ancestors(path: &str) -> impl Iterator<Item = &str> {
-    successors(Some(path), |path| Some(split(path).0)).take_while(|path| !path.is_empty())
 }
 
 #[cfg(test)]

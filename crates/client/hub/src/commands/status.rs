@@ -14,10 +14,11 @@ use super::prune::describe_sizes;
 use crate::console::{short, short_id};
 use crate::repository::{
     Change, ConflictReport, Location, Lock, MirrorReport, Repository, Summary, UnsentFile,
-    describe_set_aside, split,
+    describe_set_aside,
 };
 use crate::space::Sizes;
 use crate::watch::watch_problems;
+use crate::worktree::split;
 
 const MAX_WITHDRAWN_LISTED: usize = 10;
 

@@ -28,15 +28,14 @@ pub(super) struct ContentConflict {
 /// Returns the unresolved conflicts between concurrent edits of the visible files in `tree`, sorted by the
 /// file's node id.
 pub(super) fn content_conflicts(tree: &Tree) -> impl Iterator<Item = ContentConflict> {
-    tree.conflicts()
-        .iter()
+    tree.open_conflicts()
         .filter_map(move |conflict| match conflict.kind {
             ConflictKind::Content {
                 loser: losing_op,
                 winner_blob: winner,
                 loser_blob: loser,
                 ..
-            } if !conflict.settled => {
+            } => {
                 let node = conflict.node;
                 let is_shown = tree.node(node)?.live && tree.merged_nodes(node)[0] == node;
                 is_shown.then_some(ContentConflict {

@@ -16,9 +16,9 @@ use anyhow::Result;
 use hub_core::{BlobId, Draft, Frontier, Tree, sibling_name};
 use minca_record::version::Version;
 
-use crate::repository::{Repository, split};
+use crate::repository::Repository;
 use crate::space::check_writable;
-use crate::worktree::fold_case;
+use crate::worktree::{fold_case, join, split};
 use file::{Content, ContentConflict, ContentStore, FileMerge, content_conflicts, merge_file};
 
 /// The maximum size of a file that is merged or compared line by line.
@@ -120,12 +120,10 @@ impl<'a> Merger<'a> {
                 draft.derive_content(node, blob, replaces)?;
                 count += 1;
             }
-            let name = split(&path).1;
-            let directory = &path[..path.len() - name.len()];
+            let (directory, name) = split(&path);
             for conflict in overlapping {
                 let taken = taken_paths.get_or_insert_with(|| suffixed_paths(tree));
-                let is_taken =
-                    |other: &str| taken.contains(&fold_case(&[directory, other].concat()));
+                let is_taken = |other: &str| taken.contains(&fold_case(&join(directory, other)));
                 let sibling = sibling_name(name, conflict.losing_op, is_taken);
                 draft.create_sibling(node, &sibling, conflict.losing_op, conflict.loser)?;
             }

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use anyhow::{Result, ensure};
 use clock::UnixTime;
-use hub_core::{BlobId, Draft, Frontier, NodeId, OpId, Payload, Tree};
+use hub_core::{BlobId, Draft, Frontier, NodeId, Op, OpId, Tree};
 use minca_client::advanced::replica::Replica;
 
 use super::contents::{NewContents, OldContents};
@@ -111,7 +111,16 @@ impl<'a> Source<'a> {
             Box::pin(self.download_for_merges(new, blobs)).await?;
         }
 
-        let deleted_unedited = self.files_that_had(&deleted, &versions.ours)?;
+        let old_ops = self.repository.store.history().closure(&versions.ours)?;
+        let had_last_content = |op: &&Op| {
+            op.content()
+                .is_some_and(|blob| deleted.get(&op.node()) == Some(&blob))
+        };
+        let deleted_unedited = old_ops
+            .into_iter()
+            .filter(had_last_content)
+            .map(Op::node)
+            .collect();
         let base = self.repository.store.history().tree(&versions.base)?;
         let paths = ours.projection();
         let fallbacks = self.repository.index().files();
@@ -287,32 +296,12 @@ impl<'a> Source<'a> {
         let ours = history.merge(&base, &Frontier::from(wanted))?;
         let ops = history.difference(&ours, &base)?;
         let replicas: HashSet<_> = ops.iter().map(|op| op.id.replica).collect();
-        let blobs = ops.iter().filter_map(|op| match op.payload {
-            Payload::SetContent { blob, .. } => Some(blob),
-            _ => None,
-        });
         Ok(Versions {
             batches: replicas.into_iter().map(ShortId::of_batch).collect(),
-            blobs: blobs.collect(),
+            blobs: ops.iter().filter_map(|op| op.content()).collect(),
             base,
             ours,
         })
-    }
-
-    /// Returns the files of `contents` that had their content at some point in the history of `version`.
-    fn files_that_had(
-        &self,
-        contents: &HashMap<NodeId, BlobId>,
-        version: &Frontier,
-    ) -> Result<HashSet<NodeId>> {
-        let ops = self.repository.store.history().closure(version)?;
-        let files = ops.iter().filter_map(|op| match op.payload {
-            Payload::SetContent { node, blob, .. } if contents.get(&node) == Some(&blob) => {
-                Some(node)
-            }
-            _ => None,
-        });
-        Ok(files.collect())
     }
 
     /// Copies the folder's name and this account's display name, unless the new space has them.

@@ -176,7 +176,6 @@ impl<'a> Pruner<'a> {
             full_mirrors = room::full_mirrors(self.repository, preview.demand)?;
         }
         let has_mirror = self.repository.client.folder().mirrors()?.len() > full_mirrors.len();
-        let conflicts = tree.conflicts().iter();
         Ok(PruneStep::Confirm(Box::new(PrunePlan {
             role,
             is_founder: account_is_founder(self.repository),
@@ -189,7 +188,7 @@ impl<'a> Pruner<'a> {
             versions: self.repository.store.batches().count(),
             labels: label_names(self.repository)
                 .map_or(0, |names| names.values().map(Vec::len).sum()),
-            conflicts: conflicts.filter(|conflict| !conflict.settled).count(),
+            conflicts: tree.open_conflicts().count(),
             withdrawn: self
                 .repository
                 .store

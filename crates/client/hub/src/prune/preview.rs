@@ -2,11 +2,10 @@
 
 use std::collections::HashSet;
 use std::io;
-use std::iter::successors;
 
 use anyhow::Result;
 use clock::UnixTime;
-use hub_core::{BlobId, Payload, Tree};
+use hub_core::{BlobId, Op, Payload, Tree};
 
 use super::destination::{Destination, Role, Source};
 use super::room::Demand;
@@ -67,12 +66,7 @@ impl Preview {
         let old_contents = contents_of(head);
         untransferred.retain(|blob| old_contents.contains(blob));
         let ops = repository.store.history().ops().iter();
-        let known: HashSet<BlobId> = ops
-            .filter_map(|op| match op.payload {
-                Payload::SetContent { blob, .. } => Some(blob),
-                _ => None,
-            })
-            .collect();
+        let known: HashSet<BlobId> = ops.filter_map(Op::content).collect();
 
         let theirs = new.head_tree()?;
         let projection = theirs.projection();
@@ -158,10 +152,9 @@ fn deleted_work(repository: &mut Repository, head: &Tree) -> Result<Vec<(String,
     present.extend(repository.index().files().map(|(_, blob)| blob));
     let mut files = Vec::new();
     for node in head.nodes() {
-        let mut ancestors = successors(Some(node.id), |id| head.node(*id)?.parent);
         if !present.contains(&node.blob)
             && written.contains(&(node.id, node.blob))
-            && ancestors.any(|id| deleted.contains(&id))
+            && head.ancestors(node.id).any(|id| deleted.contains(&id))
             && let Some(path) = head.last_path(node.id)
             // Another member may have chosen the names.
             && path.split('/').all(|name| repository.location().worktree().unusable(name).is_none())

@@ -8,7 +8,6 @@
 //! the deleted node, because another device's concurrent edit can revive that node, and the two must then merge.
 
 use std::collections::{HashMap, HashSet};
-use std::iter::successors;
 
 use anyhow::{Context, Result};
 use hub_core::{
@@ -19,8 +18,8 @@ use hub_core::{
 use super::contents::{Content, NewContents, OldContents};
 use super::correspondence::Correspondence;
 use crate::console::Progress;
-use crate::repository::split;
 use crate::space::{LedgerEntry, ShortId};
+use crate::worktree::split;
 
 /// The inputs of a transfer.
 pub(super) struct Trees<'a> {
@@ -64,7 +63,7 @@ pub(super) struct Transfer<'a, 'b> {
 
 /// Returns the file and the losing content of each open conflict between edits.
 pub(super) fn losing_edits(tree: &Tree) -> impl Iterator<Item = (NodeId, BlobId)> {
-    let open = tree.conflicts().iter().filter(|conflict| !conflict.settled);
+    let open = tree.open_conflicts();
     open.filter_map(|conflict| match conflict.kind {
         ConflictKind::Content { loser_blob, .. } => Some((conflict.node, loser_blob)),
         _ => None,
@@ -74,21 +73,17 @@ pub(super) fn losing_edits(tree: &Tree) -> impl Iterator<Item = (NodeId, BlobId)
 /// Returns the files that a delete removed although its author had not seen them or their last edit. Only the old
 /// history has such a file while its conflict is open, so a transfer brings it back.
 pub(super) fn hidden_files(tree: &Tree) -> Vec<Node<'_>> {
-    let conflicts = tree.conflicts().iter().filter(|conflict| {
-        !conflict.settled
-            && matches!(
-                conflict.kind,
-                ConflictKind::DeletedUnseen { .. } | ConflictKind::EditNotRevived { .. }
-            )
+    let conflicts = tree.open_conflicts().filter(|conflict| {
+        matches!(
+            conflict.kind,
+            ConflictKind::DeletedUnseen { .. } | ConflictKind::EditNotRevived { .. }
+        )
     });
     let tops: HashSet<NodeId> = conflicts.map(|conflict| conflict.node).collect();
     if tops.is_empty() {
         return Vec::new();
     }
-    let is_below_top = |file: &Node<'_>| {
-        let mut ancestors = successors(Some(file.id), |id| tree.node(*id)?.parent);
-        ancestors.any(|id| tops.contains(&id))
-    };
+    let is_below_top = |file: &Node<'_>| tree.ancestors(file.id).any(|id| tops.contains(&id));
     tree.nodes()
         .filter(|node| !node.live && node.kind == Kind::File && is_below_top(node))
         .collect()

@@ -18,7 +18,6 @@ use super::disk::DiskSpace;
 use super::files::list_paths;
 use super::labels::add_checkpoint;
 use super::open::Repository;
-use super::paths::split;
 use super::set_aside::{keep_displaced_files, set_leftovers_aside};
 use super::standing::REMOVED;
 use super::switch::has_unfinished_prune;
@@ -27,7 +26,7 @@ use crate::file_time::FileTime;
 use crate::space::{BlobReader, SpaceError, Store, check_writable};
 use crate::worktree::{
     self, BlobSource, ChangeKind, IGNORE_FILE, LocalChanges, MassDeletion, Reason, SkipReason,
-    SkippedPath, Target,
+    SkippedPath, Target, split,
 };
 
 /// A change to one path, as shown to the user.

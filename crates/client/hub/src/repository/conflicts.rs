@@ -16,8 +16,8 @@ use super::dates::format_local;
 use super::files::name_files;
 use super::members::MemberNames;
 use super::open::Repository;
-use super::paths::{directory_at, split};
 use crate::console::{shell_word, short_id};
+use crate::worktree::{join, split};
 
 /// The number of siblings that a file can have without a warning.
 const MAX_SIBLINGS: usize = 10;
@@ -77,11 +77,7 @@ pub(super) fn describe_tree(
     tree: &Tree,
     names: &MemberNames,
 ) -> Vec<ConflictReport> {
-    let mut open = tree
-        .conflicts()
-        .iter()
-        .filter(|conflict| !conflict.settled)
-        .peekable();
+    let mut open = tree.open_conflicts().peekable();
     if open.peek().is_none() {
         return Vec::new();
     }
@@ -106,8 +102,7 @@ pub(super) fn describe_many_siblings(tree: &Tree) -> Option<String> {
             && let Some(original) = sibling_original(node.name)
             && let Some(path) = tree.path(node.id)
         {
-            let directory = &path[..path.len() - split(&path).1.len()];
-            let file = [directory, &original].concat();
+            let file = join(split(&path).0, &original);
             siblings.entry(file).or_default().insert(path);
         }
     }
@@ -158,9 +153,9 @@ pub(super) fn describe_ref(name: &str, state: &PublishedRef) -> ConflictReport {
 /// the file or directory that is now at `path` has conflicts, only those are resolved. Otherwise the
 /// conflicts of deleted entries that last had this path are resolved.
 pub(super) fn settle(tree: &Tree, path: &str, draft: &mut Draft) -> Result<(), DraftError> {
-    let open = tree.conflicts().iter().filter(|conflict| !conflict.settled);
     let has_path = |node| settling_path(&tree.last_path(node).unwrap_or_default()) == path;
-    let (live, deleted): (Vec<_>, Vec<_>) = open
+    let (live, deleted): (Vec<_>, Vec<_>) = tree
+        .open_conflicts()
         .filter(|conflict| match conflict.kind {
             ConflictKind::Sibling { sibling, .. } => has_path(conflict.node) || has_path(sibling),
             _ => has_path(conflict.node),
@@ -330,15 +325,14 @@ impl Describer<'_> {
         else {
             return None;
         };
-        let path = format!("{}/{name}", self.tree.path(*parent)?);
-        Some(path.trim_start_matches('/').to_owned())
+        Some(join(&self.tree.path(*parent)?, name))
     }
 
     /// Returns whether a file could be created at `path`. This includes a check of the name, because
     /// another member may have chosen a name that is unusable on this device.
     fn is_free(&self, path: &str) -> bool {
         let parent = split(path).0;
-        let is_directory = directory_at(&self.paths, parent).is_some();
+        let is_directory = self.paths.directory(parent).is_some();
         self.paths.get(path).is_none()
             && self
                 .repository

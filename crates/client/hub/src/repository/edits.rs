@@ -9,8 +9,7 @@ use hub_core::{Draft, Kind, NodeId, Projection};
 use super::changes::Change;
 use super::conflicts::settle;
 use super::open::Repository;
-use super::paths::{directory_at, split};
-use crate::worktree::IGNORE_FILE;
+use crate::worktree::{IGNORE_FILE, join, split};
 
 /// A change that a command makes directly. Paths are relative to the root.
 pub(crate) enum Edit {
@@ -63,9 +62,8 @@ impl<'a> Editor<'a> {
             }
             Edit::Move { from, to } => {
                 let node = existing(&before, from)?.node;
-                let to = match directory_at(&before, to) {
-                    Some(_) if to.is_empty() => split(from).1.to_owned(),
-                    Some(_) => format!("{to}/{}", split(from).1),
+                let to = match before.directory(to) {
+                    Some(_) => join(to, split(from).1),
                     None => to.clone(),
                 };
                 let (parent, name) = self.parent_and_name_for_new_node(&before, &to)?;
@@ -114,7 +112,7 @@ impl<'a> Editor<'a> {
         path: &'p str,
     ) -> Result<(NodeId, &'p str)> {
         let (parent, name) = split(path);
-        let node = directory_at(paths, parent);
+        let node = paths.directory(parent);
         let node = node.with_context(|| format!("{parent:?} is not a tracked directory"))?;
         let on_disk = fs::symlink_metadata(self.repository.location().root().join(path));
         ensure!(

@@ -32,7 +32,6 @@ mod members;
 mod mirrors;
 mod open;
 mod packs;
-mod paths;
 mod private_labels;
 mod set_aside;
 mod standing;
@@ -53,7 +52,6 @@ pub(crate) use location::{AccountArgs, IfNoAccount, Location, Login, state_from_
 pub(crate) use lock::Lock;
 pub(crate) use mirrors::{MirrorReport, is_connected};
 pub(crate) use open::Repository;
-pub(crate) use paths::{directory_at, split};
 pub(crate) use set_aside::{contents_by_node, describe_set_aside, keep_contents};
 pub(crate) use standing::{MOVED, REMOVED, UNFINISHED};
 pub(crate) use summary::Summary;

@@ -3,7 +3,6 @@
 
 use std::collections::{HashMap, HashSet};
 use std::io;
-use std::iter::successors;
 
 use anyhow::Result;
 use clock::UnixTime;
@@ -82,10 +81,9 @@ pub(super) fn set_leftovers_aside(
         .collect();
     let projection = tree.projection();
     let has_left = |node: NodeId| {
-        let mut ancestors = successors(Some(node), |id| tree.node(*id)?.parent);
         !projection.is_untracked(node)
             && (tree.node(node).is_some_and(|node| !node.live)
-                || ancestors.any(|id| moved.contains(&id)))
+                || tree.ancestors(node).any(|id| moved.contains(&id)))
     };
     let mut departed: HashMap<BlobId, Vec<NodeId>> = HashMap::new();
     for op in ops {

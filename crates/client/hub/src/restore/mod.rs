@@ -12,9 +12,9 @@ use hub_core::{BlobId, Draft, DraftError, Entry, Frontier, Kind, Projection};
 use units::plural;
 
 use crate::console::{shell_word, short_id};
-use crate::repository::{Change, Repository, directory_at, split};
+use crate::repository::{Change, Repository};
 use crate::sync::{Fetcher, SyncOptions};
-use crate::worktree::{LocalChanges, Reason};
+use crate::worktree::{LocalChanges, Reason, split};
 use placement::Placement;
 use scope::{Scope, ancestors};
 use undelete::{Outcome, Selection, undelete};
@@ -366,7 +366,7 @@ fn restore_entries(
     let tree = draft.base();
     let place = |path| {
         let (parent, name) = split(path);
-        Some((directory_at(current, parent)?, name))
+        Some((current.directory(parent)?, name))
     };
     let occupants: HashMap<_, &Entry> = current
         .iter()

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use hub_core::{Draft, DraftError, Kind, NodeId, Projection};
 
-use crate::repository::{directory_at, split};
+use crate::worktree::split;
 
 /// The current paths, and those that a draft has added.
 pub(super) struct Placement<'a> {
@@ -39,7 +39,7 @@ impl<'a> Placement<'a> {
         if let Some(&(node, Kind::Directory)) = self.added.get(path) {
             return Ok(node);
         }
-        if let Some(node) = directory_at(self.current, path) {
+        if let Some(node) = self.current.directory(path) {
             return Ok(node);
         }
         let (parent, name) = split(path);

@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, HashSet};
 use anyhow::{Context, Result};
 use ignore::gitignore::GitignoreBuilder;
 
-use crate::repository::split;
+use crate::worktree;
 
 /// A set of paths, each with everything below it. The empty path means the whole folder.
 #[derive(Default)]
@@ -55,9 +55,7 @@ impl Scope {
 
 /// Returns `path` and the directories above it, ending with the empty path.
 pub(super) fn ancestors(path: &str) -> impl Iterator<Item = &str> {
-    std::iter::successors(Some(path), |&below| {
-        (!below.is_empty()).then(|| split(below).0)
-    })
+    worktree::ancestors(path).chain([""])
 }
 
 /// Returns the `paths` that match `pattern`, or none if `pattern` is itself one of the `paths`.

@@ -12,8 +12,8 @@ use hub_core::{
 
 use super::placement::Placement;
 use super::scope::{Scope, ancestors};
-use crate::repository::split;
 use crate::space::{Batch, Store};
+use crate::worktree::{join, split};
 
 /// The longest pause, in seconds, between the deletions of one series.
 const MAX_PAUSE_SECONDS: u64 = 30;
@@ -259,10 +259,7 @@ fn moved_out(
         else {
             continue;
         };
-        let old_path = match tree.last_path(old_parent) {
-            Some(directory) if !directory.is_empty() => format!("{directory}/{old_name}"),
-            _ => old_name.to_owned(),
-        };
+        let old_path = join(&tree.last_path(old_parent).unwrap_or_default(), old_name);
         let is_outside = tree
             .path(op.node())
             .is_some_and(|path| !scope.contains(&path));
@@ -287,11 +284,7 @@ fn deleted_node<'a>(
             .is_some_and(|node| !node.live && node.name == split(path).1 && node.parent.is_some())
             && tree.last_path(*id).is_some_and(|last| last == path)
     };
-    let mut open = tree
-        .conflicts()
-        .iter()
-        .filter(|conflict| !conflict.settled)
-        .map(|conflict| conflict.node);
+    let mut open = tree.open_conflicts().map(|conflict| conflict.node);
     let changed = history.ops().iter().rev().take_while(|_| is_free);
     let id = open
         .find(had_path)

@@ -46,7 +46,7 @@ pub use self::ignore_rules::{FILE_NAME as IGNORE_FILE, Relaxation};
 use self::ignore_rules::{IgnoreRules, Rule};
 pub use self::index::{Index, Reason};
 use self::moves::RenamedTree;
-pub(crate) use self::names::fold_case;
+pub(crate) use self::names::{ancestors, fold_case, join, split};
 use self::plan::{Occupant, Plan};
 pub use self::record::RecordOutcome;
 pub use self::scan::{BlockedPath, Change, ChangeKind, MassDeletion, Scan};
@@ -250,7 +250,7 @@ impl Worktree {
                         // A scan must report a new file that only a former rule ignores.
                         let is_former = rules.rule(path, metadata.is_dir()) == Some(Rule::Former);
                         (rules.ignores(path, metadata.is_dir()) && !is_former)
-                            || names::ancestors(path).any(|at| self.unusable(at).is_some())
+                            || ancestors(path).any(|at| self.unusable(at).is_some())
                     }
                     Err(error) => error.kind() == std::io::ErrorKind::NotFound,
                 };

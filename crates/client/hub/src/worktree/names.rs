@@ -16,11 +16,11 @@ const PATH_MAX: usize = if cfg!(target_os = "linux") {
 const MAX_DEPTH: usize = 256;
 
 /// Splits a path into its parent, which is empty for the root, and its name.
-pub(super) fn split(path: &str) -> (&str, &str) {
+pub(crate) fn split(path: &str) -> (&str, &str) {
     path.rsplit_once('/').unwrap_or(("", path))
 }
 
-pub(super) fn join(parent: &str, name: &str) -> String {
+pub(crate) fn join(parent: &str, name: &str) -> String {
     if parent.is_empty() {
         name.to_owned()
     } else {
@@ -37,7 +37,7 @@ pub(super) fn strip_directory<'a>(path: &'a str, directory: &str) -> Option<&'a 
 }
 
 /// The path and its ancestors, innermost first, without the root.
-pub(super) fn ancestors(path: &str) -> impl Iterator<Item = &str> {
+pub(crate) fn ancestors(path: &str) -> impl Iterator<Item = &str> {
     std::iter::successors(Some(path), |path| Some(split(path).0))
         .take_while(|path| !path.is_empty())
 }

@@ -13,7 +13,6 @@ use std::path::PathBuf;
 
 use hub_core::{BlobId, Draft, Frontier, History, Kind, NodeId, Op, Projection, ROOT, ReplicaId};
 
-use super::names::{ancestors, join, split};
 use super::*;
 
 /// Contents by path. A directory has `None`.
