@@ -8,9 +8,9 @@ use units::plural;
 
 use crate::console::short;
 use crate::repository::{
-    Change, Edit, Editor, RecordOptions, Repository, add_checkpoint, resolve_version,
+    Change, Edit, RecordOptions, Repository, add_checkpoint, apply_edit, resolve_version,
 };
-use crate::restore::{RestoreSource, Restorer};
+use crate::restore::{self, RestoreSource};
 use crate::sync::Fetcher;
 use crate::worktree::{LocalChanges, Reason};
 
@@ -84,7 +84,7 @@ pub(super) fn record(
 }
 
 pub(super) fn edit(repository: &mut Repository, edit: &Edit) -> Result<RecordReport> {
-    let changes = Editor::new(repository).edit(edit)?;
+    let changes = apply_edit(repository, edit)?;
     Ok(edited(repository, changes))
 }
 
@@ -93,7 +93,7 @@ pub(super) async fn restore(
     paths: &[String],
     source: RestoreSource,
 ) -> Result<RecordReport> {
-    let restoration = Box::pin(Restorer::new(repository).restore(paths, source)).await?;
+    let restoration = Box::pin(restore::restore(repository, paths, source)).await?;
     let mut report = edited(repository, restoration.changes);
     report.notes = restoration.notes;
     report.problems.extend(restoration.problems);

@@ -54,287 +54,259 @@ struct Versions {
     blobs: HashSet<BlobId>,
 }
 
-/// The space that a folder leaves.
-pub(super) struct Source<'a> {
-    repository: &'a mut Repository,
-}
-
-impl<'a> Source<'a> {
-    pub(super) fn new(repository: &'a mut Repository) -> Source<'a> {
-        Source { repository }
-    }
-
-    /// Gives the new space the changes of this space that it lacks, in one batch. A repeated call writes nothing.
-    /// The founder may leave only the `announced` contents to other devices.
-    pub(super) async fn transfer(
-        &mut self,
-        new: &mut Destination,
-        role: Role,
-        announced: &HashSet<BlobId>,
-    ) -> Result<()> {
-        let ledger = new.ledger();
-        let versions = self.versions_to_transfer(new, &ledger, role)?;
-        if let Err(error) = check_writable(&mut new.replica) {
-            let account = self.repository.login().account();
-            let has_own_changes = self.repository.store.batches().any(|batch| {
-                batch.author() == account
-                    && versions
-                        .batches
-                        .contains(&ShortId::of_batch(batch.replica()))
-            });
-            ensure!(
-                !has_own_changes,
-                "this device has changes that it may not write to the new space ({error}). Get a new \
-                 invite, run `hub clone INVITE DIR` with another directory, and repeat `hub prune` here"
-            );
-            return Ok(());
-        }
-        new.replica
-            .inheritance()
-            .inherit_revocations(&self.repository.replica, UnixTime::now())?;
-        self.transfer_names(new)?;
-        let working_files = scan_working_files(self.repository)?;
-        let theirs = new.head_tree()?;
-        let old_ledger = self.repository.store.ledger(&self.repository.replica);
-        let correspondence = Correspondence::new(&old_ledger, &ledger);
-        let ours = self.repository.tree(&versions.ours)?;
-        let deleted = correspondence.deleted_files(&ours, &theirs);
-        if !versions.blobs.is_empty() {
-            let live = theirs.nodes().filter(|node| node.live);
-            let mut blobs: Vec<BlobId> = live.map(|node| node.blob).collect();
-            for file in ours.nodes() {
-                if versions.blobs.contains(&file.blob) {
-                    blobs.extend(deleted.get(&file.id));
-                }
-            }
-            blobs.retain(|blob| !working_files.contains_key(blob));
-            Box::pin(self.download_for_merges(new, blobs)).await?;
-        }
-
-        let old_ops = self.repository.store.history().closure(&versions.ours)?;
-        let had_last_content = |op: &&Op| {
-            op.content()
-                .is_some_and(|blob| deleted.get(&op.node()) == Some(&blob))
-        };
-        let deleted_unedited = old_ops
-            .into_iter()
-            .filter(had_last_content)
-            .map(Op::node)
-            .collect();
-        let base = self.repository.store.history().tree(&versions.base)?;
-        let paths = ours.projection();
-        let fallbacks = self.repository.index().files();
-        let fallbacks = fallbacks.filter(|(_, blob)| versions.blobs.contains(blob));
-        let fallbacks: HashMap<NodeId, BlobId> = fallbacks.collect();
-        let trees = Trees {
-            base: &base,
-            ours: &ours,
-            paths: &paths,
-            theirs: &theirs,
-            correspondence: &correspondence,
-            fallbacks: &fallbacks,
-            deleted_unedited: &deleted_unedited,
-        };
-        let mut batch = new.store.begin(&mut new.replica, theirs.version())?;
-        batch.set_space_limit(
-            DiskSpace::measure(self.repository.login(), self.repository.index()).for_packs(),
-        );
-        let provisional = batch.provisional_id();
-        let mut draft = Draft::new(&theirs, provisional, batch.counter_floor());
-        let old_contents = OldContents {
-            scratch: self.repository.location().state_path("moving"),
-            store: &self.repository.store,
-            replica: &mut self.repository.replica,
-            working_files: &working_files,
-        };
-        let new_contents = NewContents {
-            store: &new.store,
-            replica: &mut new.replica,
-            batch: &mut batch,
-        };
-        let drafted = Transfer::run(&trees, &mut draft, old_contents, new_contents)?;
-        let written = drafted.written;
-        let files = written.iter().map(|(old, (_, blob))| (*old, *blob));
-        let times = self
-            .repository
-            .store
-            .file_times(&self.repository.replica, files)
-            .into_iter();
-        batch.set_times(times.filter_map(|(old, time)| Some((written.get(&old)?.0, time))));
-        let mut entries = drafted.entries;
-        if role == Role::Founder {
-            let is_unexpected = |entry: &LedgerEntry| matches!(entry, LedgerEntry::Omitted { blob, .. } if !announced.contains(blob));
-            ensure!(
-                !entries.iter().any(is_unexpected),
-                "a current file has changed, or its stored content is damaged: run `hub sync`, and \
-                 repeat the command"
-            );
-        }
-        // An edit that lost a conflict could not be merged without its content. Its author's move repeats the conflict.
-        for (node, blob) in losing_edits(&ours) {
-            if !self
-                .repository
-                .store
-                .missing_blobs(&mut self.repository.replica, [blob])?
-                .is_empty()
-            {
-                let base = Some(BlobId::EMPTY);
-                let origins = correspondence.origins(&ours, node).into_iter();
-                entries.extend(origins.map(|origin| LedgerEntry::Omitted { origin, blob, base }));
-            }
-        }
-
-        // A member who has missed several prunes compares its history with the newest ledger, so that ledger
-        // also gets the entries of this space. Only the nodes of this space have no meaning there.
-        let inherited = old_ledger.entries().into_iter();
-        entries.extend(inherited.filter(|entry| !matches!(entry, LedgerEntry::Node { .. })));
-        entries.extend(versions.batches.iter().copied().map(LedgerEntry::Batch));
-        let untracked = ours.nodes().filter(|node| paths.is_untracked(node.id));
-        let untracked = untracked.flat_map(|node| correspondence.origins(&ours, node.id));
-        entries.extend(untracked.map(|origin| LedgerEntry::Untracked { origin }));
-        entries.retain(|entry| !ledger.contains(entry));
-        let ops = draft.finish();
-        if ops.is_empty() && entries.is_empty() && ledger.is_founded() {
-            return Ok(());
-        }
-        let mut sealed = None;
-        if !ops.is_empty() {
-            let batch = new.store.seal(&mut new.replica, batch, ops)?;
-            for entry in &mut entries {
-                if let LedgerEntry::Node { node, .. } = entry
-                    && node.replica == provisional
-                {
-                    node.replica = batch.replica_id();
-                }
-            }
-            sealed = Some(batch);
-        }
-        entries.sort_unstable();
-        let now = UnixTime::now();
-        Ok(new
-            .store
-            .commit_transfer(&mut new.replica, sealed, &entries, now)?)
-    }
-
-    /// Returns the index that describes the files on disk in terms of the new space.
-    pub(super) fn index_for(&mut self, new: &Destination) -> Result<Index> {
-        let ledger = new.ledger();
+/// Gives the new space the changes of this space that it lacks, in one batch. A repeated call writes nothing.
+/// The founder may leave only the `announced` contents to other devices.
+pub(super) async fn transfer_changes(
+    repository: &mut Repository,
+    new: &mut Destination,
+    role: Role,
+    announced: &HashSet<BlobId>,
+) -> Result<()> {
+    let ledger = new.ledger();
+    let versions = versions_to_transfer(repository, new, &ledger, role)?;
+    if let Err(error) = check_writable(&mut new.replica) {
+        let account = repository.login().account();
+        let has_own_changes = repository.store.batches().any(|batch| {
+            batch.author() == account
+                && versions
+                    .batches
+                    .contains(&ShortId::of_batch(batch.replica()))
+        });
         ensure!(
-            ledger.is_founded(),
-            "cannot write to the new space: run `hub sync`, and repeat the command"
+            !has_own_changes,
+            "this device has changes that it may not write to the new space ({error}). Get a new \
+             invite, run `hub clone INVITE DIR` with another directory, and repeat `hub prune` here"
         );
-        let correspondence = Correspondence::new(
-            &self.repository.store.ledger(&self.repository.replica),
-            &ledger,
-        );
-        let old = self.repository.base_tree()?;
-        let theirs = new.head_tree()?;
-        let target = Target {
-            version: theirs.version().clone(),
-            pinned: false,
-        };
-        let translate = |id: NodeId| {
-            let origins = correspondence.origins(&old, id);
-            let node = old.node(id);
-            if let Some(node) =
-                node.and_then(|node| correspondence.target(&theirs, &node, &origins))
-            {
-                return Some(node.id);
-            }
-            // The new space does not know the node. If the node was deleted, the next checkout removes its file
-            // unless that has changed. If it was only untracked, the file must stay.
-            let is_untracked = origins
-                .into_iter()
-                .any(|origin| ledger.contains(&LedgerEntry::Untracked { origin }));
-            (!is_untracked).then_some(id)
-        };
-        Ok(self
-            .repository
-            .index()
-            .translate(target, &theirs.projection(), translate))
+        return Ok(());
     }
-
-    /// Returns the contents that the changes write which a [transfer](Self::transfer) would add to the new space.
-    pub(super) fn untransferred_contents(
-        &self,
-        new: &Destination,
-        role: Role,
-    ) -> Result<HashSet<BlobId>> {
-        Ok(self.versions_to_transfer(new, &new.ledger(), role)?.blobs)
-    }
-
-    fn versions_to_transfer(
-        &self,
-        new: &Destination,
-        ledger: &Ledger,
-        role: Role,
-    ) -> Result<Versions> {
-        let history = self.repository.store.history();
-        let members = new.replica.keys().readers();
-        let members: HashSet<String> = members.iter().map(ToString::to_string).collect();
-        let is_included = |batch: &Batch| {
-            ledger.contains(&LedgerEntry::Batch(ShortId::of_batch(batch.replica())))
-        };
-        // This device may have missed the removal of a member. The removal withdraws that member's changes that
-        // the founder had not seen, unless someone has built on them.
-        let is_wanted = |batch: &Batch| {
-            batch.is_in_head()
-                && (role == Role::Founder
-                    || batch.author() == self.repository.login().account()
-                    || members.contains(batch.author()))
-        };
-        let mut included: Vec<OpId> = Vec::new();
-        let mut wanted: Vec<OpId> = Vec::new();
-        for batch in self.repository.store.batches() {
-            if is_included(batch) {
-                included.extend(batch.frontier().iter());
-            } else if is_wanted(batch) {
-                wanted.extend(batch.frontier().iter());
+    new.replica
+        .inheritance()
+        .inherit_revocations(&repository.replica, UnixTime::now())?;
+    transfer_names(repository, new)?;
+    let working_files = scan_working_files(repository)?;
+    let theirs = new.head_tree()?;
+    let old_ledger = repository.store.ledger(&repository.replica);
+    let correspondence = Correspondence::new(&old_ledger, &ledger);
+    let ours = repository.tree(&versions.ours)?;
+    let deleted = correspondence.deleted_files(&ours, &theirs);
+    if !versions.blobs.is_empty() {
+        let live = theirs.nodes().filter(|node| node.live);
+        let mut blobs: Vec<BlobId> = live.map(|node| node.blob).collect();
+        for file in ours.nodes() {
+            if versions.blobs.contains(&file.blob) {
+                blobs.extend(deleted.get(&file.id));
             }
         }
-        let base = history.canonical(&included)?;
-        let ours = history.merge(&base, &Frontier::from(wanted))?;
-        let ops = history.difference(&ours, &base)?;
-        let replicas: HashSet<_> = ops.iter().map(|op| op.id.replica).collect();
-        Ok(Versions {
-            batches: replicas.into_iter().map(ShortId::of_batch).collect(),
-            blobs: ops.iter().filter_map(|op| op.content()).collect(),
-            base,
-            ours,
-        })
-    }
-
-    /// Copies the folder's name and this account's display name, unless the new space has them.
-    fn transfer_names(&self, new: &mut Destination) -> Result<()> {
-        if let Some(name) = self.repository.name()
-            && folder_name(&new.replica).is_none()
-        {
-            set_folder_name(&mut new.replica, &name)?;
-        }
-        let account = self.repository.replica.device().account().did();
-        if let Some(profile) = self.repository.replica.profiles().get(&account)
-            && !new.replica.profiles().contains_key(&account)
-        {
-            new.replica.set_profile(&profile.name, UnixTime::now())?;
-        }
-        Ok(())
-    }
-
-    /// Downloads those of the new space's `blobs` that are small enough to be merged with this device's edits.
-    async fn download_for_merges(&self, new: &mut Destination, blobs: Vec<BlobId>) -> Result<()> {
-        let missing = new.store.missing_blobs(&mut new.replica, blobs)?;
-        let small = missing.iter().filter(|blob| blob.size <= MAX_TEXT_BYTES);
-        let small: Vec<BlobId> = small.map(|blob| blob.id).collect();
+        blobs.retain(|blob| !working_files.contains_key(blob));
+        // Only a small content can be merged with this device's edits.
+        blobs.retain(|blob| new.store.blob_size(blob) <= Some(MAX_TEXT_BYTES));
         let timeout = SyncOptions::default().timeout;
-        download_from_all_hosts(
-            &self.repository.client,
+        let download = download_from_all_hosts(
+            &repository.client,
             &new.store,
             &mut new.replica,
-            &small,
+            &blobs,
             timeout,
-        )
-        .await
+        );
+        Box::pin(download).await?;
     }
+
+    let old_ops = repository.store.history().closure(&versions.ours)?;
+    let had_last_content = |op: &&Op| {
+        op.content()
+            .is_some_and(|blob| deleted.get(&op.node()) == Some(&blob))
+    };
+    let deleted_unedited = old_ops
+        .into_iter()
+        .filter(had_last_content)
+        .map(Op::node)
+        .collect();
+    let base = repository.store.history().tree(&versions.base)?;
+    let paths = ours.projection();
+    let fallbacks = repository.index().files();
+    let fallbacks = fallbacks.filter(|(_, blob)| versions.blobs.contains(blob));
+    let fallbacks: HashMap<NodeId, BlobId> = fallbacks.collect();
+    let trees = Trees {
+        base: &base,
+        ours: &ours,
+        paths: &paths,
+        theirs: &theirs,
+        correspondence: &correspondence,
+        fallbacks: &fallbacks,
+        deleted_unedited: &deleted_unedited,
+    };
+    let mut batch = new.store.begin(&mut new.replica, theirs.version())?;
+    batch.set_space_limit(DiskSpace::measure(repository.login(), repository.index()).for_packs());
+    let provisional = batch.provisional_id();
+    let mut draft = Draft::new(&theirs, provisional, batch.counter_floor());
+    let old_contents = OldContents {
+        scratch: repository.location().state_path("moving"),
+        store: &repository.store,
+        replica: &mut repository.replica,
+        working_files: &working_files,
+    };
+    let new_contents = NewContents {
+        store: &new.store,
+        replica: &mut new.replica,
+        batch: &mut batch,
+    };
+    let drafted = Transfer::run(&trees, &mut draft, old_contents, new_contents)?;
+    let written = drafted.written;
+    let files = written.iter().map(|(old, (_, blob))| (*old, *blob));
+    let times = repository
+        .store
+        .file_times(&repository.replica, files)
+        .into_iter();
+    batch.set_times(times.filter_map(|(old, time)| Some((written.get(&old)?.0, time))));
+    let mut entries = drafted.entries;
+    if role == Role::Founder {
+        let is_unexpected = |entry: &LedgerEntry| matches!(entry, LedgerEntry::Omitted { blob, .. } if !announced.contains(blob));
+        ensure!(
+            !entries.iter().any(is_unexpected),
+            "a current file has changed, or its stored content is damaged: run `hub sync`, and \
+             repeat the command"
+        );
+    }
+    // An edit that lost a conflict could not be merged without its content. Its author's move repeats the conflict.
+    for (node, blob) in losing_edits(&ours) {
+        if !repository
+            .store
+            .missing_blobs(&mut repository.replica, [blob])?
+            .is_empty()
+        {
+            let base = Some(BlobId::EMPTY);
+            let origins = correspondence.origins(&ours, node).into_iter();
+            entries.extend(origins.map(|origin| LedgerEntry::Omitted { origin, blob, base }));
+        }
+    }
+
+    // A member who has missed several prunes compares its history with the newest ledger, so that ledger
+    // also gets the entries of this space. Only the nodes of this space have no meaning there.
+    let inherited = old_ledger.entries().into_iter();
+    entries.extend(inherited.filter(|entry| !matches!(entry, LedgerEntry::Node { .. })));
+    entries.extend(versions.batches.iter().copied().map(LedgerEntry::Batch));
+    let untracked = ours.nodes().filter(|node| paths.is_untracked(node.id));
+    let untracked = untracked.flat_map(|node| correspondence.origins(&ours, node.id));
+    entries.extend(untracked.map(|origin| LedgerEntry::Untracked { origin }));
+    entries.retain(|entry| !ledger.contains(entry));
+    let ops = draft.finish();
+    if ops.is_empty() && entries.is_empty() && ledger.is_founded() {
+        return Ok(());
+    }
+    let mut sealed = None;
+    if !ops.is_empty() {
+        let batch = new.store.seal(&mut new.replica, batch, ops)?;
+        for entry in &mut entries {
+            if let LedgerEntry::Node { node, .. } = entry
+                && node.replica == provisional
+            {
+                node.replica = batch.replica_id();
+            }
+        }
+        sealed = Some(batch);
+    }
+    entries.sort_unstable();
+    let now = UnixTime::now();
+    Ok(new
+        .store
+        .commit_transfer(&mut new.replica, sealed, &entries, now)?)
+}
+
+/// Returns the index that describes the files on disk in terms of the new space.
+pub(super) fn index_for(repository: &mut Repository, new: &Destination) -> Result<Index> {
+    let ledger = new.ledger();
+    ensure!(
+        ledger.is_founded(),
+        "cannot write to the new space: run `hub sync`, and repeat the command"
+    );
+    let correspondence =
+        Correspondence::new(&repository.store.ledger(&repository.replica), &ledger);
+    let old = repository.base_tree()?;
+    let theirs = new.head_tree()?;
+    let target = Target {
+        version: theirs.version().clone(),
+        pinned: false,
+    };
+    let translate = |id: NodeId| {
+        let origins = correspondence.origins(&old, id);
+        let node = old.node(id);
+        if let Some(node) = node.and_then(|node| correspondence.target(&theirs, &node, &origins)) {
+            return Some(node.id);
+        }
+        // The new space does not know the node. If the node was deleted, the next checkout removes its file
+        // unless that has changed. If it was only untracked, the file must stay.
+        let is_untracked = origins
+            .into_iter()
+            .any(|origin| ledger.contains(&LedgerEntry::Untracked { origin }));
+        (!is_untracked).then_some(id)
+    };
+    Ok(repository
+        .index()
+        .translate(target, &theirs.projection(), translate))
+}
+
+/// Returns the contents of the changes that a follower's [transfer](transfer_changes) would add to the new space.
+pub(super) fn untransferred_contents(
+    repository: &Repository,
+    new: &Destination,
+) -> Result<HashSet<BlobId>> {
+    Ok(versions_to_transfer(repository, new, &new.ledger(), Role::Follower)?.blobs)
+}
+
+fn versions_to_transfer(
+    repository: &Repository,
+    new: &Destination,
+    ledger: &Ledger,
+    role: Role,
+) -> Result<Versions> {
+    let history = repository.store.history();
+    let members = new.replica.keys().readers();
+    let members: HashSet<String> = members.iter().map(ToString::to_string).collect();
+    let is_included =
+        |batch: &Batch| ledger.contains(&LedgerEntry::Batch(ShortId::of_batch(batch.replica())));
+    // This device may have missed the removal of a member. The removal withdraws that member's changes that
+    // the founder had not seen, unless someone has built on them.
+    let is_wanted = |batch: &Batch| {
+        batch.is_in_head()
+            && (role == Role::Founder
+                || batch.author() == repository.login().account()
+                || members.contains(batch.author()))
+    };
+    let mut included: Vec<OpId> = Vec::new();
+    let mut wanted: Vec<OpId> = Vec::new();
+    for batch in repository.store.batches() {
+        if is_included(batch) {
+            included.extend(batch.frontier().iter());
+        } else if is_wanted(batch) {
+            wanted.extend(batch.frontier().iter());
+        }
+    }
+    let base = history.canonical(&included)?;
+    let ours = history.merge(&base, &Frontier::from(wanted))?;
+    let ops = history.difference(&ours, &base)?;
+    let replicas: HashSet<_> = ops.iter().map(|op| op.id.replica).collect();
+    Ok(Versions {
+        batches: replicas.into_iter().map(ShortId::of_batch).collect(),
+        blobs: ops.iter().filter_map(|op| op.content()).collect(),
+        base,
+        ours,
+    })
+}
+
+/// Copies the folder's name and this account's display name, unless the new space has them.
+fn transfer_names(repository: &Repository, new: &mut Destination) -> Result<()> {
+    if let Some(name) = repository.name()
+        && folder_name(&new.replica).is_none()
+    {
+        set_folder_name(&mut new.replica, &name)?;
+    }
+    let account = repository.replica.device().account().did();
+    if let Some(profile) = repository.replica.profiles().get(&account)
+        && !new.replica.profiles().contains_key(&account)
+    {
+        new.replica.set_profile(&profile.name, UnixTime::now())?;
+    }
+    Ok(())
 }
 
 /// Returns the path of a file for each recorded content that is on disk.

@@ -41,7 +41,7 @@ use crate::sync::{
     exchange_records, mirror_problems, recover_withdrawn, supply_mirrors,
 };
 use crate::worktree::LocalChanges;
-use destination::{Destination, Source, scan_working_files};
+use destination::{Destination, index_for, scan_working_files, transfer_changes};
 use preview::Preview;
 use transfer::hidden_files;
 
@@ -92,300 +92,278 @@ pub(crate) enum PruneStep {
     Nothing,
 }
 
-/// The steps of a prune that keep the repository open.
-struct Pruner<'a> {
-    repository: &'a mut Repository,
+async fn survey(repository: &mut Repository, failure: Option<Error>) -> Result<PruneStep> {
+    ensure!(!repository.is_removed(), REMOVED);
+    if has_unfinished_prune(repository.login()) && !repository.has_moved() {
+        return Ok(PruneStep::Finish);
+    }
+    ensure!(
+        !repository.index().is_pinned(),
+        "cannot prune while pinned: return to head with `hub checkout`"
+    );
+    let cause = failure
+        .as_ref()
+        .and_then(|error| error.downcast_ref::<ClientError>());
+    let mut destination = Box::pin(join_destination(repository, admission(cause))).await?;
+    let role = match destination {
+        Some(_) => Role::Follower,
+        None => Role::Founder,
+    };
+    if role == Role::Founder {
+        check_may_found(repository, failure)?;
+    }
+    let key = repository.replica.device().did();
+    let is_revoked_there = |new: &Destination| new.replica.is_revoked(&key);
+    ensure!(
+        !repository.replica.is_revoked(&key) && !destination.as_ref().is_some_and(is_revoked_there),
+        "this device's key was revoked: run `hub reid --rescue`, and repeat the command"
+    );
+    recover_withdrawn(repository)?;
+    repository.resume_checkout()?;
+    if check_writable(&mut repository.replica).is_ok() {
+        let problems = repository.record(RecordOptions::default())?.problems();
+        ensure!(problems.is_empty(), problems.join(". "));
+    }
+    if role == Role::Founder
+        && repository.store.batches().count() <= 1
+        && repository.store.ledger(&repository.replica).is_founded()
+    {
+        return Ok(PruneStep::Nothing);
+    }
+    let downloaded = Box::pin(download_current_files(repository)).await;
+    // The old space may be offline. A follower needs only its own changes, which are on this device.
+    if role == Role::Founder {
+        downloaded.context("cannot download the current files")?;
+    }
+    Merger::new(repository).merge()?;
+
+    let tree = repository.tree(&repository.store.head().clone())?;
+    let sizes = repository.store.sizes(&repository.replica, &tree);
+    let mut unavailable_blobs = HashSet::new();
+    let mut exceeds_quota = false;
+    if role == Role::Founder {
+        unavailable_blobs.extend(absent_contents(repository)?);
+        let unused = Box::pin(repository.client.hosts().unused_quota()).await?;
+        exceeds_quota = unused.is_some_and(|unused| unused + i128::from(sizes.history) < 0);
+    }
+    let has_host = !repository.nodes()?.is_empty();
+    let preview = match &mut destination {
+        Some(new) => Preview::of_following(repository, &tree, new)?,
+        None => Preview::of_founding(repository, &tree),
+    };
+    let preview = preview.with_set_aside(repository, &tree)?;
+    room::check_disk(repository, preview.demand)?;
+    let mut full_mirrors = Vec::new();
+    // A viewer transfers nothing, so it must leave the other members' contents on a mirror.
+    if check_writable(&mut repository.replica).is_ok() {
+        full_mirrors = room::full_mirrors(repository, preview.demand)?;
+    }
+    let has_mirror = repository.client.folder().mirrors()?.len() > full_mirrors.len();
+    Ok(PruneStep::Confirm(Box::new(PrunePlan {
+        role,
+        is_founder: account_is_founder(repository),
+        has_host,
+        has_mirror,
+        full_mirrors,
+        unread_mirrors: describe_unread_mirrors(repository),
+        preview,
+        sizes,
+        versions: repository.store.batches().count(),
+        labels: label_names(repository).map_or(0, |names| names.values().map(Vec::len).sum()),
+        conflicts: tree.open_conflicts().count(),
+        withdrawn: repository
+            .store
+            .rescue_plan(&repository.replica)
+            .batches
+            .len(),
+        unavailable: files_where(&tree, &repository.store, |blob| {
+            unavailable_blobs.contains(blob)
+        }),
+        exceeds_quota,
+        unavailable_blobs,
+        destination,
+    })))
 }
 
-impl<'a> Pruner<'a> {
-    fn new(repository: &'a mut Repository) -> Pruner<'a> {
-        Pruner { repository }
-    }
-
-    async fn survey(&mut self, failure: Option<Error>) -> Result<PruneStep> {
-        ensure!(!self.repository.is_removed(), REMOVED);
-        if has_unfinished_prune(self.repository.login()) && !self.repository.has_moved() {
-            return Ok(PruneStep::Finish);
-        }
-        ensure!(
-            !self.repository.index().is_pinned(),
-            "cannot prune while pinned: return to head with `hub checkout`"
-        );
-        let cause = failure
-            .as_ref()
-            .and_then(|error| error.downcast_ref::<ClientError>());
-        let mut destination = Box::pin(self.join_destination(admission(cause))).await?;
-        let role = match destination {
-            Some(_) => Role::Follower,
-            None => Role::Founder,
-        };
-        if role == Role::Founder {
-            self.check_may_found(failure)?;
-        }
-        let key = self.repository.replica.device().did();
-        let is_revoked_there = |new: &Destination| new.replica.is_revoked(&key);
-        ensure!(
-            !self.repository.replica.is_revoked(&key)
-                && !destination.as_ref().is_some_and(is_revoked_there),
-            "this device's key was revoked: run `hub reid --rescue`, and repeat the command"
-        );
-        recover_withdrawn(self.repository)?;
-        self.repository.resume_checkout()?;
-        if check_writable(&mut self.repository.replica).is_ok() {
-            let problems = self.repository.record(RecordOptions::default())?.problems();
-            ensure!(problems.is_empty(), problems.join(". "));
-        }
-        if role == Role::Founder
-            && self.repository.store.batches().count() <= 1
-            && self
-                .repository
-                .store
-                .ledger(&self.repository.replica)
-                .is_founded()
-        {
-            return Ok(PruneStep::Nothing);
-        }
-        let downloaded = Box::pin(self.download_current_files()).await;
-        // The old space may be offline. A follower needs only its own changes, which are on this device.
-        if role == Role::Founder {
-            downloaded.context("cannot download the current files")?;
-        }
-        Merger::new(self.repository).merge()?;
-
-        let tree = self
-            .repository
-            .tree(&self.repository.store.head().clone())?;
-        let sizes = self.repository.store.sizes(&self.repository.replica, &tree);
-        let mut unavailable_blobs = HashSet::new();
-        let mut exceeds_quota = false;
-        if role == Role::Founder {
-            unavailable_blobs.extend(self.absent_contents()?);
-            let unused = Box::pin(self.repository.client.hosts().unused_quota()).await?;
-            exceeds_quota = unused.is_some_and(|unused| unused + i128::from(sizes.history) < 0);
-        }
-        let has_host = !self.repository.nodes()?.is_empty();
-        let preview = match &mut destination {
-            Some(new) => Preview::of_following(self.repository, &tree, new)?,
-            None => Preview::of_founding(self.repository, &tree),
-        };
-        let preview = preview.with_set_aside(self.repository, &tree)?;
-        room::check_disk(self.repository, preview.demand)?;
-        let mut full_mirrors = Vec::new();
-        // A viewer transfers nothing, so it must leave the other members' contents on a mirror.
-        if check_writable(&mut self.repository.replica).is_ok() {
-            full_mirrors = room::full_mirrors(self.repository, preview.demand)?;
-        }
-        let has_mirror = self.repository.client.folder().mirrors()?.len() > full_mirrors.len();
-        Ok(PruneStep::Confirm(Box::new(PrunePlan {
-            role,
-            is_founder: account_is_founder(self.repository),
-            has_host,
-            has_mirror,
-            full_mirrors,
-            unread_mirrors: self.describe_unread_mirrors(),
-            preview,
-            sizes,
-            versions: self.repository.store.batches().count(),
-            labels: label_names(self.repository)
-                .map_or(0, |names| names.values().map(Vec::len).sum()),
-            conflicts: tree.open_conflicts().count(),
-            withdrawn: self
-                .repository
-                .store
-                .rescue_plan(&self.repository.replica)
-                .batches
-                .len(),
-            unavailable: files_where(&tree, &self.repository.store, |blob| {
-                unavailable_blobs.contains(blob)
-            }),
-            exceeds_quota,
-            unavailable_blobs,
-            destination,
-        })))
-    }
-
-    /// Joins the folder's new space. Returns `None` if there is none, or if it does not have the files yet.
-    async fn join_destination(&mut self, admission: Admission) -> Result<Option<Destination>> {
-        let found = self
-            .repository
+/// Joins the folder's new space. Returns `None` if there is none, or if it does not have the files yet.
+async fn join_destination(
+    repository: &mut Repository,
+    admission: Admission,
+) -> Result<Option<Destination>> {
+    let found = repository
+        .client
+        .manual()
+        .succession()
+        .find_successor(&repository.replica, admission);
+    let Some(successor) = Box::pin(found).await? else {
+        return Ok(None);
+    };
+    let replica = Box::pin(
+        repository
             .client
             .manual()
             .succession()
-            .find_successor(&self.repository.replica, admission);
-        let Some(successor) = Box::pin(found).await? else {
-            return Ok(None);
-        };
-        let replica = Box::pin(
-            self.repository
-                .client
-                .manual()
-                .succession()
-                .join_successor(successor),
-        )
-        .await?;
-        ensure!(
-            replica.space().current_key().is_some(),
-            "this account does not have the key of the folder's new space. A member gets it with the \
-             founder's next sync, and can then repeat the command. Anyone else needs a new invite"
-        );
-        let destination = Destination::open(replica)?;
-        Ok(destination.ledger().is_founded().then_some(destination))
-    }
+            .join_successor(successor),
+    )
+    .await?;
+    ensure!(
+        replica.space().current_key().is_some(),
+        "this account does not have the key of the folder's new space. A member gets it with the \
+         founder's next sync, and can then repeat the command. Anyone else needs a new invite"
+    );
+    let destination = Destination::open(replica)?;
+    Ok(destination.ledger().is_founded().then_some(destination))
+}
 
-    /// Fails unless this device may create the new space. `failure` is the result of the exchange with the hosts.
-    fn check_may_found(&self, failure: Option<Error>) -> Result<()> {
-        let is_founder = account_is_founder(self.repository);
-        ensure!(
-            is_founder || !self.repository.has_moved(),
-            "the folder's new space is not available yet: repeat the command once the founder's `hub \
-             prune` has finished. A removed member, or a viewer whose access has ended, needs a new invite"
-        );
-        if let Some(failure) = failure.filter(|error| !suggests_full_quota(error)) {
-            return Err(failure.context("cannot sync the folder, and found no new space for it"));
-        }
-        ensure!(
-            is_founder,
-            "only the folder's founder can prune it. Once the founder has, this command moves this \
-             directory to the new space"
-        );
-        if let Some(waiting) = self.repository.store.waiting().first() {
-            bail!("a change would be left behind, because it cannot be applied yet: {waiting}");
-        }
-        Ok(())
+/// Fails unless this device may create the new space. `failure` is the result of the exchange with the hosts.
+fn check_may_found(repository: &Repository, failure: Option<Error>) -> Result<()> {
+    let is_founder = account_is_founder(repository);
+    ensure!(
+        is_founder || !repository.has_moved(),
+        "the folder's new space is not available yet: repeat the command once the founder's `hub \
+         prune` has finished. A removed member, or a viewer whose access has ended, needs a new invite"
+    );
+    if let Some(failure) = failure.filter(|error| !suggests_full_quota(error)) {
+        return Err(failure.context("cannot sync the folder, and found no new space for it"));
     }
-
-    /// Returns the contents of the current files that are neither downloaded nor in the working directory.
-    fn absent_contents(&mut self) -> Result<Vec<BlobId>> {
-        let working_files = scan_working_files(self.repository)?;
-        let tree = self
-            .repository
-            .tree(&self.repository.store.head().clone())?;
-        let mut blobs = contents_of(&tree);
-        blobs.extend(hidden_files(&tree).iter().map(|file| file.blob));
-        blobs.retain(|blob| !working_files.contains_key(blob));
-        let missing = self
-            .repository
-            .store
-            .missing_blobs(&mut self.repository.replica, blobs)?;
-        Ok(missing.iter().map(|blob| blob.id).collect())
+    ensure!(
+        is_founder,
+        "only the folder's founder can prune it. Once the founder has, this command moves this \
+         directory to the new space"
+    );
+    if let Some(waiting) = repository.store.waiting().first() {
+        bail!("a change would be left behind, because it cannot be applied yet: {waiting}");
     }
+    Ok(())
+}
 
-    /// Downloads what the transfer of the current files and the merge of their conflicts need.
-    async fn download_current_files(&mut self) -> Result<()> {
-        let mut blobs = self.absent_contents()?;
-        let head = self.repository.store.head().clone();
-        blobs.extend(Fetcher::new(self.repository).missing_contents(&head)?);
-        let timeout = SyncOptions::default().timeout;
-        download_from_all_hosts(
-            &self.repository.client,
-            &self.repository.store,
-            &mut self.repository.replica,
-            &blobs,
-            timeout,
-        )
-        .await
-    }
+/// Returns the contents of the current files that are neither downloaded nor in the working directory.
+fn absent_contents(repository: &mut Repository) -> Result<Vec<BlobId>> {
+    let working_files = scan_working_files(repository)?;
+    let tree = repository.tree(&repository.store.head().clone())?;
+    let mut blobs = contents_of(&tree);
+    blobs.extend(hidden_files(&tree).iter().map(|file| file.blob));
+    blobs.retain(|blob| !working_files.contains_key(blob));
+    let missing = repository
+        .store
+        .missing_blobs(&mut repository.replica, blobs)?;
+    Ok(missing.iter().map(|blob| blob.id).collect())
+}
 
-    fn describe_unread_mirrors(&self) -> Vec<String> {
-        let statuses = self.repository.replica.mirror_statuses().into_iter();
-        statuses
-            .filter_map(|status| {
-                let path = status.path;
-                match status.failure? {
-                    MirrorFailure::Absent => Some(format!("the mirror {path:?} is not connected")),
-                    MirrorFailure::Read(cause) => {
-                        Some(format!("the mirror {path:?} cannot be read ({cause})"))
-                    }
-                    MirrorFailure::Write(_) => None,
+/// Downloads what the transfer of the current files and the merge of their conflicts need.
+async fn download_current_files(repository: &mut Repository) -> Result<()> {
+    let mut blobs = absent_contents(repository)?;
+    let head = repository.store.head().clone();
+    blobs.extend(Fetcher::new(repository).missing_contents(&head)?);
+    let timeout = SyncOptions::default().timeout;
+    download_from_all_hosts(
+        &repository.client,
+        &repository.store,
+        &mut repository.replica,
+        &blobs,
+        timeout,
+    )
+    .await
+}
+
+fn describe_unread_mirrors(repository: &Repository) -> Vec<String> {
+    let statuses = repository.replica.mirror_statuses().into_iter();
+    statuses
+        .filter_map(|status| {
+            let path = status.path;
+            match status.failure? {
+                MirrorFailure::Absent => Some(format!("the mirror {path:?} is not connected")),
+                MirrorFailure::Read(cause) => {
+                    Some(format!("the mirror {path:?} cannot be read ({cause})"))
                 }
-            })
-            .collect()
-    }
-
-    /// Transfers the changes that the new space lacks. The founder may leave only the `announced` contents to other
-    /// devices.
-    async fn transfer(
-        &mut self,
-        new: &mut Destination,
-        role: Role,
-        announced: &HashSet<BlobId>,
-    ) -> Result<()> {
-        if account_is_founder(self.repository) {
-            new.replica
-                .inheritance()
-                .inherit_removals(&self.repository.replica, UnixTime::now())?;
-        }
-        Box::pin(Source::new(self.repository).transfer(new, role, announced)).await?;
-        new.replica.sync_mirrors()?;
-        Ok(())
-    }
-
-    /// Transfers the changes that reached the old space before it named its successor. Their authors were told that
-    /// they are synced. Warns of those that cannot be transferred, apart from the `announced` contents.
-    async fn transfer_late_changes(
-        &mut self,
-        new: &mut Destination,
-        role: Role,
-        announced: &HashSet<BlobId>,
-    ) -> Result<()> {
-        // A content that cannot be downloaded is named below.
-        Box::pin(self.download_current_files()).await.ok();
-        Merger::new(self.repository).merge()?;
-        let absent: HashSet<BlobId> = self.absent_contents()?.into_iter().collect();
-        Box::pin(self.transfer(new, role, &absent)).await?;
-
-        let transferred = contents_of(&new.head_tree()?);
-        let head = self.repository.store.head().clone();
-        let tree = self.repository.tree(&head)?;
-        let left_behind = files_where(&tree, &self.repository.store, |blob| {
-            absent.contains(blob) && !announced.contains(blob) && !transferred.contains(blob)
-        });
-        let console = self.repository.console();
-        if !left_behind.is_empty() {
-            console.warn(format!(
-                "the latest content of these files is not available, so it arrives only when a device that has it \
-                 moves: {}",
-                list_files(&left_behind)
-            ));
-        }
-        for waiting in self.repository.store.waiting() {
-            console.warn(format!(
-                "a change cannot be applied yet, so it arrives only when its author's device moves: {waiting}"
-            ));
-        }
-        Ok(())
-    }
-
-    /// Retires the spaces that the working directory has left. The next exchange tells the hosts.
-    fn retire_earlier_spaces(&mut self) -> Result<()> {
-        for space in earlier_spaces(self.repository.login())? {
-            self.repository.client.manual().succession().retire(space)?;
-        }
-        Ok(())
-    }
-
-    /// Returns whether the account's quota has room for this device's uploads beside the old space.
-    async fn has_room(&mut self) -> Result<bool> {
-        let unsent = self.repository.store.unsent_packs(&self.repository.replica);
-        let packs = self.repository.replica.files().complete_files().into_iter();
-        let packs = packs.filter(|pack| unsent.contains(&pack.id));
-        let needed: u64 = packs.map(|pack| pack.size).sum();
-        let unused = Box::pin(self.repository.client.hosts().unused_quota()).await?;
-        Ok(unused.is_none_or(|unused| unused > i128::from(needed)))
-    }
-
-    /// Returns whether a host may be refusing the new space or its files for lack of room.
-    fn may_lack_room(&self, failure: &Error) -> bool {
-        match failure.downcast_ref::<ClientError>() {
-            Some(error) => error.is_not_served() || error.suggests_full_quota(),
-            None => {
-                !self
-                    .repository
-                    .store
-                    .unsent_packs(&self.repository.replica)
-                    .is_empty()
-                    && self.repository.nodes().is_ok_and(|nodes| !nodes.is_empty())
+                MirrorFailure::Write(_) => None,
             }
+        })
+        .collect()
+}
+
+/// Transfers the changes that the new space lacks. The founder may leave only the `announced` contents to other
+/// devices.
+async fn transfer(
+    repository: &mut Repository,
+    new: &mut Destination,
+    role: Role,
+    announced: &HashSet<BlobId>,
+) -> Result<()> {
+    if account_is_founder(repository) {
+        new.replica
+            .inheritance()
+            .inherit_removals(&repository.replica, UnixTime::now())?;
+    }
+    Box::pin(transfer_changes(repository, new, role, announced)).await?;
+    new.replica.sync_mirrors()?;
+    Ok(())
+}
+
+/// Transfers the changes that reached the old space before it named its successor. Their authors were told that
+/// they are synced. Warns of those that cannot be transferred, apart from the `announced` contents.
+async fn transfer_late_changes(
+    repository: &mut Repository,
+    new: &mut Destination,
+    role: Role,
+    announced: &HashSet<BlobId>,
+) -> Result<()> {
+    // A content that cannot be downloaded is named below.
+    Box::pin(download_current_files(repository)).await.ok();
+    Merger::new(repository).merge()?;
+    let absent: HashSet<BlobId> = absent_contents(repository)?.into_iter().collect();
+    Box::pin(transfer(repository, new, role, &absent)).await?;
+
+    let transferred = contents_of(&new.head_tree()?);
+    let head = repository.store.head().clone();
+    let tree = repository.tree(&head)?;
+    let left_behind = files_where(&tree, &repository.store, |blob| {
+        absent.contains(blob) && !announced.contains(blob) && !transferred.contains(blob)
+    });
+    let console = repository.console();
+    if !left_behind.is_empty() {
+        console.warn(format!(
+            "the latest content of these files is not available, so it arrives only when a device that has it \
+             moves: {}",
+            list_files(&left_behind)
+        ));
+    }
+    for waiting in repository.store.waiting() {
+        console.warn(format!(
+            "a change cannot be applied yet, so it arrives only when its author's device moves: {waiting}"
+        ));
+    }
+    Ok(())
+}
+
+/// Retires the spaces that the working directory has left. The next exchange tells the hosts.
+fn retire_earlier_spaces(repository: &mut Repository) -> Result<()> {
+    for space in earlier_spaces(repository.login())? {
+        repository.client.manual().succession().retire(space)?;
+    }
+    Ok(())
+}
+
+/// Returns whether the account's quota has room for this device's uploads beside the old space.
+async fn has_room(repository: &mut Repository) -> Result<bool> {
+    let unsent = repository.store.unsent_packs(&repository.replica);
+    let packs = repository.replica.files().complete_files().into_iter();
+    let packs = packs.filter(|pack| unsent.contains(&pack.id));
+    let needed: u64 = packs.map(|pack| pack.size).sum();
+    let unused = Box::pin(repository.client.hosts().unused_quota()).await?;
+    Ok(unused.is_none_or(|unused| unused > i128::from(needed)))
+}
+
+/// Returns whether a host may be refusing the new space or its files for lack of room.
+fn may_lack_room(repository: &Repository, failure: &Error) -> bool {
+    match failure.downcast_ref::<ClientError>() {
+        Some(error) => error.is_not_served() || error.suggests_full_quota(),
+        None => {
+            !repository
+                .store
+                .unsent_packs(&repository.replica)
+                .is_empty()
+                && repository.nodes().is_ok_and(|nodes| !nodes.is_empty())
         }
     }
 }
@@ -393,7 +371,7 @@ impl<'a> Pruner<'a> {
 /// Syncs and records, and finds out what a prune would do. Deletes nothing.
 pub(crate) async fn plan_prune(repository: Repository) -> Result<(Repository, PruneStep)> {
     let (mut repository, failure) = Box::pin(exchange_with_old_space(repository)).await?;
-    let step = Box::pin(Pruner::new(&mut repository).survey(failure)).await;
+    let step = Box::pin(survey(&mut repository, failure)).await;
     repository.save_caches()?;
     Ok((repository, step?))
 }
@@ -420,7 +398,7 @@ pub(crate) async fn begin_prune(mut repository: Repository, plan: PrunePlan) -> 
     };
     keep_contents(&mut repository, &plan.preview.deleted_work)?;
     let announced = &plan.unavailable_blobs;
-    Box::pin(Pruner::new(&mut repository).transfer(&mut new, plan.role, announced)).await?;
+    Box::pin(transfer(&mut repository, &mut new, plan.role, announced)).await?;
     let space = new.replica.space().id();
     // After a crash, the founder can find its own new space on a mirror, and then continues as a follower.
     if account_is_founder(&repository) {
@@ -441,10 +419,15 @@ pub(crate) async fn begin_prune(mut repository: Repository, plan: PrunePlan) -> 
             return Err(failure.context("cannot tell the members of the new space"));
         }
         new = Destination::open(repository.client.manual().replica(space)?)?;
-        let mut pruner = Pruner::new(&mut repository);
-        Box::pin(pruner.transfer_late_changes(&mut new, plan.role, announced)).await?;
+        Box::pin(transfer_late_changes(
+            &mut repository,
+            &mut new,
+            plan.role,
+            announced,
+        ))
+        .await?;
     }
-    let index = Source::new(&mut repository).index_for(&new)?;
+    let index = index_for(&mut repository, &new)?;
     drop(new);
     if !plan.full_mirrors.is_empty() {
         room::free_mirrors(&repository, repository.login().space()?, &plan.full_mirrors);
@@ -509,10 +492,10 @@ pub(crate) async fn finish_prune(login: &Login) -> Result<Repository> {
         history is still on this device (repeat `hub prune`)";
     let mut repository = Repository::open(login).await?;
     let mut deadline = None;
-    let mut lacks_room = !Box::pin(Pruner::new(&mut repository).has_room()).await?;
+    let mut lacks_room = !Box::pin(has_room(&mut repository)).await?;
     loop {
         if lacks_room && deadline.is_none() {
-            Pruner::new(&mut repository).retire_earlier_spaces()?;
+            retire_earlier_spaces(&mut repository)?;
             deadline = Some(Instant::now() + QUOTA_TIMEOUT);
         }
         let failure;
@@ -520,13 +503,13 @@ pub(crate) async fn finish_prune(login: &Login) -> Result<Repository> {
         let Some(failure) = failure else {
             break;
         };
-        lacks_room = Pruner::new(&mut repository).may_lack_room(&failure);
+        lacks_room = may_lack_room(&repository, &failure);
         if !lacks_room || deadline.is_some_and(|deadline| Instant::now() > deadline) {
             return Err(failure.context(KEPT));
         }
         tokio::time::sleep(RETRY_INTERVAL).await;
     }
-    Pruner::new(&mut repository).retire_earlier_spaces()?;
+    retire_earlier_spaces(&mut repository)?;
     let failure;
     (repository, failure) = Box::pin(exchange_records(repository, &SyncOptions::default())).await?;
     if let Some(failure) = failure {

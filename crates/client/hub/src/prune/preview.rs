@@ -7,7 +7,7 @@ use anyhow::Result;
 use clock::UnixTime;
 use hub_core::{BlobId, Op, Payload, Tree};
 
-use super::destination::{Destination, Role, Source};
+use super::destination::{Destination, index_for, untransferred_contents};
 use super::room::Demand;
 use super::transfer::hidden_files;
 use crate::repository::{Repository, contents_by_node, contents_of};
@@ -57,9 +57,8 @@ impl Preview {
         head: &Tree,
         new: &mut Destination,
     ) -> Result<Preview> {
-        let mut source = Source::new(repository);
-        let index = source.index_for(new)?;
-        let mut untransferred = source.untransferred_contents(new, Role::Follower)?;
+        let index = index_for(repository, new)?;
+        let mut untransferred = untransferred_contents(repository, new)?;
         if check_writable(&mut new.replica).is_err() {
             untransferred.clear();
         }

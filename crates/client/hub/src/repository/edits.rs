@@ -25,105 +25,93 @@ pub(crate) enum Edit {
     Resolve(String),
 }
 
-/// Applies the changes that commands make directly.
-pub(crate) struct Editor<'a> {
-    repository: &'a mut Repository,
+/// Applies `edit` and records it. Unrecorded changes are recorded first, so that the edit cannot
+/// overwrite them.
+pub(crate) fn apply_edit(repository: &mut Repository, edit: &Edit) -> Result<Vec<Change>> {
+    let mut changes = repository.record_with_warnings()?;
+    if let Edit::Untrack(path) = edit {
+        ignore(repository, path)?;
+        changes.extend(repository.record_with_warnings()?);
+    }
+    let tree = repository.base_tree()?;
+    let before = tree.projection();
+    let batch = repository
+        .store
+        .begin(&mut repository.replica, tree.version())?;
+    let mut draft = Draft::new(&tree, batch.provisional_id(), batch.counter_floor());
+    match edit {
+        Edit::Touch(path) if path.is_empty() || before.get(path).is_some() => {}
+        Edit::Touch(path) => {
+            let (parent, name) = free_place(repository, &before, path)?;
+            draft.create(parent, name, Kind::File)?;
+        }
+        Edit::MakeDirectory(path) => {
+            let (parent, name) = free_place(repository, &before, path)?;
+            draft.create(parent, name, Kind::Directory)?;
+        }
+        Edit::Move { from, to } => {
+            let node = existing(&before, from)?.node;
+            let to = match before.directory(to) {
+                Some(_) => join(to, split(from).1),
+                None => to.clone(),
+            };
+            let (parent, name) = free_place(repository, &before, &to)?;
+            draft.move_to(node, parent, name)?;
+        }
+        Edit::Remove(path) => draft.delete(existing(&before, path)?.node)?,
+        Edit::Untrack(path) => draft.untrack(existing(&before, path)?.node)?,
+        Edit::Resolve(path) => settle(&tree, path, &mut draft)?,
+    }
+    if let Some((version, _)) = repository.commit(batch, draft.finish())? {
+        changes.extend(repository.show(version, &before)?);
+    }
+    Ok(changes)
 }
 
-impl<'a> Editor<'a> {
-    pub(crate) fn new(repository: &'a mut Repository) -> Editor<'a> {
-        Editor { repository }
+/// Adds a rule for a tracked path to `.hubignore`, unless a rule already matches the path. Without a
+/// rule, the next recording would track the path again.
+fn ignore(repository: &mut Repository, path: &str) -> Result<()> {
+    let is_directory =
+        existing(&repository.base_tree()?.projection(), path)?.kind == Kind::Directory;
+    ensure!(path != IGNORE_FILE, "{IGNORE_FILE} cannot be untracked");
+    let worktree = repository.location().worktree();
+    if worktree.ignores(&repository.index, path, is_directory)? {
+        return Ok(());
     }
+    let escape = |c: char| match c {
+        '\n' | '\r' => "?".to_owned(),
+        '\\' | '*' | '?' | '[' | ']' | '{' | '}' | ' ' => format!("\\{c}"),
+        _ => c.to_string(),
+    };
+    let file = worktree.root().join(IGNORE_FILE);
+    let is_line_open =
+        fs::read(&file).is_ok_and(|text| text.last().is_some_and(|&byte| byte != b'\n'));
+    let rule: String = path.chars().map(escape).collect();
+    let line = format!("{}/{rule}\n", if is_line_open { "\n" } else { "" });
+    let opened = fs::File::options().append(true).create(true).open(&file);
+    let written = opened.and_then(|mut file| file.write_all(line.as_bytes()));
+    written.with_context(|| format!("cannot add a rule to {file:?}"))
+}
 
-    /// Applies `edit` and records it. Unrecorded changes are recorded first, so that the edit cannot
-    /// overwrite them.
-    pub(crate) fn edit(&mut self, edit: &Edit) -> Result<Vec<Change>> {
-        let mut changes = self.repository.record_with_warnings()?;
-        if let Edit::Untrack(path) = edit {
-            self.ignore(path)?;
-            changes.extend(self.repository.record_with_warnings()?);
-        }
-        let tree = self.repository.base_tree()?;
-        let before = tree.projection();
-        let batch = self
-            .repository
-            .store
-            .begin(&mut self.repository.replica, tree.version())?;
-        let mut draft = Draft::new(&tree, batch.provisional_id(), batch.counter_floor());
-        match edit {
-            Edit::Touch(path) if path.is_empty() || before.get(path).is_some() => {}
-            Edit::Touch(path) => {
-                let (parent, name) = self.parent_and_name_for_new_node(&before, path)?;
-                draft.create(parent, name, Kind::File)?;
-            }
-            Edit::MakeDirectory(path) => {
-                let (parent, name) = self.parent_and_name_for_new_node(&before, path)?;
-                draft.create(parent, name, Kind::Directory)?;
-            }
-            Edit::Move { from, to } => {
-                let node = existing(&before, from)?.node;
-                let to = match before.directory(to) {
-                    Some(_) => join(to, split(from).1),
-                    None => to.clone(),
-                };
-                let (parent, name) = self.parent_and_name_for_new_node(&before, &to)?;
-                draft.move_to(node, parent, name)?;
-            }
-            Edit::Remove(path) => draft.delete(existing(&before, path)?.node)?,
-            Edit::Untrack(path) => draft.untrack(existing(&before, path)?.node)?,
-            Edit::Resolve(path) => settle(&tree, path, &mut draft)?,
-        }
-        if let Some((version, _)) = self.repository.commit(batch, draft.finish())? {
-            changes.extend(self.repository.show(version, &before)?);
-        }
-        Ok(changes)
+/// Returns the parent directory and the name for a new file or directory at `path`. Fails if the parent
+/// is not tracked, the path exists, or the name is unusable on this device.
+fn free_place<'p>(
+    repository: &Repository,
+    paths: &Projection,
+    path: &'p str,
+) -> Result<(NodeId, &'p str)> {
+    let (parent, name) = split(path);
+    let node = paths.directory(parent);
+    let node = node.with_context(|| format!("{parent:?} is not a tracked directory"))?;
+    let on_disk = fs::symlink_metadata(repository.location().root().join(path));
+    ensure!(
+        paths.get(path).is_none() && on_disk.is_err(),
+        "{path:?} already exists"
+    );
+    if let Some(reason) = repository.location().worktree().unusable(path) {
+        bail!("cannot create {path:?}: {reason}");
     }
-
-    /// Adds a rule for a tracked path to `.hubignore`, unless a rule already matches the path. Without a
-    /// rule, the next recording would track the path again.
-    fn ignore(&mut self, path: &str) -> Result<()> {
-        let is_directory =
-            existing(&self.repository.base_tree()?.projection(), path)?.kind == Kind::Directory;
-        ensure!(path != IGNORE_FILE, "{IGNORE_FILE} cannot be untracked");
-        let worktree = self.repository.location().worktree();
-        if worktree.ignores(&self.repository.index, path, is_directory)? {
-            return Ok(());
-        }
-        let escape = |c: char| match c {
-            '\n' | '\r' => "?".to_owned(),
-            '\\' | '*' | '?' | '[' | ']' | '{' | '}' | ' ' => format!("\\{c}"),
-            _ => c.to_string(),
-        };
-        let file = worktree.root().join(IGNORE_FILE);
-        let is_line_open =
-            fs::read(&file).is_ok_and(|text| text.last().is_some_and(|&byte| byte != b'\n'));
-        let rule: String = path.chars().map(escape).collect();
-        let line = format!("{}/{rule}\n", if is_line_open { "\n" } else { "" });
-        let opened = fs::File::options().append(true).create(true).open(&file);
-        let written = opened.and_then(|mut file| file.write_all(line.as_bytes()));
-        written.with_context(|| format!("cannot add a rule to {file:?}"))
-    }
-
-    /// Returns the parent directory and the name for a new file or directory at `path`. Fails if the parent
-    /// is not tracked, the path exists, or the name is unusable on this device.
-    fn parent_and_name_for_new_node<'p>(
-        &self,
-        paths: &Projection,
-        path: &'p str,
-    ) -> Result<(NodeId, &'p str)> {
-        let (parent, name) = split(path);
-        let node = paths.directory(parent);
-        let node = node.with_context(|| format!("{parent:?} is not a tracked directory"))?;
-        let on_disk = fs::symlink_metadata(self.repository.location().root().join(path));
-        ensure!(
-            paths.get(path).is_none() && on_disk.is_err(),
-            "{path:?} already exists"
-        );
-        if let Some(reason) = self.repository.location().worktree().unusable(path) {
-            bail!("cannot create {path:?}: {reason}");
-        }
-        Ok((node, name))
-    }
+    Ok((node, name))
 }
 
 fn existing(paths: &Projection, path: &str) -> Result<hub_core::Entry> {

@@ -31,7 +31,7 @@ pub(crate) enum RestoreSource {
     Version(Frontier),
 }
 
-/// The result of [`Restorer::restore`].
+/// The result of [`restore`].
 #[derive(Default)]
 pub(crate) struct Restoration {
     pub(crate) changes: Vec<Change>,
@@ -41,298 +41,287 @@ pub(crate) struct Restoration {
     pub(crate) problems: Vec<String>,
 }
 
-/// Brings back deleted files and earlier contents.
-pub(crate) struct Restorer<'a> {
-    repository: &'a mut Repository,
-}
-
-impl<'a> Restorer<'a> {
-    pub(crate) fn new(repository: &'a mut Repository) -> Restorer<'a> {
-        Restorer { repository }
-    }
-
-    /// Restores what `source` has at or below `paths`, which may have wildcards. The empty path means the whole
-    /// folder. Unrecorded deletions there are undone first.
-    pub(crate) async fn restore(
-        &mut self,
-        paths: &[String],
-        source: RestoreSource,
-    ) -> Result<Restoration> {
-        self.repository.resume_checkout()?;
-        let (scope, mut restoration) = match source {
-            RestoreSource::LatestDeletion => self.restore_deleted(paths, Selection::Latest).await?,
-            RestoreSource::AllDeletions => self.restore_deleted(paths, Selection::All).await?,
-            RestoreSource::Version(version) => self.restore_version(paths, &version).await?,
-        };
-        for reason in [Reason::NotDownloaded, Reason::Obstructed] {
-            let unwritten: Vec<_> = self
-                .repository
-                .index()
-                .unmaterialized()
-                .filter(|&(path, cause)| cause == reason && scope.contains(path))
-                .map(|(path, _)| path)
-                .collect();
-            if let Some(unwritten) = describe_paths(&unwritten) {
-                restoration.problems.push(format!(
-                    "cannot write {unwritten}: {reason}. `hub sync` tries again"
-                ));
-            }
+/// Restores what `source` has at or below `paths`, which may have wildcards. The empty path means the whole
+/// folder. Unrecorded deletions there are undone first.
+pub(crate) async fn restore(
+    repository: &mut Repository,
+    paths: &[String],
+    source: RestoreSource,
+) -> Result<Restoration> {
+    repository.resume_checkout()?;
+    let (scope, mut restoration) = match source {
+        RestoreSource::LatestDeletion => {
+            restore_deleted(repository, paths, Selection::Latest).await?
         }
-        Ok(restoration)
-    }
-
-    async fn restore_deleted(
-        &mut self,
-        paths: &[String],
-        mut selection: Selection,
-    ) -> Result<(Scope, Restoration)> {
-        let tree = self.repository.base_tree()?;
-        let scope = Scope::new(paths, || {
-            let nodes = tree.nodes();
-            nodes.filter_map(|node| tree.last_path(node.id)).collect()
-        })?;
-        let undone = self.undo_unrecorded_deletions(&scope).await?;
-        if selection == Selection::Latest && !undone.is_empty() {
-            selection = Selection::Ongoing;
-        }
-        let mut changes = restored_changes(&undone);
-        changes.extend(self.repository.record_with_warnings()?);
-        let tree = self.repository.base_tree()?;
-        let before = tree.projection();
-        let batch = self
-            .repository
-            .store
-            .begin(&mut self.repository.replica, tree.version())?;
-        let mut draft = Draft::new(&tree, batch.provisional_id(), batch.counter_floor());
-        let mut outcome = undelete(
-            &mut draft,
-            &before,
-            &self.repository.store,
-            &scope,
-            selection,
-        )?;
-        if let Some((version, _)) = self.repository.commit(batch, draft.finish())? {
-            Fetcher::new(self.repository)
-                .download_or_warn(&version, LocalChanges::Keep)
-                .await?;
-            changes.extend(self.repository.show(version, &before)?);
-        }
-        outcome.restored.extend(undone);
-        let mut problems = self.describe_taken(&outcome);
-        problems.extend(self.describe_unaffected(paths, &scope, &outcome));
-        let restoration = Restoration {
-            changes,
-            notes: self.describe_left(paths, &outcome),
-            problems,
-        };
-        Ok((scope, restoration))
-    }
-
-    async fn restore_version(
-        &mut self,
-        paths: &[String],
-        version: &Frontier,
-    ) -> Result<(Scope, Restoration)> {
-        let source = self.repository.tree(version)?.projection();
-        let scope = Scope::new(paths, || {
-            source.iter().map(|(path, _)| path.to_owned()).collect()
-        })?;
-        for path in scope.named() {
-            ensure!(
-                path.is_empty() || source.get(path).is_some(),
-                "that version has no {path:?}: `hub ls VERSION` lists its paths"
-            );
-        }
-        let mut changes = restored_changes(&self.undo_unrecorded_deletions(&scope).await?);
-        changes.extend(self.repository.record_with_warnings()?);
-        let tree = self.repository.base_tree()?;
-        let before = tree.projection();
-        let mut entries: Vec<_> = source
-            .iter()
-            .filter(|(path, _)| scope.contains(path))
-            .collect();
-        let present: HashSet<_> = before.iter().map(|(_, entry)| entry.blob).collect();
-        let blobs = entries.iter().map(|(_, entry)| entry.blob);
-        let needed = blobs.filter(|blob| !present.contains(blob)).collect();
-        let unavailable = self.download_available(needed).await?;
-        let left: Vec<_> = entries
-            .extract_if(.., |(_, entry)| unavailable.contains(&entry.blob))
+        RestoreSource::AllDeletions => restore_deleted(repository, paths, Selection::All).await?,
+        RestoreSource::Version(version) => restore_version(repository, paths, &version).await?,
+    };
+    for reason in [Reason::NotDownloaded, Reason::Obstructed] {
+        let unwritten: Vec<_> = repository
+            .index()
+            .unmaterialized()
+            .filter(|&(path, cause)| cause == reason && scope.contains(path))
             .map(|(path, _)| path)
             .collect();
-        let batch = self
-            .repository
-            .store
-            .begin(&mut self.repository.replica, tree.version())?;
-        let mut draft = Draft::new(&tree, batch.provisional_id(), batch.counter_floor());
-        restore_entries(&mut draft, &before, &entries, &scope)?;
-        if let Some((version, _)) = self.repository.commit(batch, draft.finish())? {
-            Fetcher::new(self.repository)
-                .download_or_warn(&version, LocalChanges::Keep)
-                .await?;
-            changes.extend(self.repository.show(version, &before)?);
-        }
-        let problem = describe_paths(&left).map(|left| {
-            format!(
-                "cannot restore {left}: this device lacks the content, and cannot download it. Once a host has it, \
-                 run `hub restore {} --at {}` again",
-                self.arguments(paths),
-                short_id(version)
-            )
-        });
-        let restoration = Restoration {
-            changes,
-            notes: Vec::new(),
-            problems: problem.into_iter().collect(),
-        };
-        Ok((scope, restoration))
-    }
-
-    /// Downloads `blobs`, and returns those that this device still lacks. A failed download causes a warning.
-    async fn download_available(&mut self, blobs: Vec<BlobId>) -> Result<HashSet<BlobId>> {
-        let timeout = SyncOptions::default().timeout;
-        if let Err(error) = Fetcher::new(self.repository)
-            .download(blobs.clone(), timeout)
-            .await
-        {
-            let console = self.repository.console();
-            console.warn(console.explain(error.context("cannot download some contents")));
-        }
-        let missing = self
-            .repository
-            .store
-            .missing_blobs(&mut self.repository.replica, blobs)?;
-        Ok(missing.iter().map(|blob| blob.id).collect())
-    }
-
-    /// Writes the files in `scope` again whose deletion is not recorded, and returns their paths.
-    async fn undo_unrecorded_deletions(&mut self, scope: &Scope) -> Result<Vec<String>> {
-        let worktree = self.repository.location().worktree();
-        for path in scope.roots() {
-            let parent = split(path).0;
-            if self.repository.index().node_at(parent).is_some() {
-                // Recreate the parent directory in case it was deleted too, without the other files that it
-                // had. Ignore a failure, because the checkout below then reports the path.
-                std::fs::create_dir_all(worktree.root().join(parent)).ok();
-            }
-        }
-        let index = worktree
-            .scan(self.repository.index())?
-            .index_without_deleted(|path| scope.contains(path));
-        let gone: Vec<_> = index
-            .unmaterialized()
-            .skip(self.repository.index().unmaterialized().len())
-            .map(|(path, _)| path.to_owned())
-            .collect();
-        if !gone.is_empty() {
-            self.repository.replace_index(index)?;
-            let version = self.repository.target().version;
-            Fetcher::new(self.repository)
-                .download_or_warn(&version, LocalChanges::Keep)
-                .await?;
-            self.repository
-                .apply(&self.repository.target(), LocalChanges::Keep)?;
-        }
-        Ok(gone)
-    }
-
-    /// Describes the files that were deleted earlier, superseded or moved elsewhere.
-    fn describe_left(&self, paths: &[String], outcome: &Outcome) -> Vec<String> {
-        let mut notes = Vec::new();
-        if outcome.earlier > 0 {
-            notes.push(format!(
-                "Left out {} deleted earlier. `hub restore --all {}` brings back every deleted file.",
-                plural(outcome.earlier, "file"),
-                self.arguments(paths)
+        if let Some(unwritten) = describe_paths(&unwritten) {
+            restoration.problems.push(format!(
+                "cannot write {unwritten}: {reason}. `hub sync` tries again"
             ));
         }
-        for (path, version) in outcome.superseded.iter().take(MAX_LISTED_TAKEN) {
-            notes.push(format!(
-                "Left out an earlier file that was also named {path:?}. `hub restore {} --at {}` brings it back, \
-                 and replaces a newer file's content.",
-                self.argument(path),
-                short_id(version)
-            ));
-        }
-        if outcome.superseded.len() > MAX_LISTED_TAKEN {
-            notes.push(format!(
-                "Left out {} for the same reason. `hub log PATH` lists the versions of a path.",
-                plural(outcome.superseded.len() - MAX_LISTED_TAKEN, "more file")
-            ));
-        }
-        let moved: Vec<_> = outcome
-            .moved_out
-            .iter()
-            .map(|(path, _)| path.as_str())
-            .collect();
-        if let Some((moved, (_, version))) = describe_paths(&moved).zip(outcome.moved_out.first()) {
-            notes.push(format!(
-                "Left out {moved}: moved elsewhere, not deleted. `hub restore {} --at {}` returns to the version \
-                 before the move.",
-                self.arguments(paths),
-                short_id(version)
-            ));
-        }
-        notes
     }
+    Ok(restoration)
+}
 
-    fn describe_taken(&self, outcome: &Outcome) -> Vec<String> {
-        let mut problems = Vec::new();
-        for (path, version) in outcome.taken.iter().take(MAX_LISTED_TAKEN) {
-            problems.push(format!(
-                "cannot restore {path:?}, because a newer file or directory is in the way. Rename that one and \
-                 repeat the command, or run `hub restore {} --at {}`, which replaces a newer file's content",
-                self.argument(path),
-                short_id(version)
-            ));
-        }
-        if outcome.taken.len() > MAX_LISTED_TAKEN {
-            let more = plural(outcome.taken.len() - MAX_LISTED_TAKEN, "more file");
-            problems.push(format!("cannot restore {more} for the same reason"));
-        }
-        problems
+async fn restore_deleted(
+    repository: &mut Repository,
+    paths: &[String],
+    mut selection: Selection,
+) -> Result<(Scope, Restoration)> {
+    let tree = repository.base_tree()?;
+    let scope = Scope::new(paths, || {
+        let nodes = tree.nodes();
+        nodes.filter_map(|node| tree.last_path(node.id)).collect()
+    })?;
+    let undone = undo_unrecorded_deletions(repository, &scope).await?;
+    if selection == Selection::Latest && !undone.is_empty() {
+        selection = Selection::Ongoing;
     }
-
-    /// Describes the arguments for which there was nothing to restore.
-    fn describe_unaffected(
-        &self,
-        paths: &[String],
-        scope: &Scope,
-        outcome: &Outcome,
-    ) -> Option<String> {
-        let handled = outcome.restored.iter().chain(outcome.taken.keys());
-        let affected: HashSet<_> = handled.flat_map(|path| ancestors(path)).collect();
-        let unaffected: Vec<_> = if affected.is_empty() {
-            paths.iter().map(String::as_str).collect()
-        } else {
-            scope
-                .named()
-                .filter(|path| !affected.contains(path))
-                .collect()
-        };
-        let described = describe_paths(&unaffected)?;
-        Some(format!(
-            "there is no deletion to undo at {described}. A shell's wildcard matches only existing files, so name \
-             the directory of a deleted file, as in `hub restore {}`. For an earlier content, name a version from \
-             `hub log` with --at VERSION. The files that a prune removed from this device are in .hub/set-aside",
-            self.argument(split(unaffected[0]).0)
-        ))
+    let mut changes = restored_changes(&undone);
+    changes.extend(repository.record_with_warnings()?);
+    let tree = repository.base_tree()?;
+    let before = tree.projection();
+    let batch = repository
+        .store
+        .begin(&mut repository.replica, tree.version())?;
+    let mut draft = Draft::new(&tree, batch.provisional_id(), batch.counter_floor());
+    let mut outcome = undelete(&mut draft, &before, &repository.store, &scope, selection)?;
+    if let Some((version, _)) = repository.commit(batch, draft.finish())? {
+        Fetcher::new(repository)
+            .download_or_warn(&version, LocalChanges::Keep)
+            .await?;
+        changes.extend(repository.show(version, &before)?);
     }
+    outcome.restored.extend(undone);
+    let mut problems = describe_taken(repository, &outcome);
+    problems.extend(describe_unaffected(repository, paths, &scope, &outcome));
+    let restoration = Restoration {
+        changes,
+        notes: describe_left(repository, paths, &outcome),
+        problems,
+    };
+    Ok((scope, restoration))
+}
 
-    fn arguments(&self, paths: &[String]) -> String {
-        let words: Vec<_> = paths.iter().map(|path| self.argument(path)).collect();
-        words.join(" ")
+async fn restore_version(
+    repository: &mut Repository,
+    paths: &[String],
+    version: &Frontier,
+) -> Result<(Scope, Restoration)> {
+    let source = repository.tree(version)?.projection();
+    let scope = Scope::new(paths, || {
+        source.iter().map(|(path, _)| path.to_owned()).collect()
+    })?;
+    for path in scope.named() {
+        ensure!(
+            path.is_empty() || source.get(path).is_some(),
+            "that version has no {path:?}: `hub ls VERSION` lists its paths"
+        );
     }
+    let mut changes = restored_changes(&undo_unrecorded_deletions(repository, &scope).await?);
+    changes.extend(repository.record_with_warnings()?);
+    let tree = repository.base_tree()?;
+    let before = tree.projection();
+    let mut entries: Vec<_> = source
+        .iter()
+        .filter(|(path, _)| scope.contains(path))
+        .collect();
+    let present: HashSet<_> = before.iter().map(|(_, entry)| entry.blob).collect();
+    let blobs = entries.iter().map(|(_, entry)| entry.blob);
+    let needed = blobs.filter(|blob| !present.contains(blob)).collect();
+    let unavailable = download_available(repository, needed).await?;
+    let left: Vec<_> = entries
+        .extract_if(.., |(_, entry)| unavailable.contains(&entry.blob))
+        .map(|(path, _)| path)
+        .collect();
+    let batch = repository
+        .store
+        .begin(&mut repository.replica, tree.version())?;
+    let mut draft = Draft::new(&tree, batch.provisional_id(), batch.counter_floor());
+    restore_entries(&mut draft, &before, &entries, &scope)?;
+    if let Some((version, _)) = repository.commit(batch, draft.finish())? {
+        Fetcher::new(repository)
+            .download_or_warn(&version, LocalChanges::Keep)
+            .await?;
+        changes.extend(repository.show(version, &before)?);
+    }
+    let problem = describe_paths(&left).map(|left| {
+        format!(
+            "cannot restore {left}: this device lacks the content, and cannot download it. Once a host has it, \
+             run `hub restore {} --at {}` again",
+            arguments(repository, paths),
+            short_id(version)
+        )
+    });
+    let restoration = Restoration {
+        changes,
+        notes: Vec::new(),
+        problems: problem.into_iter().collect(),
+    };
+    Ok((scope, restoration))
+}
 
-    /// Returns the shell word that names `path` in the current directory.
-    fn argument(&self, path: &str) -> String {
-        let absolute = self.repository.location().root().join(path);
-        let current = std::env::current_dir().unwrap_or_default();
-        let relative: &Path = absolute.strip_prefix(current).unwrap_or(&absolute);
-        match &*relative.to_string_lossy() {
-            "" => ".".to_owned(),
-            text if text.starts_with('-') => shell_word(&format!("./{text}")),
-            text => shell_word(text),
+/// Downloads `blobs`, and returns those that this device still lacks. A failed download causes a warning.
+async fn download_available(
+    repository: &mut Repository,
+    blobs: Vec<BlobId>,
+) -> Result<HashSet<BlobId>> {
+    let timeout = SyncOptions::default().timeout;
+    if let Err(error) = Fetcher::new(repository)
+        .download(blobs.clone(), timeout)
+        .await
+    {
+        let console = repository.console();
+        console.warn(console.explain(error.context("cannot download some contents")));
+    }
+    let missing = repository
+        .store
+        .missing_blobs(&mut repository.replica, blobs)?;
+    Ok(missing.iter().map(|blob| blob.id).collect())
+}
+
+/// Writes the files in `scope` again whose deletion is not recorded, and returns their paths.
+async fn undo_unrecorded_deletions(
+    repository: &mut Repository,
+    scope: &Scope,
+) -> Result<Vec<String>> {
+    let worktree = repository.location().worktree();
+    for path in scope.roots() {
+        let parent = split(path).0;
+        if repository.index().node_at(parent).is_some() {
+            // Recreate the parent directory in case it was deleted too, without the other files that it
+            // had. Ignore a failure, because the checkout below then reports the path.
+            std::fs::create_dir_all(worktree.root().join(parent)).ok();
         }
+    }
+    let index = worktree
+        .scan(repository.index())?
+        .index_without_deleted(|path| scope.contains(path));
+    let gone: Vec<_> = index
+        .unmaterialized()
+        .skip(repository.index().unmaterialized().len())
+        .map(|(path, _)| path.to_owned())
+        .collect();
+    if !gone.is_empty() {
+        repository.replace_index(index)?;
+        let version = repository.target().version;
+        Fetcher::new(repository)
+            .download_or_warn(&version, LocalChanges::Keep)
+            .await?;
+        repository.apply(&repository.target(), LocalChanges::Keep)?;
+    }
+    Ok(gone)
+}
+
+/// Describes the files that were deleted earlier, superseded or moved elsewhere.
+fn describe_left(repository: &Repository, paths: &[String], outcome: &Outcome) -> Vec<String> {
+    let mut notes = Vec::new();
+    if outcome.earlier > 0 {
+        notes.push(format!(
+            "Left out {} deleted earlier. `hub restore --all {}` brings back every deleted file.",
+            plural(outcome.earlier, "file"),
+            arguments(repository, paths)
+        ));
+    }
+    for (path, version) in outcome.superseded.iter().take(MAX_LISTED_TAKEN) {
+        notes.push(format!(
+            "Left out an earlier file that was also named {path:?}. `hub restore {} --at {}` brings it back, \
+             and replaces a newer file's content.",
+            argument(repository, path),
+            short_id(version)
+        ));
+    }
+    if outcome.superseded.len() > MAX_LISTED_TAKEN {
+        notes.push(format!(
+            "Left out {} for the same reason. `hub log PATH` lists the versions of a path.",
+            plural(outcome.superseded.len() - MAX_LISTED_TAKEN, "more file")
+        ));
+    }
+    let moved: Vec<_> = outcome
+        .moved_out
+        .iter()
+        .map(|(path, _)| path.as_str())
+        .collect();
+    if let Some((moved, (_, version))) = describe_paths(&moved).zip(outcome.moved_out.first()) {
+        notes.push(format!(
+            "Left out {moved}: moved elsewhere, not deleted. `hub restore {} --at {}` returns to the version \
+             before the move.",
+            arguments(repository, paths),
+            short_id(version)
+        ));
+    }
+    notes
+}
+
+fn describe_taken(repository: &Repository, outcome: &Outcome) -> Vec<String> {
+    let mut problems = Vec::new();
+    for (path, version) in outcome.taken.iter().take(MAX_LISTED_TAKEN) {
+        problems.push(format!(
+            "cannot restore {path:?}, because a newer file or directory is in the way. Rename that one and \
+             repeat the command, or run `hub restore {} --at {}`, which replaces a newer file's content",
+            argument(repository, path),
+            short_id(version)
+        ));
+    }
+    if outcome.taken.len() > MAX_LISTED_TAKEN {
+        let more = plural(outcome.taken.len() - MAX_LISTED_TAKEN, "more file");
+        problems.push(format!("cannot restore {more} for the same reason"));
+    }
+    problems
+}
+
+/// Describes the arguments for which there was nothing to restore.
+fn describe_unaffected(
+    repository: &Repository,
+    paths: &[String],
+    scope: &Scope,
+    outcome: &Outcome,
+) -> Option<String> {
+    let handled = outcome.restored.iter().chain(outcome.taken.keys());
+    let affected: HashSet<_> = handled.flat_map(|path| ancestors(path)).collect();
+    let unaffected: Vec<_> = if affected.is_empty() {
+        paths.iter().map(String::as_str).collect()
+    } else {
+        scope
+            .named()
+            .filter(|path| !affected.contains(path))
+            .collect()
+    };
+    let described = describe_paths(&unaffected)?;
+    Some(format!(
+        "there is no deletion to undo at {described}. A shell's wildcard matches only existing files, so name \
+         the directory of a deleted file, as in `hub restore {}`. For an earlier content, name a version from \
+         `hub log` with --at VERSION. The files that a prune removed from this device are in .hub/set-aside",
+        argument(repository, split(unaffected[0]).0)
+    ))
+}
+
+fn arguments(repository: &Repository, paths: &[String]) -> String {
+    let words: Vec<_> = paths
+        .iter()
+        .map(|path| argument(repository, path))
+        .collect();
+    words.join(" ")
+}
+
+/// Returns the shell word that names `path` in the current directory.
+fn argument(repository: &Repository, path: &str) -> String {
+    let absolute = repository.location().root().join(path);
+    let current = std::env::current_dir().unwrap_or_default();
+    let relative: &Path = absolute.strip_prefix(current).unwrap_or(&absolute);
+    match &*relative.to_string_lossy() {
+        "" => ".".to_owned(),
+        text if text.starts_with('-') => shell_word(&format!("./{text}")),
+        text => shell_word(text),
     }
 }
 
