@@ -2,6 +2,7 @@
 
 use std::fmt::Display;
 use std::io::{self, BufWriter, Write};
+use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -198,6 +199,14 @@ pub(crate) fn shell_word(text: &str) -> String {
         format!("$'{}'", text.as_bytes().escape_ascii())
     } else {
         format!("'{}'", text.replace('\'', r"'\''"))
+    }
+}
+
+/// Quotes a path as one shell word that no command mistakes for an option.
+pub(crate) fn path_word(path: impl AsRef<Path>) -> String {
+    match path.as_ref().to_string_lossy() {
+        text if text.starts_with('-') => shell_word(&format!("./{text}")),
+        text => shell_word(&text),
     }
 }
 

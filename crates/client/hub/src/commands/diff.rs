@@ -108,7 +108,7 @@ pub(super) async fn diff(
     let new = match versions.get(1) {
         Some(version) => files_of(repository, version)?,
         None => {
-            let scan = repository.location().worktree().scan(repository.index())?;
+            let scan = repository.worktree().scan(repository.index())?;
             let side = |(path, node, blob): (&str, _, _)| Side {
                 path: path.to_owned(),
                 node,

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::{HashMap, HashSet};
 use std::fmt;
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, Seek, Write};
 use std::path::Path;
 use std::sync::Arc;
@@ -134,11 +134,7 @@ pub(super) async fn cat(
     };
     Fetcher::new(repository).require(vec![blob]).await?;
     let (size, buffer) = if repository.store.blob_size(&blob) > Some(MAX_BUFFERED_BYTES) {
-        let path = repository.location().state_path("output");
-        let mut options = File::options();
-        let file = options.read(true).write(true).create(true).truncate(true);
-        let mut file = (file.open(&path)).with_context(|| format!("cannot create {path:?}"))?;
-        fs::remove_file(&path)?;
+        let mut file = repository.location().temporary_file()?;
         (repository.read_blob(&blob, &mut file)?, Buffer::File(file))
     } else {
         let mut bytes = Vec::new();

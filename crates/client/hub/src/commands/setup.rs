@@ -18,6 +18,7 @@ use super::folders::SPACE_NAME;
 use super::sync::list_conflicts;
 use crate::console::{Console, short};
 use crate::repository::{ConflictReport, IfNoAccount, Location, Login, MirrorReport, Repository};
+use crate::space::{folder_name, set_folder_name};
 use crate::sync::{SyncOptions, Syncer, exchange_records, use_mirror};
 use crate::worktree::STATE_DIRECTORY;
 
@@ -117,7 +118,10 @@ pub(super) async fn init(
     .await?;
     let mut repository = Repository::open(&login).await?;
     let default_name = login.location().root().file_name().unwrap_or_default();
-    repository.set_name(name.unwrap_or(&default_name.to_string_lossy()))?;
+    set_folder_name(
+        &mut repository.replica,
+        name.unwrap_or(&default_name.to_string_lossy()),
+    )?;
     repository.save_caches()?;
     repository = use_mirror(repository, mirror)
         .await
@@ -236,7 +240,8 @@ pub(super) async fn clone(
     let (mut repository, synced) =
         synced.context("the clone is incomplete (finish it with `hub sync`)")?;
     if synced.summary.head.is_empty() && synced.summary.waiting.is_empty() {
-        if repository.name().is_none() {
+        // `hub init` names the folder first, so even an empty folder has a name once it is synced.
+        if folder_name(&repository.replica).is_none() {
             session.console.warn("the folder has no history yet: nothing was synced, or the host is still restoring it");
         }
     } else if let added @ 1.. = synced.recording.changes.len() {

@@ -39,7 +39,7 @@ pub(super) fn unignore(
     repository: &Repository,
     selection: Selection<'_>,
 ) -> Result<UnignoreReport> {
-    let worktree = repository.location().worktree();
+    let worktree = repository.worktree();
     let index = repository.index();
     let before = match (worktree.scan(index), selection) {
         (Err(Error::DamagedIgnoreRules), Selection::All) => {

@@ -13,13 +13,13 @@ use std::collections::HashSet;
 use std::io;
 
 use anyhow::Result;
-use hub_core::{BlobId, Draft, Frontier, Tree, sibling_name};
+use hub_core::{BlobId, Frontier, Tree, sibling_name};
 use minca_record::version::Version;
 
 use crate::repository::Repository;
 use crate::space::check_writable;
 use crate::worktree::{fold_case, join, split};
-use file::{Content, ContentConflict, ContentStore, FileMerge, content_conflicts, merge_file};
+use file::{Content, ContentConflict, ContentStore, content_conflicts, merge_file};
 
 /// The maximum size of a file that is merged or compared line by line.
 pub(crate) const MAX_TEXT_BYTES: u64 = 16 << 20;
@@ -42,9 +42,7 @@ impl<'a> Merger<'a> {
     /// result in one batch, together with a sibling for each losing edit that overlaps. Returns the number
     /// of merged files and the new records. Does nothing if the account may not write.
     pub(crate) fn merge(&mut self) -> Result<(usize, Vec<Version>)> {
-        let tree = self
-            .repository
-            .tree(&self.repository.store.head().clone())?;
+        let tree = self.repository.head_tree()?;
         if needs_merge(&tree) && check_writable(&mut self.repository.replica).is_ok() {
             self.record_merge(&tree)
         } else {
@@ -77,11 +75,7 @@ impl<'a> Merger<'a> {
     }
 
     fn record_merge(&mut self, tree: &Tree) -> Result<(usize, Vec<Version>)> {
-        let mut batch = self
-            .repository
-            .store
-            .begin(&mut self.repository.replica, tree.version())?;
-        let mut draft = Draft::new(tree, batch.provisional_id(), batch.counter_floor());
+        let (mut batch, mut draft) = self.repository.begin(tree)?;
         let redundant = tree.redundant_siblings();
         for &sibling in redundant {
             draft.delete(sibling)?;
@@ -92,36 +86,27 @@ impl<'a> Merger<'a> {
         for of_file in open.chunk_by(|a, b| a.node == b.node) {
             let ContentConflict { node, winner, .. } = of_file[0];
             let path = tree.path(node).unwrap_or_default();
-            let FileMerge {
-                content,
-                replaces,
-                overlapping,
-            } = merge_file(self.repository, tree, of_file);
-            if content.id() == winner && overlapping.len() + 1 == replaces.len() {
+            let merge = merge_file(self.repository, tree, of_file);
+            if merge.content.id() == winner && merge.overlapping.len() + 1 == merge.replaces.len() {
                 // Nothing was merged. An edit that repeats the winning content would conflict with later
                 // edits, and would revive the file if another device deletes it meanwhile.
-                for conflict in &overlapping {
+                for conflict in &merge.overlapping {
                     draft.resolve_edit(node, conflict.losing_op);
                 }
             } else {
-                let blob = match content {
+                let blob = match merge.content {
                     Content::Recorded(blob) if self.repository.has_content(&blob) => blob,
                     Content::Recorded(_) => continue,
                     Content::New(bytes) => {
-                        let size = bytes.len() as u64;
-                        self.repository.store.add_blob(
-                            &mut self.repository.replica,
-                            &mut batch,
-                            &mut &bytes[..],
-                            size,
-                        )?
+                        let Repository { store, replica, .. } = self.repository;
+                        store.add_blob(replica, &mut batch, &mut &bytes[..], bytes.len() as u64)?
                     }
                 };
-                draft.derive_content(node, blob, replaces)?;
+                draft.derive_content(node, blob, merge.replaces)?;
                 count += 1;
             }
             let (directory, name) = split(&path);
-            for conflict in overlapping {
+            for conflict in merge.overlapping {
                 let taken = taken_paths.get_or_insert_with(|| suffixed_paths(tree));
                 let is_taken = |other: &str| taken.contains(&fold_case(&join(directory, other)));
                 let sibling = sibling_name(name, conflict.losing_op, is_taken);
@@ -150,15 +135,9 @@ impl ContentStore for Repository {
 
 /// Reads a content into memory. Returns `None` if it exceeds [`MAX_TEXT_BYTES`] or cannot be read.
 pub(crate) fn read_small(repository: &mut Repository, blob: &BlobId) -> Option<Vec<u8>> {
-    repository
-        .store
-        .blob_size(blob)
-        .filter(|&size| size <= MAX_TEXT_BYTES)?;
+    let size = repository.store.blob_size(blob)?;
     let mut content = Vec::new();
-    repository
-        .read_blob(blob, &mut content)
-        .ok()
-        .map(|_| content)
+    (size <= MAX_TEXT_BYTES && repository.read_blob(blob, &mut content).is_ok()).then_some(content)
 }
 
 /// The last head whose concurrent edits were merged, as far as possible, since the repository was opened.

@@ -1,7 +1,7 @@
 //! Copies and merges file contents from a folder's old space into a batch of its new space.
 
 use std::collections::HashMap;
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{Read, Seek};
 use std::path::PathBuf;
 
@@ -11,16 +11,14 @@ use minca_client::advanced::replica::Replica;
 
 use crate::merge::MAX_TEXT_BYTES;
 use crate::merge::text::{self, Merged};
+use crate::repository::Repository;
 use crate::space::{BatchWriter, SpaceError, Store, open_if_equal};
 
 /// The places in which this device can have a content of the old space.
 pub(super) struct OldContents<'a> {
-    pub(super) store: &'a Store,
-    pub(super) replica: &'a mut Replica,
+    pub(super) repository: &'a mut Repository,
     /// A file of the working directory for each content that is checked out.
     pub(super) working_files: &'a HashMap<BlobId, PathBuf>,
-    /// A path for a temporary file.
-    pub(super) scratch: PathBuf,
 }
 
 /// A content of the old space that this device has.
@@ -68,11 +66,9 @@ impl OldContents<'_> {
             let file = Some(file);
             return Ok(Some(Content { id, file, size }));
         }
-        let mut options = File::options();
-        options.read(true).write(true).create(true).truncate(true);
-        let mut file = options.open(&self.scratch)?;
-        fs::remove_file(&self.scratch)?;
-        match self.store.reader(self.replica).read(&id, &mut file) {
+        let mut file = self.repository.location().temporary_file()?;
+        let Repository { store, replica, .. } = self.repository;
+        match store.reader(replica).read(&id, &mut file) {
             Ok(size) => {
                 file.rewind()?;
                 let file = Some(file);

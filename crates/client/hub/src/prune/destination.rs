@@ -85,7 +85,7 @@ pub(super) async fn transfer_changes(
     transfer_names(repository, new)?;
     let working_files = scan_working_files(repository)?;
     let theirs = new.head_tree()?;
-    let old_ledger = repository.store.ledger(&repository.replica);
+    let old_ledger = repository.ledger();
     let correspondence = Correspondence::new(&old_ledger, &ledger);
     let ours = repository.tree(&versions.ours)?;
     let deleted = correspondence.deleted_files(&ours, &theirs);
@@ -140,9 +140,7 @@ pub(super) async fn transfer_changes(
     let provisional = batch.provisional_id();
     let mut draft = Draft::new(&theirs, provisional, batch.counter_floor());
     let old_contents = OldContents {
-        scratch: repository.location().state_path("moving"),
-        store: &repository.store,
-        replica: &mut repository.replica,
+        repository,
         working_files: &working_files,
     };
     let new_contents = NewContents {
@@ -169,11 +167,7 @@ pub(super) async fn transfer_changes(
     }
     // An edit that lost a conflict could not be merged without its content. Its author's move repeats the conflict.
     for (node, blob) in losing_edits(&ours) {
-        if !repository
-            .store
-            .missing_blobs(&mut repository.replica, [blob])?
-            .is_empty()
-        {
+        if !repository.absent_blobs([blob])?.is_empty() {
             let base = Some(BlobId::EMPTY);
             let origins = correspondence.origins(&ours, node).into_iter();
             entries.extend(origins.map(|origin| LedgerEntry::Omitted { origin, blob, base }));
@@ -219,8 +213,7 @@ pub(super) fn index_for(repository: &mut Repository, new: &Destination) -> Resul
         ledger.is_founded(),
         "cannot write to the new space: run `hub sync`, and repeat the command"
     );
-    let correspondence =
-        Correspondence::new(&repository.store.ledger(&repository.replica), &ledger);
+    let correspondence = Correspondence::new(&repository.ledger(), &ledger);
     let old = repository.base_tree()?;
     let theirs = new.head_tree()?;
     let target = Target {
@@ -295,7 +288,7 @@ fn versions_to_transfer(
 
 /// Copies the folder's name and this account's display name, unless the new space has them.
 fn transfer_names(repository: &Repository, new: &mut Destination) -> Result<()> {
-    if let Some(name) = repository.name()
+    if let Some(name) = folder_name(&repository.replica)
         && folder_name(&new.replica).is_none()
     {
         set_folder_name(&mut new.replica, &name)?;
@@ -312,7 +305,7 @@ fn transfer_names(repository: &Repository, new: &mut Destination) -> Result<()> 
 /// Returns the path of a file for each recorded content that is on disk.
 pub(super) fn scan_working_files(repository: &Repository) -> Result<HashMap<BlobId, PathBuf>> {
     let root = repository.location().root();
-    let scan = repository.location().worktree().scan(repository.index())?;
+    let scan = repository.worktree().scan(repository.index())?;
     let files = scan.files();
     Ok(files
         .filter_map(|(path, _, blob)| Some((blob?, root.join(path))))

@@ -126,7 +126,7 @@ async fn survey(repository: &mut Repository, failure: Option<Error>) -> Result<P
     }
     if role == Role::Founder
         && repository.store.batches().count() <= 1
-        && repository.store.ledger(&repository.replica).is_founded()
+        && repository.ledger().is_founded()
     {
         return Ok(PruneStep::Nothing);
     }
@@ -137,12 +137,12 @@ async fn survey(repository: &mut Repository, failure: Option<Error>) -> Result<P
     }
     Merger::new(repository).merge()?;
 
-    let tree = repository.tree(&repository.store.head().clone())?;
+    let tree = repository.head_tree()?;
     let sizes = repository.store.sizes(&repository.replica, &tree);
     let mut unavailable_blobs = HashSet::new();
     let mut exceeds_quota = false;
     if role == Role::Founder {
-        unavailable_blobs.extend(absent_contents(repository)?);
+        unavailable_blobs = absent_contents(repository)?;
         let unused = Box::pin(repository.client.hosts().unused_quota()).await?;
         exceeds_quota = unused.is_some_and(|unused| unused + i128::from(sizes.history) < 0);
     }
@@ -190,22 +190,12 @@ async fn join_destination(
     repository: &mut Repository,
     admission: Admission,
 ) -> Result<Option<Destination>> {
-    let found = repository
-        .client
-        .manual()
-        .succession()
-        .find_successor(&repository.replica, admission);
+    let succession = repository.client.manual().succession();
+    let found = succession.find_successor(&repository.replica, admission);
     let Some(successor) = Box::pin(found).await? else {
         return Ok(None);
     };
-    let replica = Box::pin(
-        repository
-            .client
-            .manual()
-            .succession()
-            .join_successor(successor),
-    )
-    .await?;
+    let replica = Box::pin(succession.join_successor(successor)).await?;
     ensure!(
         replica.space().current_key().is_some(),
         "this account does not have the key of the folder's new space. A member gets it with the \
@@ -238,21 +228,18 @@ fn check_may_found(repository: &Repository, failure: Option<Error>) -> Result<()
 }
 
 /// Returns the contents of the current files that are neither downloaded nor in the working directory.
-fn absent_contents(repository: &mut Repository) -> Result<Vec<BlobId>> {
+fn absent_contents(repository: &mut Repository) -> Result<HashSet<BlobId>> {
     let working_files = scan_working_files(repository)?;
-    let tree = repository.tree(&repository.store.head().clone())?;
+    let tree = repository.head_tree()?;
     let mut blobs = contents_of(&tree);
     blobs.extend(hidden_files(&tree).iter().map(|file| file.blob));
     blobs.retain(|blob| !working_files.contains_key(blob));
-    let missing = repository
-        .store
-        .missing_blobs(&mut repository.replica, blobs)?;
-    Ok(missing.iter().map(|blob| blob.id).collect())
+    repository.absent_blobs(blobs)
 }
 
 /// Downloads what the transfer of the current files and the merge of their conflicts need.
 async fn download_current_files(repository: &mut Repository) -> Result<()> {
-    let mut blobs = absent_contents(repository)?;
+    let mut blobs: Vec<BlobId> = absent_contents(repository)?.into_iter().collect();
     let head = repository.store.head().clone();
     blobs.extend(Fetcher::new(repository).missing_contents(&head)?);
     let timeout = SyncOptions::default().timeout;
@@ -311,12 +298,11 @@ async fn transfer_late_changes(
     // A content that cannot be downloaded is named below.
     Box::pin(download_current_files(repository)).await.ok();
     Merger::new(repository).merge()?;
-    let absent: HashSet<BlobId> = absent_contents(repository)?.into_iter().collect();
+    let absent = absent_contents(repository)?;
     Box::pin(transfer(repository, new, role, &absent)).await?;
 
     let transferred = contents_of(&new.head_tree()?);
-    let head = repository.store.head().clone();
-    let tree = repository.tree(&head)?;
+    let tree = repository.head_tree()?;
     let left_behind = files_where(&tree, &repository.store, |blob| {
         absent.contains(blob) && !announced.contains(blob) && !transferred.contains(blob)
     });

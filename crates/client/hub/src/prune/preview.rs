@@ -102,7 +102,7 @@ impl Preview {
     ) -> Result<Preview> {
         self.deleted_work = deleted_work(repository, head)?;
         let mut copied: Vec<BlobId> = self.deleted_work.iter().map(|(_, blob)| *blob).collect();
-        if SetAside::new(repository.location().worktree()).needs_room() {
+        if SetAside::new(repository.worktree()).needs_room() {
             let displaced = self.deleted.iter().chain(&self.replaced);
             copied.extend(displaced.filter_map(|path| repository.index().blob_at(path)));
         }
@@ -156,7 +156,7 @@ fn deleted_work(repository: &mut Repository, head: &Tree) -> Result<Vec<(String,
             && head.ancestors(node.id).any(|id| deleted.contains(&id))
             && let Some(path) = head.last_path(node.id)
             // Another member may have chosen the names.
-            && path.split('/').all(|name| repository.location().worktree().unusable(name).is_none())
+            && path.split('/').all(|name| repository.worktree().unusable(name).is_none())
             && path.len() <= MAX_KEPT_PATH_BYTES
         {
             files.push((path, node.blob));

@@ -1,13 +1,13 @@
 //! Checks that the new space fits on this device and on its mirrors, and frees a mirror that is too full for it.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use anyhow::{Result, bail, ensure};
 use minca_client::advanced::replica::mirrors::{self, MirrorFailure};
 use minca_record::content_id::ContentId;
 use units::describe_size;
 
-use crate::console::shell_word;
+use crate::console::path_word;
 use crate::fs::bytes_below;
 use crate::repository::{DiskSpace, Repository, describe_set_aside, earlier_spaces, free_bytes};
 
@@ -66,7 +66,7 @@ pub(super) fn full_mirrors(repository: &Repository, demand: Demand) -> Result<Ve
             "nothing was pruned, because the current files do not fit on the mirror {path:?}. Delete {} of files \
              from this directory or of other data from that drive, or run `hub member mirror remove {}`",
             describe_size(shortfall),
-            quote(&path)
+            path_word(&path)
         );
         if free.saturating_sub(needed) < old_packs {
             full.push(path);
@@ -96,15 +96,11 @@ pub(super) fn describe_remaining_packs(repository: &Repository) -> Result<Vec<St
             if matches!(status.failure, Some(MirrorFailure::Write(_))) && packs.is_dir() {
                 sentences.push(format!(
                     "`rm -r {}` frees the {} that the old history takes there",
-                    quote(&packs),
+                    path_word(&packs),
                     describe_size(bytes_below(&packs))
                 ));
             }
         }
     }
     Ok(sentences)
-}
-
-fn quote(path: &Path) -> String {
-    shell_word(&path.to_string_lossy())
 }

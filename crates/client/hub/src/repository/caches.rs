@@ -189,7 +189,7 @@ fn report_mirror(repository: &mut Repository, status: &MirrorStatus) -> Result<M
     let path = &status.path;
     let mut missing_files = Vec::new();
     if !status.missing_files.is_empty() {
-        let tree = repository.tree(&repository.store.head().clone())?;
+        let tree = repository.head_tree()?;
         let store = &repository.store;
         missing_files = files_where(&tree, store, |blob| {
             store.depends_on(blob, &status.missing_files)

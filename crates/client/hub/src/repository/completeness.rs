@@ -76,7 +76,7 @@ pub(crate) fn unsent_report(repository: &mut Repository) -> Result<UnsentReport>
     if missing_sets.iter().all(HashSet::is_empty) {
         return Ok(UnsentReport::default());
     }
-    let tree = repository.tree(&repository.store.head().clone())?;
+    let tree = repository.head_tree()?;
     let store = &repository.store;
     let is_missing = |blob: &BlobId| {
         missing_sets

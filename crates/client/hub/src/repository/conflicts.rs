@@ -16,7 +16,7 @@ use super::dates::format_local;
 use super::files::name_files;
 use super::members::MemberNames;
 use super::open::Repository;
-use crate::console::{shell_word, short_id};
+use crate::console::{path_word, shell_word, short_id};
 use crate::worktree::{join, split};
 
 /// The number of siblings that a file can have without a warning.
@@ -334,12 +334,7 @@ impl Describer<'_> {
         let parent = split(path).0;
         let is_directory = self.paths.directory(parent).is_some();
         self.paths.get(path).is_none()
-            && self
-                .repository
-                .location()
-                .worktree()
-                .unusable(path)
-                .is_none()
+            && self.repository.worktree().unusable(path).is_none()
             && is_directory
             && (parent.is_empty() || self.repository.index.node_at(parent).is_some())
     }
@@ -349,14 +344,5 @@ impl Describer<'_> {
             Some(Kind::File) => format!("hub cat {}", path_word(path)),
             _ => format!("ls -R {}", path_word(path)),
         }
-    }
-}
-
-/// Quotes a path so that no command mistakes it for an option.
-fn path_word(path: &str) -> String {
-    if path.starts_with('-') {
-        shell_word(&format!("./{path}"))
-    } else {
-        shell_word(path)
     }
 }

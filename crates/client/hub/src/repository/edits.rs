@@ -4,7 +4,7 @@ use std::fs;
 use std::io::Write;
 
 use anyhow::{Context, Result, bail, ensure};
-use hub_core::{Draft, Kind, NodeId, Projection};
+use hub_core::{Kind, NodeId, Projection};
 
 use super::changes::Change;
 use super::conflicts::settle;
@@ -35,10 +35,7 @@ pub(crate) fn apply_edit(repository: &mut Repository, edit: &Edit) -> Result<Vec
     }
     let tree = repository.base_tree()?;
     let before = tree.projection();
-    let batch = repository
-        .store
-        .begin(&mut repository.replica, tree.version())?;
-    let mut draft = Draft::new(&tree, batch.provisional_id(), batch.counter_floor());
+    let (batch, mut draft) = repository.begin(&tree)?;
     match edit {
         Edit::Touch(path) if path.is_empty() || before.get(path).is_some() => {}
         Edit::Touch(path) => {
@@ -74,7 +71,7 @@ fn ignore(repository: &mut Repository, path: &str) -> Result<()> {
     let is_directory =
         existing(&repository.base_tree()?.projection(), path)?.kind == Kind::Directory;
     ensure!(path != IGNORE_FILE, "{IGNORE_FILE} cannot be untracked");
-    let worktree = repository.location().worktree();
+    let worktree = repository.worktree();
     if worktree.ignores(&repository.index, path, is_directory)? {
         return Ok(());
     }
@@ -108,7 +105,7 @@ fn free_place<'p>(
         paths.get(path).is_none() && on_disk.is_err(),
         "{path:?} already exists"
     );
-    if let Some(reason) = repository.location().worktree().unusable(path) {
+    if let Some(reason) = repository.worktree().unusable(path) {
         bail!("cannot create {path:?}: {reason}");
     }
     Ok((node, name))

@@ -13,7 +13,7 @@ use minca_record::content_id::ContentId;
 use serde::{Deserialize, Serialize};
 
 use super::summary::Summary;
-use crate::console::{Console, shell_word};
+use crate::console::{Console, path_word};
 use crate::worktree::{STATE_DIRECTORY, Worktree};
 
 const CONFIG: &str = "config";
@@ -109,7 +109,7 @@ impl Location {
         let problem = if link.uid() != user || target.uid() != user {
             "belongs to another user".to_owned()
         } else if is_shared(&target) {
-            let path = shell_word(&directory.to_string_lossy());
+            let path = path_word(&directory);
             format!("is writable by other users (`chmod 700 {path}` changes that)")
         } else if may_be_renamed {
             "was not created by hub, and is in a directory that other users can write to".to_owned()
@@ -124,7 +124,7 @@ impl Location {
             is_listed,
             "{directory:?} {problem}, so hub does not trust it. If you created it, for example on a disk \
              that stores no owners, run `export {SAFE_DIRECTORY}={}` and repeat the command",
-            shell_word(&self.root().to_string_lossy())
+            path_word(self.root())
         );
         Ok(())
     }
@@ -144,6 +144,18 @@ impl Location {
     /// Returns the path of a file in `.hub`.
     pub(crate) fn state_path(&self, name: &str) -> PathBuf {
         self.state_directory().join(name)
+    }
+
+    /// Opens an empty file in `.hub` that has no name. The caller must hold the working directory's lock.
+    pub(crate) fn temporary_file(&self) -> Result<fs::File> {
+        let path = self.state_path("unnamed");
+        let mut options = fs::File::options();
+        options.read(true).write(true).create(true).truncate(true);
+        let file = options
+            .open(&path)
+            .with_context(|| format!("cannot create {path:?}"))?;
+        fs::remove_file(&path)?;
+        Ok(file)
     }
 
     /// Fails unless `path` can become a mirror of this working directory. The parent of `path` must exist,
@@ -185,7 +197,7 @@ impl Location {
         if let Some(config) = self.read_config()? {
             return Ok(config);
         }
-        let root = shell_word(&self.root().to_string_lossy());
+        let root = path_word(self.root());
         let remedy = match self.known_space() {
             Some(space) => format!(
                 "rewrite it with `hub clone {space} {root}`, and add --folder if the account is \
@@ -395,7 +407,7 @@ fn folder_args(
     args: &AccountArgs,
     console: &Console,
 ) -> FolderArgs {
-    let flag = |name, path: &PathBuf| format!("--{name} {} ", shell_word(&path.to_string_lossy()));
+    let flag = |name, path: &PathBuf| format!("--{name} {} ", path_word(path));
     let state = config.state.as_ref().map(|state| flag("state", state));
     console.set_member_flags(flag("folder", &config.folder) + &state.unwrap_or_default());
     let folder = config.folder.clone();

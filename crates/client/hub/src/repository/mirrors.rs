@@ -10,7 +10,7 @@ use units::plural;
 
 use super::files::{UnsentFile, list_files};
 use super::location::Location;
-use crate::console::shell_word;
+use crate::console::path_word;
 use crate::fs::{StateError, read_state, write_state};
 
 const FILE: &str = "mirror-status";
@@ -59,7 +59,7 @@ impl MirrorReport {
             "the mirror {:?} is not connected: connect its drive, and sync again. If the drive has a new path or \
              was erased, run `hub member mirror add DIR`. `hub member mirror remove {}` forgets this path",
             self.path,
-            shell_word(&self.path.to_string_lossy())
+            path_word(&self.path)
         ))
     }
 

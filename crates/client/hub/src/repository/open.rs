@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use client_cli::member::take_messages;
 use clock::UnixTime;
-use hub_core::{BlobId, Fold, Frontier, Op, OpId, Tree};
+use hub_core::{BlobId, Draft, Fold, Frontier, Op, OpId, Tree};
 use minca_client::Client;
 use minca_client::advanced::nodes_to_dial;
 use minca_client::advanced::replica::Replica;
@@ -26,8 +26,8 @@ use super::standing::Standing;
 use super::summary::Summary;
 use super::switch::complete_switch;
 use crate::console::Console;
-use crate::space::{BatchWriter, Store, Warning, folder_name, set_folder_name};
-use crate::worktree::{self, Index, Target};
+use crate::space::{BatchWriter, Ledger, Store, Warning};
+use crate::worktree::{self, Index, Target, Worktree};
 
 /// An open, locked working directory.
 ///
@@ -55,6 +55,7 @@ pub(crate) struct Repository {
 }
 
 /// Computes the tree of a version incrementally, and caches the most recent tree.
+#[derive(Default)]
 struct TreeCache {
     fold: Fold,
     last: Option<Arc<Tree>>,
@@ -142,10 +143,7 @@ impl Repository {
             store,
             index: Index::default(),
             still_ignored: Vec::new(),
-            trees: TreeCache {
-                fold: Fold::new(),
-                last: None,
-            },
+            trees: TreeCache::default(),
             refused: RefusedPacks::new(summary.iter().flat_map(Summary::refused_packs).collect()),
             missing_packs: MissingPacks::load(location),
             mirrors: CheckedMirrors::default(),
@@ -186,6 +184,10 @@ impl Repository {
         &self.login.location
     }
 
+    pub(crate) fn worktree(&self) -> &Worktree {
+        self.location().worktree()
+    }
+
     pub(crate) fn console(&self) -> &Console {
         self.login.console()
     }
@@ -223,6 +225,11 @@ impl Repository {
         self.tree(&self.index.base().clone())
     }
 
+    /// Returns the file tree of the folder's latest version.
+    pub(crate) fn head_tree(&mut self) -> Result<Arc<Tree>> {
+        self.tree(&self.store.head().clone())
+    }
+
     /// Fails if the local history lacks the checked-out folder version. In that state, a checkout of any
     /// known version could remove files from the disk that the history cannot bring back.
     pub(super) fn check_base(&self) -> Result<()> {
@@ -236,12 +243,31 @@ impl Repository {
     }
 
     pub(crate) fn head_contents(&mut self) -> Result<HashSet<BlobId>> {
-        let tree = self.tree(&self.store.head().clone())?;
-        Ok(contents_of(&tree))
+        Ok(contents_of(&*self.head_tree()?))
+    }
+
+    /// Returns those of `blobs` that are not downloaded.
+    pub(crate) fn absent_blobs(
+        &mut self,
+        blobs: impl IntoIterator<Item = BlobId>,
+    ) -> Result<HashSet<BlobId>> {
+        let missing = self.store.missing_blobs(&mut self.replica, blobs)?;
+        Ok(missing.iter().map(|blob| blob.id).collect())
+    }
+
+    pub(crate) fn ledger(&self) -> Ledger {
+        self.store.ledger(&self.replica)
     }
 
     pub(crate) fn read_blob(&mut self, blob: &BlobId, out: &mut dyn Write) -> Result<u64> {
         Ok(self.store.reader(&mut self.replica).read(blob, out)?)
+    }
+
+    /// Starts a batch that builds on `tree`, and a draft for its file operations.
+    pub(crate) fn begin<'t>(&mut self, tree: &'t Tree) -> Result<(BatchWriter, Draft<'t>)> {
+        let batch = self.store.begin(&mut self.replica, tree.version())?;
+        let draft = Draft::new(tree, batch.provisional_id(), batch.counter_floor());
+        Ok((batch, draft))
     }
 
     /// Commits the file operations that a command or a merge has drafted. Returns the resulting folder
@@ -260,17 +286,6 @@ impl Repository {
             .store
             .commit(&mut self.replica, batch, UnixTime::now())?;
         Ok(Some((version, records)))
-    }
-
-    /// Returns the folder's name, or `None` if it has not arrived yet. `hub init` sets the name before any
-    /// change is recorded, so even an empty folder has a name once it is synced.
-    pub(crate) fn name(&self) -> Option<String> {
-        folder_name(&self.replica)
-    }
-
-    /// Names the folder for all members.
-    pub(crate) fn set_name(&mut self, name: &str) -> Result<()> {
-        Ok(set_folder_name(&mut self.replica, name)?)
     }
 
     /// Returns the display name of each member, by account DID. Members choose their own names, so the

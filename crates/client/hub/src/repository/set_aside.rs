@@ -51,7 +51,7 @@ pub(super) fn keep_displaced_files(
 
 /// Keeps recorded contents, each under a path, as [`keep_displaced_files`] does for files on disk.
 pub(crate) fn keep_contents(repository: &mut Repository, files: &[(String, BlobId)]) -> Result<()> {
-    let worktree = repository.location().worktree().clone();
+    let worktree = repository.worktree().clone();
     let label = label("prune");
     for (path, blob) in files {
         SetAside::new(&worktree).keep_content(&label, path, *blob, |file| {

@@ -11,8 +11,9 @@ use anyhow::{Result, ensure};
 use hub_core::{BlobId, Draft, DraftError, Entry, Frontier, Kind, Projection};
 use units::plural;
 
-use crate::console::{shell_word, short_id};
+use crate::console::{path_word, short_id};
 use crate::repository::{Change, Repository};
+use crate::space::BatchWriter;
 use crate::sync::{Fetcher, SyncOptions};
 use crate::worktree::{LocalChanges, Reason, split};
 use placement::Placement;
@@ -90,17 +91,9 @@ async fn restore_deleted(
     changes.extend(repository.record_with_warnings()?);
     let tree = repository.base_tree()?;
     let before = tree.projection();
-    let batch = repository
-        .store
-        .begin(&mut repository.replica, tree.version())?;
-    let mut draft = Draft::new(&tree, batch.provisional_id(), batch.counter_floor());
+    let (batch, mut draft) = repository.begin(&tree)?;
     let mut outcome = undelete(&mut draft, &before, &repository.store, &scope, selection)?;
-    if let Some((version, _)) = repository.commit(batch, draft.finish())? {
-        Fetcher::new(repository)
-            .download_or_warn(&version, LocalChanges::Keep)
-            .await?;
-        changes.extend(repository.show(version, &before)?);
-    }
+    changes.extend(commit(repository, batch, draft, &before).await?);
     outcome.restored.extend(undone);
     let mut problems = describe_taken(repository, &outcome);
     problems.extend(describe_unaffected(repository, paths, &scope, &outcome));
@@ -143,17 +136,9 @@ async fn restore_version(
         .extract_if(.., |(_, entry)| unavailable.contains(&entry.blob))
         .map(|(path, _)| path)
         .collect();
-    let batch = repository
-        .store
-        .begin(&mut repository.replica, tree.version())?;
-    let mut draft = Draft::new(&tree, batch.provisional_id(), batch.counter_floor());
+    let (batch, mut draft) = repository.begin(&tree)?;
     restore_entries(&mut draft, &before, &entries, &scope)?;
-    if let Some((version, _)) = repository.commit(batch, draft.finish())? {
-        Fetcher::new(repository)
-            .download_or_warn(&version, LocalChanges::Keep)
-            .await?;
-        changes.extend(repository.show(version, &before)?);
-    }
+    changes.extend(commit(repository, batch, draft, &before).await?);
     let problem = describe_paths(&left).map(|left| {
         format!(
             "cannot restore {left}: this device lacks the content, and cannot download it. Once a host has it, \
@@ -170,6 +155,22 @@ async fn restore_version(
     Ok((scope, restoration))
 }
 
+/// Commits `draft`, updates the files, and returns their changes from `before`.
+async fn commit(
+    repository: &mut Repository,
+    batch: BatchWriter,
+    draft: Draft<'_>,
+    before: &Projection,
+) -> Result<Vec<Change>> {
+    let Some((version, _)) = repository.commit(batch, draft.finish())? else {
+        return Ok(Vec::new());
+    };
+    Fetcher::new(repository)
+        .download_or_warn(&version, LocalChanges::Keep)
+        .await?;
+    repository.show(version, before)
+}
+
 /// Downloads `blobs`, and returns those that this device still lacks. A failed download causes a warning.
 async fn download_available(
     repository: &mut Repository,
@@ -183,10 +184,7 @@ async fn download_available(
         let console = repository.console();
         console.warn(console.explain(error.context("cannot download some contents")));
     }
-    let missing = repository
-        .store
-        .missing_blobs(&mut repository.replica, blobs)?;
-    Ok(missing.iter().map(|blob| blob.id).collect())
+    repository.absent_blobs(blobs)
 }
 
 /// Writes the files in `scope` again whose deletion is not recorded, and returns their paths.
@@ -194,7 +192,7 @@ async fn undo_unrecorded_deletions(
     repository: &mut Repository,
     scope: &Scope,
 ) -> Result<Vec<String>> {
-    let worktree = repository.location().worktree();
+    let worktree = repository.worktree();
     for path in scope.roots() {
         let parent = split(path).0;
         if repository.index().node_at(parent).is_some() {
@@ -320,8 +318,7 @@ fn argument(repository: &Repository, path: &str) -> String {
     let relative: &Path = absolute.strip_prefix(current).unwrap_or(&absolute);
     match &*relative.to_string_lossy() {
         "" => ".".to_owned(),
-        text if text.starts_with('-') => shell_word(&format!("./{text}")),
-        text => shell_word(text),
+        text => path_word(text),
     }
 }
 
