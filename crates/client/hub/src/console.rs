@@ -190,6 +190,17 @@ pub(crate) fn short_id(version: &Frontier) -> String {
     short(version.id())
 }
 
+/// Joins the first `limit` of `items` with commas, and counts the others.
+pub(crate) fn list_some(items: &[impl ToString], limit: usize) -> String {
+    let named: Vec<_> = items.iter().take(limit).map(ToString::to_string).collect();
+    // Escape control characters, because a line break in a path would start a new line of the message.
+    let named = escape_control(&named.join(", "));
+    match items.len().saturating_sub(limit) {
+        0 => named,
+        others => format!("{named} and {others} more"),
+    }
+}
+
 /// Quotes untrusted text as one shell word that is safe to print.
 pub(crate) fn shell_word(text: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-+,:@".contains(c);

@@ -6,7 +6,7 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use durable_fs::sync_parent;
+use durable_fs::{ignore_not_found, sync_parent};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use sha2::{Digest, Sha256};
@@ -33,9 +33,8 @@ pub enum StateError {
 /// Reads a file that [`write_state`] wrote with the same `format` tag. Returns `None` if the file is
 /// missing.
 pub fn read_state<T: DeserializeOwned>(path: &Path, format: &str) -> Result<Option<T>, StateError> {
-    let bytes = match fs::read(path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        result => result.map_err(io_error(path))?,
+    let Some(bytes) = ignore_not_found(fs::read(path)).map_err(io_error(path))? else {
+        return Ok(None);
     };
     bytes
         .split_last_chunk::<32>()
@@ -54,6 +53,22 @@ pub fn write_state<T: Serialize>(path: &Path, format: &str, value: &T) -> Result
     let checksum = Sha256::digest(&bytes);
     bytes.extend_from_slice(&checksum);
     write_atomic(path, &bytes)
+}
+
+/// Reads a state file that can be rebuilt. Returns the default value if the file is missing or unreadable.
+pub fn read_cache<T: DeserializeOwned + Default>(path: &Path, format: &str) -> T {
+    read_state(path, format).ok().flatten().unwrap_or_default()
+}
+
+/// Writes `value`, unless [`read_cache`] already returns it.
+pub fn update_cache<T>(path: &Path, format: &str, value: &T) -> Result<(), StateError>
+where
+    T: Serialize + DeserializeOwned + Default + PartialEq,
+{
+    if read_cache::<T>(path, format) == *value {
+        return Ok(());
+    }
+    write_state(path, format, value)
 }
 
 /// Replaces a file with `bytes`. After a crash, the file has either the old or the new contents.

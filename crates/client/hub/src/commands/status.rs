@@ -11,7 +11,7 @@ use super::Session;
 use super::listing::{Detail, Row, Sections};
 use super::mirrors::list_mirrors;
 use super::prune::describe_sizes;
-use crate::console::{short, short_id};
+use crate::console::{list_some, short, short_id};
 use crate::repository::{
     Change, ConflictReport, Location, Lock, MirrorReport, Repository, Summary, UnsentFile,
     describe_set_aside,
@@ -302,14 +302,10 @@ pub(super) fn warnings(repository: &mut Repository) -> Result<Warnings> {
         .store
         .batches()
         .filter(|batch| !batch.is_in_head());
-    let mut ids = withdrawn.map(|batch| short_id(&batch.frontier()));
-    let mut listed = ids
-        .by_ref()
-        .take(MAX_WITHDRAWN_LISTED)
-        .collect::<Vec<_>>()
-        .join(", ");
-    if let more @ 1.. = ids.count() {
-        listed = format!("{listed} and {more} more in `hub log`");
+    let ids: Vec<_> = withdrawn.map(|batch| short_id(&batch.frontier())).collect();
+    let mut listed = list_some(&ids, MAX_WITHDRAWN_LISTED);
+    if ids.len() > MAX_WITHDRAWN_LISTED {
+        listed.push_str(" in `hub log`");
     }
     if !listed.is_empty() {
         warnings.push(format!(

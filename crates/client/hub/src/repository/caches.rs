@@ -6,7 +6,7 @@ use minca_client::advanced::replica::mirrors::{MirrorFailure, MirrorStatus};
 use super::completeness::{UnsentReport, describe_unchecked_hosts, unsent_report};
 use super::conflicts::{describe_many_siblings, describe_ref, describe_tree};
 use super::files::files_where;
-use super::mirrors::{CheckedMirrors, MirrorReport, is_connected};
+use super::mirrors::{MirrorReport, is_connected, save_reports};
 use super::open::Repository;
 use super::standing::{MOVED, REMOVED, UNFINISHED};
 use super::summary::Summary;
@@ -24,8 +24,11 @@ impl Repository {
         let summary = summarize(self)?;
         let nodes = self.nodes()?;
         let mut saved = self.missing_packs.save(&self.login.location, &nodes);
-        check_mirrors(self)?;
-        saved = saved.and(self.mirrors.save(&self.login.location));
+        let statuses = self.replica.mirror_statuses();
+        let reports = statuses.iter().map(|status| report_mirror(self, status));
+        self.mirrors = reports.collect::<Result<_>>()?;
+        self.reported_statuses = statuses;
+        saved = saved.and(save_reports(self.location(), &self.mirrors));
         saved = saved.and(self.store.save_snapshot().map(drop));
         if self.summary.as_ref() != Some(&summary) {
             saved = saved.and(summary.save(&self.location().state_directory()));
@@ -42,7 +45,7 @@ impl Repository {
 
     /// Returns the reports of the mirrors, as of the last [`save_caches`](Repository::save_caches).
     pub(crate) fn mirrors(&self) -> &[MirrorReport] {
-        self.mirrors.reports()
+        &self.mirrors
     }
 
     /// Exchanges data with the mirrors before the replica is closed, so that the next reports include the
@@ -55,7 +58,7 @@ impl Repository {
 
     /// Returns whether the [reports](Repository::mirrors) are outdated.
     pub(crate) fn have_mirrors_changed(&self) -> bool {
-        self.replica.mirror_statuses() != self.mirrors.statuses()
+        self.replica.mirror_statuses() != self.reported_statuses
     }
 }
 
@@ -172,17 +175,6 @@ fn summarize(repository: &mut Repository) -> Result<Summary> {
         sibling_warning,
         is_outdated: false,
     })
-}
-
-/// Updates the [reports](Repository::mirrors).
-pub(super) fn check_mirrors(repository: &mut Repository) -> Result<()> {
-    let statuses = repository.replica.mirror_statuses();
-    let mut reports = Vec::new();
-    for status in &statuses {
-        reports.push(report_mirror(repository, status)?);
-    }
-    repository.mirrors = CheckedMirrors::new(statuses, reports);
-    Ok(())
 }
 
 fn report_mirror(repository: &mut Repository, status: &MirrorStatus) -> Result<MirrorReport> {

@@ -15,7 +15,7 @@ use minca_record::version::Version;
 use serde::Serialize;
 
 use super::disk::DiskSpace;
-use super::files::list_paths;
+use super::files::list_files;
 use super::labels::add_checkpoint;
 use super::open::Repository;
 use super::set_aside::{keep_displaced_files, set_leftovers_aside};
@@ -219,7 +219,7 @@ impl Repository {
         if still_ignored != self.still_ignored && !still_ignored.is_empty() {
             self.login.console.warn(format!(
                 "not synced, because earlier ignore rules stay in force on this device (see `hub status`): {}",
-                list_paths(&still_ignored)
+                list_files(&still_ignored)
             ));
         }
         self.still_ignored = still_ignored.into_iter().map(str::to_owned).collect();

@@ -10,10 +10,10 @@ use anyhow::Result;
 use hub_core::BlobId;
 use units::plural;
 
-use super::files::{UnsentFile, files_where, list_files, name_files};
+use super::files::{UnsentFile, files_where, list_files};
 use super::open::Repository;
 use super::standing::MOVED;
-use crate::console::address;
+use crate::console::{address, list_some};
 use crate::space::MissingInput;
 use crate::worktree::Reason;
 
@@ -37,7 +37,7 @@ impl UnsentReport {
                 "the host has not stored {}: the subscription is over its quota, or its uploads are slowed. Other \
                  changes are synced. Free the space that the history takes with `hub prune`, remove or shrink the \
                  file, or see `hub member host status`. If deleted files still hold it back, run `hub sync --repair`",
-                name_files(&self.offered, 1)
+                list_some(&self.offered, 1)
             ));
         }
         problems

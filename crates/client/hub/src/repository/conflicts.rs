@@ -13,10 +13,9 @@ use hub_core::{
 use serde::{Deserialize, Serialize};
 
 use super::dates::format_local;
-use super::files::name_files;
 use super::members::MemberNames;
 use super::open::Repository;
-use crate::console::{path_word, shell_word, short_id};
+use crate::console::{list_some, path_word, shell_word, short_id};
 use crate::worktree::{join, split};
 
 /// The number of siblings that a file can have without a warning.
@@ -121,7 +120,7 @@ pub(super) fn describe_many_siblings(tree: &Tree) -> Option<String> {
             "these files have more than {MAX_SIBLINGS} siblings: {}. hub deletes none, because each may be an \
              unread edit. Delete those that you do not need, and edit such a file on one device at a time, or \
              stop syncing it with `hub rm --cached PATH`",
-            name_files(&files, 5)
+            list_some(&files, 5)
         )
     })
 }

@@ -2,11 +2,11 @@
 
 use std::collections::HashSet;
 
-use client_cli::member::escape_control;
 use hub_core::{BlobId, Tree};
 use serde::{Deserialize, Serialize};
 use units::describe_size;
 
+use crate::console::list_some;
 use crate::space::Store;
 
 /// The maximum number of files that a message names. `hub status --all` lists all files.
@@ -53,23 +53,8 @@ pub(crate) fn files_where(
 
 /// Formats a list of files for a message: up to [`MAX_NAMED_FILES`] by name, and then the number of the
 /// rest.
-pub(crate) fn list_files(files: &[UnsentFile]) -> String {
-    name_files(files, MAX_NAMED_FILES)
-}
-
-/// Like [`list_files`], without sizes.
-pub(super) fn list_paths(paths: &[&str]) -> String {
-    name_files(paths, MAX_NAMED_FILES)
-}
-
-pub(super) fn name_files(files: &[impl ToString], limit: usize) -> String {
-    let named: Vec<_> = files.iter().take(limit).map(ToString::to_string).collect();
-    // Escape control characters, because a line break in a path would start a new line of the message.
-    let named = escape_control(&named.join(", "));
-    match files.len().saturating_sub(limit) {
-        0 => named,
-        others => format!("{named} and {others} more"),
-    }
+pub(crate) fn list_files(files: &[impl ToString]) -> String {
+    list_some(files, MAX_NAMED_FILES)
 }
 
 /// Returns the content hashes of the files in `tree`, except deleted files.

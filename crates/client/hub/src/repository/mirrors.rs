@@ -11,7 +11,7 @@ use units::plural;
 use super::files::{UnsentFile, list_files};
 use super::location::Location;
 use crate::console::path_word;
-use crate::fs::{StateError, read_state, write_state};
+use crate::fs::{StateError, read_cache, update_cache};
 
 const FILE: &str = "mirror-status";
 const FORMAT: &str = "hub/mirror-status/1";
@@ -33,7 +33,7 @@ impl MirrorReport {
     /// Reads the saved reports, and checks which mirrors are connected now. This needs no lock. Returns no
     /// reports if the file is missing or damaged.
     pub(crate) fn load(location: &Location) -> Vec<MirrorReport> {
-        let mut reports = read_reports(location);
+        let mut reports: Vec<MirrorReport> = read_cache(&location.state_path(FILE), FORMAT);
         for report in &mut reports {
             report.connected = !is_absent(&report.path);
         }
@@ -90,40 +90,12 @@ impl MirrorReport {
     }
 }
 
-/// The result of the last check of the working directory's mirrors.
-#[derive(Default)]
-pub(super) struct CheckedMirrors {
-    statuses: Vec<MirrorStatus>,
-    /// One report for each status.
-    reports: Vec<MirrorReport>,
-}
-
-impl CheckedMirrors {
-    /// `reports` must have one report for each status.
-    pub(super) fn new(statuses: Vec<MirrorStatus>, reports: Vec<MirrorReport>) -> CheckedMirrors {
-        CheckedMirrors { statuses, reports }
-    }
-
-    pub(super) fn statuses(&self) -> &[MirrorStatus] {
-        &self.statuses
-    }
-
-    pub(super) fn reports(&self) -> &[MirrorReport] {
-        &self.reports
-    }
-
-    /// Saves the reports for `hub status`, unless the saved reports are equal.
-    pub(super) fn save(&self, location: &Location) -> Result<(), StateError> {
-        if read_reports(location) == self.reports {
-            return Ok(());
-        }
-        write_state(&location.state_path(FILE), FORMAT, &self.reports)
-    }
-}
-
-fn read_reports(location: &Location) -> Vec<MirrorReport> {
-    let loaded = read_state(&location.state_path(FILE), FORMAT);
-    loaded.ok().flatten().unwrap_or_default()
+/// Saves the reports for `hub status`.
+pub(super) fn save_reports(
+    location: &Location,
+    reports: &[MirrorReport],
+) -> Result<(), StateError> {
+    update_cache(&location.state_path(FILE), FORMAT, &reports.to_vec())
 }
 
 /// Returns whether the last exchange with a mirror reached it.

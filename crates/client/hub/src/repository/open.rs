@@ -12,6 +12,7 @@ use hub_core::{BlobId, Draft, Fold, Frontier, Op, OpId, Tree};
 use minca_client::Client;
 use minca_client::advanced::nodes_to_dial;
 use minca_client::advanced::replica::Replica;
+use minca_client::advanced::replica::mirrors::MirrorStatus;
 use minca_record::content_id::ContentId;
 use minca_record::version::Version;
 
@@ -19,9 +20,9 @@ use super::files::contents_of;
 use super::location::{Location, Login};
 use super::lock::Lock;
 use super::members::MemberNames;
-use super::mirrors::CheckedMirrors;
+use super::mirrors::MirrorReport;
 use super::packs::{MissingPacks, RefusedPacks};
-use super::private_labels::private_versions;
+use super::private_labels::load_private_labels;
 use super::standing::Standing;
 use super::summary::Summary;
 use super::switch::complete_switch;
@@ -43,7 +44,9 @@ pub(crate) struct Repository {
     pub(super) summary: Option<Summary>,
     pub(crate) refused: RefusedPacks,
     pub(crate) missing_packs: MissingPacks,
-    pub(super) mirrors: CheckedMirrors,
+    pub(super) mirrors: Vec<MirrorReport>,
+    /// The statuses that `mirrors` describes.
+    pub(super) reported_statuses: Vec<MirrorStatus>,
     pub(crate) standing: Standing,
     /// The paths that only a former ignore rule holds back, as of the last warning about them.
     pub(super) still_ignored: Vec<String>,
@@ -146,7 +149,8 @@ impl Repository {
             trees: TreeCache::default(),
             refused: RefusedPacks::new(summary.iter().flat_map(Summary::refused_packs).collect()),
             missing_packs: MissingPacks::load(location),
-            mirrors: CheckedMirrors::default(),
+            mirrors: Vec::new(),
+            reported_statuses: Vec::new(),
             standing: Standing::new(
                 summary.as_ref().is_some_and(|summary| summary.is_shut_out),
                 summary.as_ref().is_some_and(Summary::has_moved),
@@ -353,8 +357,10 @@ fn retained_ops(location: &Location, summary: Option<&Summary>) -> Vec<OpId> {
         let versions = summary.past_versions.iter();
         versions.chain([&summary.target.version]).cloned()
     });
+    // The commands that use checkpoints and refs report a damaged file.
+    let private = load_private_labels(location).unwrap_or_default();
     let versions = (targets.map(|target| target.version))
         .chain(past)
-        .chain(private_versions(location));
+        .chain(private.versions().cloned());
     versions.flat_map(|version| version.to_vec()).collect()
 }

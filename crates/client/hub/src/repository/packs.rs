@@ -9,7 +9,7 @@ use minca_record::files::FileId;
 use serde::{Deserialize, Serialize};
 
 use super::location::Location;
-use crate::fs::{StateError, read_state, write_state};
+use crate::fs::{StateError, read_cache, update_cache};
 use crate::space::Store;
 
 const FILE: &str = "missing-packs";
@@ -25,8 +25,7 @@ impl MissingPacks {
     /// Reads `.hub/missing-packs`, which lists the uploads that each host lacked. If that file is missing
     /// or damaged, returns a list without entries, as if no host had been asked yet.
     pub(super) fn load(location: &Location) -> MissingPacks {
-        let loaded = read_state(&location.state_path(FILE), FORMAT);
-        loaded.ok().flatten().unwrap_or_default()
+        read_cache(&location.state_path(FILE), FORMAT)
     }
 
     /// Removes the entries of all hosts whose URLs are not in `nodes`. Then saves the list, unless the
@@ -34,10 +33,7 @@ impl MissingPacks {
     pub(super) fn save(&mut self, location: &Location, nodes: &[String]) -> Result<(), StateError> {
         self.0
             .retain(|known, _| nodes.iter().any(|node| is_same_node(known, node)));
-        if MissingPacks::load(location) == *self {
-            return Ok(());
-        }
-        write_state(&location.state_path(FILE), FORMAT, self)
+        update_cache(&location.state_path(FILE), FORMAT, self)
     }
 
     /// Returns the packs that the host `node` lacked when it was last asked, or `None` if it was never

@@ -1,7 +1,7 @@
 //! The file `.hub/labels`, which holds this working directory's private checkpoints and refs.
 
 use anyhow::{Result, anyhow};
-use hub_core::{Frontier, Labels, PrivateLabels};
+use hub_core::{Labels, PrivateLabels};
 
 use super::location::Location;
 use crate::fs::{StateError, read_state, write_state};
@@ -9,14 +9,6 @@ use crate::fs::{StateError, read_state, write_state};
 const FILE: &str = "labels";
 
 const FORMAT: &str = "hub/labels/1";
-
-/// Returns the folder versions that have an unpublished checkpoint or ref. A damaged `labels` file counts
-/// as empty here, because the commands that use checkpoints and refs report the damage.
-pub(super) fn private_versions(location: &Location) -> Vec<Frontier> {
-    let private = read_state::<PrivateLabels>(&location.state_path(FILE), FORMAT);
-    let private = private.ok().flatten().unwrap_or_default();
-    private.versions().cloned().collect()
-}
 
 pub(super) fn load_private_labels(location: &Location) -> Result<PrivateLabels> {
     match read_state(&location.state_path(FILE), FORMAT) {
@@ -29,9 +21,6 @@ pub(super) fn load_private_labels(location: &Location) -> Result<PrivateLabels> 
 }
 
 pub(super) fn save_private_labels(location: &Location, labels: &Labels) -> Result<()> {
-    Ok(write_state(
-        &location.state_path(FILE),
-        FORMAT,
-        labels.private(),
-    )?)
+    let path = location.state_path(FILE);
+    Ok(write_state(&path, FORMAT, labels.private())?)
 }

@@ -9,7 +9,7 @@ use clock::UnixTime;
 use hub_core::{BlobId, NodeId, Payload, Projection, Tree};
 use units::{describe_size, format_date, plural};
 
-use super::files::list_paths;
+use super::files::list_files;
 use super::location::{Location, Login};
 use super::open::Repository;
 use crate::space::Store;
@@ -43,7 +43,7 @@ pub(super) fn keep_displaced_files(
             "Kept {} that the prune deletes or replaces in {:?}: {}",
             plural(kept.len(), "file"),
             set_aside.directory(),
-            list_paths(&kept)
+            list_files(&kept)
         ));
     }
     Ok(())
@@ -116,7 +116,7 @@ pub(super) fn set_leftovers_aside(
             "set aside {} that the folder has deleted or moved, in {:?}: {}. Move a file back to add it again",
             plural(removed.len(), "file"),
             set_aside.directory(),
-            list_paths(&removed)
+            list_files(&removed)
         ));
     }
     Ok(!removed.is_empty())

@@ -2,6 +2,7 @@
 
 use std::io;
 
+use crate::console::list_some;
 use crate::fs::StateError;
 
 /// An error from a caller's callback.
@@ -85,13 +86,6 @@ impl Error {
 
 fn list(paths: &[String]) -> String {
     const SHOWN: usize = 20;
-    let shown: Vec<_> = paths
-        .iter()
-        .take(SHOWN)
-        .map(|path| format!("{path:?}"))
-        .collect();
-    match paths.len() - shown.len() {
-        0 => shown.join(", "),
-        more => format!("{} and {more} more", shown.join(", ")),
-    }
+    let quoted: Vec<_> = paths.iter().map(|path| format!("{path:?}")).collect();
+    list_some(&quoted, SHOWN)
 }
