@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{Parser, Subcommand};
+use clap::{Args, Parser, Subcommand};
 use client_cli::member::parse_lifetime;
 
 use crate::repository::AccountArgs;
@@ -41,32 +41,11 @@ pub struct Cli {
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
     /// Start tracking a directory. Creates an account if there is none.
-    Init {
-        /// Defaults to the current directory.
-        dir: Option<PathBuf>,
-        /// Subscribe to this host, such as `https://host.example`.
-        #[arg(long, value_name = "URL")]
-        host: Option<String>,
-        /// Sync through this directory, for example on a USB drive. It gets only encrypted data.
-        #[arg(long, value_name = "DIR")]
-        mirror: Option<PathBuf>,
-        /// The folder's name in `hub folders`. Defaults to that of the directory.
-        #[arg(long)]
-        name: Option<String>,
-    },
+    Init(InitArgs),
     /// List the account's folders.
     Folders,
     /// Download a shared folder. Files that the directory already has become part of the folder.
-    Clone {
-        /// An invite from `hub invite`, or a name or an id from `hub folders`.
-        #[arg(value_name = "INVITE|NAME|SPACE_ID", allow_hyphen_values = true)]
-        source: String,
-        /// Defaults to the current directory, if that is empty.
-        dir: Option<PathBuf>,
-        /// Get the folder from this directory, for example on a USB drive, and keep syncing through it.
-        #[arg(long, value_name = "DIR")]
-        mirror: Option<PathBuf>,
-    },
+    Clone(CloneArgs),
     /// Sync, then print a link with which someone else can clone this folder.
     Invite {
         /// Allow reading only.
@@ -158,17 +137,7 @@ pub(super) enum Command {
         all: bool,
     },
     /// Bring back deleted files or an earlier version, and record the result. Newer files are kept.
-    Restore {
-        /// Files, directories or quoted wildcards. Defaults to the whole folder.
-        #[arg(value_name = "PATH")]
-        paths: Vec<PathBuf>,
-        /// The version or date to return to, such as `yesterday`. Without this, only the latest deletion is undone.
-        #[arg(long, value_name = "VERSION")]
-        at: Option<String>,
-        /// Undo the earlier deletions too.
-        #[arg(long, conflicts_with = "at")]
-        all: bool,
-    },
+    Restore(RestoreArgs),
     /// Show the changed lines: unrecorded ones, those since a version, or those between two versions.
     Diff {
         /// Up to two versions, and then paths to which the output is limited.
@@ -186,16 +155,7 @@ pub(super) enum Command {
         version: Option<String>,
     },
     /// Print recorded content.
-    Cat {
-        #[arg(required_unless_present = "blob")]
-        path: Option<PathBuf>,
-        /// A version or a date. Defaults to the version that is checked out.
-        #[arg(long, value_name = "VERSION")]
-        at: Option<String>,
-        /// Print the content with this id, as shown by `status`, `show` or `ls --json`.
-        #[arg(long, value_name = "ID", conflicts_with_all = ["path", "at"])]
-        blob: Option<String>,
-    },
+    Cat(CatArgs),
     /// List the recorded versions, newest first, with their authors and paths.
     Log {
         /// Only those that changed this file or directory.
@@ -214,14 +174,7 @@ pub(super) enum Command {
         name: String,
     },
     /// List refs, or show, move or delete one. Published refs only move forward.
-    Ref {
-        /// A private ref, or `published/NAME`.
-        name: Option<String>,
-        version: Option<String>,
-        /// Delete the ref.
-        #[arg(short, long, requires = "name", conflicts_with = "version")]
-        delete: bool,
-    },
+    Ref(RefArgs),
     /// List records that were rejected or withdrawn, and other warnings.
     Warnings,
     /// Give this working directory a new device key, for example after copying it.
@@ -252,4 +205,66 @@ pub(super) enum Command {
         #[arg(value_name = "FOLDER")]
         to: PathBuf,
     },
+}
+
+#[derive(Debug, Args)]
+pub(super) struct InitArgs {
+    /// Defaults to the current directory.
+    pub(super) dir: Option<PathBuf>,
+    /// Subscribe to this host, such as `https://host.example`.
+    #[arg(long, value_name = "URL")]
+    pub(super) host: Option<String>,
+    /// Sync through this directory, for example on a USB drive. It gets only encrypted data.
+    #[arg(long, value_name = "DIR")]
+    pub(super) mirror: Option<PathBuf>,
+    /// The folder's name in `hub folders`. Defaults to that of the directory.
+    #[arg(long)]
+    pub(super) name: Option<String>,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct CloneArgs {
+    /// An invite from `hub invite`, or a name or an id from `hub folders`.
+    #[arg(value_name = "INVITE|NAME|SPACE_ID", allow_hyphen_values = true)]
+    pub(super) source: String,
+    /// Defaults to the current directory, if that is empty.
+    pub(super) dir: Option<PathBuf>,
+    /// Get the folder from this directory, for example on a USB drive, and keep syncing through it.
+    #[arg(long, value_name = "DIR")]
+    pub(super) mirror: Option<PathBuf>,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct RestoreArgs {
+    /// Files, directories or quoted wildcards. Defaults to the whole folder.
+    #[arg(value_name = "PATH")]
+    pub(super) paths: Vec<PathBuf>,
+    /// The version or date to return to, such as `yesterday`. Without this, only the latest deletion is undone.
+    #[arg(long, value_name = "VERSION")]
+    pub(super) at: Option<String>,
+    /// Undo the earlier deletions too.
+    #[arg(long, conflicts_with = "at")]
+    pub(super) all: bool,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct CatArgs {
+    #[arg(required_unless_present = "blob")]
+    pub(super) path: Option<PathBuf>,
+    /// A version or a date. Defaults to the version that is checked out.
+    #[arg(long, value_name = "VERSION")]
+    pub(super) at: Option<String>,
+    /// Print the content with this id, as shown by `status`, `show` or `ls --json`.
+    #[arg(long, value_name = "ID", conflicts_with_all = ["path", "at"])]
+    pub(super) blob: Option<String>,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct RefArgs {
+    /// A private ref, or `published/NAME`.
+    pub(super) name: Option<String>,
+    pub(super) version: Option<String>,
+    /// Delete the ref.
+    #[arg(short, long, requires = "name", conflicts_with = "version")]
+    pub(super) delete: bool,
 }

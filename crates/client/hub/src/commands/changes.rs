@@ -1,11 +1,13 @@
 //! `record`, `commit`, `checkout`, `mkdir`, `touch`, `mv`, `rm`, `resolve` and `restore`.
 
 use std::fmt;
+use std::path::PathBuf;
 
 use anyhow::{Result, ensure};
 use serde::Serialize;
 use units::plural;
 
+use super::args::RestoreArgs;
 use crate::console::short;
 use crate::repository::{
     Change, Edit, RecordOptions, Repository, add_checkpoint, apply_edit, resolve_version,
@@ -17,7 +19,7 @@ use crate::worktree::{LocalChanges, Reason};
 /// The maximum number of changes in the text output. The JSON output lists all changes.
 const MAX_LISTED: usize = 20;
 
-#[derive(Serialize)]
+#[derive(Default, Serialize)]
 pub(super) struct RecordReport {
     version: String,
     changes: Vec<Change>,
@@ -90,10 +92,19 @@ pub(super) fn edit(repository: &mut Repository, edit: &Edit) -> Result<RecordRep
 
 pub(super) async fn restore(
     repository: &mut Repository,
-    paths: &[String],
-    source: RestoreSource,
+    args: &RestoreArgs,
 ) -> Result<RecordReport> {
-    let restoration = Box::pin(restore::restore(repository, paths, source)).await?;
+    let relative = |path: &PathBuf| repository.location().relative(path);
+    let mut paths: Vec<String> = args.paths.iter().map(relative).collect::<Result<_>>()?;
+    if paths.is_empty() {
+        paths.push(String::new());
+    }
+    let source = match &args.at {
+        Some(name) => RestoreSource::Version(resolve_version(repository, name)?),
+        None if args.all => RestoreSource::AllDeletions,
+        None => RestoreSource::LatestDeletion,
+    };
+    let restoration = Box::pin(restore::restore(repository, &paths, source)).await?;
     let mut report = edited(repository, restoration.changes);
     report.notes = restoration.notes;
     report.problems.extend(restoration.problems);
@@ -104,10 +115,8 @@ fn edited(repository: &Repository, changes: Vec<Change>) -> RecordReport {
     RecordReport {
         changes,
         version: repository.index().base().id().to_string(),
-        checkpoint: None,
-        skipped: 0,
-        notes: Vec::new(),
         problems: repository.checkout_problems(),
+        ..RecordReport::default()
     }
 }
 

@@ -13,6 +13,7 @@ use client_cli::member::escape_control;
 use hub_core::{BlobId, Frontier, Kind, NodeId, Payload, ReplicaId, Tree};
 use serde::Serialize;
 
+use super::args::CatArgs;
 use crate::console::{Console, short};
 use crate::repository::{Change, Repository, label_names, resolve_version};
 use crate::sync::Fetcher;
@@ -114,19 +115,17 @@ impl Content {
     }
 }
 
-pub(super) async fn cat(
-    repository: &mut Repository,
-    path: Option<&Path>,
-    version: Option<&str>,
-    blob: Option<&str>,
-) -> Result<Content> {
-    let blob = match (blob, path) {
+pub(super) async fn cat(repository: &mut Repository, args: &CatArgs) -> Result<Content> {
+    let blob = match (&args.blob, args.path.as_deref()) {
         (Some(blob), _) => blob.parse().context("invalid content id")?,
         (None, path) => {
             let path = repository
                 .location()
                 .relative(path.unwrap_or(Path::new(".")))?;
-            match tree_at(repository, version)?.projection().get(&path) {
+            match tree_at(repository, args.at.as_deref())?
+                .projection()
+                .get(&path)
+            {
                 Some(entry) if entry.kind == Kind::File => entry.blob,
                 _ => bail!("this version has no file {path:?}: `hub ls` lists its paths"),
             }

@@ -13,54 +13,47 @@ use super::{Session, fail_for};
 use crate::repository::{Location, Login, Repository};
 use crate::sync::{Handover, SyncOptions, Uploads, hand_over_directory, hand_over_space};
 
-/// Whether the account may leave a host that has the only copy of some file contents. `Forced` allows this,
-/// and `Safe` does not.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Departure {
-    Safe,
-    Forced,
+/// The host that the account leaves.
+pub(super) struct Departure<'a> {
+    pub(super) url: &'a str,
+    pub(super) addresses: Addresses,
+    /// Whether the account leaves even if the host has the only copy of some file contents.
+    pub(super) is_forced: bool,
 }
 
 /// Runs `hub member host use`, and stores the working directory's files at that host.
 pub(super) async fn add(
     session: &Session<'_>,
     args: MemberArgs,
-    location: Location,
+    location: &Location,
     url: &str,
 ) -> Result<()> {
     let flags = args.folder().clone();
     member::run(args, &mut stdout()).await?;
-    let account = flags.unlock_account(&mut stderr())?;
-    let Some(login) = Login::with_account(location, account, &session.console)? else {
+    let Some(login) = session.login_with(&flags, location)? else {
         return Ok(());
     };
     let mut repository = Repository::open(&login).await?;
     fail_for(&Box::pin(Uploads::new(&mut repository).supply_added_host(url)).await?)
 }
 
-/// Runs `hub member host leave`. First copies the file contents that only the host at `url` has to the
+/// Runs `hub member host leave`. First copies the file contents that only that host has to the
 /// account's other hosts.
 pub(super) async fn leave(
     session: &Session<'_>,
     args: MemberArgs,
     location: Option<Location>,
-    url: &str,
-    addresses: Addresses,
-    departure: Departure,
+    departure: &Departure<'_>,
 ) -> Result<()> {
     let flags = args.folder().clone();
     let folder = flags.open()?;
     let account = folder.account().clone();
     let client = Client::new(folder);
     // Check the URL first, so that an unknown host fails before any transfer.
-    client.hosts().get(url)?;
-    match Box::pin(hand_over(
-        session, client, location, url, addresses, departure,
-    ))
-    .await
-    {
+    client.hosts().get(departure.url)?;
+    match Box::pin(hand_over(session, client, location, departure)).await {
         // With `--force`, only warn: a damaged folder must not prevent the account from leaving.
-        Err(error) if departure == Departure::Forced => {
+        Err(error) if departure.is_forced => {
             let error = error.context("cannot tell what only that host has");
             session.console.warn(session.console.explain(error));
         }
@@ -73,20 +66,20 @@ pub(super) async fn leave(
     Box::pin(sync_records(&Client::new(folder), session)).await
 }
 
-/// For each of the account's folders, prints what only the host at `url` has, and copies those contents to
+/// For each of the account's folders, prints what only that host has, and copies those contents to
 /// the other hosts. Fails if some contents could not be copied, unless the departure is forced.
 async fn hand_over(
     session: &Session<'_>,
     client: Client,
     location: Option<Location>,
-    url: &str,
-    addresses: Addresses,
-    departure: Departure,
+    departure: &Departure<'_>,
 ) -> Result<()> {
     let console = &session.console;
     // Sync first, because other devices may have added folders and changes that must be copied too.
     Box::pin(sync_records(&client, session)).await?;
-    let (node, mut spaces) = client.hosts().carried_spaces(url, addresses)?;
+    let (node, mut spaces) = client
+        .hosts()
+        .carried_spaces(departure.url, departure.addresses)?;
     spaces.retain(is_folder);
     let login = match location {
         Some(location) => {
@@ -94,9 +87,10 @@ async fn hand_over(
         }
         None => None,
     };
-    let handover = match departure {
-        Departure::Safe => Handover::WithHistory,
-        Departure::Forced => Handover::CurrentFiles,
+    let handover = if departure.is_forced {
+        Handover::CurrentFiles
+    } else {
+        Handover::WithHistory
     };
     let timeout = SyncOptions::default().timeout;
     let mut is_complete = true;
@@ -122,7 +116,7 @@ async fn hand_over(
             is_complete = false;
         }
     }
-    if !is_complete && departure == Departure::Safe {
+    if !is_complete && !departure.is_forced {
         bail!(
             "the host was not left, because it may have the only copy of some contents. Add a host that has room for \
              them with `hub sync --host URL` and repeat the command, or give them up with --force"

@@ -6,6 +6,7 @@ use anyhow::{Result, ensure};
 use client_cli::member::escape_control;
 use serde::Serialize;
 
+use super::args::RefArgs;
 use crate::console::short;
 use crate::repository::{Repository, list_refs, publish_label, resolve_version, set_ref};
 
@@ -29,13 +30,10 @@ impl fmt::Display for Refs {
     }
 }
 
-pub(super) fn refs(
-    repository: &mut Repository,
-    name: Option<&str>,
-    version: Option<&str>,
-    delete: bool,
-) -> Result<Refs> {
-    if let Some(name) = name.filter(|_| delete || version.is_some()) {
+pub(super) fn refs(repository: &mut Repository, args: &RefArgs) -> Result<Refs> {
+    let name = args.name.as_deref();
+    let version = args.version.as_deref();
+    if let Some(name) = name.filter(|_| args.delete || version.is_some()) {
         let target = version
             .map(|name| resolve_version(repository, name))
             .transpose()?;
@@ -45,7 +43,7 @@ pub(super) fn refs(
     if let Some(name) = name {
         let published = format!("published/{name}");
         refs.retain(|(known, _)| *known == name || *known == published);
-        ensure!(delete || !refs.is_empty(), "there is no ref {name:?}");
+        ensure!(args.delete || !refs.is_empty(), "there is no ref {name:?}");
     }
     let refs = refs.into_iter().map(|(name, version)| Ref {
         name,

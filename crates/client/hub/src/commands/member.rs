@@ -2,7 +2,7 @@
 //! does not need the server binary.
 
 use std::ffi::OsString;
-use std::io::{stderr, stdout};
+use std::io::stdout;
 
 use anyhow::{Context, Result, ensure};
 use clap::Parser;
@@ -60,25 +60,25 @@ pub(super) async fn run(session: &Session<'_>, arguments: &[OsString]) -> Result
             None,
         ));
     }
-    if let (Some(command), Some(location)) = (args.mirror_command(), &location) {
-        let location = location.clone();
-        return Box::pin(mirrors::run(session, args.folder(), location, command)).await;
-    }
-    if let (Some(command), Some(location)) = (args.verify_args(), &location) {
-        // Only the working directory's own device knows its mirrors, and what the hosts have confirmed.
-        let account = args.folder().unlock_account(&mut stderr())?;
-        let login = Login::with_account(location.clone(), account, &session.console)?.context(
-            "this working directory belongs to another account: omit --account, or add --folder",
-        )?;
-        let verify = async |client: &Client| member::verify(client, command, &mut stdout()).await;
-        return Box::pin(Repository::with_client_only(&login, verify)).await;
-    }
-    if let Some(location) = &location
-        && args.reads_mirrors_to_reduce(&location.config()?.space)
-    {
+    if let Some(location) = &location {
+        let own_login = || {
+            session.login_with(args.folder(), location)?.context(
+                "this working directory belongs to another account: omit --account, or add --folder",
+            )
+        };
+        if let Some(command) = args.mirror_command() {
+            return Box::pin(mirrors::run(session, &own_login()?, command)).await;
+        }
+        if let Some(command) = args.verify_args() {
+            // Only the working directory's own device knows its mirrors, and what the hosts have confirmed.
+            let verify =
+                async |client: &Client| member::verify(client, command, &mut stdout()).await;
+            return Box::pin(Repository::with_client_only(&own_login()?, verify)).await;
+        }
         // The embedded client is another device, which does not know the folder's drives.
-        let account = args.folder().unlock_account(&mut stderr())?;
-        if let Some(login) = Login::with_account(location.clone(), account, &session.console)? {
+        if args.reads_mirrors_to_reduce(&location.config()?.space)
+            && let Some(login) = session.login_with(args.folder(), location)?
+        {
             if args.is_unforced_leave() {
                 Box::pin(check_nothing_is_withdrawn(&login)).await?;
             }
@@ -86,31 +86,24 @@ pub(super) async fn run(session: &Session<'_>, arguments: &[OsString]) -> Result
                 async |client: &Client| member::run_reduction(client, &args, &mut stdout()).await;
             return Box::pin(Repository::with_client_only(&login, reduce)).await;
         }
-    }
-    match (args.host_change(), location) {
-        (Some(HostChange::Use { url }), Some(location)) => {
-            Box::pin(hosts::add(session, args, location, &url)).await
+        if let Some(HostChange::Use { url }) = args.host_change() {
+            return Box::pin(hosts::add(session, args, location, &url)).await;
         }
-        (
-            Some(HostChange::Leave {
-                url,
-                is_forced,
-                addresses,
-            }),
-            location,
-        ) => {
-            let departure = if is_forced {
-                Departure::Forced
-            } else {
-                Departure::Safe
-            };
-            Box::pin(hosts::leave(
-                session, args, location, &url, addresses, departure,
-            ))
-            .await
-        }
-        _ => member::run(args, &mut stdout()).await,
     }
+    if let Some(HostChange::Leave {
+        url,
+        is_forced,
+        addresses,
+    }) = args.host_change()
+    {
+        let departure = Departure {
+            url: &url,
+            addresses,
+            is_forced,
+        };
+        return Box::pin(hosts::leave(session, args, location, &departure)).await;
+    }
+    member::run(args, &mut stdout()).await
 }
 
 /// Fails if leaving would delete withdrawn changes. The library does not keep hub's batches as lost edits.

@@ -1,15 +1,14 @@
 //! `hub member mirror` in a working directory, where it manages that directory's own list of mirrors.
 
 use std::fmt;
-use std::io::stderr;
 
-use anyhow::{Context, Result};
-use client_cli::member::{FolderArgs, MirrorCommand};
+use anyhow::Result;
+use client_cli::member::MirrorCommand;
 use serde::Serialize;
 use units::plural;
 
 use super::{Session, fail_for};
-use crate::repository::{Location, Login, MirrorReport, Repository};
+use crate::repository::{Login, MirrorReport, Repository};
 use crate::sync::{add_mirror, remove_mirror};
 
 #[derive(Serialize)]
@@ -54,15 +53,10 @@ pub(super) fn list_mirrors(f: &mut fmt::Formatter<'_>, mirrors: &[MirrorReport])
 /// Runs the command, and then lists the working directory's mirrors.
 pub(super) async fn run(
     session: &Session<'_>,
-    flags: &FolderArgs,
-    location: Location,
+    login: &Login,
     command: &MirrorCommand,
 ) -> Result<()> {
-    let account = flags.unlock_account(&mut stderr())?;
-    let login = Login::with_account(location, account, &session.console)?.context(
-        "this working directory belongs to another account: omit --account, or add --folder",
-    )?;
-    let mut repository = Repository::open(&login).await?;
+    let mut repository = Repository::open(login).await?;
     match command {
         MirrorCommand::Add { directory } => repository = add_mirror(repository, directory).await?,
         MirrorCommand::Remove { directory } => {

@@ -24,14 +24,12 @@ use std::process::ExitCode;
 
 use anyhow::{Context, Result};
 use clap::CommandFactory;
+use client_cli::member::FolderArgs;
 
 pub use args::Cli;
 
 use crate::console::Console;
-use crate::repository::{
-    AccountArgs, Edit, Location, Login, RecordOptions, Repository, resolve_version,
-};
-use crate::restore::RestoreSource;
+use crate::repository::{AccountArgs, Edit, Location, Login, RecordOptions, Repository};
 use crate::sync::{Repair, SyncOptions};
 use args::Command;
 use listing::Detail;
@@ -84,6 +82,12 @@ struct Session<'a> {
 impl Session<'_> {
     fn login(&self) -> Result<Login> {
         Login::new(Location::discover()?, self.account, &self.console)
+    }
+
+    /// Unlocks the account that `flags` select. Returns `None` if the working directory belongs to another account.
+    fn login_with(&self, flags: &FolderArgs, location: &Location) -> Result<Option<Login>> {
+        let account = flags.unlock_account(&mut io::stderr())?;
+        Login::with_account(location.clone(), account, &self.console)
     }
 
     /// Runs `command` on the locked repository.
@@ -157,34 +161,10 @@ async fn dispatch(command: &Command, session: &Session<'_>) -> Result<()> {
         };
     }
     let printed = match command {
-        Command::Init {
-            dir,
-            host,
-            mirror,
-            name,
-        } => {
-            let init = setup::init(
-                session,
-                dir.as_deref(),
-                host.as_deref(),
-                mirror.as_deref(),
-                name.as_deref(),
-            );
-            console.print(&Box::pin(init).await?)
-        }
+        Command::Init(args) => console.print(&Box::pin(setup::init(session, args)).await?),
         Command::Folders => console.print(&Box::pin(folders::list(session)).await?),
-        Command::Clone {
-            source,
-            dir,
-            mirror,
-        } => {
-            let report = Box::pin(setup::clone(
-                session,
-                source,
-                dir.as_deref(),
-                mirror.as_deref(),
-            ))
-            .await?;
+        Command::Clone(args) => {
+            let report = Box::pin(setup::clone(session, args)).await?;
             console.print(&report)?;
             return fail_for(&report.problems);
         }
@@ -283,22 +263,8 @@ async fn dispatch(command: &Command, session: &Session<'_>) -> Result<()> {
             let to = relative(to)?;
             return edit(Edit::Move { from, to }).await;
         }
-        Command::Restore { paths, at, all } => {
-            let mut paths: Vec<String> = paths
-                .iter()
-                .map(|path| relative(path))
-                .collect::<Result<_>>()?;
-            if paths.is_empty() {
-                paths.push(String::new());
-            }
-            let restore = async |repository: &mut Repository| {
-                let source = match at {
-                    Some(name) => RestoreSource::Version(resolve_version(repository, name)?),
-                    None if *all => RestoreSource::AllDeletions,
-                    None => RestoreSource::LatestDeletion,
-                };
-                changes::restore(repository, &paths, source).await
-            };
+        Command::Restore(args) => {
+            let restore = async |repository: &mut _| changes::restore(repository, args).await;
             return finish_with(session.with_hosts(restore).await?);
         }
         Command::Diff { arguments, paths } => console.print(
@@ -309,10 +275,8 @@ async fn dispatch(command: &Command, session: &Session<'_>) -> Result<()> {
         Command::Ls { version } => {
             print_locked!(|repository| history::list(repository, version.as_deref()))
         }
-        Command::Cat { path, at, blob } => {
-            let read = async |repository: &mut _| {
-                history::cat(repository, path.as_deref(), at.as_deref(), blob.as_deref()).await
-            };
+        Command::Cat(args) => {
+            let read = async |repository: &mut _| history::cat(repository, args).await;
             session.with_hosts(read).await?.print(console)
         }
         Command::Log { path } => {
@@ -320,16 +284,7 @@ async fn dispatch(command: &Command, session: &Session<'_>) -> Result<()> {
         }
         Command::Show { version } => print_locked!(|repository| history::show(repository, version)),
         Command::Publish { name } => print_locked!(|repository| labels::publish(repository, name)),
-        Command::Ref {
-            name,
-            version,
-            delete,
-        } => print_locked!(|repository| labels::refs(
-            repository,
-            name.as_deref(),
-            version.as_deref(),
-            *delete
-        )),
+        Command::Ref(args) => print_locked!(|repository| labels::refs(repository, args)),
     };
     printed.context("cannot write the output")
 }

@@ -75,16 +75,12 @@ pub(super) async fn prune(session: &Session<'_>, consent: Consent) -> Result<Pru
         }
     }
     let pruned = !matches!(step, PruneStep::Nothing);
-    match step {
-        PruneStep::Confirm(plan) => {
-            Box::pin(begin_prune(repository, *plan)).await?;
-            repository = Box::pin(finish_prune(&login)).await?;
+    if pruned {
+        match step {
+            PruneStep::Confirm(plan) => Box::pin(begin_prune(repository, *plan)).await?,
+            _ => drop(repository),
         }
-        PruneStep::Finish => {
-            drop(repository);
-            repository = Box::pin(finish_prune(&login)).await?;
-        }
-        PruneStep::Nothing => {}
+        repository = Box::pin(finish_prune(&login)).await?;
     }
     let summary = repository.save_caches()?;
     Ok(PruneReport {

@@ -14,6 +14,7 @@ use serde::Serialize;
 use units::plural;
 
 use super::Session;
+use super::args::{CloneArgs, InitArgs};
 use super::folders::SPACE_NAME;
 use super::sync::list_conflicts;
 use crate::console::{Console, short};
@@ -22,7 +23,7 @@ use crate::space::{folder_name, set_folder_name};
 use crate::sync::{SyncOptions, Syncer, exchange_records, use_mirror};
 use crate::worktree::STATE_DIRECTORY;
 
-#[derive(Serialize)]
+#[derive(Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct SetupReport {
     root: String,
@@ -52,10 +53,7 @@ impl SetupReport {
             account: login.account().to_owned(),
             recovery_code,
             version,
-            hosts: Vec::new(),
-            mirrors: Vec::new(),
-            conflicts: Vec::new(),
-            problems: Vec::new(),
+            ..SetupReport::default()
         })
     }
 }
@@ -86,15 +84,10 @@ impl fmt::Display for SetupReport {
     }
 }
 
-pub(super) async fn init(
-    session: &Session<'_>,
-    directory: Option<&Path>,
-    host: Option<&str>,
-    mirror: Option<&Path>,
-    name: Option<&str>,
-) -> Result<SetupReport> {
-    let host = super::sync::fetch_host(host).await?;
-    let location = Location::open(create_directory(directory)?)?;
+pub(super) async fn init(session: &Session<'_>, args: &InitArgs) -> Result<SetupReport> {
+    let mirror = args.mirror.as_deref();
+    let host = super::sync::fetch_host(args.host.as_deref()).await?;
+    let location = Location::open(create_directory(args.dir.as_deref())?)?;
     if location.known_space().is_some() {
         location.config()?;
         let root = location.root();
@@ -118,9 +111,10 @@ pub(super) async fn init(
     .await?;
     let mut repository = Repository::open(&login).await?;
     let default_name = login.location().root().file_name().unwrap_or_default();
+    let default_name = default_name.to_string_lossy();
     set_folder_name(
         &mut repository.replica,
-        name.unwrap_or(&default_name.to_string_lossy()),
+        args.name.as_deref().unwrap_or(&default_name),
     )?;
     repository.save_caches()?;
     repository = use_mirror(repository, mirror)
@@ -154,12 +148,10 @@ pub(super) async fn init(
     })
 }
 
-pub(super) async fn clone(
-    session: &Session<'_>,
-    source: &str,
-    directory: Option<&Path>,
-    mirror: Option<&Path>,
-) -> Result<SetupReport> {
+pub(super) async fn clone(session: &Session<'_>, args: &CloneArgs) -> Result<SetupReport> {
+    let source = args.source.as_str();
+    let directory = args.dir.as_deref();
+    let mirror = args.mirror.as_deref();
     // Resolve the source first, so that a bad invite leaves no directory or account behind.
     let (space, invite) = match ContentId::parse(source) {
         Ok(space) => (space, None),
