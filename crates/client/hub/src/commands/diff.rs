@@ -2,9 +2,9 @@
 //! disk.
 
 use std::collections::{BTreeMap, HashMap};
-use std::io::Read;
+use std::fmt;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
-use std::{fmt, fs};
 
 use anyhow::{Context, Result, ensure};
 use client_cli::member::escape_control;
@@ -15,6 +15,7 @@ use crate::merge::text::unified_hunks;
 use crate::merge::{MAX_TEXT_BYTES, read_small};
 use crate::repository::{Repository, parse_date, resolve_version};
 use crate::sync::Fetcher;
+use crate::worktree::read_regular;
 
 #[derive(Serialize)]
 pub(super) struct Diff {
@@ -213,18 +214,16 @@ fn pair(old: Vec<Side>, new: Vec<Side>) -> Vec<[Option<Side>; 2]> {
 /// Returns the content of the file on one side of a comparison, or `None` if it exceeds `MAX_TEXT_BYTES` or
 /// its recorded content is unreadable. If `side` is `None`, the content is empty.
 fn read(repository: &mut Repository, side: &Option<Side>) -> Result<Option<Vec<u8>>> {
-    let mut content = Vec::new();
-    match side {
-        None => {}
-        Some(Side {
-            blob: Some(blob), ..
-        }) => return Ok(read_small(repository, blob)),
-        Some(Side { path, .. }) => {
-            let file = fs::File::open(repository.location().root().join(path));
-            let read =
-                file.and_then(|file| file.take(MAX_TEXT_BYTES + 1).read_to_end(&mut content));
-            read.with_context(|| format!("cannot read {path:?}"))?;
-        }
+    let Some(Side { path, blob, .. }) = side else {
+        return Ok(Some(Vec::new()));
+    };
+    if let Some(blob) = blob {
+        return Ok(read_small(repository, blob));
     }
-    Ok((content.len() as u64 <= MAX_TEXT_BYTES).then_some(content))
+    match read_regular(&repository.location().root().join(path), MAX_TEXT_BYTES) {
+        Err(error) if error.kind() == ErrorKind::FileTooLarge => Ok(None),
+        read => read
+            .map(Some)
+            .with_context(|| format!("cannot read {path:?}")),
+    }
 }

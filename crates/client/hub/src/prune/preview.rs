@@ -12,7 +12,6 @@ use super::room::Demand;
 use super::transfer::hidden_files;
 use crate::repository::{Repository, contents_by_node, contents_of};
 use crate::space::check_writable;
-use crate::worktree::SetAside;
 
 /// The expected effect of a move on this device.
 #[derive(Default)]
@@ -102,7 +101,7 @@ impl Preview {
     ) -> Result<Preview> {
         self.deleted_work = deleted_work(repository, head)?;
         let mut copied: Vec<BlobId> = self.deleted_work.iter().map(|(_, blob)| *blob).collect();
-        if SetAside::new(repository.worktree()).needs_room() {
+        if repository.worktree().copies_need_room() {
             let displaced = self.deleted.iter().chain(&self.replaced);
             copied.extend(displaced.filter_map(|path| repository.index().blob_at(path)));
         }

@@ -13,7 +13,7 @@ use super::files::list_files;
 use super::location::{Location, Login};
 use super::open::Repository;
 use crate::space::Store;
-use crate::worktree::{Index, SetAside};
+use crate::worktree::Index;
 
 /// Returns the content that each node has in `projection`.
 pub(crate) fn contents_by_node(projection: &Projection) -> HashMap<NodeId, BlobId> {
@@ -36,13 +36,13 @@ pub(super) fn keep_displaced_files(
         })
         .map(|(path, _, blob)| (path, blob))
         .collect();
-    let set_aside = SetAside::new(login.location().worktree());
-    let kept = set_aside.keep_copies(index, &label("prune"), &displaced)?;
+    let worktree = login.location().worktree();
+    let kept = worktree.keep_copies(index, &label("prune"), &displaced)?;
     if !kept.is_empty() {
         login.console.notify(&format!(
             "Kept {} that the prune deletes or replaces in {:?}: {}",
             plural(kept.len(), "file"),
-            set_aside.directory(),
+            worktree.set_aside_directory(),
             list_files(&kept)
         ));
     }
@@ -54,7 +54,7 @@ pub(crate) fn keep_contents(repository: &mut Repository, files: &[(String, BlobI
     let worktree = repository.worktree().clone();
     let label = label("prune");
     for (path, blob) in files {
-        SetAside::new(&worktree).keep_content(&label, path, *blob, |file| {
+        worktree.keep_content(&label, path, *blob, |file| {
             let read = repository.read_blob(blob, file);
             read.map(drop).map_err(io::Error::other)
         })?;
@@ -109,13 +109,12 @@ pub(super) fn set_leftovers_aside(
         nodes.is_some_and(|nodes| current.is_none_or(|current| !nodes.contains(&current)))
     });
     leftovers.sort();
-    let set_aside = SetAside::new(worktree);
-    let removed = set_aside.move_aside(index, &label("clone"), &leftovers)?;
+    let removed = worktree.move_aside(index, &label("clone"), &leftovers)?;
     if !removed.is_empty() {
         login.console.warn(format!(
             "set aside {} that the folder has deleted or moved, in {:?}: {}. Move a file back to add it again",
             plural(removed.len(), "file"),
-            set_aside.directory(),
+            worktree.set_aside_directory(),
             list_files(&removed)
         ));
     }
@@ -124,7 +123,7 @@ pub(super) fn set_leftovers_aside(
 
 /// Returns a sentence about the files that are set aside, if there are any.
 pub(crate) fn describe_set_aside(location: &Location) -> Option<String> {
-    let directory = SetAside::new(location.worktree()).directory();
+    let directory = location.worktree().set_aside_directory();
     let bytes = crate::fs::bytes_below(&directory);
     (bytes > 0).then(|| {
         format!(

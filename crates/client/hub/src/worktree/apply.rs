@@ -15,8 +15,7 @@ use std::time::SystemTime;
 
 use hub_core::{BlobId, NodeId};
 use rustix::fs::{
-    AtFlags, FileType, Mode, OFlags, RenameFlags, fsync, mkdirat, openat, renameat, renameat_with,
-    unlinkat,
+    AtFlags, FileType, Mode, OFlags, RenameFlags, fsync, openat, renameat, renameat_with, unlinkat,
 };
 use rustix::io::Errno;
 
@@ -67,11 +66,7 @@ pub(super) fn apply(
     } = plan;
     let mut checkout = Checkout {
         index,
-        written: 0,
-        removed: 0,
-        moved: 0,
-        set_aside: Vec::new(),
-        relaxations: Vec::new(),
+        ..Checkout::default()
     };
     if resumed || !steps.is_empty() {
         let staging = Staging::new(worktree).map_err(Error::io(".hub/tmp"))?;
@@ -94,9 +89,7 @@ pub(super) fn apply(
             if let Err(reason) = applier.run(step) {
                 let path = step.path(&applier.checkout.index).to_owned();
                 let reason = match step {
-                    Step::Write { replaces: None, .. } | Step::MakeDirectory(_) => {
-                        applier.cursor.explain(&path, reason)
-                    }
+                    Step::Write { replaces: None, .. } => applier.cursor.explain(&path, reason),
                     _ => reason,
                 };
                 applier.failed.entry(path).or_insert(reason);
@@ -124,8 +117,7 @@ fn keep_old_entries(checkout: &mut Checkout, old: &Index, outdated: &[String]) {
     let mut kept = BTreeMap::new();
     for path in outdated.iter().filter(|path| old.node_at(path).is_some()) {
         for path in ancestors(path).take_while(|path| index.node_at(path).is_none()) {
-            let position = old.find_any(path);
-            kept.extend(position.map(|at| (path, old.entries[at].clone())));
+            kept.extend(old.entry_at(path).map(|entry| (path, entry.clone())));
         }
     }
     index.kept.retain(|path| !kept.contains_key(path.as_str()));
@@ -244,11 +236,8 @@ impl Applier<'_, '_> {
 
     fn stage_file(&mut self, position: usize, blobs: &mut impl BlobSource) -> Result<(), Reason> {
         let entry = &mut self.checkout.index.entries[position];
-        let mode = match self.modes.get(&entry.node) {
-            Some(&mode) => with_executable(mode, entry.executable),
-            None => with_executable(0o666, entry.executable),
-        };
-        let mode = Mode::from_raw_mode(mode as _);
+        let mode = self.modes.get(&entry.node).copied().unwrap_or(0o666);
+        let mode = Mode::from_raw_mode(with_executable(mode, entry.executable) as _);
         let mut file = File::from(openat(self.staging, position.to_string(), CREATE, mode)?);
         if let Some(blob) = entry.blob.filter(|&blob| blob != BlobId::EMPTY) {
             blobs.write_blob(blob, &mut file)?;
@@ -283,8 +272,9 @@ impl Applier<'_, '_> {
             },
             Step::SetAside(path) => self.set_aside(path)?,
             Step::MakeDirectory(position) => {
-                self.make_directory(*position)?;
-                self.cache_stat(*position);
+                let entry = &mut self.checkout.index.entries[*position];
+                let mode = self.modes.get(&entry.node).copied();
+                entry.stat = self.cursor.make_directory(&entry.path, mode)?;
             }
             Step::SetMode(position) => {
                 let entry = &mut self.checkout.index.entries[*position];
@@ -442,30 +432,12 @@ impl Applier<'_, '_> {
         }
     }
 
-    fn make_directory(&mut self, position: usize) -> Result<(), Errno> {
-        let Entry { path, node, .. } = &self.checkout.index.entries[position];
-        let mode = self.modes.get(node).map_or(0o777, |&mode| mode);
-        let (directory, name) = self.cursor.parent(path)?;
-        match mkdirat(directory, name, Mode::from_raw_mode(mode as _)) {
-            Err(Errno::EXIST)
-                if self
-                    .cursor
-                    .file_type(path)?
-                    .is_some_and(|kind| kind.is_dir()) =>
-            {
-                Ok(())
-            }
-            result => result,
-        }
-    }
-
-    /// Stores the current stat of a newly created file or directory in its entry, which is at `position` in
+    /// Stores the current stat of a newly written file in its entry, which is at `position` in
     /// the new index.
     fn cache_stat(&mut self, position: usize) {
         let entry = &mut self.checkout.index.entries[position];
         let time = SystemTime::now();
         entry.stat = match self.cursor.metadata(&entry.path) {
-            Ok(metadata) if entry.is_directory() => Stat::of(&metadata),
             Ok(metadata) => entry.stat.renamed(Stat::of(&metadata), time),
             Err(_) => entry.stat.untrusted(),
         };

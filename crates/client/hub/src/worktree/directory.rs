@@ -1,19 +1,20 @@
 //! Access to the tree through directory descriptors, so that no symlink is ever followed.
 
 use std::fs::{File, Metadata, TryLockError};
-use std::io;
+use std::io::{self, Read};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::path::{Path, PathBuf};
 
 use durable_fs::Directory;
 use rustix::fs::{
-    AtFlags, FileType, Mode, OFlags, RenameFlags, openat, renameat, renameat_with, statat,
+    AtFlags, FileType, Mode, OFlags, RenameFlags, mkdirat, openat, renameat, renameat_with, statat,
 };
 use rustix::io::Errno;
 use rustix::process::{Flock, FlockType, fcntl_getlk};
 
 use super::Reason;
 use super::names::split;
+use super::stat::Stat;
 
 /// The maximum number of paths that are synced to disk with one `fsync` each. For more paths, one call
 /// syncs the whole file system. That call also waits for other programs' writes, so it is slower than
@@ -76,6 +77,23 @@ impl Cursor {
     pub(super) fn metadata(&mut self, path: &str) -> io::Result<Metadata> {
         self.parent(path)?;
         std::fs::symlink_metadata(self.root_path.join(path))
+    }
+
+    /// The stat of the directory at `path`, or `None` if there is no such directory.
+    pub(super) fn directory_stat(&mut self, path: &str) -> Option<Stat> {
+        let metadata = self.metadata(path).ok()?;
+        metadata.is_dir().then(|| Stat::of(&metadata))
+    }
+
+    /// Creates a directory unless it exists, and returns its stat. Without a `mode`, the umask decides.
+    pub(super) fn make_directory(&mut self, path: &str, mode: Option<u32>) -> Result<Stat, Reason> {
+        let mode = Mode::from_raw_mode(mode.unwrap_or(0o777) as _);
+        let made = self
+            .parent(path)
+            .and_then(|(parent, name)| mkdirat(parent, name, mode));
+        let reason = made.map_or_else(Reason::from, |()| Reason::Obstructed);
+        self.directory_stat(path)
+            .ok_or_else(|| self.explain(path, reason))
     }
 
     /// Renames `from` to `to`. Fails with `EEXIST` if `to` exists.
@@ -180,6 +198,18 @@ pub(super) fn open_regular(path: &Path) -> io::Result<File> {
     } else {
         Err(io::Error::other("not a regular file"))
     }
+}
+
+/// Reads a regular file of at most `limit` bytes. A longer one fails with [`io::ErrorKind::FileTooLarge`].
+pub(crate) fn read_regular(path: &Path, limit: u64) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    open_regular(path)?
+        .take(limit + 1)
+        .read_to_end(&mut bytes)?;
+    if bytes.len() as u64 > limit {
+        return Err(io::ErrorKind::FileTooLarge.into());
+    }
+    Ok(bytes)
 }
 
 /// Whether the error means that the path is missing, or that an ancestor is a file or symlink.

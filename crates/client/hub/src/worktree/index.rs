@@ -210,26 +210,22 @@ impl Index {
     /// The node id of the tracked file or directory at `path`, or `None` if the index has no entry for
     /// `path`.
     pub fn node_at(&self, path: &str) -> Option<NodeId> {
-        Some(self.entries[self.find_any(path)?].node)
+        Some(self.entry_at(path)?.node)
     }
 
     /// The content that the file at `path` had when it was recorded or written.
     pub fn blob_at(&self, path: &str) -> Option<BlobId> {
-        self.entries[self.find_any(path)?].blob
+        self.entry_at(path)?.blob
     }
 
     /// The nodes and contents of the files on disk.
     pub fn files(&self) -> impl Iterator<Item = (NodeId, BlobId)> {
-        self.entries
-            .iter()
-            .filter_map(|entry| Some((entry.node, entry.blob?)))
+        self.tracked_files().map(|(_, node, blob)| (node, blob))
     }
 
     /// The paths of the files on disk, and the contents that they had when they were recorded or written.
     pub fn contents(&self) -> impl Iterator<Item = (&str, BlobId)> {
-        self.entries
-            .iter()
-            .filter_map(|entry| Some((&*entry.path, entry.blob?)))
+        self.tracked_files().map(|(path, _, blob)| (path, blob))
     }
 
     /// The path, node and recorded content of each file on disk.
@@ -316,17 +312,17 @@ impl Index {
         }
     }
 
-    /// The position of the file or directory entry with this path.
-    pub(super) fn find_any(&self, path: &str) -> Option<usize> {
-        self.entries
-            .binary_search_by(|entry| entry.path.as_str().cmp(path))
-            .ok()
+    /// The file or directory entry with this path.
+    pub(super) fn entry_at(&self, path: &str) -> Option<&Entry> {
+        let found = self
+            .entries
+            .binary_search_by_key(&path, |entry| &entry.path);
+        Some(&self.entries[found.ok()?])
     }
 
     /// The position of the directory entry with this path.
     pub(super) fn find_directory(&self, path: &str) -> Option<usize> {
-        self.find_any(path)
-            .filter(|&position| self.entries[position].is_directory())
+        self.find(path, true)
     }
 
     /// The position of the entry with this path and kind.

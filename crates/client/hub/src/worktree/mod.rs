@@ -41,16 +41,17 @@ use serde::{Deserialize, Serialize};
 
 use self::apply::NextChange;
 use self::directory::Cursor;
+pub(crate) use self::directory::read_regular;
 pub use self::error::{BoxError, Error};
 pub use self::ignore_rules::{FILE_NAME as IGNORE_FILE, Relaxation};
 use self::ignore_rules::{IgnoreRules, Rule};
 pub use self::index::{Index, Reason};
+use self::matching::ProvenMoves;
 use self::moves::RenamedTree;
 pub(crate) use self::names::{ancestors, fold_case, join, split};
 use self::plan::{Occupant, Plan};
 pub use self::record::RecordOutcome;
 pub use self::scan::{BlockedPath, Change, ChangeKind, MassDeletion, Scan};
-pub use self::set_aside::SetAside;
 pub use self::walk::{IgnoredPath, SkipReason, SkippedPath};
 use crate::file_time::FileTime;
 use crate::fs::{self, StateError};
@@ -111,7 +112,7 @@ pub trait BlobSource {
 }
 
 /// The result of a checkout. Its warnings are [`Index::unmaterialized`], [`Index::kept_directories`] and `set_aside`.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Checkout {
     /// The new index, already saved.
     pub index: Index,
@@ -198,11 +199,8 @@ impl Worktree {
     /// Writes `index` to a separate file, before the recorded changes that it reflects are committed. After
     /// the commit, `promote_index` makes it the current index.
     pub fn prepare_index(&self, index: &Index) -> Result<(), Error> {
-        Ok(fs::write_state(
-            &self.state_path(NEXT_INDEX),
-            INDEX_FORMAT,
-            index,
-        )?)
+        let path = self.state_path(NEXT_INDEX);
+        Ok(fs::write_state(&path, INDEX_FORMAT, index)?)
     }
 
     /// Makes `index`, which `prepare_index` wrote, the current index. Call this once the recorded changes
@@ -226,7 +224,7 @@ impl Worktree {
 
     /// Compares the tree with `index`.
     pub fn scan<'a>(&'a self, index: &'a Index) -> Result<Scan<'a>, Error> {
-        Scan::new(self, index)
+        Scan::new(self, index, ProvenMoves::new())
     }
 
     /// Returns whether the system reports that another process has a lock on the file at `path`.
@@ -243,8 +241,7 @@ impl Worktree {
             return false;
         };
         paths.iter().all(|&path| {
-            let position = index.find_any(path);
-            let Some(entry) = position.map(|position| &index.entries[position]) else {
+            let Some(entry) = index.entry_at(path) else {
                 return match std::fs::symlink_metadata(self.root.join(path)) {
                     Ok(metadata) => {
                         // A scan must report a new file that only a former rule ignores.
@@ -286,7 +283,7 @@ impl Worktree {
 
     /// Recovers from [`Error::DamagedIgnoreRules`]. Only `.hubignore` and the default rules apply afterwards.
     pub fn discard_former_rules(&self) -> Result<(), Error> {
-        IgnoreRules::discard_state(self)
+        Ok(fs::remove(&self.state_path(ignore_rules::STATE))?)
     }
 
     /// Returns the reason why `path` cannot exist in this working tree, or `None` if it can. The names of

@@ -10,7 +10,6 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::os::unix::fs::MetadataExt;
 
 use hub_core::{NodeId, Projection};
-use rustix::fs::{Mode, mkdirat};
 use rustix::io::Errno;
 
 use super::directory::{Cursor, is_absent};
@@ -133,21 +132,15 @@ fn changed_mounts(
     changed: HashSet<&str>,
 ) -> HashMap<String, Reason> {
     let directories: HashSet<_> = changed.into_iter().flat_map(ancestors).collect();
-    let mut is_changed = |entry: &Entry| {
-        let metadata = cursor
-            .metadata(&entry.path)
-            .ok()
-            .filter(|metadata| metadata.is_dir());
-        metadata.is_some_and(|metadata| {
-            index.is_mount_changed(worktree.root(), entry, &entry.path, &Stat::of(&metadata))
-        })
-    };
-    let entries = directories
-        .into_iter()
-        .filter_map(|path| Some(&index.entries[index.find_directory(path)?]));
-    let changed = entries.filter(|entry| is_changed(entry));
+    let changed = directories.into_iter().filter(|path| {
+        let Some(entry) = index.entry_at(path).filter(|entry| entry.is_directory()) else {
+            return false;
+        };
+        let stat = cursor.directory_stat(path);
+        stat.is_some_and(|stat| index.is_mount_changed(worktree.root(), entry, path, &stat))
+    });
     changed
-        .map(|entry| (entry.path.clone(), Reason::MountChanged))
+        .map(|path| (path.to_owned(), Reason::MountChanged))
         .collect()
 }
 
@@ -223,52 +216,26 @@ impl Mover<'_, '_> {
     fn make_directories(&mut self, path: &str) -> Result<Result<(), Reason>, Error> {
         for path in ancestors(path).collect::<Vec<_>>().into_iter().rev() {
             let is_tracked = self.entries.get(path).is_some_and(Entry::is_directory);
-            if is_tracked
-                && self
-                    .cursor
-                    .metadata(path)
-                    .is_ok_and(|metadata| metadata.is_dir())
-            {
+            if is_tracked && self.cursor.directory_stat(path).is_some() {
                 continue;
             }
             if !is_tracked && let Err(reason) = self.vacate(path)? {
                 return Ok(Err(reason));
             }
-            let Some(wanted) = self
-                .wanted
-                .find_directory(path)
-                .map(|at| &self.wanted.entries[at])
-            else {
+            let wanted = self.wanted.entry_at(path);
+            let Some(wanted) = wanted.filter(|entry| entry.is_directory()) else {
                 continue;
             };
             (self.before_change)()?;
-            let mode = Mode::from_raw_mode(
-                self.moved
-                    .modes
-                    .get(&wanted.node)
-                    .map_or(0o777, |&mode| mode) as _,
-            );
-            let made = self
-                .cursor
-                .parent(path)
-                .and_then(|(parent, name)| mkdirat(parent, name, mode));
-            let Some(metadata) = self
-                .cursor
-                .metadata(path)
-                .ok()
-                .filter(|metadata| metadata.is_dir())
-            else {
-                let reason = made.map_or_else(Reason::from, |()| Reason::Obstructed);
-                return Ok(Err(self.cursor.explain(path, reason)));
-            };
-            let stat = Stat::of(&metadata);
-            self.entries.insert(
-                path.to_owned(),
-                Entry {
+            let mode = self.moved.modes.get(&wanted.node).copied();
+            let entry = match self.cursor.make_directory(path, mode) {
+                Ok(stat) => Entry {
                     stat,
                     ..wanted.clone()
                 },
-            );
+                Err(reason) => return Ok(Err(reason)),
+            };
+            self.entries.insert(path.to_owned(), entry);
             self.changed.push(path.to_owned());
         }
         Ok(Ok(()))
@@ -315,17 +282,13 @@ impl Mover<'_, '_> {
         {
             return true;
         }
-        let prefix = join(path, "");
-        let below = self.entries.range(prefix.clone()..);
-        let below = below.take_while(|(path, _)| path.starts_with(&prefix));
-        let mut entries = below.map(|(_, entry)| entry).chain([&self.entries[path]]);
-        entries.all(
-            |entry| match Occupant::of(&mut self.cursor, &entry.path, None) {
+        subtree(&self.entries, path).all(|entry| {
+            match Occupant::of(&mut self.cursor, &entry.path, None) {
                 Ok(Occupant::File { blob, .. }) => entry.blob == Some(blob),
                 Ok(Occupant::Directory(_)) => entry.is_directory(),
                 _ => false,
-            },
-        )
+            }
+        })
     }
 
     /// Renames a tracked path on disk and in the index. A path that is missing on disk is renamed only in
@@ -364,13 +327,8 @@ impl Mover<'_, '_> {
             }
         }
         let prefix = join(from, "");
-        let below = self
-            .entries
-            .range(prefix.clone()..)
-            .take_while(|(path, _)| path.starts_with(&prefix));
-        let paths: Vec<_> = below
-            .map(|(path, _)| path.clone())
-            .chain([from.to_owned()])
+        let paths: Vec<_> = subtree(&self.entries, from)
+            .map(|entry| entry.path.clone())
             .collect();
         let relocate = |path: &mut String| {
             if path == from || path.starts_with(&prefix) {
@@ -395,4 +353,15 @@ impl Mover<'_, '_> {
         self.moved.blocked = blocked.collect();
         Ok(Ok(()))
     }
+}
+
+/// Returns the entries below `path`, and then the entry of `path`, which must exist.
+fn subtree<'a>(
+    entries: &'a BTreeMap<String, Entry>,
+    path: &str,
+) -> impl Iterator<Item = &'a Entry> {
+    let prefix = join(path, "");
+    let following = entries.range(prefix.clone()..).map(|(_, entry)| entry);
+    let below = following.take_while(move |entry| entry.path.starts_with(&prefix));
+    below.chain([&entries[path]])
 }

@@ -1,14 +1,13 @@
 //! Compares the tree with the index.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
-use std::io::Read;
 use std::sync::OnceLock;
 use std::time::{Duration, SystemTime};
 use std::{fmt, io};
 
 use hub_core::{BlobId, NodeId};
 
-use super::directory::{Cursor, open_regular};
+use super::directory::{Cursor, open_regular, read_regular};
 use super::ignore_rules::{IgnoreRules, Relaxation, is_being_saved};
 use super::index::Entry;
 use super::matching::{Matching, ProvenMoves, is_extension};
@@ -116,11 +115,7 @@ pub struct Scan<'a> {
 }
 
 impl<'a> Scan<'a> {
-    pub(super) fn new(worktree: &'a Worktree, index: &'a Index) -> Result<Self, Error> {
-        Scan::with_proven_moves(worktree, index, ProvenMoves::new())
-    }
-
-    fn with_proven_moves(
+    pub(super) fn new(
         worktree: &'a Worktree,
         index: &'a Index,
         proven_moves: ProvenMoves,
@@ -189,7 +184,8 @@ impl<'a> Scan<'a> {
             } else if item.stat.size <= MAX_COMPARED_BYTES
                 && let Some(&source) = by_identity.get(&item.stat.identity)
                 && own != Some(source)
-                && let Ok(content) = read_small(self.worktree, item)
+                && let path = self.worktree.root().join(&item.path)
+                && let Ok(content) = read_regular(&path, MAX_COMPARED_BYTES)
             {
                 let mut extends = |entry: &Entry| {
                     let blob = entry.blob.filter(|_| entry.stat.size <= MAX_COMPARED_BYTES);
@@ -204,7 +200,7 @@ impl<'a> Scan<'a> {
             }
         }
         if !moves.is_empty() {
-            *self = Scan::with_proven_moves(self.worktree, self.index, moves)?;
+            *self = Scan::new(self.worktree, self.index, moves)?;
         }
         Ok(())
     }
@@ -442,7 +438,7 @@ impl<'a> Scan<'a> {
             .filter(|(path, _)| is_being_saved(self.worktree.root(), path));
         let mut paths: BTreeSet<_> = saving.map(|&(path, _)| path.clone()).collect();
         let proven_moves = self.proven_moves.clone();
-        let mut second = Scan::with_proven_moves(self.worktree, self.index, proven_moves)?;
+        let mut second = Scan::new(self.worktree, self.index, proven_moves)?;
         if self.withholds_deletions {
             second.withhold_deletions();
         }
@@ -578,12 +574,8 @@ impl<'a> Scan<'a> {
             .map(|skipped| skipped.path.as_str())
             .collect();
         let mut unseen_directories: HashMap<&str, String> = HashMap::new();
-        for (entry, _) in index
-            .entries
-            .iter()
-            .zip(&self.matching.item_of)
-            .filter(|(_, item)| item.is_none())
-        {
+        let missing: Vec<_> = self.missing_entries().collect();
+        for entry in missing {
             let (parent, name) = split(&entry.path);
             let parent_on_disk = match index.find_directory(parent) {
                 None => Some(""),
@@ -619,11 +611,4 @@ impl<'a> Scan<'a> {
 
 pub(super) fn hash(worktree: &Worktree, item: &Item) -> io::Result<BlobId> {
     stat::hash(&open_regular(&worktree.root().join(&item.path))?)
-}
-
-fn read_small(worktree: &Worktree, item: &Item) -> io::Result<Vec<u8>> {
-    let file = open_regular(&worktree.root().join(&item.path))?;
-    let mut content = Vec::new();
-    file.take(MAX_COMPARED_BYTES).read_to_end(&mut content)?;
-    Ok(content)
 }

@@ -15,26 +15,15 @@ use super::{Error, Index, Worktree, probes, stat};
 
 const DIRECTORY: &str = "set-aside";
 
-/// The files that one working tree has set aside.
-#[derive(Clone, Copy)]
-pub struct SetAside<'w> {
-    worktree: &'w Worktree,
-}
-
-impl<'w> SetAside<'w> {
-    /// Refers to the directory of `worktree`, without accessing it.
-    pub fn new(worktree: &'w Worktree) -> Self {
-        Self { worktree }
-    }
-
-    /// Returns the directory, which may not exist.
-    pub fn directory(&self) -> PathBuf {
-        self.worktree.state_path(DIRECTORY)
+impl Worktree {
+    /// Returns the directory of the files that are set aside, which may not exist.
+    pub fn set_aside_directory(&self) -> PathBuf {
+        self.state_path(DIRECTORY)
     }
 
     /// Returns whether [`keep_copies`](Self::keep_copies) needs room for the files on this disk.
-    pub fn needs_room(&self) -> bool {
-        !probes::has_hard_links(self.worktree)
+    pub fn copies_need_room(&self) -> bool {
+        !probes::has_hard_links(self)
     }
 
     /// Durably keeps a content under `path` in the subdirectory `label`, unless it is already kept there. `write`
@@ -66,7 +55,7 @@ impl<'w> SetAside<'w> {
         label: &str,
         files: &[(&'a str, BlobId)],
     ) -> Result<Vec<&'a str>, Error> {
-        let mut cursor = Cursor::new(self.worktree.root()).map_err(Error::io("."))?;
+        let mut cursor = Cursor::new(self.root()).map_err(Error::io("."))?;
         let mut kept = Vec::new();
         for &(path, blob) in files {
             let keep_error = |source| Error::SetAside {
@@ -82,7 +71,7 @@ impl<'w> SetAside<'w> {
             }
         }
         if !kept.is_empty() {
-            let directory = File::open(self.directory());
+            let directory = File::open(self.set_aside_directory());
             let flushed = directory.and_then(flush_file_system);
             flushed.map_err(Error::io(".hub/set-aside"))?;
         }
@@ -98,7 +87,7 @@ impl<'w> SetAside<'w> {
         files: &[(&'a str, BlobId)],
     ) -> Result<Vec<&'a str>, Error> {
         self.keep_copies(index, label, files)?;
-        let mut cursor = Cursor::new(self.worktree.root()).map_err(Error::io("."))?;
+        let mut cursor = Cursor::new(self.root()).map_err(Error::io("."))?;
         let mut removed = Vec::new();
         for &(path, blob) in files {
             if !has_content(&mut cursor, index, path, blob).map_err(Error::io(path))? {
@@ -111,7 +100,7 @@ impl<'w> SetAside<'w> {
             removed.push(path);
             for directory in ancestors(split(path).0) {
                 let is_removed = index.node_at(directory).is_none()
-                    && fs::remove_dir(self.worktree.root().join(directory)).is_ok();
+                    && fs::remove_dir(self.root().join(directory)).is_ok();
                 if !is_removed {
                     break;
                 }
@@ -124,8 +113,10 @@ impl<'w> SetAside<'w> {
     fn free_place(&self, label: &str, path: &str, blob: BlobId) -> io::Result<Option<PathBuf>> {
         for attempt in 1u64.. {
             let directory = match attempt {
-                1 => self.directory().join(label),
-                _ => self.directory().join(format!("{label}.{attempt}")),
+                1 => self.set_aside_directory().join(label),
+                _ => self
+                    .set_aside_directory()
+                    .join(format!("{label}.{attempt}")),
             };
             let copy = directory.join(path);
             match copy.symlink_metadata() {
@@ -156,7 +147,7 @@ impl<'w> SetAside<'w> {
         copy: &Path,
         write: impl FnOnce(&mut File) -> io::Result<()>,
     ) -> io::Result<()> {
-        let unfinished = self.worktree.state_path("set-aside.tmp");
+        let unfinished = self.state_path("set-aside.tmp");
         let mut file = File::create(&unfinished)?;
         write(&mut file)
             .and_then(|()| file.sync_all())
@@ -167,7 +158,7 @@ impl<'w> SetAside<'w> {
 }
 
 fn has_content(cursor: &mut Cursor, index: &Index, path: &str, blob: BlobId) -> io::Result<bool> {
-    let entry = index.find(path, false).map(|at| &index.entries[at]);
+    let entry = index.entry_at(path);
     let occupant = Occupant::of(cursor, path, entry)?;
     Ok(matches!(occupant, Occupant::File { blob: found, .. } if found == blob))
 }

@@ -5,7 +5,7 @@ mod former;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::io::{self, Read};
+use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::UNIX_EPOCH;
@@ -16,12 +16,12 @@ use ignore::gitignore::{Gitignore, GitignoreBuilder};
 use self::clause::Clause;
 pub use self::former::Relaxation;
 use self::former::{Cause, FormerRules};
-use super::directory::open_regular;
+use super::directory::read_regular;
 use super::names::{ancestors, join, split, strip_directory};
 use super::{Error, Index, Worktree};
 use crate::fs::StateError;
 
-const STATE: &str = "ignore-rules";
+pub(super) const STATE: &str = "ignore-rules";
 const STATE_FORMAT: &str = "hub/ignore-rules/1";
 /// The name of the file, in the root, that has the ignore rules.
 pub const FILE_NAME: &str = ".hubignore";
@@ -126,16 +126,11 @@ impl<'a> IgnoreRules<'a> {
         Ok(rules)
     }
 
-    /// Deletes the state file, which ends every former rule.
-    pub(super) fn discard_state(worktree: &Worktree) -> Result<(), Error> {
-        Ok(crate::fs::remove(&worktree.state_path(STATE))?)
-    }
-
     /// Reads `.hubignore`, and compiles its rules and the former ones.
     fn read_lines(&mut self, mut cause: Cause) {
         let root = self.worktree.root();
         let file = root.join(FILE_NAME);
-        let bytes = match read(&file, MAX_RULES) {
+        let bytes = match read_regular(&file, MAX_RULES) {
             Err(error) if error.kind() == io::ErrorKind::NotFound || file.is_dir() => {
                 Some(Vec::new())
             }
@@ -453,10 +448,12 @@ impl<'a> IgnoreRules<'a> {
         name.starts_with(".#")
             && metadata(path).is_ok_and(|file| {
                 file.is_symlink()
-                    || read(&self.worktree.root().join(path), MAX_EMACS_LOCK).is_ok_and(|bytes| {
-                        bytes.contains(&b'@')
-                            && String::from_utf8_lossy(&bytes).lines().count() == 1
-                    })
+                    || read_regular(&self.worktree.root().join(path), MAX_EMACS_LOCK).is_ok_and(
+                        |bytes| {
+                            bytes.contains(&b'@')
+                                && String::from_utf8_lossy(&bytes).lines().count() == 1
+                        },
+                    )
             })
     }
 }
@@ -488,7 +485,7 @@ fn colliding_rules(root: &Path) -> String {
     for name in names.iter().filter(|name| {
         name.len() > prefix.len() && name.as_encoded_bytes().starts_with(prefix.as_bytes())
     }) {
-        let bytes = read(&root.join(name), MAX_RULES).unwrap_or_default();
+        let bytes = read_regular(&root.join(name), MAX_RULES).unwrap_or_default();
         let text = String::from_utf8_lossy(&bytes);
         rules.extend(
             text.lines()
@@ -510,17 +507,4 @@ fn compile<'l>(has_defaults: bool, lines: impl Iterator<Item = &'l str>) -> Opti
         builder.add_line(Some(FILE_NAME.into()), line).ok();
     }
     builder.build().ok()
-}
-
-/// Reads a regular file of at most `limit` bytes.
-fn read(path: &Path, limit: u64) -> io::Result<Vec<u8>> {
-    let mut bytes = Vec::new();
-    if open_regular(path)?
-        .take(limit + 1)
-        .read_to_end(&mut bytes)? as u64
-        > limit
-    {
-        return Err(io::ErrorKind::FileTooLarge.into());
-    }
-    Ok(bytes)
 }
