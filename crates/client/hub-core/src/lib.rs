@@ -46,7 +46,7 @@ pub use labels::{
     Stamp, Visibility,
 };
 pub use op::{InvalidOp, Kind, MAX_COUNTER_GAP, Op, Payload, Rejection};
-pub use projection::{Change, Entry, MAX_PATH_BYTES, Projection};
+pub use projection::{Change, ChangeKind, Entry, MAX_PATH_BYTES, Projection};
 pub use sibling::{sibling_name, sibling_original};
 pub use tree::{Node, Tree};
 pub use version::{Frontier, ResolveError, resolve_id};

@@ -31,38 +31,24 @@ pub struct Projection {
 
 /// The change of one node between two projections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Change<'a> {
-    Added {
-        path: &'a str,
-        entry: Entry,
-    },
-    Removed {
-        path: &'a str,
-        entry: Entry,
-    },
+pub struct Change<'a> {
+    pub kind: ChangeKind<'a>,
+    /// The new path, or the old path of a removed node.
+    pub path: &'a str,
+    pub entry: Entry,
+}
+
+/// The kind of a [`Change`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ChangeKind<'a> {
+    Added,
+    Removed,
     /// The content or the executable bit differs.
-    Modified {
-        path: &'a str,
-        entry: Entry,
-    },
+    Modified,
     /// The node has another parent or name. Descendants that merely follow it are not listed.
     Moved {
         from: &'a str,
-        path: &'a str,
-        entry: Entry,
     },
-}
-
-impl<'a> Change<'a> {
-    /// The new path, or the old path of a removed node.
-    pub fn path(&self) -> &'a str {
-        match self {
-            Self::Added { path, .. }
-            | Self::Removed { path, .. }
-            | Self::Modified { path, .. }
-            | Self::Moved { path, .. } => path,
-        }
-    }
 }
 
 impl Projection {
@@ -113,20 +99,23 @@ impl Projection {
             .map(|(path, entry)| (entry.node, (path, *entry)));
         let mut old: HashMap<_, _> = by_node.collect();
         let mut changes = Vec::new();
+        let mut push = |kind, path, entry| changes.push(Change { kind, path, entry });
         for (path, &entry) in new.iter() {
             let Some((from, before)) = old.remove(&entry.node) else {
-                changes.push(Change::Added { path, entry });
+                push(ChangeKind::Added, path, entry);
                 continue;
             };
             if self.location(from) != new.location(path) {
-                changes.push(Change::Moved { from, path, entry });
+                push(ChangeKind::Moved { from }, path, entry);
             }
             if (before.blob, before.executable) != (entry.blob, entry.executable) {
-                changes.push(Change::Modified { path, entry });
+                push(ChangeKind::Modified, path, entry);
             }
         }
-        changes.extend((old.into_values()).map(|(path, entry)| Change::Removed { path, entry }));
-        changes.sort_by_key(|change| (change.path(), !matches!(change, Change::Removed { .. })));
+        for (path, entry) in old.into_values() {
+            push(ChangeKind::Removed, path, entry);
+        }
+        changes.sort_by_key(|change| (change.path, change.kind != ChangeKind::Removed));
         changes
     }
 

@@ -80,25 +80,28 @@ fn a_diff_follows_nodes() {
     assert_eq!(
         old.diff(&new),
         [
-            Change::Removed {
+            Change {
+                kind: ChangeKind::Removed,
                 path: "b",
                 entry: *old.get("b").unwrap()
             },
-            Change::Added {
+            Change {
+                kind: ChangeKind::Added,
                 path: "b",
                 entry: entry("b")
             },
-            Change::Moved {
-                from: "a",
+            Change {
+                kind: ChangeKind::Moved { from: "a" },
                 path: "c",
                 entry: entry("c")
             },
-            Change::Moved {
-                from: "a/x",
+            Change {
+                kind: ChangeKind::Moved { from: "a/x" },
                 path: "x",
                 entry: entry("x")
             },
-            Change::Modified {
+            Change {
+                kind: ChangeKind::Modified,
                 path: "x",
                 entry: entry("x")
             },

@@ -78,15 +78,16 @@ impl From<worktree::Change> for Change {
 
 impl From<hub_core::Change<'_>> for Change {
     fn from(change: hub_core::Change<'_>) -> Change {
-        let (kind, entry, from) = match change {
-            hub_core::Change::Added { entry, .. } => ("added", entry, None),
-            hub_core::Change::Modified { entry, .. } => ("modified", entry, None),
-            hub_core::Change::Removed { entry, .. } => ("deleted", entry, None),
-            hub_core::Change::Moved { entry, from, .. } => ("moved", entry, Some(from)),
+        let entry = change.entry;
+        let (kind, from) = match change.kind {
+            hub_core::ChangeKind::Added => ("added", None),
+            hub_core::ChangeKind::Modified => ("modified", None),
+            hub_core::ChangeKind::Removed => ("deleted", None),
+            hub_core::ChangeKind::Moved { from } => ("moved", Some(from)),
         };
         Change {
             kind,
-            path: change.path().to_owned(),
+            path: change.path.to_owned(),
             from: from.map(str::to_owned),
             blob: (entry.kind == Kind::File).then(|| entry.blob.to_string()),
         }
@@ -400,11 +401,12 @@ impl Repository {
             NewFileTime::Current,
         )
         .context("the change was recorded, but not applied to the files")?;
-        let describe = |change| match change {
-            hub_core::Change::Removed { path, entry } if after.is_untracked(entry.node) => {
-                Change::new("untracked", path.to_owned())
+        let describe = |change: hub_core::Change<'_>| {
+            // An untracked node has no path in `after`, so the change is a removal.
+            if after.is_untracked(change.entry.node) {
+                return Change::new("untracked", change.path.to_owned());
             }
-            change => Change::from(change),
+            Change::from(change)
         };
         Ok(before.diff(&after).into_iter().map(describe).collect())
     }
