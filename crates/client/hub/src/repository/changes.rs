@@ -318,7 +318,7 @@ impl Repository {
         Ok(changes.into_iter().next().map(|change| change.path))
     }
 
-    /// Matches the files that a newly cloned directory already has with the files of the folder's latest
+    /// Matches the files that a directory without a checked-out version has with the files of the folder's latest
     /// version. Call this before recording. Equal files then need neither an upload nor a download, and the
     /// folder's ignore rules apply to the other files. Leftovers of deleted and moved files are set aside.
     pub(crate) fn adopt_files(&mut self) -> Result<()> {

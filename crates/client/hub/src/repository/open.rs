@@ -90,30 +90,27 @@ impl Repository {
         Ok(repository)
     }
 
-    /// Like [`open`](Repository::open), but rebuilds the index if it is damaged. The user's files are not
-    /// changed.
+    /// Like [`open`](Repository::open), but rebuilds the index if it is damaged. If the version that the
+    /// files show is unknown too, [adopts](Repository::adopt_files) them, and fails with the advice to sync.
     pub(crate) async fn open_and_repair(login: &Login) -> Result<Repository> {
         let mut repository = Repository::open_without_index(login).await?;
         match repository.load_index() {
             Err(worktree::Error::DamagedIndex) => {}
             loaded => return Ok(loaded.map(|()| repository)?),
         }
-        let worktree = login.location.worktree();
-        let store = &repository.store;
-        let last = worktree.last_target();
-        let last = last.filter(|last| store.history().has_version(&last.version));
-        let is_guess = last.is_none();
-        let target = last.unwrap_or_else(|| Target {
-            version: store.head().clone(),
-            pinned: false,
-        });
+        let last = repository.worktree().last_target();
+        let last = last.filter(|last| repository.store.history().has_version(&last.version));
+        let is_known = last.is_some();
+        let target = last.unwrap_or_default();
         let projection = repository.tree(&target.version)?.projection();
-        repository.index = worktree.rebuild_index(&target, &projection)?;
-        anyhow::ensure!(
-            !is_guess,
-            "rebuilt the index from head, but the changes in `hub status` may be outdated files. \
-             Keep them with `hub checkout`, or discard them with `hub checkout --force`"
-        );
+        repository.index = repository.worktree().rebuild_index(&target, &projection)?;
+        if !is_known {
+            repository.adopt_files()?;
+            anyhow::bail!(
+                "the version that the files show is unknown, so hub has matched them with the folder as \
+                 `hub clone` does: run `hub sync` to finish"
+            );
+        }
         login.console.notify("Rebuilt the index.");
         Ok(repository)
     }
@@ -240,8 +237,8 @@ impl Repository {
         anyhow::ensure!(
             self.store.history().has_version(self.index.base()),
             "the version that is checked out is missing from the local history: run `hub sync` to \
-             download it. If no host has it, delete .hub/index and run `hub checkout`, which keeps \
-             all files"
+             download it. If no host has it, delete .hub/index and run `hub checkout`, which loses \
+             no file"
         );
         Ok(())
     }

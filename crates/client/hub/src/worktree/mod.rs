@@ -166,16 +166,10 @@ impl Worktree {
     /// `projection` lists the files of `target`. Files that differ from it then appear as modified. Missing
     /// files count as not yet written rather than deleted.
     ///
-    /// Unless `target` is [`Self::last_target`], the tree becomes pinned: it stays at `target` instead of
-    /// following the latest version. In that case it is unknown which version the files came from, so a
-    /// file that appears modified may just be outdated. Recording such a file would revert newer work. Let
-    /// the user review the differences before the next checkout.
+    /// `target` must be [`Self::last_target`] or the empty version. With any other version, an outdated file
+    /// would appear modified, and recording it would revert newer work.
     pub fn rebuild_index(&self, target: &Target, projection: &Projection) -> Result<Index, Error> {
-        let mut index = plan::rebuild_index(self, target, projection)?;
-        let last = self
-            .last_target()
-            .filter(|last| last.version == target.version);
-        index.target.pinned = last.is_none_or(|last| last.pinned);
+        let index = plan::rebuild_index(self, target, projection)?;
         self.save_index(&index)?;
         if self.interrupted_checkout().is_err() {
             fs::remove(&self.state_path(MARKER))?;

@@ -415,23 +415,11 @@ fn unusable_rules_ignore_new_files_until_a_correction_arrives() {
 }
 
 #[test]
-fn an_index_rebuilt_for_an_unknown_base_is_pinned() {
-    let mut tree = Fixture::new("a=1");
+fn a_damaged_marker_makes_the_base_unknown() {
+    let tree = Fixture::new("a=1");
     let base = tree.index().target;
-    let head = Target {
-        version: tree.version("a=2"),
-        pinned: false,
-    };
-    let pins = |target: &Target| {
-        let projection = tree.projection(&target.version);
-        tree.worktree
-            .rebuild_index(target, &projection)
-            .unwrap()
-            .is_pinned()
-    };
     tree.remove(".hub/index");
     assert_eq!(tree.worktree.last_target().as_ref(), Some(&base));
-    assert!(!pins(&base));
 
     tree.write(".hub/checkout-in-progress=junk");
     assert!(matches!(
@@ -439,8 +427,10 @@ fn an_index_rebuilt_for_an_unknown_base_is_pinned() {
         Err(Error::DamagedIndex)
     ));
     assert_eq!(tree.worktree.last_target(), None);
-    assert!(pins(&head));
-    assert_eq!(tree.status(), "*a");
+    tree.worktree
+        .rebuild_index(&Target::default(), &Projection::default())
+        .unwrap();
+    assert_eq!(tree.status(), "+a");
 }
 
 #[test]

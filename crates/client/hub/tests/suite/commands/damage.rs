@@ -45,6 +45,22 @@ fn checkout_rebuilds_the_index() {
 }
 
 #[test]
+fn files_of_an_unknown_version_undo_no_changes() {
+    let (first, second) = Directory::pair(&["edited", "gone", "note"]);
+    second.write("edited", "remote");
+    second.shell("rm gone && hub record");
+    first.write("note", "local");
+    first.shell("rm .hub/index .hub/base");
+    assert_contains(&first.error(&["checkout"]), "run `hub sync` to finish");
+    assert_contains(&first.error(&["checkout"]), "unrecorded changes");
+    assert_eq!(first.sync(), second.sync());
+    assert_eq!(first.files(), second.files());
+    assert_eq!(first.shell("cat edited note note~*"), "remotenotelocal");
+    assert_eq!(first.files().len(), 3);
+    assert_eq!(first.shell("cat .hub/set-aside/*/gone"), "gone");
+}
+
+#[test]
 fn clone_rewrites_the_configuration() {
     let (first, second) = with_damaged("config");
     assert_contains(&first.error(&["init"]), "damaged");
@@ -78,7 +94,7 @@ fn files_are_kept_when_their_history_is_gone() {
         assert_contains(&directory.error(&[command]), "delete .hub/index");
     }
     directory.shell("rm .hub/index");
-    assert_contains(&directory.error(&["checkout"]), "may be outdated");
+    assert_contains(&directory.error(&["checkout"]), "run `hub sync` to finish");
     directory.shell("hub checkout && hub sync");
     assert_eq!(directory.run(&["cat", "a"]), "a");
 }
