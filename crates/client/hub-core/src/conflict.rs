@@ -1,12 +1,10 @@
 //! Conflicts, which are derived from a version's ops (hub §1.5, §2.2–2.5).
 
-use serde::{Deserialize, Serialize};
-
 use crate::fold::{Effect, Slot, Step, placement_steps};
 use crate::{BlobId, History, InvalidOp, NodeId, Op, OpId, Payload};
 
 /// A conflict in a tree. Concurrent moves of a ref are in [`PublishedRef`](crate::PublishedRef).
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Conflict {
     /// The affected node; see [`Tree::last_path`](crate::Tree::last_path). For an invalid op, it
     /// may not exist.
@@ -20,7 +18,7 @@ pub struct Conflict {
 }
 
 /// The cause of a conflict.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ConflictKind {
     /// The op had no effect.
     InvalidOp { op: OpId, reason: InvalidOp },

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
+use data_encoding::{HEXLOWER, HEXLOWER_PERMISSIVE};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
@@ -35,7 +36,7 @@ macro_rules! byte_id {
         impl fmt::Display for $name {
             /// Lowercase hexadecimal. A precision, as in `{:.8}`, abbreviates it.
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.pad(&to_hex(&self.0))
+                f.pad(&HEXLOWER.encode(&self.0))
             }
         }
 
@@ -49,7 +50,9 @@ macro_rules! byte_id {
             type Err = ParseIdError;
 
             fn from_str(text: &str) -> Result<Self, ParseIdError> {
-                from_hex(text).map(Self).ok_or(ParseIdError { digits: 2 * $len })
+                let bytes = HEXLOWER_PERMISSIVE.decode(text.as_bytes()).ok();
+                let bytes = bytes.and_then(|bytes| bytes.try_into().ok());
+                bytes.map(Self).ok_or(ParseIdError { digits: 2 * $len })
             }
         }
     };
@@ -115,7 +118,11 @@ impl OpId {
 
     /// The counter and the low 32 bits of the replica id, as used in name suffixes (hub §1.5).
     pub fn short(&self) -> String {
-        format!("{}-{}", self.counter, to_hex(&self.replica.0[12..]))
+        format!(
+            "{}-{}",
+            self.counter,
+            HEXLOWER.encode(&self.replica.0[12..])
+        )
     }
 }
 
@@ -129,20 +136,4 @@ impl fmt::Debug for OpId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)
     }
-}
-
-fn to_hex(bytes: &[u8]) -> String {
-    let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
-    digits
-        .filter_map(|digit| char::from_digit(digit.into(), 16))
-        .collect()
-}
-
-fn from_hex<const N: usize>(text: &str) -> Option<[u8; N]> {
-    let mut digits = text.chars().map(|digit| digit.to_digit(16));
-    let mut bytes = [0; N];
-    for byte in &mut bytes {
-        *byte = (digits.next()?? * 16 + digits.next()??) as u8;
-    }
-    digits.next().is_none().then_some(bytes)
 }

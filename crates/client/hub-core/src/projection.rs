@@ -2,8 +2,6 @@
 
 use std::collections::HashMap;
 
-use serde::{Deserialize, Serialize};
-
 use crate::{BlobId, Kind, NodeId, ROOT};
 
 /// The length limit of a projected path. Longer paths cannot be checked out, and their total size
@@ -11,7 +9,7 @@ use crate::{BlobId, Kind, NodeId, ROOT};
 pub const MAX_PATH_BYTES: usize = 4096;
 
 /// The node at a path.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Entry {
     pub node: NodeId,
     pub kind: Kind,
@@ -22,7 +20,7 @@ pub struct Entry {
 
 /// The live nodes by path. Paths are relative, like `a/b`, and the root has no entry. The nodes
 /// whose paths exceed [`MAX_PATH_BYTES`] are omitted.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Projection {
     entries: Vec<(String, Entry)>,
     /// Sorted.
