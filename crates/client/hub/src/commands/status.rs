@@ -260,11 +260,7 @@ pub(super) async fn status(
             .filter(|_| list_ignored)
             .map(|ignored| ignored.path.clone())
             .collect::<Vec<_>>(),
-        tracked_but_ignored: scan
-            .tracked_but_ignored()
-            .into_iter()
-            .map(Into::into)
-            .collect::<Vec<_>>(),
+        tracked_but_ignored: scan.tracked_but_ignored(),
         conflicts: summary.conflicts().cloned().collect(),
         warnings: kinds,
         detail,

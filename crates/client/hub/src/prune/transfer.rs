@@ -334,11 +334,10 @@ impl<'a, 'b> Transfer<'a, 'b> {
         if path.is_empty() {
             return Ok(ROOT);
         }
-        let entry = self.trees.paths.get(path);
-        if let Some(entry) = entry.filter(|entry| entry.kind == Kind::Directory) {
-            return match self.targets.get(&entry.node) {
+        if let Some(old) = self.trees.paths.directory(path) {
+            return match self.targets.get(&old) {
                 Some(target) => Ok(*target),
-                None => self.create(path, entry.node, Kind::Directory),
+                None => self.create(path, old, Kind::Directory),
             };
         }
         if let Some(node) = self.revived.get(path) {

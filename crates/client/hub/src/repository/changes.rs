@@ -392,15 +392,12 @@ impl Repository {
     /// Checks out a version that a command has just written, and returns its changes from `before`.
     pub(crate) fn show(&mut self, version: Frontier, before: &Projection) -> Result<Vec<Change>> {
         let after = self.tree(&version)?.projection();
-        self.apply_with_times(
-            &Target {
-                version,
-                pinned: false,
-            },
-            LocalChanges::Keep,
-            NewFileTime::Current,
-        )
-        .context("the change was recorded, but not applied to the files")?;
+        let target = Target {
+            version,
+            pinned: false,
+        };
+        self.apply_with_times(&target, LocalChanges::Keep, NewFileTime::Current)
+            .context("the change was recorded, but not applied to the files")?;
         let describe = |change: hub_core::Change<'_>| {
             // An untracked node has no path in `after`, so the change is a removal.
             if after.is_untracked(change.entry.node) {

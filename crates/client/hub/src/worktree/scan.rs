@@ -371,9 +371,9 @@ impl<'a> Scan<'a> {
     }
 
     /// The tracked paths that match an ignore rule, sorted.
-    pub fn tracked_but_ignored(&self) -> Vec<&str> {
+    pub fn tracked_but_ignored(&self) -> Vec<String> {
         let items = self.listing.items.iter().filter(|item| item.rule.is_some());
-        let mut paths: Vec<_> = items.map(|item| item.path.as_str()).collect();
+        let mut paths: Vec<_> = items.map(|item| item.path.clone()).collect();
         paths.sort_unstable();
         paths
     }
