@@ -13,7 +13,7 @@ use crate::repository::{
     Change, Edit, RecordOptions, Repository, add_checkpoint, apply_edit, resolve_version,
 };
 use crate::restore::{self, RestoreSource};
-use crate::sync::Fetcher;
+use crate::sync::download_or_warn;
 use crate::worktree::{LocalChanges, Reason};
 
 /// The maximum number of changes in the text output. The JSON output lists all changes.
@@ -168,9 +168,7 @@ pub(super) async fn checkout(
     } else {
         LocalChanges::Refuse
     };
-    Fetcher::new(repository)
-        .download_or_warn(&wanted, local_changes)
-        .await?;
+    download_or_warn(repository, &wanted, local_changes).await?;
     let updated = repository.checkout(version, local_changes)?;
     Ok(CheckoutReport {
         updated,

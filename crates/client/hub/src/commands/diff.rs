@@ -14,7 +14,7 @@ use serde::Serialize;
 use crate::merge::text::unified_hunks;
 use crate::merge::{MAX_TEXT_BYTES, read_small};
 use crate::repository::{Repository, parse_date, resolve_version};
-use crate::sync::Fetcher;
+use crate::sync::require_contents;
 use crate::worktree::read_regular;
 
 #[derive(Serialize)]
@@ -156,7 +156,7 @@ pub(super) async fn diff(
     let blobs = blobs
         .filter(|blob| repository.store.blob_size(blob) <= Some(MAX_TEXT_BYTES))
         .collect();
-    Fetcher::new(repository).require(blobs).await?;
+    require_contents(repository, blobs).await?;
     let mut files = Vec::new();
     for sides in &pairs {
         let hunks = if is_changed(&sides) {

@@ -16,7 +16,7 @@ use serde::Serialize;
 use super::args::CatArgs;
 use crate::console::{Console, short};
 use crate::repository::{Change, Repository, label_names, resolve_version};
-use crate::sync::Fetcher;
+use crate::sync::require_contents;
 
 /// The size up to which `cat` buffers a content in memory. A larger content goes to a temporary file.
 const MAX_BUFFERED_BYTES: u64 = 32 << 20;
@@ -131,7 +131,7 @@ pub(super) async fn cat(repository: &mut Repository, args: &CatArgs) -> Result<C
             }
         }
     };
-    Fetcher::new(repository).require(vec![blob]).await?;
+    require_contents(repository, vec![blob]).await?;
     let (size, buffer) = if repository.store.blob_size(&blob) > Some(MAX_BUFFERED_BYTES) {
         let mut file = repository.location().temporary_file()?;
         (repository.read_blob(&blob, &mut file)?, Buffer::File(file))

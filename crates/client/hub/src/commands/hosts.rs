@@ -11,7 +11,7 @@ use minca_client::subscription::Addresses;
 use super::folders::{is_folder, sync_records};
 use super::{Session, fail_for};
 use crate::repository::{Location, Login, Repository};
-use crate::sync::{Handover, SyncOptions, Uploads, hand_over_directory, hand_over_space};
+use crate::sync::{Handover, hand_over_directory, hand_over_space, supply_added_host};
 
 /// The host that the account leaves.
 pub(super) struct Departure<'a> {
@@ -34,7 +34,7 @@ pub(super) async fn add(
         return Ok(());
     };
     let mut repository = Repository::open(&login).await?;
-    fail_for(&Box::pin(Uploads::new(&mut repository).supply_added_host(url)).await?)
+    fail_for(&supply_added_host(&mut repository, url).await?)
 }
 
 /// Runs `hub member host leave`. First copies the file contents that only that host has to the
@@ -92,24 +92,14 @@ async fn hand_over(
     } else {
         Handover::WithHistory
     };
-    let timeout = SyncOptions::default().timeout;
     let mut is_complete = true;
     for entry in &spaces {
         let result = match &login {
             Some(login) if login.space()? == entry.space.id() => {
                 let mut repository = Repository::open(login).await?;
-                Box::pin(hand_over_directory(
-                    &mut repository,
-                    &node,
-                    handover,
-                    timeout,
-                ))
-                .await
+                hand_over_directory(&mut repository, &node, handover).await
             }
-            _ => {
-                let handed = hand_over_space(&client, entry, &node, handover, timeout, console);
-                Box::pin(handed).await
-            }
+            _ => Box::pin(hand_over_space(&client, entry, &node, handover, console)).await,
         };
         if let Some(problem) = result.unwrap_or_else(|error| Some(console.explain(error))) {
             console.warn(problem);

@@ -13,7 +13,7 @@ use units::plural;
 use super::hosts::{self, Departure};
 use super::{Session, mirrors};
 use crate::repository::{Location, Login, Repository};
-use crate::sync::{SyncOptions, exchange_records, recover_withdrawn};
+use crate::sync::{exchange_records, recover_withdrawn};
 
 /// Manage the account: its members, keys, hosts and recovery.
 ///
@@ -110,8 +110,7 @@ pub(super) async fn run(session: &Session<'_>, arguments: &[OsString]) -> Result
 async fn check_nothing_is_withdrawn(login: &Login) -> Result<()> {
     let repository = Box::pin(Repository::open(login)).await?;
     // The departure itself reports a host that cannot be read.
-    let (mut repository, _) =
-        Box::pin(exchange_records(repository, &SyncOptions::default())).await?;
+    let (mut repository, _) = Box::pin(exchange_records(repository, None)).await?;
     recover_withdrawn(&mut repository)?;
     let withdrawn = repository.store.rescue_plan(&repository.replica).batches;
     ensure!(

@@ -182,7 +182,6 @@ async fn dispatch(command: &Command, session: &Session<'_>) -> Result<()> {
         } => {
             let options = SyncOptions {
                 host: None,
-                timeout: *timeout,
                 confirm_deletions: *confirm_deletions,
                 repair: if *repair {
                     Repair::AllHosts
@@ -194,6 +193,7 @@ async fn dispatch(command: &Command, session: &Session<'_>) -> Result<()> {
                 session,
                 host.as_deref(),
                 mirror.as_deref(),
+                *timeout,
                 options,
             ))
             .await?;

@@ -20,7 +20,7 @@ use super::sync::list_conflicts;
 use crate::console::{Console, short};
 use crate::repository::{ConflictReport, IfNoAccount, Location, Login, MirrorReport, Repository};
 use crate::space::{folder_name, set_folder_name};
-use crate::sync::{SyncOptions, Syncer, exchange_records, use_mirror};
+use crate::sync::{SyncOptions, exchange_records, sync, use_mirror};
 use crate::worktree::STATE_DIRECTORY;
 
 #[derive(Default, Serialize)]
@@ -127,13 +127,10 @@ pub(super) async fn init(session: &Session<'_>, args: &InitArgs) -> Result<Setup
     {
         session.console.warn(problem);
     }
-    if let Some(origin) = host.as_ref().map(|host| host.origin.clone()) {
-        let options = SyncOptions {
-            host,
-            ..SyncOptions::default()
-        };
+    if let Some(host) = &host {
+        let origin = &host.origin;
         let failure;
-        (repository, failure) = exchange_records(repository, &options).await?;
+        (repository, failure) = exchange_records(repository, Some(host)).await?;
         repository.save_caches()?;
         if let Some(failure) = failure {
             let context =
@@ -228,7 +225,7 @@ pub(super) async fn clone(session: &Session<'_>, args: &CloneArgs) -> Result<Set
     })
     .await?;
     let repository = use_mirror(Repository::open(&login).await?, mirror).await?;
-    let synced = Box::pin(Syncer::new(repository).sync(&SyncOptions::default())).await;
+    let synced = Box::pin(sync(repository, SyncOptions::default())).await;
     let (mut repository, synced) =
         synced.context("the clone is incomplete (finish it with `hub sync`)")?;
     if synced.summary.head.is_empty() && synced.summary.waiting.is_empty() {

@@ -15,9 +15,7 @@ use units::plural;
 use super::Session;
 use crate::console::short;
 use crate::repository::{ConflictReport, MirrorReport, Repository};
-use crate::sync::{
-    SyncOptions, Syncer, exchange_records, has_own_host, replace_device_key, use_mirror,
-};
+use crate::sync::{SyncOptions, exchange_records, has_own_host, replace_device_key, use_mirror};
 use crate::watch::Event;
 
 /// The name of the role with write access, which [`Client::found`] defines in every new space.
@@ -142,6 +140,7 @@ pub(super) async fn sync(
     session: &Session<'_>,
     host: Option<&str>,
     mirror: Option<&Path>,
+    timeout: Duration,
     options: SyncOptions,
 ) -> Result<SyncReport> {
     let login = session.login()?;
@@ -150,7 +149,8 @@ pub(super) async fn sync(
         ..options
     };
     let repository = use_mirror(Repository::open(&login).await?, mirror).await?;
-    let (repository, synced) = Box::pin(Syncer::new(repository).sync(&options)).await?;
+    repository.client.set_timeout(timeout);
+    let (repository, synced) = Box::pin(crate::sync::sync(repository, options)).await?;
     let mirrors = repository.mirrors().to_vec();
     let summary = &synced.summary;
     if let Some(warning) = &summary.sibling_warning {
@@ -287,11 +287,11 @@ pub(super) async fn invite(
 ) -> Result<Invite> {
     let login = session.login()?;
     let console = &session.console;
-    let options = SyncOptions::default();
     let space = login.space()?;
     let role = (!view_only).then_some(EDITOR);
+    let repository = Repository::open(&login).await?;
     let (repository, synced) =
-        Box::pin(Syncer::new(Repository::open(&login).await?).sync(&options)).await?;
+        Box::pin(crate::sync::sync(repository, SyncOptions::default())).await?;
     let has_host = !synced.hosts.is_empty();
     if !has_host {
         ensure!(
@@ -332,7 +332,7 @@ pub(super) async fn invite(
         }
         handle.members().invite(role).map(|invite| (invite, false))
     };
-    let (mut repository, created) = repository.with_client(options.timeout, create).await?;
+    let (mut repository, created) = repository.with_client(create).await?;
     ensure!(
         !matches!(
             created,
@@ -345,7 +345,7 @@ pub(super) async fn invite(
     if !is_link {
         // A long (self-contained) invite works only once a host or a mirror has the record that authorizes it, so
         // upload that record now.
-        (repository, failure) = exchange_records(repository, &options).await?;
+        (repository, failure) = exchange_records(repository, None).await?;
     }
     repository.save_caches()?;
     if let Some(failure) = failure {

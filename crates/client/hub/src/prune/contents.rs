@@ -12,7 +12,8 @@ use minca_client::advanced::replica::Replica;
 use crate::merge::MAX_TEXT_BYTES;
 use crate::merge::text::{self, Merged};
 use crate::repository::Repository;
-use crate::space::{BatchWriter, SpaceError, Store, open_if_equal};
+use crate::space::{BatchWriter, SpaceError, Store};
+use crate::worktree::open_if_equal;
 
 /// The places in which this device can have a content of the old space.
 pub(super) struct OldContents<'a> {

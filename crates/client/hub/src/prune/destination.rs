@@ -16,7 +16,7 @@ use crate::repository::{DiskSpace, Repository};
 use crate::space::{
     Batch, Ledger, LedgerEntry, ShortId, Store, check_writable, folder_name, set_folder_name,
 };
-use crate::sync::{SyncOptions, download_from_all_hosts};
+use crate::sync::Hosts;
 use crate::worktree::{Index, Target};
 
 /// The space in which a folder continues.
@@ -100,15 +100,8 @@ pub(super) async fn transfer_changes(
         blobs.retain(|blob| !working_files.contains_key(blob));
         // Only a small content can be merged with this device's edits.
         blobs.retain(|blob| new.store.blob_size(blob) <= Some(MAX_TEXT_BYTES));
-        let timeout = SyncOptions::default().timeout;
-        let download = download_from_all_hosts(
-            &repository.client,
-            &new.store,
-            &mut new.replica,
-            &blobs,
-            timeout,
-        );
-        Box::pin(download).await?;
+        let mut hosts = Hosts::new(&repository.client, &mut new.replica, &mut new.store);
+        hosts.download(blobs).await?;
     }
 
     let old_ops = repository.store.history().closure(&versions.ours)?;

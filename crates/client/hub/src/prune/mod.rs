@@ -37,8 +37,8 @@ use crate::repository::{
 };
 use crate::space::{Sizes, check_writable};
 use crate::sync::{
-    ExchangeOutcome, Fetcher, Repair, SyncOptions, Uploads, admission, download_from_all_hosts,
-    exchange_records, mirror_problems, recover_withdrawn, supply_mirrors,
+    ExchangeOutcome, Hosts, Repair, admission, check_hosts, exchange_records, mirror_problems,
+    missing_contents, recover_withdrawn, supply_mirrors,
 };
 use crate::worktree::LocalChanges;
 use destination::{Destination, index_for, scan_working_files, transfer_changes};
@@ -241,16 +241,8 @@ fn absent_contents(repository: &mut Repository) -> Result<HashSet<BlobId>> {
 async fn download_current_files(repository: &mut Repository) -> Result<()> {
     let mut blobs: Vec<BlobId> = absent_contents(repository)?.into_iter().collect();
     let head = repository.store.head().clone();
-    blobs.extend(Fetcher::new(repository).missing_contents(&head)?);
-    let timeout = SyncOptions::default().timeout;
-    download_from_all_hosts(
-        &repository.client,
-        &repository.store,
-        &mut repository.replica,
-        &blobs,
-        timeout,
-    )
-    .await
+    blobs.extend(missing_contents(repository, &head)?);
+    Hosts::of(repository).download(blobs).await.map(drop)
 }
 
 fn describe_unread_mirrors(repository: &Repository) -> Vec<String> {
@@ -363,11 +355,11 @@ pub(crate) async fn plan_prune(repository: Repository) -> Result<(Repository, Pr
 }
 
 async fn exchange_with_old_space(repository: Repository) -> Result<(Repository, Option<Error>)> {
-    let options = SyncOptions {
-        timeout: OLD_SPACE_TIMEOUT,
-        ..SyncOptions::default()
-    };
-    Box::pin(exchange_records(repository, &options)).await
+    let timeout = repository.client.timeout();
+    repository.client.set_timeout(OLD_SPACE_TIMEOUT);
+    let (repository, failure) = Box::pin(exchange_records(repository, None)).await?;
+    repository.client.set_timeout(timeout);
+    Ok((repository, failure))
 }
 
 /// Transfers the files to the new space, and switches the working directory to it. [`finish_prune`] must follow.
@@ -419,7 +411,7 @@ pub(crate) async fn begin_prune(mut repository: Repository, plan: PrunePlan) -> 
         room::free_mirrors(&repository, repository.login().space()?, &plan.full_mirrors);
         // Reopening the old space writes the record that names its successor, which may not have fitted.
         let reopen = async |_: &Client| ();
-        (repository, ()) = repository.with_client(OLD_SPACE_TIMEOUT, reopen).await?;
+        (repository, ()) = repository.with_client(reopen).await?;
     }
     begin_switch(repository.login(), space, &index)
 }
@@ -427,32 +419,23 @@ pub(crate) async fn begin_prune(mut repository: Repository, plan: PrunePlan) -> 
 /// Updates the files, and uploads to every host what it lacks. Returns a failure if anything is still missing
 /// on a host or on this device.
 async fn complete_new_space(mut repository: Repository) -> Result<(Repository, Option<Error>)> {
-    let options = SyncOptions::default();
     let mut failure;
-    (repository, failure) = Box::pin(exchange_records(repository, &options)).await?;
+    (repository, failure) = Box::pin(exchange_records(repository, None)).await?;
     if !repository.index().is_pinned() {
         let head = repository.store.head().clone();
-        let missing = Fetcher::new(&mut repository).missing_contents(&head)?;
-        let downloaded =
-            Box::pin(Fetcher::new(&mut repository).download(missing, options.timeout)).await;
+        let missing = missing_contents(&mut repository, &head)?;
+        let downloaded = Hosts::of(&mut repository).download(missing).await;
         failure = failure.or(downloaded.err());
         Merger::new(&mut repository).merge()?;
         repository.checkout(None, LocalChanges::Keep)?;
     }
     if failure.is_none() {
         // This exchanges records with each host, and so also uploads the merges.
-        let mut uploads = Uploads::new(&mut repository);
-        let checked =
-            uploads.check_hosts(ExchangeOutcome::Nothing, &Repair::NoHost, options.timeout);
-        failure = Box::pin(checked).await.err();
+        let checked = check_hosts(&mut repository, ExchangeOutcome::Nothing, &Repair::NoHost);
+        failure = checked.await.err();
     }
     repository.flush_mirrors();
-    let supplied = Box::pin(supply_mirrors(
-        &mut repository,
-        &Repair::NoHost,
-        options.timeout,
-    ))
-    .await;
+    let supplied = supply_mirrors(&mut repository, &Repair::NoHost).await;
     failure = failure.or(supplied.err());
     repository.flush_mirrors();
     let has_host = repository.save_caches()?.has_host;
@@ -497,7 +480,7 @@ pub(crate) async fn finish_prune(login: &Login) -> Result<Repository> {
     }
     retire_earlier_spaces(&mut repository)?;
     let failure;
-    (repository, failure) = Box::pin(exchange_records(repository, &SyncOptions::default())).await?;
+    (repository, failure) = Box::pin(exchange_records(repository, None)).await?;
     if let Some(failure) = failure {
         return Err(failure.context(KEPT));
     }

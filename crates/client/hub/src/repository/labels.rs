@@ -4,7 +4,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, Result, bail, ensure};
-use clock::UnixTime;
 use hub_core::{Checkpoint, Frontier, Labels, ResolveError, Visibility, resolve_id};
 
 use super::dates::{parse_date, version_at};
@@ -117,10 +116,9 @@ pub(crate) fn set_ref(
     ensure!(name != HEAD, "`{HEAD}` cannot be the name of a ref");
     let context = || format!("cannot change the ref {name:?}");
     if let Some(name) = name.strip_prefix(PUBLISHED) {
-        let moved =
-            repository
-                .store
-                .publish_ref(&mut repository.replica, name, target, UnixTime::now());
+        let moved = repository
+            .store
+            .publish_ref(&mut repository.replica, name, target);
         return moved.map(drop).with_context(context);
     }
     let mut labels = all_labels(repository)?;
@@ -156,7 +154,7 @@ pub(crate) fn publish_label(
     };
     repository
         .store
-        .publish_checkpoint(&mut repository.replica, checkpoint, UnixTime::now())?;
+        .publish_checkpoint(&mut repository.replica, checkpoint)?;
     Ok(("checkpoint", version))
 }
 

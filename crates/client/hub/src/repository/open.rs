@@ -3,7 +3,6 @@
 use std::collections::HashSet;
 use std::io::Write;
 use std::sync::Arc;
-use std::time::Duration;
 
 use anyhow::{Context, Result};
 use client_cli::member::take_messages;
@@ -252,8 +251,8 @@ impl Repository {
         &mut self,
         blobs: impl IntoIterator<Item = BlobId>,
     ) -> Result<HashSet<BlobId>> {
-        let missing = self.store.missing_blobs(&mut self.replica, blobs)?;
-        Ok(missing.iter().map(|blob| blob.id).collect())
+        let missing = self.store.missing_ids(&mut self.replica, blobs)?;
+        Ok(missing.into_iter().collect())
     }
 
     pub(crate) fn ledger(&self) -> Ledger {
@@ -301,12 +300,10 @@ impl Repository {
     /// because the member opens the replica itself.
     pub(crate) async fn with_client<T>(
         mut self,
-        timeout: Duration,
         call: impl AsyncFnOnce(&Client) -> T,
     ) -> Result<(Repository, T)> {
         let space = self.login.space()?;
         drop(self.replica);
-        self.client.set_timeout(timeout);
         let result = call(&self.client).await;
         self.replica = self.client.manual().replica(space)?;
         self.store.refresh(&self.replica)?;

@@ -14,7 +14,7 @@ use units::plural;
 use crate::console::{path_word, short_id};
 use crate::repository::{Change, Repository};
 use crate::space::BatchWriter;
-use crate::sync::{Fetcher, SyncOptions};
+use crate::sync::{download_available, download_or_warn};
 use crate::worktree::{LocalChanges, Reason, split};
 use placement::Placement;
 use scope::{Scope, ancestors};
@@ -165,26 +165,8 @@ async fn commit(
     let Some((version, _)) = repository.commit(batch, draft.finish())? else {
         return Ok(Vec::new());
     };
-    Fetcher::new(repository)
-        .download_or_warn(&version, LocalChanges::Keep)
-        .await?;
+    download_or_warn(repository, &version, LocalChanges::Keep).await?;
     repository.show(version, before)
-}
-
-/// Downloads `blobs`, and returns those that this device still lacks. A failed download causes a warning.
-async fn download_available(
-    repository: &mut Repository,
-    blobs: Vec<BlobId>,
-) -> Result<HashSet<BlobId>> {
-    let timeout = SyncOptions::default().timeout;
-    if let Err(error) = Fetcher::new(repository)
-        .download(blobs.clone(), timeout)
-        .await
-    {
-        let console = repository.console();
-        console.warn(console.explain(error.context("cannot download some contents")));
-    }
-    repository.absent_blobs(blobs)
 }
 
 /// Writes the files in `scope` again whose deletion is not recorded, and returns their paths.
@@ -212,9 +194,7 @@ async fn undo_unrecorded_deletions(
     if !gone.is_empty() {
         repository.replace_index(index)?;
         let version = repository.target().version;
-        Fetcher::new(repository)
-            .download_or_warn(&version, LocalChanges::Keep)
-            .await?;
+        download_or_warn(repository, &version, LocalChanges::Keep).await?;
         repository.apply(&repository.target(), LocalChanges::Keep)?;
     }
     Ok(gone)

@@ -41,29 +41,18 @@ pub struct BorrowedPack {
 }
 
 impl BorrowedPack {
-    /// Downloads the rest of a pack. Returns `None` if the host lacks it.
+    /// Notes which chunks of `pack` this device has. Call this before the download.
     ///
     /// # Errors
-    /// [`SpaceError::Fetch`] if the connection or the disk fails, or no data arrives for `timeout`.
-    pub async fn fetch(
-        connection: &mut Connection,
-        replica: &mut Replica,
-        pack: FileRef,
-        timeout: Duration,
-        on_progress: impl FnMut(u64),
-    ) -> Result<Option<BorrowedPack>, SpaceError> {
-        let chunks = 0..pack.size.div_ceil(CHUNK_SIZE) as u32;
+    /// An error of the disk.
+    pub fn new(replica: &mut Replica, pack: FileRef) -> io::Result<BorrowedPack> {
         let mut own_chunks = Vec::new();
-        for chunk in chunks.clone() {
+        for chunk in 0..pack.size.div_ceil(CHUNK_SIZE) as u32 {
             if replica.sync_mut().files_mut().has_chunk(&pack.id, chunk)? {
                 own_chunks.push(chunk);
             }
         }
-        match fetch_chunks(connection, replica, pack, &chunks, timeout, on_progress).await {
-            Ok(()) => Ok(Some(BorrowedPack { pack, own_chunks })),
-            Err(FetchError::Transfer(TransferError::Missing | TransferError::Corrupt)) => Ok(None),
-            Err(error) => Err(error.into()),
-        }
+        Ok(BorrowedPack { pack, own_chunks })
     }
 
     /// Frees the disk space of the downloaded chunks. Call this only once a host has confirmed the pack,
@@ -143,12 +132,25 @@ impl Store {
         Ok(missing)
     }
 
+    /// Like [`missing_blobs`](Store::missing_blobs), but returns only the hashes.
+    ///
+    /// # Errors
+    /// [`SpaceError::Io`].
+    pub fn missing_ids(
+        &self,
+        replica: &mut Replica,
+        blobs: impl IntoIterator<Item = BlobId>,
+    ) -> Result<Vec<BlobId>, SpaceError> {
+        let missing = self.missing_blobs(replica, blobs)?;
+        Ok(missing.iter().map(|blob| blob.id).collect())
+    }
+
     /// Downloads blobs, and skips any blob that the host lacks. `on_progress` receives the completed and
     /// the total number of bytes.
     ///
     /// # Errors
     /// [`SpaceError::Fetch`] if the connection or the disk fails, or no data arrives for `timeout`. The
-    /// next call resumes the download.
+    /// next call resumes the download, also after this one was cancelled.
     pub async fn fetch_blobs(
         &self,
         connection: &mut Connection,
@@ -164,25 +166,9 @@ impl Store {
                 .iter()
                 .filter_map(|id| index.locations(id).nth(attempt));
             let ranges = self.missing_ranges(replica, locations.flatten())?;
-            let size = |chunks: &Range<u32>| chunks.len() as u64 * CHUNK_SIZE;
-            let mut done = 0;
-            let total = ranges.iter().map(|(_, chunks)| size(chunks)).sum();
-            for (pack, chunks) in ranges {
-                let report = |bytes| on_progress(done + bytes, total);
-                match fetch_chunks(connection, replica, pack, &chunks, timeout, report).await {
-                    // Skip the pack instead of failing the whole download. Another member can cause either
-                    // error, by not uploading the pack or by stating a wrong size.
-                    Err(FetchError::Transfer(TransferError::Missing | TransferError::Corrupt)) => {}
-                    result => result?,
-                }
-                done += size(&chunks);
-            }
+            fetch_ranges(connection, replica, &ranges, timeout, &mut on_progress).await?;
             blobs.retain(|id| index.locations(id).nth(attempt + 1).is_some());
-            blobs = self
-                .missing_blobs(replica, blobs)?
-                .iter()
-                .map(|blob| blob.id)
-                .collect::<Vec<_>>();
+            blobs = self.missing_ids(replica, blobs)?;
             if blobs.is_empty() {
                 break;
             }
@@ -224,29 +210,44 @@ impl Store {
     }
 }
 
-/// Fetches chunks of one pack. Times out only if no new chunk arrives during a whole period of `timeout`.
-async fn fetch_chunks(
+/// Downloads ranges of chunks, and skips any pack that the host lacks. `on_progress` receives the completed and
+/// the total number of bytes.
+///
+/// # Errors
+/// [`SpaceError::Fetch`] if the connection or the disk fails, or no new chunk arrives during a whole period of
+/// `timeout`.
+pub async fn fetch_ranges(
     connection: &mut Connection,
     replica: &mut Replica,
-    pack: FileRef,
-    chunks: &Range<u32>,
+    ranges: &[(FileRef, Range<u32>)],
     timeout: Duration,
-    mut on_progress: impl FnMut(u64),
-) -> Result<(), FetchError> {
+    mut on_progress: impl FnMut(u64, u64),
+) -> Result<(), SpaceError> {
     let node = connection.node();
-    let fetched = |replica: &Replica| replica.sync().chunks_fetched(&node, &pack.id) as u64;
-    loop {
-        let before = fetched(replica);
-        let report = |replica: &Replica| {
-            if replica.sync().is_fetching(&node, &pack.id) {
-                on_progress(pack.size.min(fetched(replica) * CHUNK_SIZE));
+    let size = |chunks: &Range<u32>| chunks.len() as u64 * CHUNK_SIZE;
+    let total = ranges.iter().map(|(_, chunks)| size(chunks)).sum();
+    let mut done = 0;
+    for (pack, chunks) in ranges {
+        let fetched = |replica: &Replica| replica.sync().chunks_fetched(&node, &pack.id) as u64;
+        loop {
+            let before = fetched(replica);
+            let report = |replica: &Replica| {
+                if replica.sync().is_fetching(&node, &pack.id) {
+                    on_progress(done + fetched(replica) * CHUNK_SIZE, total);
+                }
+            };
+            let fetch =
+                connection.fetch_file(replica, *pack, Some(chunks.clone()), timeout, report);
+            match fetch.await {
+                Err(FetchError::Connection(ConnectionError::TimedOut { .. }))
+                    if fetched(replica) > before => {}
+                // Skip the pack instead of failing the whole download. Another member can cause either
+                // error, by not uploading the pack or by stating a wrong size.
+                Err(FetchError::Transfer(TransferError::Missing | TransferError::Corrupt)) => break,
+                result => break result?,
             }
-        };
-        let fetch = connection.fetch_file(replica, pack, Some(chunks.clone()), timeout, report);
-        match fetch.await {
-            Err(FetchError::Connection(ConnectionError::TimedOut { .. }))
-                if fetched(replica) > before => {}
-            result => return result,
         }
+        done += size(chunks);
     }
+    Ok(())
 }

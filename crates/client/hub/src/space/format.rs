@@ -1,8 +1,8 @@
 //! The format of hub's records. A *batch* is a set of changes that is stored in one or more records. This
 //! module also has the checks that validate a batch without looking at other batches.
 //!
-//! A record's body is a base64url string: a format version, then a [`Record`] in postcard. The
-//! `data` of a batch's records, concatenated, is a [`Manifest`] in postcard.
+//! A record's body is a base64url string: a format version, then a value in postcard. For a batch, that value is
+//! a [`Record`]. The `data` of a batch's records, concatenated, is a [`Manifest`] in postcard.
 
 use std::collections::{HashMap, HashSet};
 use std::fmt;
@@ -10,11 +10,11 @@ use std::fmt;
 use hub_core::{
     BlobId, Checkpoint, Frontier, Kind, Op, OpId, Payload, RefMove, Rejection, ReplicaId,
 };
-use minca_client::OpenedBody;
 use minca_client::advanced::replica::Replica;
+use minca_client::{OpenedBody, Write};
 use minca_record::base64url;
 use minca_record::content_id::ContentId;
-use minca_record::json::Value;
+use minca_record::version::Version;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -111,27 +111,38 @@ impl Record {
         if !version.retain() {
             return Err(Defect::NotRetained);
         }
-        let body = match replica.space().open(&version) {
-            OpenedBody::Body(body) => body,
-            OpenedBody::Deleted => return Err(Defect::Malformed),
-            OpenedBody::Stub | OpenedBody::Unreadable => return Ok(None),
-        };
-        let bytes = body.as_str().and_then(|text| base64url::decode(text).ok());
-        let record: Record = match bytes.as_deref().and_then(<[u8]>::split_first) {
-            Some((&FORMAT_VERSION, bytes)) => decode(bytes)?,
-            Some(_) => return Err(Defect::UnknownFormat),
-            None => return Err(Defect::Malformed),
-        };
-        if record.inline.len() < INLINE_LIMIT {
-            Ok(Some(record))
-        } else {
-            Err(Defect::Malformed)
+        match open_body::<Record>(replica, &version)? {
+            Some(record) if record.inline.len() >= INLINE_LIMIT => Err(Defect::Malformed),
+            record => Ok(record),
         }
     }
+}
 
-    pub(super) fn to_body(&self) -> Result<Value, Defect> {
-        Ok(base64url::encode(&encode(&(FORMAT_VERSION, self))?).into())
+/// Decodes the body of one of hub's records. Returns `None` if it cannot be decrypted yet.
+pub(super) fn open_body<T: DeserializeOwned>(
+    replica: &Replica,
+    version: &Version,
+) -> Result<Option<T>, Defect> {
+    let body = match replica.space().open(version) {
+        OpenedBody::Body(body) => body,
+        OpenedBody::Deleted => return Err(Defect::Malformed),
+        OpenedBody::Stub | OpenedBody::Unreadable => return Ok(None),
+    };
+    let bytes = body.as_str().and_then(|text| base64url::decode(text).ok());
+    match bytes.as_deref().and_then(<[u8]>::split_first) {
+        Some((&FORMAT_VERSION, bytes)) => decode(bytes).map(Some),
+        Some(_) => Err(Defect::UnknownFormat),
+        None => Err(Defect::Malformed),
     }
+}
+
+/// Returns the write of a new record with the `retain` flag, whose body holds `value`.
+pub(super) fn retained_write(collection: &str, value: &impl Serialize) -> Result<Write, Defect> {
+    let body = base64url::encode(&encode(&(FORMAT_VERSION, value))?);
+    Ok(Write {
+        retain: true,
+        ..Write::new(collection, None, Some(body.into()))
+    })
 }
 
 pub(super) fn encode(value: &impl Serialize) -> Result<Vec<u8>, Defect> {

@@ -9,20 +9,16 @@ use std::collections::{BTreeMap, HashSet};
 
 use clock::UnixTime;
 use hub_core::{BlobId, NodeId, ReplicaId};
-use minca_client::Write;
 use minca_client::advanced::replica::Replica;
 use minca_client::advanced::sync::gatekeeper::author_account;
-use minca_record::base64url;
 use minca_record::did::Did;
-use minca_record::version::Version;
 use serde::{Deserialize, Serialize};
 
-use super::format::{decode, encode};
+use super::format::{encode, open_body, retained_write};
 use super::receive::is_standing;
 use super::{Batch, SealedBatch, SpaceError, Store};
 
 const COLLECTION: &str = "hub.ledger";
-const FORMAT_VERSION: u8 = 1;
 
 /// An entry takes at most 76 bytes, so this many fit into a record.
 const ENTRIES_PER_RECORD: usize = 5000;
@@ -80,18 +76,6 @@ struct LedgerRecord {
     entries: Vec<LedgerEntry>,
 }
 
-impl LedgerRecord {
-    /// Returns `None` if the record cannot be decrypted, is malformed or has an unknown format.
-    fn load(replica: &Replica, version: &Version) -> Option<LedgerRecord> {
-        let body = replica.space().open(version);
-        let bytes = base64url::decode(body.as_value()?.as_str()?).ok()?;
-        match bytes.split_first()? {
-            (&FORMAT_VERSION, encoded) => decode(encoded).ok(),
-            _ => None,
-        }
-    }
-}
-
 /// The entries of all complete transfers into one space. An editor can write false entries, but gains nothing
 /// that an edit would not allow: it cannot name a batch that it has not received.
 #[derive(Default)]
@@ -128,7 +112,7 @@ impl Store {
             if version.seq() == 0
                 && is_standing(replica, version.id().into())
                 && let Some(author) = author_account(&version)
-                && let Some(record) = LedgerRecord::load(replica, &version)
+                && let Ok(Some(record)) = open_body::<LedgerRecord>(replica, &version)
             {
                 let key = (author, record.transfer, record.batch);
                 transfers.entry(key).or_default().push(record);
@@ -172,12 +156,7 @@ impl Store {
                 batch: batch.as_ref().map(SealedBatch::replica_id),
                 entries: chunks.next().unwrap_or_default().to_vec(),
             };
-            let body = base64url::encode(&encode(&(FORMAT_VERSION, record))?);
-            let write = Write {
-                retain: true,
-                ..Write::new(COLLECTION, None, Some(body.into()))
-            };
-            replica.write(write, now)?;
+            replica.write(retained_write(COLLECTION, &record)?, now)?;
         }
         if let Some(batch) = batch {
             self.commit(replica, batch, now)?;

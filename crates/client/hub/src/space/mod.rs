@@ -35,20 +35,21 @@ use minca_client::advanced::replica::Replica;
 use serde::{Deserialize, Serialize};
 
 pub use error::{Defect, MissingInput, SpaceError, WaitingBatch, Warning};
-pub use fetch::{BorrowedPack, MissingBlob};
+pub use fetch::{BorrowedPack, MissingBlob, fetch_ranges};
 pub use format::{RecordId, checkpoint_author};
 pub use ledger::{Ledger, LedgerEntry, ShortId};
 pub use name::{folder_name, set_folder_name};
 pub use pack::BlobReader;
 pub use rescue::{RescuePlan, WithdrawalCause};
 pub use sizes::Sizes;
-pub(crate) use upload::open_if_equal;
+
 pub use write::{BatchWriter, SealedBatch};
 
 use format::Label;
 use pack::{BlobIndex, ChunkCache, PackFile};
 
 /// The decoded contents of a space. Every method call on one store must be given the same [`Replica`].
+#[derive(Default)]
 pub struct Store {
     snapshot_path: PathBuf,
     is_snapshot_ignored: bool,
@@ -197,16 +198,6 @@ pub fn check_writable(replica: &mut Replica) -> Result<(), SpaceError> {
         .drafter()
         .prepare(write, UnixTime::now())
         .map(drop)?)
-}
-
-/// The effect of a [`refresh`](Store::refresh) on the folder's latest version (*head*).
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct HeadChanges {
-    /// Whether the folder's latest version has changed.
-    pub head_changed: bool,
-    /// Whether the folder's latest version has lost operations that it had before. The
-    /// [warnings](Store::warnings) give the reason.
-    pub head_shrank: bool,
 }
 
 impl Store {

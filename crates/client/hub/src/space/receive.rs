@@ -20,9 +20,7 @@ use super::format::{
     provisional_id,
 };
 use super::pack::{BlobIndex, Pack};
-use super::{
-    Batch, Defect, HeadChanges, MissingInput, RecordId, SpaceError, Store, WaitingBatch, Warning,
-};
+use super::{Batch, Defect, MissingInput, RecordId, SpaceError, Store, WaitingBatch, Warning};
 
 /// The rough cost of decoding one record, where replaying one file operation costs 1. The value only
 /// affects how soon the cache of the decoded history is saved.
@@ -48,7 +46,7 @@ impl Store {
     /// # Errors
     /// [`SpaceError::InvalidBatch`] if the history rejects a file operation that has passed validation. An
     /// invalid record causes a warning and not an error. After [`SpaceError::Database`], open the store again.
-    pub fn refresh(&mut self, replica: &Replica) -> Result<HeadChanges, SpaceError> {
+    pub fn refresh(&mut self, replica: &Replica) -> Result<(), SpaceError> {
         self.recheck_verdicts(replica);
         let mut blocked = BlockedBatches::new();
         self.decode_new_records(replica, &mut blocked);
@@ -59,9 +57,9 @@ impl Store {
         let applied = applied.inspect_err(|_| self.unsaved_work = 0)?.into_inner();
         // Update the folder's latest version even after an error, so that it matches the batches that were
         // applied before the error.
-        let changes = self.update_head();
+        self.update_head();
         self.update_reports(replica, &blocked);
-        applied.map(|()| changes)
+        applied
     }
 
     fn decode_new_records(&mut self, replica: &Replica, blocked: &mut BlockedBatches) {
@@ -255,7 +253,8 @@ impl Store {
             return Ok(());
         };
         let PendingBatch { manifest, ops, .. } = candidate;
-        let packs = packs_of(id, &manifest);
+        let files = manifest.packs.iter().copied().map(Pack::File);
+        let packs = files.chain([Pack::Inline(id)]).collect();
         let version = replica.store().get(&id.version());
         let blocks = manifest.blobs.iter().map(|(_, blocks)| blocks.len() as u64);
         self.add_unsaved_work(blocks.sum());
@@ -287,7 +286,7 @@ impl Store {
         Ok(())
     }
 
-    fn update_head(&mut self) -> HeadChanges {
+    fn update_head(&mut self) {
         let batches = &mut self.state.batches;
         let standing = batches.values().filter(|batch| batch.is_standing);
         let in_head = closure(standing.map(Batch::id).collect(), |id| {
@@ -295,14 +294,12 @@ impl Store {
         });
         let mut last_ops = Vec::new();
         let mut bases = HashSet::<OpId>::new();
-        let mut replicas = HashSet::new();
         self.labels = Labels::default();
         for batch in batches.values_mut() {
             batch.is_in_head = in_head.contains(&batch.id);
             if !batch.is_in_head {
                 continue;
             }
-            replicas.insert(batch.replica);
             last_ops.extend(batch.last_op);
             bases.extend(batch.base.iter());
             match batch.label.clone() {
@@ -320,12 +317,7 @@ impl Store {
         // on that operation. Checking the batches' bases is enough, because only a batch's first operation
         // can depend on another batch.
         last_ops.retain(|op| !bases.contains(op));
-        let previous = std::mem::replace(&mut self.head, last_ops.into());
-        let is_kept = |op: &OpId| replicas.contains(&op.replica);
-        HeadChanges {
-            head_changed: previous != self.head,
-            head_shrank: !previous.iter().all(is_kept),
-        }
+        self.head = last_ops.into();
     }
 
     fn update_reports(&mut self, replica: &Replica, blocked: &BlockedBatches) {
@@ -403,11 +395,9 @@ fn assemble(
         chunks.push(part.data);
         attached.extend(file_refs(&version));
     }
-    let mut data = Vec::new();
-    chunks
-        .into_iter()
-        .rev()
-        .for_each(|chunk| data.extend(chunk));
+    chunks.reverse();
+    let data = chunks.concat();
+    drop(chunks);
     let mut manifest: Manifest = decode(&data)?;
     let provisional = provisional_id(last.author().as_str().unwrap_or_default(), &record.salt);
     let replica_id = derive_replica_id(provisional, &data, &record.inline);
@@ -441,12 +431,6 @@ fn closure<'a>(
         }
     }
     reached
-}
-
-/// Returns the packs that a manifest's blocks refer to.
-fn packs_of(id: RecordId, manifest: &Manifest) -> Vec<Pack> {
-    let files = manifest.packs.iter().copied().map(Pack::File);
-    files.chain([Pack::Inline(id)]).collect()
 }
 
 fn author(replica: &Replica, id: RecordId) -> String {

@@ -4,7 +4,6 @@
 
 use std::collections::HashSet;
 
-use clock::UnixTime;
 use hub_core::Frontier;
 use minca_client::advanced::replica::Replica;
 use minca_client::error::WriteError;
@@ -102,7 +101,6 @@ impl Store {
         &mut self,
         replica: &mut Replica,
         plan: &RescuePlan,
-        now: UnixTime,
     ) -> Result<Vec<Version>, SpaceError> {
         if plan.batches.is_empty() {
             return Ok(Vec::new());
@@ -112,8 +110,8 @@ impl Store {
             ..Manifest::default()
         };
         let batch = self.begin(replica, &Frontier::default())?;
-        let mut versions = self.write_batch(replica, batch, manifest, now)?;
-        versions.extend(self.adopt(replica, now)?);
+        let mut versions = self.write_batch(replica, batch, manifest)?;
+        versions.extend(self.adopt(replica)?);
         Ok(versions)
     }
 
@@ -124,11 +122,7 @@ impl Store {
     ///
     /// # Errors
     /// [`SpaceError::Write`].
-    pub fn adopt(
-        &mut self,
-        replica: &mut Replica,
-        now: UnixTime,
-    ) -> Result<Vec<Version>, SpaceError> {
+    pub fn adopt(&mut self, replica: &mut Replica) -> Result<Vec<Version>, SpaceError> {
         let packs = |filter: fn(&Batch) -> bool| {
             let batches = self.state.batches.values();
             let batches = batches.filter(move |batch| filter(batch));
@@ -146,7 +140,7 @@ impl Store {
             return Ok(Vec::new());
         }
         let batch = self.begin(replica, &Frontier::default())?;
-        match self.write_batch(replica, batch, manifest, now) {
+        match self.write_batch(replica, batch, manifest) {
             Err(SpaceError::ReadOnly | SpaceError::Write(WriteError::Withdrawn)) => Ok(Vec::new()),
             result => result,
         }

@@ -1,13 +1,11 @@
 //! Opens a [`Store`] from its *snapshot*, a cache file with the decoded history. The snapshot avoids
 //! decoding every record again (hub A.2.3).
 
-use std::collections::{BTreeMap, HashSet};
 use std::path::PathBuf;
 
-use hub_core::{Frontier, History, Labels, Op, OpId};
+use hub_core::{History, Op, OpId};
 use minca_client::advanced::replica::Replica;
 
-use super::write::Limits;
 use super::{SpaceError, State, Store};
 use crate::fs::{StateError, read_state, write_state};
 
@@ -46,16 +44,10 @@ impl Store {
             is_snapshot_ignored,
             // A snapshot that was ignored is replaced at the first opportunity.
             unsaved_work: if is_snapshot_ignored { u64::MAX } else { 0 },
-            limits: Limits::DEFAULT,
             retained: retained.iter().map(|op| op.replica).collect(),
             state,
             history,
-            pending: BTreeMap::new(),
-            unknown: HashSet::new(),
-            head: Frontier::default(),
-            labels: Labels::default(),
-            warnings: Vec::new(),
-            waiting: Vec::new(),
+            ..Store::default()
         };
         store.refresh(replica)?;
         if store.has_unneeded_batches(replica) {

@@ -29,6 +29,14 @@ const SMALL: Limits = Limits {
     record_size: 1024,
 };
 
+/// The effect of a refresh on the folder's latest version.
+#[derive(Debug, Default, PartialEq)]
+struct HeadChanges {
+    head_changed: bool,
+    /// Whether that version has lost operations.
+    head_shrank: bool,
+}
+
 fn now() -> UnixTime {
     UnixTime::now()
 }
@@ -135,7 +143,14 @@ impl Peer {
     }
 
     fn refresh(&mut self) -> HeadChanges {
-        self.store.refresh(&self.replica).unwrap()
+        let previous = self.store.head().clone();
+        self.store.refresh(&self.replica).unwrap();
+        let is_kept =
+            |op: &hub_core::OpId| self.store.batch(op.replica).is_some_and(Batch::is_in_head);
+        HeadChanges {
+            head_changed: previous != *self.store.head(),
+            head_shrank: !previous.iter().all(is_kept),
+        }
     }
 
     fn save(&mut self) {
@@ -338,7 +353,7 @@ fn a_batch_beyond_every_limit_applies_only_when_complete() {
 #[test]
 fn records_of_the_default_size_fit_in_a_version() {
     let [mut a, mut b] = Peer::group();
-    let name = "n".repeat(2 * Limits::DEFAULT.record_size - 4000);
+    let name = "n".repeat(2 * Limits::default().record_size - 4000);
     let small = noise(1, 2000);
     let large = noise(2, 300_000).repeat(4);
     assert_eq!(a.record(&[(&name, &small)]).len(), 2);
@@ -399,7 +414,7 @@ fn the_state_does_not_depend_on_the_order_of_arrival() {
     versions.extend(b.record(&[(&"b".repeat(1500), b"b")]));
     versions.extend(a.record(&[("c", b"c")]));
     let head = b.store.head().clone();
-    let published = b.store.publish_ref(&mut b.replica, "r", Some(&head), now());
+    let published = b.store.publish_ref(&mut b.replica, "r", Some(&head));
     versions.extend(published.unwrap());
     // Reusing a salt displaces no batch, and repeating a batch adds no ops.
     let twins = ["x", "y", "y"].map(|name| b.forge(1, &mkdir(name), b""));
@@ -449,7 +464,7 @@ fn removal_shrinks_head_except_for_dependencies_whose_packs_are_adopted() {
     removed.record(&[("unused", b"u")]);
     editor.pull(&mut removed);
     assert_eq!(editor.names(), ["dependent", "unused", "used"]);
-    assert_eq!(editor.store.adopt(&mut editor.replica, now()).unwrap(), []);
+    assert_eq!(editor.store.adopt(&mut editor.replica).unwrap(), []);
 
     founder.write(access::remove(&removed.account(), Object::new()));
     assert!(editor.pull(&mut founder).head_shrank);
@@ -462,7 +477,7 @@ fn removal_shrinks_head_except_for_dependencies_whose_packs_are_adopted() {
 
     founder.pull(&mut editor);
     assert_eq!(founder.missing_blobs(), 1);
-    let mut adopt = || editor.store.adopt(&mut editor.replica, now()).unwrap();
+    let mut adopt = || editor.store.adopt(&mut editor.replica).unwrap();
     assert_eq!((adopt().len(), adopt().len()), (1, 0));
     founder.pull(&mut editor);
     editor.reopen();
@@ -474,12 +489,7 @@ fn removal_shrinks_head_except_for_dependencies_whose_packs_are_adopted() {
         plan.batches[..],
         [(_, 2, WithdrawalCause::Removal)]
     ));
-    assert!(
-        removed
-            .store
-            .rescue(&mut removed.replica, &plan, now())
-            .is_err()
-    );
+    assert!(removed.store.rescue(&mut removed.replica, &plan).is_err());
 }
 
 #[test]
@@ -562,16 +572,16 @@ fn a_published_label_keeps_its_withdrawn_target_in_head() {
         let Peer { store, replica, .. } = &mut editor;
         let target = store.head().clone();
         let published = if is_ref {
-            store.publish_ref(replica, "release", Some(&target), now())
+            store.publish_ref(replica, "release", Some(&target))
         } else {
-            store.publish_checkpoint(replica, &checkpoint(&target), now())
+            store.publish_checkpoint(replica, &checkpoint(&target))
         };
         published.unwrap();
         founder.write(access::remove(&removed.account(), Object::new()));
         editor.pull(&mut founder);
         editor.reopen();
         assert_eq!(*editor.store.head(), target);
-        let adopted = editor.store.adopt(&mut editor.replica, now()).unwrap();
+        let adopted = editor.store.adopt(&mut editor.replica).unwrap();
         assert_eq!(file_count(&adopted), 1);
     }
 }
@@ -691,10 +701,7 @@ fn a_copied_device_rescues_both_branches_and_their_labels() {
     copy.record(&[("copy", &noise(2, 40_000))]);
     let mut label = checkpoint(copy.store.head());
     label.author = checkpoint_author(&founder.account());
-    (copy
-        .store
-        .publish_checkpoint(&mut copy.replica, &label, now()))
-    .unwrap();
+    (copy.store.publish_checkpoint(&mut copy.replica, &label)).unwrap();
     founder.pull_versions(&original);
     founder.pull_versions(&copy);
     founder.replica.maintain(now()).unwrap();
@@ -712,7 +719,7 @@ fn a_copied_device_rescues_both_branches_and_their_labels() {
         peer.replica.rotate_device_key().unwrap();
         let plan = plan.unasked(&mut peer.replica);
         assert_eq!(plan.batches.len(), 3);
-        peer.store.rescue(&mut peer.replica, &plan, now()).unwrap();
+        peer.store.rescue(&mut peer.replica, &plan).unwrap();
         let plan = peer.store.rescue_plan(&peer.replica);
         assert!(plan.batches.is_empty() && !plan.needs_new_key);
     }
@@ -744,7 +751,7 @@ fn a_revoked_device_is_rescued_only_on_request() {
     );
     assert_eq!(plan.clone().unasked(&mut lost.replica).batches, []);
     lost.replica.rotate_device_key().unwrap();
-    lost.store.rescue(&mut lost.replica, &plan, now()).unwrap();
+    lost.store.rescue(&mut lost.replica, &plan).unwrap();
     kept.pull(&mut lost);
     assert_eq!(kept.names(), ["after", "before"]);
 }
@@ -753,7 +760,7 @@ fn a_revoked_device_is_rescued_only_on_request() {
 fn a_ref_survives_the_withdrawal_of_a_move_that_it_supersedes() {
     let [mut founder, mut removed] = Peer::group();
     let publish = |peer: &mut Peer, target: &Frontier| {
-        (peer.store).publish_ref(&mut peer.replica, "main", Some(target), now())
+        (peer.store).publish_ref(&mut peer.replica, "main", Some(target))
     };
     publish(&mut removed, &Frontier::default()).unwrap();
     founder.pull(&mut removed);

@@ -11,19 +11,15 @@ use clock::UnixTime;
 use hub_core::{BlobId, NodeId, Op, OpId, Payload, ReplicaId};
 use minca_client::advanced::replica::Replica;
 use minca_client::error::WriteError;
-use minca_client::{OpenedBody, Write};
-use minca_record::base64url;
 use minca_record::version::Version;
 use serde::{Deserialize, Serialize};
 
-use super::format::{decode, encode};
+use super::format::{open_body, retained_write};
 use super::receive::is_standing;
-use super::{Batch, Defect, SpaceError, Store};
+use super::{Batch, SpaceError, Store};
 use crate::file_time::FileTime;
 
 pub(super) const COLLECTION: &str = "hub.times";
-
-const FORMAT_VERSION: u8 = 1;
 
 /// The maximum size of an encoded [`OpTime`] in bytes: two variable-length integers.
 const MAX_ENTRY_SIZE: usize = 20;
@@ -38,28 +34,6 @@ pub(super) struct TimesRecord {
     /// The batch's replica id.
     pub(super) batch: ReplicaId,
     pub(super) times: Vec<OpTime>,
-}
-
-impl TimesRecord {
-    /// Returns `None` if the record cannot be decrypted, is malformed or has an unknown format.
-    fn load(replica: &Replica, version: &Version) -> Option<TimesRecord> {
-        let OpenedBody::Body(body) = replica.space().open(version) else {
-            return None;
-        };
-        let bytes = base64url::decode(body.as_str()?).ok()?;
-        match bytes.split_first()? {
-            (&FORMAT_VERSION, encoded) => decode(encoded).ok(),
-            _ => None,
-        }
-    }
-
-    pub(super) fn to_write(&self) -> Result<Write, Defect> {
-        let body = base64url::encode(&encode(&(FORMAT_VERSION, self))?);
-        Ok(Write {
-            retain: true,
-            ..Write::new(COLLECTION, None, Some(body.into()))
-        })
-    }
 }
 
 /// Assigns each file's time to the last operation in `ops` that gives the file a content. Drops the times of
@@ -97,7 +71,7 @@ impl Store {
                 batch,
                 times: chunk.to_vec(),
             };
-            match replica.write(record.to_write()?, now) {
+            match replica.write(retained_write(COLLECTION, &record)?, now) {
                 Ok(version) => versions.push(version),
                 Err(error @ WriteError::Database(_)) => return Err(error.into()),
                 Err(_) => break,
@@ -178,7 +152,7 @@ fn records_of(replica: &Replica, batches: &HashMap<ReplicaId, &Batch>) -> Vec<Ti
         let origin = (version.author().clone(), version.item().0);
         if version.seq() == 0
             && origins.contains(&origin)
-            && let Some(record) = TimesRecord::load(replica, &version)
+            && let Ok(Some(record)) = open_body::<TimesRecord>(replica, &version)
             && let Some(batch) = batches.get(&record.batch)
             && origin_of(batch) == Some(origin)
             // A withdrawn batch can stay in the folder, for example after a rescue. Its times were

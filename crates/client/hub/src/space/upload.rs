@@ -2,20 +2,17 @@
 //! contents).
 
 use std::collections::{BTreeMap, HashMap, HashSet};
-use std::fs::File;
-use std::io::{self, Read, Seek};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
-use clock::UnixTime;
 use hub_core::{BlobId, Frontier};
 use minca_client::advanced::replica::Replica;
 use minca_record::files::{FileId, FileRef};
 use minca_record::version::Version;
-use sha2::{Digest, Sha256};
 
 use super::format::Manifest;
 use super::pack::{Block, PackFile};
 use super::{SpaceError, Store};
+use crate::worktree::open_if_equal;
 
 impl Store {
     /// Returns the packs that this device has attached and must upload, because no host has confirmed them.
@@ -57,6 +54,18 @@ impl Store {
             }
         }
         packs.into_values().collect()
+    }
+
+    /// Returns the packs in `missing` that a host needs in order to serve the file contents `blobs`. A
+    /// content needs none of them if it also has a complete copy in other packs.
+    pub fn packs_to_supply(
+        &self,
+        blobs: &HashSet<BlobId>,
+        missing: &HashSet<FileId>,
+    ) -> Vec<FileRef> {
+        let mut packs = self.packs_of(blobs.iter().filter(|blob| self.depends_on(blob, missing)));
+        packs.retain(|pack| missing.contains(&pack.id));
+        packs
     }
 
     /// Returns each `refused` pack in which the file contents `blobs` take up some space, but less than
@@ -121,7 +130,7 @@ impl Store {
         if manifest.blobs.is_empty() {
             return Ok(Vec::new());
         }
-        self.write_batch(replica, batch, manifest, UnixTime::now())
+        self.write_batch(replica, batch, manifest)
     }
 
     fn blocks_in(&self, blob: &BlobId, packs: &HashSet<FileId>) -> Vec<(PackFile, &Block)> {
@@ -136,24 +145,4 @@ impl Store {
         });
         locations.min_by_key(Vec::len).unwrap_or_default()
     }
-}
-
-/// Opens the regular file at `path`, and returns it with its size in bytes if its content has the hash
-/// `blob`. The caller uploads the file, so without the hash check it could publish an edit that the user
-/// has not recorded.
-pub(crate) fn open_if_equal(path: &Path, blob: &BlobId) -> Option<(File, u64)> {
-    let metadata = path.symlink_metadata().ok()?;
-    let mut file = metadata.is_file().then(|| File::open(path))?.ok()?;
-    let mut hasher = Sha256::new();
-    let mut buffer = vec![0; 64 << 10];
-    loop {
-        match file.read(&mut buffer) {
-            Ok(0) => break,
-            Ok(length) => hasher.update(&buffer[..length]),
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            Err(_) => return None,
-        }
-    }
-    file.rewind().ok()?;
-    (BlobId::from_bytes(hasher.finalize().into()) == *blob).then_some((file, metadata.len()))
 }

@@ -15,7 +15,7 @@ use minca_record::files::MAX_FILES;
 use minca_record::version::Version;
 
 use super::format::{
-    COLLECTION, Label, Manifest, Record, derive_replica_id, encode, provisional_id,
+    COLLECTION, Label, Manifest, Record, derive_replica_id, encode, provisional_id, retained_write,
 };
 use super::pack::{ChunkCache, PackFile};
 use super::packer::Packer;
@@ -32,11 +32,13 @@ pub(super) struct Limits {
     pub(super) record_size: usize,
 }
 
-impl Limits {
-    pub(super) const DEFAULT: Limits = Limits {
-        pack_size: 16 << 20,
-        record_size: 512 << 10,
-    };
+impl Default for Limits {
+    fn default() -> Limits {
+        Limits {
+            pack_size: 16 << 20,
+            record_size: 512 << 10,
+        }
+    }
 }
 
 /// A batch that is being written. It has no effect until it is [committed](Store::commit).
@@ -205,7 +207,6 @@ impl Store {
         &mut self,
         replica: &mut Replica,
         checkpoint: &Checkpoint,
-        now: UnixTime,
     ) -> Result<Vec<Version>, SpaceError> {
         let mut labels = self.labels.clone();
         if !labels.publish_checkpoint(&self.history, checkpoint)? {
@@ -217,7 +218,7 @@ impl Store {
             ..Manifest::default()
         };
         let batch = self.begin(replica, &Frontier::default())?;
-        self.write_batch(replica, batch, manifest, now)
+        self.write_batch(replica, batch, manifest)
     }
 
     /// Creates, fast-forwards or (without a target) deletes a published ref. Returns the records.
@@ -229,7 +230,6 @@ impl Store {
         replica: &mut Replica,
         name: &str,
         target: Option<&Frontier>,
-        now: UnixTime,
     ) -> Result<Vec<Version>, SpaceError> {
         let batch = self.begin(replica, &Frontier::default())?;
         let mut labels = self.labels.clone();
@@ -245,7 +245,7 @@ impl Store {
             label: Some(Label::Move(record)),
             ..Manifest::default()
         };
-        self.write_batch(replica, batch, manifest, now)
+        self.write_batch(replica, batch, manifest)
     }
 
     /// Returns, for each id, the last record of the batch that contains it. An id refers to a file
@@ -261,10 +261,9 @@ impl Store {
         replica: &mut Replica,
         batch: BatchWriter,
         manifest: Manifest,
-        now: UnixTime,
     ) -> Result<Vec<Version>, SpaceError> {
         let batch = self.seal_manifest(replica, batch, manifest)?;
-        self.commit(replica, batch, now)
+        self.commit(replica, batch, UnixTime::now())
     }
 
     /// Writes a batch durably as the fewest records that fit, applies it and returns the records. They
@@ -315,7 +314,6 @@ pub(super) fn to_write(record: &Record, packs: &[PackFile]) -> Result<Write, Def
     let files = packs.iter().map(|pack| files_entry(&pack.reference()));
     Ok(Write {
         files: files.collect(),
-        retain: true,
-        ..Write::new(COLLECTION, None, Some(record.to_body()?))
+        ..retained_write(COLLECTION, record)?
     })
 }

@@ -5,12 +5,12 @@ use std::collections::HashSet;
 use anyhow::{Error, Result, anyhow};
 use client_cli::member::take_messages;
 use minca_client::advanced::Admission;
-use minca_client::{Client, ClientError, SyncOutcome};
+use minca_client::{Client, ClientError, HostInfo, SyncOutcome};
 use minca_record::files::FileId;
 
 use super::hosts::with_upload_progress;
 use super::mirrors::maintain_through_mirrors;
-use super::options::SyncOptions;
+
 use crate::repository::Repository;
 
 /// Returns whether an exchange that ended with `error` was denied access to the space.
@@ -24,20 +24,20 @@ pub(crate) fn admission(error: Option<&ClientError>) -> Admission {
 
 /// Syncs the account and the space's records, and waits until the hosts have all packs (bundles of file
 /// contents) except `unawaited`. A failure to sync with a host is returned as the second value of the
-/// tuple, so that the caller keeps the repository and can continue offline.
+/// tuple, so that the caller keeps the repository and can continue offline. The account first subscribes to
+/// `new_host`.
 pub(crate) async fn exchange(
     repository: Repository,
-    options: &SyncOptions,
+    new_host: Option<&HostInfo>,
     unawaited: HashSet<FileId>,
 ) -> Result<(Repository, Option<Error>)> {
     let space = repository.login().space()?;
     repository.client.manual().manage_files(unawaited);
-    let exchange = async |client: &Client| match &options.host {
-        Some(host) => Box::pin(client.hosts().subscribe(host)).await,
-        None => Box::pin(client.manual().sync(space, &[])).await,
+    let call = async |client: &Client| match new_host {
+        Some(host) => with_upload_progress(client, Box::pin(client.hosts().subscribe(host))).await,
+        None => with_upload_progress(client, Box::pin(client.manual().sync(space, &[]))).await,
     };
-    let call = async |client: &Client| with_upload_progress(client, exchange).await;
-    let (mut repository, outcomes) = repository.with_client(options.timeout, call).await?;
+    let (mut repository, outcomes) = repository.with_client(call).await?;
     let host_error = |outcome: SyncOutcome| match outcome.result {
         Err(ClientError::NoHost) => None,
         result => result.err().filter(|_| outcome.space == space),
@@ -56,7 +56,10 @@ pub(crate) async fn exchange(
     {
         repository.console().notify(&notice.to_string());
     }
-    Box::pin(look_for_successor(&mut repository, error.as_ref())).await?;
+    let succession = repository.client.manual().succession();
+    let successor = succession.find_successor(&repository.replica, admission(error.as_ref()));
+    let is_found = Box::pin(successor).await?.is_some();
+    repository.standing.note_search(is_found, error.as_ref());
     let is_incomplete = repository.client.has_failure_notice();
     error.take_if(|error| is_incomplete && is_refusal(error));
     // Skip the messages that only repeat the returned error. They arise because an unreachable host
@@ -75,34 +78,15 @@ pub(crate) async fn exchange(
 /// host has confirmed yet.
 pub(crate) async fn exchange_records(
     repository: Repository,
-    options: &SyncOptions,
+    new_host: Option<&HostInfo>,
 ) -> Result<(Repository, Option<Error>)> {
     let unawaited = repository.store.unsent_packs(&repository.replica);
-    Box::pin(exchange(repository, options, unawaited)).await
-}
-
-/// Looks for the folder's new space after an exchange with the hosts, which ended with `error`.
-pub(super) async fn look_for_successor(
-    repository: &mut Repository,
-    error: Option<&ClientError>,
-) -> Result<()> {
-    let found = repository
-        .client
-        .manual()
-        .succession()
-        .find_successor(&repository.replica, admission(error));
-    let is_found = Box::pin(found).await?.is_some();
-    repository.standing.note_search(is_found, error);
-    Ok(())
+    Box::pin(exchange(repository, new_host, unawaited)).await
 }
 
 /// Returns whether the space has a host that an invite from this device can name. A host that this
 /// device knows only from someone else's invite does not count.
 pub(crate) fn has_own_host(repository: &Repository) -> Result<bool> {
-    Ok(!repository
-        .client
-        .folder()
-        .space(repository.replica.space().id())?
-        .nodes
-        .is_empty())
+    let space = repository.replica.space().id();
+    Ok(!repository.client.folder().space(space)?.nodes.is_empty())
 }

@@ -1,8 +1,7 @@
 //! Hands over a folder before the account leaves a host: reports the contents that only that host has, and
 //! copies them to the other hosts.
 
-use std::collections::{HashMap, HashSet};
-use std::time::Duration;
+use std::collections::HashSet;
 
 use anyhow::{Context, Result};
 use hub_core::{BlobId, Tree};
@@ -12,9 +11,8 @@ use minca_client::advanced::is_guest_at;
 use minca_record::files::{FileId, FileRef};
 use units::{describe_size, plural};
 
-use super::hosts::{HostUploader, ids};
-use super::options::Repair;
-use super::uploads::{ExchangeOutcome, Uploads, host_uploader_with_files};
+use super::hosts::{Hosts, WorkingFiles, ids, working_files};
+use super::uploads::{ExchangeOutcome, Repair, check_hosts};
 use crate::console::{Console, address};
 use crate::repository::{Repository, UnsentFile, contents_of, files_where, list_files};
 use crate::space::{Store, folder_name};
@@ -50,57 +48,53 @@ impl ExclusiveContents {
     }
 }
 
-/// Like [`HostUploader::hand_over`], but can also read contents from the files in the working directory.
+/// Like [`Hosts::hand_over`], but can also read contents from the files in the working directory.
 pub(crate) async fn hand_over_directory(
     repository: &mut Repository,
     leaving: &str,
     handover: Handover,
-    timeout: Duration,
 ) -> Result<Option<String>> {
     let console = repository.console().clone();
-    let mut hosts = host_uploader_with_files(repository, timeout);
-    let remainder = Box::pin(hosts.hand_over(leaving, handover, &console)).await?;
+    let files = working_files(repository);
+    let mut hosts = Hosts::of(repository);
+    let remainder = hosts.hand_over(leaving, handover, &files, &console).await?;
     // Refresh the list of missing packs for `hub status`. This asks every host, so it fails if the host
     // that is being left is gone. Ignore a failure, because the copy to the other hosts has already
     // finished.
-    let mut uploads = Uploads::new(repository);
-    let checked = uploads.check_hosts(ExchangeOutcome::Nothing, &Repair::NoHost, timeout);
-    Box::pin(checked).await.ok();
+    check_hosts(repository, ExchangeOutcome::Nothing, &Repair::NoHost)
+        .await
+        .ok();
     repository.save_caches()?;
     repository.replica.sync_mirrors()?;
     Ok(remainder)
 }
 
-/// Like [`HostUploader::hand_over`], for a folder whose working directory is unknown.
+/// Like [`Hosts::hand_over`], for a folder whose working directory is unknown.
 pub(crate) async fn hand_over_space(
     client: &Client,
     entry: &SpaceEntry,
     leaving: &str,
     handover: Handover,
-    timeout: Duration,
+
     console: &Console,
 ) -> Result<Option<String>> {
     let mut replica = client.manual().replica(entry.space.id())?;
     let mut store = Store::without_snapshot(&replica)?;
-    let mut hosts = HostUploader {
-        client,
-        replica: &mut replica,
-        store: &mut store,
-        working_files: HashMap::new(),
-        timeout,
-    };
-    let remainder = Box::pin(hosts.hand_over(leaving, handover, console)).await?;
+    let files = WorkingFiles::new();
+    let mut hosts = Hosts::new(client, &mut replica, &mut store);
+    let remainder = hosts.hand_over(leaving, handover, &files, console).await?;
     replica.sync_mirrors()?;
     Ok(remainder)
 }
 
-impl HostUploader<'_> {
+impl Hosts<'_> {
     /// Prints what only the host `leaving` has, and copies it to the other hosts. Returns a sentence about the
     /// contents that still exist only there, if there are any.
     async fn hand_over(
         &mut self,
         leaving: &str,
         handover: Handover,
+        files: &WorkingFiles,
         console: &Console,
     ) -> Result<Option<String>> {
         let entry = self.client.folder().space(self.replica.space().id())?;
@@ -110,7 +104,7 @@ impl HostUploader<'_> {
         let name = folder_name(self.replica).unwrap_or_else(|| entry.space.id().to_string());
         let tree = self.store.history().tree(self.store.head())?;
         let blobs = contents_of(&tree);
-        let mut exclusive = Box::pin(self.exclusive(leaving, &tree)).await?;
+        let mut exclusive = self.exclusive(leaving, &tree, files).await?;
         if exclusive.reached.is_empty() {
             console.notify(&format!("No other host stores the folder {name:?}."));
         } else if exclusive.packs.is_empty() {
@@ -125,11 +119,11 @@ impl HostUploader<'_> {
         // Give the other hosts the current files that they lack. This includes files that the old host has
         // lost but this device still has.
         for node in &exclusive.reached {
-            Box::pin(self.repair(node, &blobs)).await?;
+            self.repair(node, &blobs, files).await?;
         }
         let packs = self.store.packs_of(&blobs);
         for node in &exclusive.reached {
-            Box::pin(self.resend(node, &blobs, &packs, &HashSet::new())).await?;
+            self.resend(node, &blobs, &packs, &HashSet::new()).await?;
         }
         if let Some(node) = exclusive.reached.first().cloned()
             && !exclusive.packs.is_empty()
@@ -137,16 +131,21 @@ impl HostUploader<'_> {
             if handover == Handover::WithHistory {
                 let missing = self.missing(&node, &exclusive.packs).await?;
                 exclusive.packs.retain(|pack| missing.contains(&pack.id));
-                Box::pin(self.copy(&node, &exclusive.packs)).await?;
+                self.copy(&node, &exclusive.packs).await?;
             }
-            exclusive = Box::pin(self.exclusive(leaving, &tree)).await?;
+            exclusive = self.exclusive(leaving, &tree, files).await?;
         }
         Ok((!exclusive.packs.is_empty()).then(|| exclusive.describe(leaving, &name)))
     }
 
     /// Finds the file contents that the host `leaving` has and no other host has. If the space has no other
     /// host, finds the contents that `leaving` has and this device lacks.
-    async fn exclusive(&mut self, leaving: &str, tree: &Tree) -> Result<ExclusiveContents> {
+    async fn exclusive(
+        &mut self,
+        leaving: &str,
+        tree: &Tree,
+        working_files: &WorkingFiles,
+    ) -> Result<ExclusiveContents> {
         let mut packs = self.replica.files().complete_files();
         packs.extend(self.replica.files().absent_files());
         // If the old host does not answer, assume that it has lost no pack.
@@ -175,7 +174,7 @@ impl HostUploader<'_> {
             for blob in self.store.missing_blobs(self.replica, on_device.clone())? {
                 on_device.remove(&blob.id);
             }
-            on_device.extend(self.working_files.keys());
+            on_device.extend(working_files.keys());
         }
         let files = files_where(tree, self.store, |blob| {
             self.store.depends_on(blob, &only_there)

@@ -1,14 +1,13 @@
-//! Asks hosts which packs (encrypted bundles of file contents) they lack, and uploads those packs. This
-//! needs no working directory.
+//! Downloads file contents from the hosts, and uploads the packs (encrypted bundles of file contents) that a host
+//! lacks. This needs no working directory.
 //!
 //! Uploading an existing pack again uses no extra quota, but a new pack counts towards the quota
-//! permanently. In this module, only a [repair](HostUploader::repair) therefore writes new packs, and only
+//! permanently. In this module, only a [repair](Hosts::repair) therefore writes new packs, and only
 //! for contents that the host has reported as missing.
 
 use std::collections::{HashMap, HashSet};
 use std::path::PathBuf;
 use std::pin::pin;
-use std::time::Duration;
 
 use anyhow::{Error, Result};
 use hub_core::BlobId;
@@ -18,35 +17,99 @@ use minca_client::advanced::replica::Replica;
 use minca_client::advanced::sync::TransferError;
 use minca_client::advanced::{nodes_to_dial, parse_node_url};
 use minca_client::{Client, ClientError};
-use minca_record::files::{FileId, FileRef};
+use minca_record::files::{CHUNK_SIZE, FileId, FileRef};
 
 use crate::console::Progress;
-use crate::space::{BorrowedPack, SpaceError, Store, check_writable};
+use crate::repository::Repository;
+use crate::space::{BorrowedPack, SpaceError, Store, check_writable, fetch_ranges};
 
 /// Packs (bundles of file contents) are copied between hosts in groups of about this many bytes. This
 /// device downloads, uploads and then deletes one group at a time, so the group size bounds the disk space
 /// that a copy needs.
 const COPY_GROUP_BYTES: u64 = 128 << 20;
 
-/// Supplies the hosts of one folder with the contents that this device can obtain. The methods identify a
-/// host by its node URL.
-pub(super) struct HostUploader<'a> {
+/// Maps the hash of each checked-out content to a file in the working directory that has this content.
+pub(super) type WorkingFiles = HashMap<BlobId, PathBuf>;
+
+pub(super) fn working_files(repository: &Repository) -> WorkingFiles {
+    let root = repository.location().root();
+    let contents = repository.index().contents();
+    contents
+        .map(|(path, blob)| (blob, root.join(path)))
+        .collect()
+}
+
+/// Transfers file contents between this device and the hosts of one folder. The methods identify a host by its
+/// node URL, and give up on a host that makes no progress for the client's timeout.
+pub(crate) struct Hosts<'a> {
     pub(super) client: &'a Client,
     pub(super) replica: &'a mut Replica,
     pub(super) store: &'a mut Store,
-    /// Maps the hash of each checked-out content to a file in the working directory that has this content.
-    pub(super) working_files: HashMap<BlobId, PathBuf>,
-    /// How long to wait for a host that makes no progress.
-    pub(super) timeout: Duration,
 }
 
-impl HostUploader<'_> {
+impl<'a> Hosts<'a> {
+    pub(crate) fn new(
+        client: &'a Client,
+        replica: &'a mut Replica,
+        store: &'a mut Store,
+    ) -> Hosts<'a> {
+        Hosts {
+            client,
+            replica,
+            store,
+        }
+    }
+
+    pub(crate) fn of(repository: &'a mut Repository) -> Hosts<'a> {
+        Hosts::new(
+            &repository.client,
+            &mut repository.replica,
+            &mut repository.store,
+        )
+    }
+
+    fn nodes(&self) -> Result<Vec<String>> {
+        let entry = self.client.folder().space(self.replica.space().id())?;
+        Ok(nodes_to_dial(&entry, self.replica))
+    }
+
     /// Returns the space's hosts, except `node`.
     pub(super) fn others(&self, node: &str) -> Result<Vec<String>> {
-        let entry = self.client.folder().space(self.replica.space().id())?;
-        let mut nodes = nodes_to_dial(&entry, self.replica);
+        let mut nodes = self.nodes()?;
         nodes.retain(|other| !is_same_node(other, node));
         Ok(nodes)
+    }
+
+    /// Downloads each of `blobs` that this device lacks, trying the hosts in turn. Returns the contents that no
+    /// host has. Fails if a content is still missing and a host has not answered.
+    pub(crate) async fn download(&mut self, blobs: Vec<BlobId>) -> Result<Vec<BlobId>> {
+        let timeout = self.client.timeout();
+        let mut missing = self.store.missing_ids(self.replica, blobs)?;
+        let mut result = Ok(());
+        for node in self.nodes()? {
+            if missing.is_empty() {
+                break;
+            }
+            let store = &*self.store;
+            let fetched = visit(
+                self.client,
+                self.replica,
+                &node,
+                async |connection, replica| {
+                    let mut progress = Progress::bytes("Downloading");
+                    let report = |done, total| progress.set(done, total);
+                    Ok(store
+                        .fetch_blobs(connection, replica, &missing, timeout, report)
+                        .await?)
+                },
+            );
+            result = result.and(fetched.await);
+            missing = self.store.missing_ids(self.replica, missing)?;
+        }
+        if !missing.is_empty() {
+            result?;
+        }
+        Ok(missing)
     }
 
     /// Exchanges records with a host, and returns the subset of `packs` that the host reports as missing.
@@ -56,10 +119,11 @@ impl HostUploader<'_> {
         node: &str,
         packs: &[FileRef],
     ) -> Result<HashSet<FileId>> {
-        let mut connection = Box::pin(self.connect(node)).await?;
-        let missing = (connection.missing_files(self.replica, packs, self.timeout)).await;
-        connection.close(self.replica).await;
-        Ok(ids(&missing.map_err(sync_error)?))
+        let timeout = self.client.timeout();
+        let missing = self.when_level(node, async |connection, replica| {
+            connection.missing_files(replica, packs, timeout).await
+        });
+        Ok(ids(&missing.await?))
     }
 
     /// Asks the host `node` which of `packs` (bundles of file contents) it lacks. Uploads the missing packs
@@ -73,7 +137,7 @@ impl HostUploader<'_> {
         refused: &HashSet<FileId>,
     ) -> Result<HashSet<FileId>> {
         let missing = self.missing(node, packs).await?;
-        let mut held = self.packs_to_supply(blobs, &missing);
+        let mut held = self.store.packs_to_supply(blobs, &missing);
         held.retain(|pack| self.is_complete(&pack.id) && !refused.contains(&pack.id));
         if held.is_empty() {
             return Ok(missing);
@@ -84,15 +148,20 @@ impl HostUploader<'_> {
 
     /// Makes the file contents `blobs` available from the host `node`, as far as possible. Copies the packs
     /// (bundles of contents) that other hosts have, and writes new packs for the remaining contents. The
-    /// caller must then [resend](HostUploader::resend) to every host, which uploads the new packs.
-    pub(super) async fn repair(&mut self, node: &str, blobs: &HashSet<BlobId>) -> Result<()> {
+    /// caller must then [resend](Hosts::resend) to every host, which uploads the new packs.
+    pub(super) async fn repair(
+        &mut self,
+        node: &str,
+        blobs: &HashSet<BlobId>,
+        working_files: &WorkingFiles,
+    ) -> Result<()> {
         let packs = self.store.packs_of(blobs);
         let missing = self.missing(node, &packs).await?;
-        let wanted = self.packs_to_supply(blobs, &missing);
+        let wanted = self.store.packs_to_supply(blobs, &missing);
         if wanted.is_empty() {
             return Ok(());
         }
-        let unavailable = Box::pin(self.copy(node, &wanted)).await?;
+        let unavailable = self.copy(node, &wanted).await?;
         // Ask the host again. Copying can take a long time, and a host that is restoring its backup may
         // have recovered the packs meanwhile.
         let missing = self.missing(node, &packs).await?;
@@ -102,7 +171,7 @@ impl HostUploader<'_> {
         }
         if check_writable(self.replica).is_ok() {
             self.store
-                .store_again(self.replica, blobs, &avoided, &self.working_files)?;
+                .store_again(self.replica, blobs, &avoided, working_files)?;
         }
         Ok(())
     }
@@ -115,9 +184,12 @@ impl HostUploader<'_> {
         let mut unavailable = HashSet::new();
         for group in groups(packs) {
             let mut borrowed = Vec::new();
+            for pack in self.incomplete(group) {
+                borrowed.push((pack.id, BorrowedPack::new(self.replica, pack)?));
+            }
             let mut reached = Vec::new();
             for source in sources {
-                match Box::pin(self.borrow(&source, group, &mut borrowed)).await {
+                match self.fetch_packs(&source, group).await {
                     Ok(()) => reached.push(source),
                     Err(error) if is_local(&error) => return Err(error),
                     // Skip an unreachable source: moving to a new host must also work when the old host is
@@ -132,43 +204,28 @@ impl HostUploader<'_> {
             if !self.upload(node, &complete).await? {
                 break;
             }
-            for pack in borrowed {
+            borrowed.retain(|(id, _)| !unavailable.contains(id));
+            for (_, pack) in borrowed {
                 pack.release(self.replica)?;
             }
         }
         Ok(unavailable)
     }
 
-    /// Downloads from the host `source` the parts of `packs` that this device lacks, and adds each
-    /// completed pack to `borrowed`.
-    pub(super) async fn borrow(
-        &mut self,
-        source: &str,
-        packs: &[FileRef],
-        borrowed: &mut Vec<BorrowedPack>,
-    ) -> Result<()> {
-        let mut packs = packs.to_vec();
-        packs.retain(|pack| !self.is_complete(&pack.id));
-        if packs.is_empty() {
+    /// Downloads from the host `source` the parts of `packs` that this device lacks.
+    pub(super) async fn fetch_packs(&mut self, source: &str, packs: &[FileRef]) -> Result<()> {
+        let whole = |pack: FileRef| (pack, 0..pack.size.div_ceil(CHUNK_SIZE) as u32);
+        let ranges: Vec<_> = self.incomplete(packs).into_iter().map(whole).collect();
+        if ranges.is_empty() {
             return Ok(());
         }
-        let mut connection = Box::pin(self.connect(source)).await?;
+        let timeout = self.client.timeout();
         let mut progress = Progress::bytes("Downloading");
-        let total = packs.iter().map(|pack| pack.size).sum();
-        let fetched = async {
-            let mut done = 0;
-            for pack in packs {
-                let report = |bytes| progress.set(done + bytes, total);
-                let fetch =
-                    BorrowedPack::fetch(&mut connection, self.replica, pack, self.timeout, report);
-                borrowed.extend(fetch.await?);
-                done += pack.size;
-            }
-            Ok(())
+        let report = |done, total| progress.set(done, total);
+        let fetch = async |connection: &mut Connection, replica: &mut Replica| {
+            Ok(fetch_ranges(connection, replica, &ranges, timeout, report).await?)
         };
-        let result = fetched.await;
-        connection.close(self.replica).await;
-        result
+        visit(self.client, self.replica, source, fetch).await
     }
 
     /// Uploads packs to a host, and returns whether the host has stored all of them.
@@ -176,55 +233,62 @@ impl HostUploader<'_> {
         if packs.is_empty() {
             return Ok(true);
         }
-        let mut connection = Box::pin(self.connect(node)).await?;
-        let uploaded = with_upload_progress(self.client, async |client| {
-            Box::pin(
-                client
-                    .manual()
-                    .upload_files(&mut connection, self.replica, packs),
-            )
-            .await
+        let client = self.client;
+        let uploaded = self.when_level(node, async |connection, replica| {
+            let upload = client.manual().upload_files(connection, replica, packs);
+            match with_upload_progress(client, upload).await {
+                Err(ConnectionError::TimedOut { .. }) => Ok(false),
+                result => result.map(|()| true),
+            }
         });
-        let result = uploaded.await;
-        connection.close(self.replica).await;
-        match result {
-            Ok(()) => Ok(true),
-            Err(ConnectionError::TimedOut { .. }) => Ok(false),
-            Err(error) => Err(sync_error(error)),
-        }
-    }
-
-    /// Returns the packs in `missing` that a host needs in order to serve the file contents `blobs`. A
-    /// content needs none of them if it also has a complete copy in other packs.
-    pub(super) fn packs_to_supply(
-        &self,
-        blobs: &HashSet<BlobId>,
-        missing: &HashSet<FileId>,
-    ) -> Vec<FileRef> {
-        let affected = blobs
-            .iter()
-            .filter(|blob| self.store.depends_on(blob, missing));
-        let mut packs = self.store.packs_of(affected);
-        packs.retain(|pack| missing.contains(&pack.id));
-        packs
+        uploaded.await
     }
 
     pub(super) fn is_complete(&self, pack: &FileId) -> bool {
         self.replica.sync().files().is_complete(pack)
     }
 
-    /// Connects to a host and exchanges records with it. The exchange must precede any upload, because a
-    /// host fetches a pack (a bundle of file contents) only once it has a record that refers to the pack.
-    async fn connect(&mut self, node: &str) -> Result<Connection> {
-        let mut connection = self.client.manual().connect(node, self.replica).await?;
-        match (connection.sync_until_level(self.replica, self.timeout)).await {
-            Ok(()) => Ok(connection),
-            Err(error) => {
-                connection.close(self.replica).await;
-                Err(sync_error(error))
-            }
-        }
+    /// Returns those of `packs` of which this device has no complete copy.
+    fn incomplete(&self, packs: &[FileRef]) -> Vec<FileRef> {
+        let packs = packs.iter().copied();
+        packs.filter(|pack| !self.is_complete(&pack.id)).collect()
     }
+
+    /// Exchanges records with a host, and then runs `call`. The exchange must precede any upload, because a
+    /// host fetches a pack (a bundle of file contents) only once it has a record that refers to the pack.
+    async fn when_level<T>(
+        &mut self,
+        node: &str,
+        call: impl AsyncFnOnce(&mut Connection, &mut Replica) -> Result<T, ConnectionError>,
+    ) -> Result<T> {
+        let timeout = self.client.timeout();
+        let visited = visit(
+            self.client,
+            self.replica,
+            node,
+            async |connection, replica| {
+                connection
+                    .sync_until_level(replica, timeout)
+                    .await
+                    .map_err(sync_error)?;
+                call(connection, replica).await.map_err(sync_error)
+            },
+        );
+        visited.await
+    }
+}
+
+/// Runs `call` on a new connection to the host `node`.
+async fn visit<T>(
+    client: &Client,
+    replica: &mut Replica,
+    node: &str,
+    call: impl AsyncFnOnce(&mut Connection, &mut Replica) -> Result<T>,
+) -> Result<T> {
+    let mut connection = Box::pin(client.manual().connect(node, replica)).await?;
+    let result = Box::pin(call(&mut connection, replica)).await;
+    Box::pin(connection.close(replica)).await;
+    result
 }
 
 pub(super) fn ids(packs: &[FileRef]) -> HashSet<FileId> {
@@ -238,14 +302,11 @@ pub(super) async fn remaining_quota(client: &Client, node: &str) -> Option<u64> 
     Box::pin(client.hosts().remaining_room(host)).await
 }
 
-/// Runs `call`, and shows the progress of its uploads.
-pub(super) async fn with_upload_progress<T>(
-    client: &Client,
-    call: impl AsyncFnOnce(&Client) -> T,
-) -> T {
+/// Awaits `call`, and shows the progress of its uploads.
+pub(super) async fn with_upload_progress<T>(client: &Client, call: impl Future<Output = T>) -> T {
     let mut uploaded = client.upload_progress();
     let mut progress = Progress::bytes("Uploading");
-    let mut result = pin!(call(client));
+    let mut result = pin!(call);
     loop {
         tokio::select! {
             result = &mut result => return result,

@@ -3,15 +3,14 @@
 
 use std::collections::HashSet;
 use std::path::Path;
-use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use minca_client::advanced::hosts::account_spaces;
 use minca_client::advanced::replica::mirrors::has_space;
 use minca_client::{Client, Notice};
 
-use super::options::{Repair, SyncOptions};
-use super::uploads::host_uploader_with_files;
+use super::hosts::{Hosts, working_files};
+use super::uploads::Repair;
 use crate::repository::{Repository, is_connected};
 use crate::space::check_writable;
 
@@ -49,10 +48,7 @@ pub(crate) async fn remove_mirror(repository: Repository, path: &Path) -> Result
 
 /// Reopens the replica, which reads the list of mirrors only when it is opened.
 async fn reopen_mirrors(repository: Repository) -> Result<Repository> {
-    let timeout = SyncOptions::default().timeout;
-    let (mut repository, ()) = repository
-        .with_client(timeout, async |_: &Client| ())
-        .await?;
+    let (mut repository, ()) = repository.with_client(async |_: &Client| ()).await?;
     repository.save_caches()?;
     Ok(repository)
 }
@@ -82,11 +78,7 @@ pub(super) fn maintain_through_mirrors(repository: &mut Repository) -> Result<Op
 
 /// Obtains the packs of current files that a connected mirror lacks and of which this device has no complete
 /// copy. Downloads them from the hosts. For [`Repair::AllHosts`], stores the remaining contents in new packs.
-pub(crate) async fn supply_mirrors(
-    repository: &mut Repository,
-    repair: &Repair,
-    timeout: Duration,
-) -> Result<()> {
+pub(crate) async fn supply_mirrors(repository: &mut Repository, repair: &Repair) -> Result<()> {
     let statuses = repository.replica.mirror_statuses().into_iter();
     let usable = statuses.filter(|status| status.failure.is_none());
     let mut missing: HashSet<_> = usable.flat_map(|status| status.missing_files).collect();
@@ -94,21 +86,18 @@ pub(crate) async fn supply_mirrors(
         return Ok(());
     }
     let blobs = repository.head_contents()?;
-    let nodes = repository.nodes()?;
-    let mut hosts = host_uploader_with_files(repository, timeout);
-    let wanted = hosts.packs_to_supply(&blobs, &missing);
+    let wanted = repository.store.packs_to_supply(&blobs, &missing);
     let mut result = Ok(());
     // The downloaded packs are never released, because the replica copies them to the mirrors later.
-    let mut downloaded = Vec::new();
-    for node in &nodes {
-        result = Box::pin(hosts.borrow(node, &wanted, &mut downloaded)).await;
+    for node in repository.nodes()? {
+        result = Hosts::of(repository).fetch_packs(&node, &wanted).await;
     }
     result?;
-    missing.retain(|pack| !hosts.is_complete(pack));
-    if *repair == Repair::AllHosts && check_writable(hosts.replica).is_ok() {
-        hosts
-            .store
-            .store_again(hosts.replica, &blobs, &missing, &hosts.working_files)?;
+    if *repair == Repair::AllHosts && check_writable(&mut repository.replica).is_ok() {
+        let files = working_files(repository);
+        let Repository { store, replica, .. } = repository;
+        missing.retain(|pack| !replica.sync().files().is_complete(pack));
+        store.store_again(replica, &blobs, &missing, &files)?;
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Exchanges records and file contents with the hosts and the mirrors. [`Syncer`] runs a complete sync. Other
+//! Exchanges records and file contents with the hosts and the mirrors. [`sync`] runs a complete sync. Other
 //! commands use its steps.
 
 mod download;
@@ -6,18 +6,21 @@ mod exchange;
 mod handover;
 mod hosts;
 mod mirrors;
-mod options;
 mod recovery;
 mod syncer;
 mod uploads;
 
-pub(crate) use download::{Fetcher, download_from_all_hosts};
+pub(crate) use download::{
+    download_available, download_or_warn, missing_contents, require_contents,
+};
 pub(crate) use exchange::{admission, exchange_records, has_own_host};
 pub(crate) use handover::{Handover, hand_over_directory, hand_over_space};
+pub(crate) use hosts::Hosts;
 pub(crate) use mirrors::{
     add_mirror, has_connected_mirror, mirror_problems, remove_mirror, supply_mirrors, use_mirror,
 };
-pub(crate) use options::{Repair, SyncOptions};
 pub(crate) use recovery::{is_key_forked, recover_withdrawn, replace_device_key};
-pub(crate) use syncer::Syncer;
-pub(crate) use uploads::{ExchangeOutcome, Uploads};
+pub(crate) use syncer::{SyncOptions, sync};
+pub(crate) use uploads::{
+    ExchangeOutcome, Repair, check_hosts, dispensable_packs, repack, supply_added_host,
+};

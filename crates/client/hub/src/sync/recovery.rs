@@ -1,7 +1,6 @@
 //! Restores this device's changes that a fork or an access change has withdrawn.
 
 use anyhow::Result;
-use clock::UnixTime;
 use minca_client::Notice;
 use minca_record::version::Version;
 use units::plural;
@@ -13,14 +12,9 @@ use crate::space::WithdrawalCause;
 /// Returns `false` for a revoked key, which is replaced only on request because the revocation was
 /// deliberate.
 pub(crate) fn is_key_forked(repository: &Repository) -> bool {
-    let key = repository.replica.device().did();
-    let account = repository.replica.device().account();
-    let needs_new_key = repository
-        .store
-        .rescue_plan(&repository.replica)
-        .needs_new_key;
-    let mut history = repository.replica.gatekeeper().history();
-    needs_new_key && history.revoked(&key, &account.did()).is_empty()
+    let replica = &repository.replica;
+    repository.store.rescue_plan(replica).needs_new_key
+        && !replica.is_revoked(&replica.device().did())
 }
 
 /// Replaces the device key if a copy of this device wrote with it, and restores the withdrawn batches of
@@ -32,21 +26,15 @@ pub(crate) fn recover_withdrawn(repository: &mut Repository) -> Result<(usize, V
         return Ok((0, Vec::new()));
     }
     if is_key_forked(repository) {
-        repository
-            .client
-            .manual()
-            .replace_device_key(&mut repository.replica)?;
-        repository
-            .console()
-            .notify(&Notice::DeviceKeyReplaced.to_string());
+        let manual = repository.client.manual();
+        manual.replace_device_key(&mut repository.replica)?;
+        let notice = Notice::DeviceKeyReplaced.to_string();
+        repository.console().notify(&notice);
     }
-    let plan = repository.store.rescue_plan(&repository.replica);
-    let now = UnixTime::now();
-    let plan = plan.unasked(&mut repository.replica);
-    let mut records = repository
-        .store
-        .rescue(&mut repository.replica, &plan, now)?;
-    records.extend(repository.store.adopt(&mut repository.replica, now)?);
+    let Repository { store, replica, .. } = repository;
+    let plan = store.rescue_plan(replica).unasked(replica);
+    let mut records = store.rescue(replica, &plan)?;
+    records.extend(store.adopt(replica)?);
     if !plan.batches.is_empty() {
         let changes = plural(plan.batches.len(), "change");
         let mut causes = plan.batches.iter().map(|(_, _, cause)| *cause);
@@ -69,19 +57,12 @@ pub(crate) fn replace_device_key(
     rescue: bool,
     dry_run: bool,
 ) -> Result<(String, usize)> {
-    let mut plan = repository.store.rescue_plan(&repository.replica);
+    let Repository { store, replica, .. } = repository;
+    let mut plan = store.rescue_plan(replica);
     plan.batches.retain(|_| rescue);
     if !dry_run {
-        repository
-            .client
-            .manual()
-            .replace_device_key(&mut repository.replica)?;
-        repository
-            .store
-            .rescue(&mut repository.replica, &plan, UnixTime::now())?;
+        repository.client.manual().replace_device_key(replica)?;
+        store.rescue(replica, &plan)?;
     }
-    Ok((
-        repository.replica.device().did().to_string(),
-        plan.batches.len(),
-    ))
+    Ok((replica.device().did().to_string(), plan.batches.len()))
 }

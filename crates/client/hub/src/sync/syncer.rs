@@ -3,16 +3,17 @@
 use std::collections::HashSet;
 
 use anyhow::{Error, Result, anyhow};
-use minca_client::ClientError;
+use minca_client::{ClientError, HostInfo};
 use minca_record::files::FileId;
 
-use super::download::Fetcher;
+use super::download::missing_contents;
 use super::exchange::exchange;
-use super::hosts::ids;
+use super::hosts::{Hosts, ids};
 use super::mirrors::{mirror_problems, supply_mirrors};
-use super::options::{Repair, SyncOptions};
 use super::recovery::recover_withdrawn;
-use super::uploads::{ExchangeOutcome, Uploads};
+use super::uploads::{
+    ExchangeOutcome, Repair, check_hosts, dispensable_packs, repack, repair_for_added,
+};
 use crate::merge::Merger;
 use crate::repository::{
     MOVED, MirrorReport, REMOVED, RecordOptions, Recording, Repository, Summary, UNFINISHED,
@@ -25,6 +26,18 @@ use crate::worktree::{LocalChanges, Reason};
 /// merge or restore changes. The resulting records need another exchange, which can in turn bring more
 /// changes.
 const MAX_ROUNDS: usize = 5;
+
+/// The options of a sync.
+#[derive(Default)]
+pub(crate) struct SyncOptions {
+    /// A host to subscribe to first.
+    pub(crate) host: Option<HostInfo>,
+    /// Whether to record the deletion of most files, or of files that a changed mount point hides.
+    pub(crate) confirm_deletions: bool,
+    /// The hosts that get new copies of the current files that they lack. A host that this sync adds gets
+    /// them even with [`Repair::NoHost`].
+    pub(crate) repair: Repair,
+}
 
 /// The result of a sync that reached the hosts.
 #[derive(Default)]
@@ -46,51 +59,34 @@ pub(crate) struct SyncResult {
     pub(crate) summary: Summary,
 }
 
-/// Runs one complete sync. It owns the repository, because an exchange closes and reopens the replica.
-pub(crate) struct Syncer {
+/// Syncs the folder: exchanges records with the hosts, records local changes, checks out the latest
+/// version, and uploads the result. If the working directory is pinned to a version, it is neither
+/// recorded nor updated. The sync takes the repository, because an exchange closes and reopens the replica.
+///
+/// If a file has changed meanwhile, the sync is repeated once. A later change makes it incomplete.
+pub(crate) async fn sync(
     repository: Repository,
-}
-
-impl Syncer {
-    pub(crate) fn new(repository: Repository) -> Syncer {
-        Syncer { repository }
+    options: SyncOptions,
+) -> Result<(Repository, SyncResult)> {
+    let first = Attempt::run(repository, options, SyncResult::default());
+    let (mut repository, mut synced) = Box::pin(first).await?;
+    if !synced.is_complete || repository.first_unrecorded_path()?.is_none() {
+        return Ok((repository, synced));
     }
-
-    /// Syncs the folder: exchanges records with the hosts, records local changes, checks out the latest
-    /// version, and uploads the result. If the working directory is pinned to a version, it is neither
-    /// recorded nor updated. Each step runs even if an earlier step failed.
-    ///
-    /// If a file has changed meanwhile, the sync is repeated once. A later change makes it incomplete.
-    pub(crate) async fn sync(self, options: &SyncOptions) -> Result<(Repository, SyncResult)> {
-        let (repository, mut first) =
-            Box::pin(Attempt::new(self.repository, options.clone()).run()).await?;
-        if !first.is_complete || repository.first_unrecorded_path()?.is_none() {
-            return Ok((repository, first));
-        }
-        if repository.index().is_pinned() {
-            first.is_complete = false;
-            return Ok((repository, first));
-        }
-        let options = SyncOptions {
-            timeout: options.timeout,
-            ..SyncOptions::default()
-        };
-        let (repository, mut synced) = Box::pin(Attempt::new(repository, options).run()).await?;
-        synced.recording.changes.extend(first.recording.changes);
-        synced.recording.records.extend(first.recording.records);
-        synced.recording.deleted_files += first.recording.deleted_files;
-        synced.updated += first.updated;
-        synced.merged += first.merged;
-        synced.rescued += first.rescued;
-        if synced.is_complete
-            && let Some(path) = repository.first_unrecorded_path()?
-        {
-            synced.is_complete = false;
-            let problem = format!("{path:?} changed during the sync: sync again");
-            synced.problems.push(problem);
-        }
-        Ok((repository, synced))
+    if repository.index().is_pinned() {
+        synced.is_complete = false;
+        return Ok((repository, synced));
     }
+    let second = Attempt::run(repository, SyncOptions::default(), synced);
+    (repository, synced) = Box::pin(second).await?;
+    if synced.is_complete
+        && let Some(path) = repository.first_unrecorded_path()?
+    {
+        synced.is_complete = false;
+        let problem = format!("{path:?} changed during the sync: sync again");
+        synced.problems.push(problem);
+    }
+    Ok((repository, synced))
 }
 
 /// One attempt to sync the folder. Each step runs even if an earlier one has failed.
@@ -117,17 +113,23 @@ impl Failures {
 }
 
 impl Attempt {
-    fn new(repository: Repository, options: SyncOptions) -> Attempt {
-        Attempt {
+    /// Runs an attempt, and adds its counts to those in `synced`.
+    async fn run(
+        repository: Repository,
+        options: SyncOptions,
+        synced: SyncResult,
+    ) -> Result<(Repository, SyncResult)> {
+        let mut attempt = Attempt {
             repository,
             options,
-            synced: SyncResult::default(),
+            synced,
             failures: Failures::default(),
-        }
+        };
+        attempt.plan_repair();
+        Box::pin(attempt.run_rounds()).await?.finish()
     }
 
-    async fn run(mut self) -> Result<(Repository, SyncResult)> {
-        self.plan_repair();
+    async fn run_rounds(mut self) -> Result<Attempt> {
         // The first exchange with the hosts does not wait for uploads of file contents. Otherwise an upload
         // that a host refuses would delay the recording and the checkout that follow.
         let mut unawaited = self.repository.store.unsent_packs(&self.repository.replica);
@@ -140,9 +142,9 @@ impl Attempt {
             (self, is_refused) = Box::pin(self.exchange(unawaited.clone())).await?;
             let known = self.repository.replica.store().len();
             self.record(round == 0)?;
-            Box::pin(self.check_out(round == 0)).await?;
-            Box::pin(self.supply_contents(is_refused)).await;
-            let dispensable = Uploads::new(&mut self.repository).dispensable_packs()?;
+            self.check_out(round == 0).await?;
+            self.supply_contents(is_refused).await;
+            let dispensable = dispensable_packs(&mut self.repository)?;
             let must_upload = round == 0 && !unawaited.is_subset(&dispensable);
             if self.repository.replica.store().len() == known && !must_upload {
                 exchanged = match (&self.failures.hosts, is_refused) {
@@ -159,19 +161,16 @@ impl Attempt {
         if !self.repository.is_removed()
             && (self.failures.hosts.is_none() || self.options.repair != Repair::NoHost)
         {
-            let mut uploads = Uploads::new(&mut self.repository);
-            let checked =
-                uploads.check_hosts(exchanged, &self.options.repair, self.options.timeout);
-            self.failures.note_hosts(Box::pin(checked).await);
+            let checked = check_hosts(&mut self.repository, exchanged, &self.options.repair);
+            self.failures.note_hosts(checked.await);
         }
-        self.finish()
+        Ok(self)
     }
 
     fn plan_repair(&mut self) {
         match (&self.options.repair, &self.options.host) {
             (Repair::NoHost, Some(host)) => {
-                self.options.repair =
-                    Uploads::new(&mut self.repository).repair_for_added(host.node());
+                self.options.repair = repair_for_added(&self.repository, host.node());
             }
             (Repair::AllHosts, _) => self.repository.replica.recheck_mirrors(),
             _ => {}
@@ -181,7 +180,7 @@ impl Attempt {
     /// Exchanges records with the hosts. Returns whether a host has refused a pack, which is no failure.
     async fn exchange(mut self, unawaited: HashSet<FileId>) -> Result<(Attempt, bool)> {
         (self.repository, self.failures.hosts) =
-            exchange(self.repository, &self.options, unawaited).await?;
+            exchange(self.repository, self.options.host.as_ref(), unawaited).await?;
         self.options.host.take_if(|_| self.failures.hosts.is_none());
         let is_refusal =
             |error: &mut Error| matches!(error.downcast_ref(), Some(ClientError::FilesNotStored));
@@ -209,22 +208,23 @@ impl Attempt {
         } else if !is_first {
             return Ok(());
         }
-        let recorded = self.record_unless_pinned();
-        self.failures.recording = recorded
-            .map(|recording| self.synced.recording = recording)
-            .err();
+        self.failures.recording = self.record_unless_pinned().err();
         self.repository.save_caches().ok();
         Ok(())
     }
 
-    fn record_unless_pinned(&mut self) -> Result<Recording> {
+    fn record_unless_pinned(&mut self) -> Result<()> {
         self.repository.resume_checkout()?;
         if self.repository.index().is_pinned() {
-            return Ok(Recording::default());
+            return Ok(());
         }
         self.repository.adopt_files()?;
-        self.repository
-            .record(RecordOptions::new(self.options.confirm_deletions))
+        let options = RecordOptions::new(self.options.confirm_deletions);
+        let recording = self.repository.record(options)?;
+        let earlier = std::mem::replace(&mut self.synced.recording, recording);
+        self.synced.recording.changes.extend(earlier.changes);
+        self.synced.recording.deleted_files += earlier.deleted_files;
+        Ok(())
     }
 
     /// Downloads, merges and checks out the latest version, if the working directory is behind.
@@ -242,10 +242,9 @@ impl Attempt {
             return Ok(());
         }
         let head = repository.store.head().clone();
-        let missing = Fetcher::new(repository).missing_contents(&head)?;
-        self.failures.note_hosts(
-            Box::pin(Fetcher::new(repository).download(missing, self.options.timeout)).await,
-        );
+        let missing = missing_contents(repository, &head)?;
+        let downloaded = Hosts::of(repository).download(missing).await;
+        self.failures.note_hosts(downloaded);
         let updated = Merger::new(repository).merge().and_then(|(merged, _)| {
             self.synced.merged += merged;
             self.synced.updated += repository.checkout(None, LocalChanges::Keep)?;
@@ -260,13 +259,13 @@ impl Attempt {
         let repair = &self.options.repair;
         // An earlier round's refusal does not justify new packs, because the host may since have accepted the old ones.
         if is_refused || *repair == Repair::AllHosts {
-            self.failures
-                .note_hosts(Box::pin(Uploads::new(&mut self.repository).repack(repair)).await);
+            let repacked = repack(&mut self.repository, repair).await;
+            self.failures.note_hosts(repacked);
         }
         // If a host is unreachable, wait for it again only if the user asked for a repair.
         if self.failures.hosts.is_none() || *repair == Repair::AllHosts {
-            let supplied = supply_mirrors(&mut self.repository, repair, self.options.timeout);
-            self.failures.note_hosts(Box::pin(supplied).await);
+            let supplied = supply_mirrors(&mut self.repository, repair).await;
+            self.failures.note_hosts(supplied);
         }
     }
 

@@ -5,9 +5,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Error, Result};
 
-use super::timeouts::FETCH_TIMEOUT;
 use crate::repository::Repository;
-use crate::sync::{ExchangeOutcome, Repair, SyncOptions, Uploads, exchange_records};
+use crate::sync::{ExchangeOutcome, Repair, check_hosts, exchange_records};
 
 const INTERVAL: Duration = Duration::from_secs(3600);
 const RETRY_INTERVAL: Duration = Duration::from_secs(60);
@@ -87,17 +86,15 @@ impl Exchanges {
 
     /// Runs an exchange. The repository must not be connected.
     pub(super) async fn run(&mut self, repository: Repository) -> Result<Repository> {
-        let exchanged = exchange_records(repository, &SyncOptions::default()).await;
+        let exchanged = exchange_records(repository, None).await;
         self.last = LastExchange::Failed;
         let (mut repository, mut failure) = exchanged?;
         // Count the records before `check_hosts`, because a record that arrives from one host during that call
         // may not reach the others.
         let records = repository.replica.store().len();
         if failure.is_none() && repository.nodes()?.len() > 1 {
-            let mut uploads = Uploads::new(&mut repository);
-            let checked =
-                uploads.check_hosts(ExchangeOutcome::Nothing, &Repair::NoHost, FETCH_TIMEOUT);
-            failure = Box::pin(checked).await.err();
+            let checked = check_hosts(&mut repository, ExchangeOutcome::Nothing, &Repair::NoHost);
+            failure = checked.await.err();
         }
         let at = Instant::now();
         match failure {

@@ -15,7 +15,6 @@ mod monitor;
 mod pacer;
 mod recorder;
 mod reporter;
-mod timeouts;
 mod updater;
 mod uploader;
 
@@ -36,7 +35,7 @@ use crate::repository::{
     Lock, Login, MOVED, MirrorReport, REMOVED, Repository, describe_unreceived, needs_upgrade,
 };
 use crate::space::SpaceError;
-use crate::sync::{SyncOptions, Syncer, has_connected_mirror, is_key_forked, recover_withdrawn};
+use crate::sync::{SyncOptions, has_connected_mirror, is_key_forked, recover_withdrawn, sync};
 use backoff::Backoff;
 use exchanges::{Exchanges, OtherHosts};
 use recorder::{RecordState, Recorder};
@@ -105,8 +104,7 @@ pub(crate) async fn watch(login: &Login, report: &dyn Fn(Event)) -> Result<()> {
 /// Syncs once, as `hub sync` does, so that no edit stays deferred after `watch` has exited.
 async fn sync_deferred(login: &Login, report: &dyn Fn(Event)) -> Result<()> {
     let repository = Repository::open(login).await?;
-    let (repository, synced) =
-        Box::pin(Syncer::new(repository).sync(&SyncOptions::default())).await?;
+    let (repository, synced) = Box::pin(sync(repository, SyncOptions::default())).await?;
     let version = repository.index().base();
     let recording = &synced.recording;
     if !recording.changes.is_empty() {

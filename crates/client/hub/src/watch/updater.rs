@@ -12,10 +12,10 @@ use minca_record::version::Version;
 use super::backoff::Backoff;
 use super::recorder::{RecordState, Recorder};
 use super::reporter::{Event, Reporter, Task};
-use super::timeouts::FETCH_TIMEOUT;
+use crate::console::Progress;
 use crate::merge::{MergedHead, Merger};
 use crate::repository::Repository;
-use crate::sync::Fetcher;
+use crate::sync::missing_contents;
 use crate::worktree::{LocalChanges, Reason};
 
 /// The number of download attempts, about 2 s in total, after which a checkout proceeds without the missing
@@ -62,11 +62,8 @@ impl Downloader {
         } else {
             repository.store.head().clone()
         };
-        let old = replace(
-            &mut self.missing,
-            Fetcher::new(repository).missing_contents(&version)?,
-        );
-        let old: HashSet<_> = old.into_iter().collect();
+        let missing = missing_contents(repository, &version)?;
+        let old: HashSet<_> = replace(&mut self.missing, missing).into_iter().collect();
         if !self.missing.iter().all(|blob| old.contains(blob)) {
             self.backoff.reset();
         }
@@ -83,13 +80,14 @@ impl Downloader {
             return Ok(false);
         }
         let before = self.missing.len();
-        Fetcher::new(repository)
-            .fetch(connection, &self.missing, FETCH_TIMEOUT)
+        let timeout = repository.client.timeout();
+        let Repository { store, replica, .. } = repository;
+        let mut progress = Progress::bytes("Downloading");
+        let report = |done, total| progress.set(done, total);
+        store
+            .fetch_blobs(connection, replica, &self.missing, timeout, report)
             .await?;
-        let left = repository
-            .store
-            .missing_blobs(&mut repository.replica, self.missing.drain(..))?;
-        self.missing.extend(left.iter().map(|blob| blob.id));
+        self.missing = store.missing_ids(replica, self.missing.drain(..))?;
         self.has_new_contents |= self.missing.len() < before;
         Ok(true)
     }

@@ -8,24 +8,22 @@ use minca_client::advanced::Session;
 
 use super::backoff::Backoff;
 use super::exchanges::Exchanges;
-use super::timeouts::{FETCH_TIMEOUT, REFUSAL_DELAY};
 use crate::repository::{Repository, unsent_report};
-use crate::sync::{Repair, Uploads};
+use crate::sync::{Repair, dispensable_packs, repack};
 
 /// How long one iteration of the main loop waits for the host to confirm uploaded file contents. The upload
 /// continues after this time.
 const CONFIRM_WAIT: Duration = Duration::from_millis(150);
 
-enum UploadState {
-    Uploading,
-    /// The upload has ended, and the host was asked which files it lacks. The field has a sentence for each
-    /// reason why hosts lack current files.
-    Checked(Vec<String>),
-}
+/// An upload counts as refused once the host has requested no chunk for this long. `watch` also waits this
+/// long for the rest of another device's change before it reports the folder as partly synced.
+const REFUSAL_DELAY: Duration = Duration::from_secs(10);
 
 /// The upload over one connection.
 pub(super) struct Uploader {
-    state: UploadState,
+    /// A sentence for each reason why hosts lack current files. `None` until the upload has ended, and the host
+    /// was asked which files it lacks.
+    problems: Option<Vec<String>>,
     /// When this device last wrote or received a record, or else when the connection opened.
     changed_at: Instant,
     /// The number of file chunks that the host has fetched.
@@ -42,7 +40,7 @@ impl Uploader {
     pub(super) fn new() -> Uploader {
         let now = Instant::now();
         Uploader {
-            state: UploadState::Uploading,
+            problems: None,
             changed_at: now,
             chunks_served: 0,
             progress_at: now,
@@ -61,10 +59,7 @@ impl Uploader {
 
     /// Returns why hosts lack current files, or `None` until the upload has ended.
     pub(super) fn problems(&self) -> Option<&[String]> {
-        match &self.state {
-            UploadState::Uploading => None,
-            UploadState::Checked(problems) => Some(problems.as_slice()),
-        }
+        self.problems.as_deref()
     }
 
     /// Returns whether the records changed so recently that the rest of the change may still arrive.
@@ -74,7 +69,7 @@ impl Uploader {
 
     /// Starts over, because this device has new records.
     pub(super) fn note_change(&mut self) {
-        self.state = UploadState::Uploading;
+        self.problems = None;
         self.changed_at = Instant::now();
         self.recheck_backoff.reset();
     }
@@ -93,7 +88,7 @@ impl Uploader {
     ) -> Result<bool> {
         let has_problems = self.problems().is_some_and(|all| !all.is_empty());
         if has_problems && self.recheck_backoff.start() {
-            self.state = UploadState::Uploading;
+            self.problems = None;
         }
         if self.problems().is_some() || !self.confirm_backoff.start() {
             return Ok(false);
@@ -112,17 +107,22 @@ impl Uploader {
         exchanges: &mut Exchanges,
     ) -> Result<()> {
         let url = session.url().unwrap_or_default().to_owned();
-        let has_other_hosts = session.host_count() > 1;
         let Some(connection) = session.connection() else {
             return Ok(());
         };
         let node = connection.node();
-        let dispensable = Uploads::new(repository).dispensable_packs()?;
-        let mut packs = repository.replica.files().unconfirmed_files(&node);
-        packs.extend(Uploads::new(repository).resendable_packs(&url));
-        packs.retain(|pack| !dispensable.contains(&pack.id));
+        let timeout = repository.client.timeout();
+        let dispensable = dispensable_packs(repository)?;
         let replica = &mut repository.replica;
-        let stored = connection.serve_until_stored(replica, &packs, FETCH_TIMEOUT, |_| {});
+        let mut packs = replica.files().unconfirmed_files(&node);
+        // Also upload the packs that the host lacked when it was last asked, although it may have confirmed them.
+        let lacked = repository.missing_packs.at(&url).unwrap_or_default();
+        if !lacked.is_empty() {
+            let complete = replica.files().complete_files().into_iter();
+            packs.extend(complete.filter(|pack| lacked.contains(&pack.id)));
+        }
+        packs.retain(|pack| !dispensable.contains(&pack.id));
+        let stored = connection.serve_until_stored(replica, &packs, timeout, |_| {});
         if let Ok(stored) = tokio::time::timeout(CONFIRM_WAIT, stored).await {
             stored?;
         } else {
@@ -140,24 +140,24 @@ impl Uploader {
             repository
                 .refused
                 .note_unsent(&repository.store, &repository.replica);
-            let records = Box::pin(Uploads::new(repository).repack(&Repair::NoHost)).await?;
-            for record in &records {
-                connection.push(&mut repository.replica, record).await?;
-            }
+            let records = repack(repository, &Repair::NoHost).await?;
             if !records.is_empty() {
+                session.send(&mut repository.replica, &records);
                 return Ok(());
             }
         }
-        Uploads::new(repository)
-            .check_connected_host(&url, connection, FETCH_TIMEOUT)
-            .await?;
+        let blobs = repository.head_contents()?;
+        let packs = repository.store.packs_of(&blobs);
+        let missing = connection.missing_files(&mut repository.replica, &packs, timeout);
+        let missing = missing.await?.iter().map(|pack| pack.id).collect();
+        repository.missing_packs.set(&url, &missing);
         let unsent = unsent_report(repository)?;
         // If a host lacks files that this device cannot upload, another device may upload them. `watch` is
         // connected to just one host, so it notices an upload to another host only during an exchange.
-        if has_other_hosts && !unsent.describe_unsendable().is_empty() {
+        if session.host_count() > 1 && !unsent.describe_unsendable().is_empty() {
             exchanges.request_recheck();
         }
-        self.state = UploadState::Checked(unsent.problems());
+        self.problems = Some(unsent.problems());
         self.confirm_backoff.reset();
         repository.save_caches()?;
         Ok(())

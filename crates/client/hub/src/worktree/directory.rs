@@ -1,11 +1,12 @@
 //! Access to the tree through directory descriptors, so that no symlink is ever followed.
 
 use std::fs::{File, Metadata, TryLockError};
-use std::io::{self, Read};
+use std::io::{self, Read, Seek};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::path::{Path, PathBuf};
 
 use durable_fs::Directory;
+use hub_core::BlobId;
 use rustix::fs::{
     AtFlags, FileType, Mode, OFlags, RenameFlags, mkdirat, openat, renameat, renameat_with, statat,
 };
@@ -14,7 +15,7 @@ use rustix::process::{Flock, FlockType, fcntl_getlk};
 
 use super::Reason;
 use super::names::split;
-use super::stat::Stat;
+use super::stat::{self, Stat};
 
 /// The maximum number of paths that are synced to disk with one `fsync` each. For more paths, one call
 /// syncs the whole file system. That call also waits for other programs' writes, so it is slower than
@@ -210,6 +211,17 @@ pub(crate) fn read_regular(path: &Path, limit: u64) -> io::Result<Vec<u8>> {
         return Err(io::ErrorKind::FileTooLarge.into());
     }
     Ok(bytes)
+}
+
+/// Opens the regular file at `path`, and returns it with its size in bytes if its content has the hash
+/// `blob`. The caller uploads the file, so without the hash check it could publish an edit that the user
+/// has not recorded.
+pub(crate) fn open_if_equal(path: &Path, blob: &BlobId) -> Option<(File, u64)> {
+    let mut file = open_regular(path).ok()?;
+    let is_equal = stat::hash(&file).ok()? == *blob;
+    let size = file.stream_position().ok()?;
+    file.rewind().ok()?;
+    is_equal.then_some((file, size))
 }
 
 /// Whether the error means that the path is missing, or that an ancestor is a file or symlink.

@@ -41,7 +41,7 @@ use serde::{Deserialize, Serialize};
 
 use self::apply::NextChange;
 use self::directory::Cursor;
-pub(crate) use self::directory::read_regular;
+pub(crate) use self::directory::{open_if_equal, read_regular};
 pub use self::error::{BoxError, Error};
 pub use self::ignore_rules::{FILE_NAME as IGNORE_FILE, Relaxation};
 use self::ignore_rules::{IgnoreRules, Rule};

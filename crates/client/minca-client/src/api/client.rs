@@ -124,6 +124,11 @@ impl Client {
         self.parts.spaces.folder()
     }
 
+    /// Returns how long a sync or a download may make no progress before it fails.
+    pub fn timeout(&self) -> Duration {
+        self.parts.transfers.timeout()
+    }
+
     /// Sets how long a sync or a download may make no progress before it fails. The default is 60 s.
     pub fn set_timeout(&self, timeout: Duration) {
         self.parts.transfers.set_timeout(timeout);

@@ -4,6 +4,7 @@ use hub_core::NodeId;
 
 use super::*;
 use crate::file_time::FileTime;
+use crate::space::format::retained_write;
 use crate::space::times::{COLLECTION as TIMES, TimesRecord};
 
 const CONTENT: &[u8] = b"the same in every file";
@@ -49,7 +50,9 @@ fn claim_time(peer: &mut Peer, time: FileTime, now: UnixTime) {
         batch: op.replica,
         times: vec![(op.counter, time)],
     };
-    peer.replica.write(record.to_write().unwrap(), now).unwrap();
+    peer.replica
+        .write(retained_write(TIMES, &record).unwrap(), now)
+        .unwrap();
 }
 
 #[test]
