@@ -12,11 +12,14 @@ use indicatif::{ProgressBar, ProgressStyle};
 use minca_client::ClientError;
 use minca_client::error::WriteError;
 use serde::Serialize;
+use units::plural;
 
 use crate::space::SpaceError;
 
 /// A progress bar appears only after the work that it tracks has run for this long.
 const PROGRESS_DELAY: Duration = Duration::from_millis(300);
+
+pub(crate) const MAX_LISTED_CONFLICTS: usize = 5;
 
 pub(crate) const NOT_ADMITTED: &str = "This account was probably removed from the shared folder, or its invite \
     has ended. The files and the history on this device remain readable, and `hub clone NEW_INVITE .` \
@@ -198,6 +201,15 @@ pub(crate) fn list_some(items: &[impl ToString], limit: usize) -> String {
     match items.len().saturating_sub(limit) {
         0 => named,
         others => format!("{named} and {others} more"),
+    }
+}
+
+/// Describes a recording of `changes` that delete `deleted_files`.
+pub(crate) fn describe_changes(changes: usize, deleted_files: usize) -> String {
+    let changes = plural(changes, "change");
+    match deleted_files {
+        0 => changes,
+        _ => format!("{changes} (deleting {})", plural(deleted_files, "file")),
     }
 }
 

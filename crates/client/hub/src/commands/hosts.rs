@@ -6,20 +6,11 @@ use std::io::{stderr, stdout};
 use anyhow::{Result, bail};
 use client_cli::member::{self, MemberArgs};
 use minca_client::Client;
-use minca_client::subscription::Addresses;
 
 use super::folders::{is_folder, sync_records};
 use super::{Session, fail_for};
 use crate::repository::{Location, Login, Repository};
-use crate::sync::{Handover, hand_over_directory, hand_over_space, supply_added_host};
-
-/// The host that the account leaves.
-pub(super) struct Departure<'a> {
-    pub(super) url: &'a str,
-    pub(super) addresses: Addresses,
-    /// Whether the account leaves even if the host has the only copy of some file contents.
-    pub(super) is_forced: bool,
-}
+use crate::sync::{Departure, hand_over_directory, hand_over_space, supply_added_host};
 
 /// Runs `hub member host use`, and stores the working directory's files at that host.
 pub(super) async fn add(
@@ -87,19 +78,14 @@ async fn hand_over(
         }
         None => None,
     };
-    let handover = if departure.is_forced {
-        Handover::CurrentFiles
-    } else {
-        Handover::WithHistory
-    };
     let mut is_complete = true;
     for entry in &spaces {
         let result = match &login {
             Some(login) if login.space()? == entry.space.id() => {
                 let mut repository = Repository::open(login).await?;
-                hand_over_directory(&mut repository, &node, handover).await
+                hand_over_directory(&mut repository, &node, departure).await
             }
-            _ => Box::pin(hand_over_space(&client, entry, &node, handover, console)).await,
+            _ => Box::pin(hand_over_space(&client, entry, &node, departure, console)).await,
         };
         if let Some(problem) = result.unwrap_or_else(|error| Some(console.explain(error))) {
             console.warn(problem);

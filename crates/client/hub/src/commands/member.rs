@@ -10,10 +10,9 @@ use client_cli::member::{self, FolderArgs, HostChange, MemberArgs};
 use minca_client::Client;
 use units::plural;
 
-use super::hosts::{self, Departure};
-use super::{Session, mirrors};
+use super::{Session, hosts, mirrors};
 use crate::repository::{Location, Login, Repository};
-use crate::sync::{exchange_records, recover_withdrawn};
+use crate::sync::{Departure, exchange_records, recover_withdrawn};
 
 /// Manage the account: its members, keys, hosts and recovery.
 ///

@@ -31,6 +31,7 @@ pub use args::Cli;
 use crate::console::Console;
 use crate::repository::{AccountArgs, Edit, Location, Login, RecordOptions, Repository};
 use crate::sync::{Repair, SyncOptions};
+use crate::watch::watch;
 use args::Command;
 use listing::Detail;
 use prune::Consent;
@@ -209,7 +210,7 @@ async fn dispatch(command: &Command, session: &Session<'_>) -> Result<()> {
         Command::Manpages { to } => {
             std::fs::create_dir_all(to).and_then(|()| clap_mangen::generate_to(Cli::command(), to))
         }
-        Command::Watch => return sync::watch(session).await,
+        Command::Watch => return watch(&session.login()?).await,
         Command::Prune { yes } => {
             let consent = if *yes { Consent::Given } else { Consent::Ask };
             console.print(&Box::pin(prune::prune(session, consent)).await?)

@@ -1,27 +1,22 @@
-//! `sync`, `watch`, `invite` and `reid`.
+//! `sync`, `invite` and `reid`.
 
 use std::fmt;
 use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
-use client_cli::member::escape_control;
-use hub_core::Frontier;
 use minca_client::error::WriteError;
 use minca_client::{Client, ClientError, DEFAULT_LINK_LIFETIME, HostInfo};
 use serde::Serialize;
 use units::plural;
 
 use super::Session;
-use crate::console::short;
+use crate::console::{MAX_LISTED_CONFLICTS, describe_changes, short};
 use crate::repository::{ConflictReport, MirrorReport, Repository};
-use crate::sync::{SyncOptions, exchange_records, has_own_host, replace_device_key, use_mirror};
-use crate::watch::Event;
+use crate::sync::{SyncOptions, exchange_records, use_mirror};
 
 /// The name of the role with write access, which [`Client::found`] defines in every new space.
 const EDITOR: &str = "editor";
-
-const MAX_LISTED_CONFLICTS: usize = 5;
 
 #[derive(Serialize)]
 pub(super) struct SyncReport {
@@ -50,7 +45,7 @@ pub(super) struct SyncReport {
 
 impl fmt::Display for SyncReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let recorded = plural(self.recorded, "change");
+        let recorded = describe_changes(self.recorded, self.deleted);
         let updated = plural(self.updated, "file");
         let version = short(&self.version);
         let is_alone = self.hosts.is_empty() && self.mirrors.is_empty();
@@ -69,14 +64,13 @@ impl fmt::Display for SyncReport {
                 "{outcome}, but pinned at {version}: `hub checkout` returns to head."
             )?
         } else {
-            let deleted = describe_deleted(self.deleted);
             let merged = match self.merged {
                 0 => String::new(),
                 merged => format!(", merged {}", plural(merged, "file")),
             };
             writeln!(
                 f,
-                "{outcome} at {version}: recorded {recorded}{deleted}{merged}, updated {updated}."
+                "{outcome} at {version}: recorded {recorded}{merged}, updated {updated}."
             )?
         }
         if self.skipped > 0 {
@@ -97,13 +91,6 @@ impl fmt::Display for SyncReport {
             writeln!(f, "The mirror {:?} is up to date.", mirror.path)?;
         }
         list_conflicts(f, &self.open_conflicts)
-    }
-}
-
-fn describe_deleted(files: usize) -> String {
-    match files {
-        0 => String::new(),
-        _ => format!(" (deleting {})", plural(files, "file")),
     }
 }
 
@@ -176,96 +163,6 @@ pub(super) async fn sync(
 }
 
 #[derive(Serialize)]
-struct EventReport {
-    event: &'static str,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    version: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    count: Option<usize>,
-    message: String,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    conflicts: Vec<ConflictReport>,
-}
-
-impl From<Event> for EventReport {
-    fn from(event: Event) -> EventReport {
-        let report = |event, version: Option<Frontier>, count, message: &str| EventReport {
-            event,
-            version: version.map(|version| version.id().to_string()),
-            count,
-            message: message.to_owned(),
-            conflicts: Vec::new(),
-        };
-        match event {
-            Event::Ready => report("ready", None, None, "Watching; stop with Ctrl-C"),
-            Event::Connected => report("connected", None, None, "Connected"),
-            Event::Disconnected(cause) => {
-                let message = format!("Not connected, but still recording: {cause}");
-                report("disconnected", None, None, &message)
-            }
-            Event::Recorded(version, changes, deleted) => {
-                let message = format!(
-                    "Recorded {}{}",
-                    plural(changes, "change"),
-                    describe_deleted(deleted)
-                );
-                report("recorded", Some(version), Some(changes), &message)
-            }
-            Event::Updated(version, files) => {
-                let message = format!("Updated {}", plural(files, "file"));
-                report("updated", Some(version), Some(files), &message)
-            }
-            Event::Conflicts(open, conflicts) => {
-                let message = format!("{}: see `hub status`", plural(open, "open conflict"));
-                EventReport {
-                    conflicts,
-                    ..report("conflicts", None, Some(open), &message)
-                }
-            }
-            Event::Syncing => report("syncing", None, None, "Syncing"),
-            Event::Deferred(path, files) => {
-                let others = match files {
-                    0 | 1 => String::new(),
-                    _ => format!(" and {} more", files - 1),
-                };
-                let message =
-                    format!("Not synced yet: waiting for {path:?}{others} to stop changing");
-                report("deferred", None, Some(files), &message)
-            }
-            Event::Synced(version) => report("synced", Some(version), None, "Synced"),
-            Event::PartlySynced(version) => {
-                let message = "Partly synced: see `hub status`";
-                report("partly-synced", Some(version), None, message)
-            }
-            Event::Problem(message) => {
-                report("problem", None, None, &format!("Warning: {message}"))
-            }
-            Event::Error(cause) => report("error", None, None, &format!("Will retry: {cause}")),
-        }
-    }
-}
-
-impl fmt::Display for EventReport {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let message = escape_control(&self.message);
-        match &self.version {
-            Some(version) => writeln!(f, "{message} ({})", short(version))?,
-            None => writeln!(f, "{message}")?,
-        }
-        self.conflicts
-            .iter()
-            .take(MAX_LISTED_CONFLICTS)
-            .try_for_each(|conflict| write!(f, "  {conflict}"))
-    }
-}
-
-pub(super) async fn watch(session: &Session<'_>) -> Result<()> {
-    // Syncing continues even if the output is closed or its disk is full.
-    let report = |event| drop(session.console.print(&EventReport::from(event)));
-    crate::watch::watch(&session.login()?, &report).await
-}
-
-#[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Invite {
     invite: String,
@@ -306,8 +203,10 @@ pub(super) async fn invite(
         );
         require_current_mirror(&repository)?;
     }
+    // A host that this device knows only from someone else's invite is not in the space's entry.
+    let has_own_host = !repository.client.folder().space(space)?.nodes.is_empty();
     ensure!(
-        !view_only || !has_host || has_own_host(&repository)?,
+        !view_only || !has_host || has_own_host,
         "an invite can name only a host that this account subscribes to: add one with `hub sync --host \
          URL`, or ask the folder's founder for an invite"
     );
@@ -408,11 +307,19 @@ impl fmt::Display for ReidReport {
     }
 }
 
+/// Switches to a new device key. If `rescue` is true, also restores all of this device's withdrawn
+/// batches of changes. A `dry_run` changes nothing, and so reports the old key.
 pub(super) fn reid(repository: &mut Repository, rescue: bool, dry_run: bool) -> Result<ReidReport> {
-    let (device, rescued) = replace_device_key(repository, rescue, dry_run)?;
+    let Repository { store, replica, .. } = repository;
+    let mut plan = store.rescue_plan(replica);
+    plan.batches.retain(|_| rescue);
+    if !dry_run {
+        repository.client.manual().replace_device_key(replica)?;
+        store.rescue(replica, &plan)?;
+    }
     Ok(ReidReport {
-        device,
-        rescued,
+        device: replica.device().did().to_string(),
+        rescued: plan.batches.len(),
         dry_run,
     })
 }

@@ -83,10 +83,3 @@ pub(crate) async fn exchange_records(
     let unawaited = repository.store.unsent_packs(&repository.replica);
     Box::pin(exchange(repository, new_host, unawaited)).await
 }
-
-/// Returns whether the space has a host that an invite from this device can name. A host that this
-/// device knows only from someone else's invite does not count.
-pub(crate) fn has_own_host(repository: &Repository) -> Result<bool> {
-    let space = repository.replica.space().id();
-    Ok(!repository.client.folder().space(space)?.nodes.is_empty())
-}

@@ -8,6 +8,7 @@ use hub_core::{BlobId, Tree};
 use minca_client::Client;
 use minca_client::advanced::folder::entry::SpaceEntry;
 use minca_client::advanced::is_guest_at;
+use minca_client::subscription::Addresses;
 use minca_record::files::{FileId, FileRef};
 use units::{describe_size, plural};
 
@@ -17,11 +18,13 @@ use crate::console::{Console, address};
 use crate::repository::{Repository, UnsentFile, contents_of, files_where, list_files};
 use crate::space::{Store, folder_name};
 
-/// Which file contents are copied to the other hosts before the account leaves a host.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Handover {
-    CurrentFiles,
-    WithHistory,
+/// The host that the account leaves.
+pub(crate) struct Departure<'a> {
+    pub(crate) url: &'a str,
+    pub(crate) addresses: Addresses,
+    /// Whether the account leaves even if the host has the only copy of some file contents. Only the current files are
+    /// then copied to the other hosts, and not their earlier versions.
+    pub(crate) is_forced: bool,
 }
 
 /// The contents that exist only on the host that the account is leaving.
@@ -52,12 +55,14 @@ impl ExclusiveContents {
 pub(crate) async fn hand_over_directory(
     repository: &mut Repository,
     leaving: &str,
-    handover: Handover,
+    departure: &Departure<'_>,
 ) -> Result<Option<String>> {
     let console = repository.console().clone();
     let files = working_files(repository);
     let mut hosts = Hosts::of(repository);
-    let remainder = hosts.hand_over(leaving, handover, &files, &console).await?;
+    let remainder = hosts
+        .hand_over(leaving, departure, &files, &console)
+        .await?;
     // Refresh the list of missing packs for `hub status`. This asks every host, so it fails if the host
     // that is being left is gone. Ignore a failure, because the copy to the other hosts has already
     // finished.
@@ -74,15 +79,14 @@ pub(crate) async fn hand_over_space(
     client: &Client,
     entry: &SpaceEntry,
     leaving: &str,
-    handover: Handover,
-
+    departure: &Departure<'_>,
     console: &Console,
 ) -> Result<Option<String>> {
     let mut replica = client.manual().replica(entry.space.id())?;
     let mut store = Store::without_snapshot(&replica)?;
     let files = WorkingFiles::new();
     let mut hosts = Hosts::new(client, &mut replica, &mut store);
-    let remainder = hosts.hand_over(leaving, handover, &files, console).await?;
+    let remainder = hosts.hand_over(leaving, departure, &files, console).await?;
     replica.sync_mirrors()?;
     Ok(remainder)
 }
@@ -93,7 +97,7 @@ impl Hosts<'_> {
     async fn hand_over(
         &mut self,
         leaving: &str,
-        handover: Handover,
+        departure: &Departure<'_>,
         files: &WorkingFiles,
         console: &Console,
     ) -> Result<Option<String>> {
@@ -128,7 +132,7 @@ impl Hosts<'_> {
         if let Some(node) = exclusive.reached.first().cloned()
             && !exclusive.packs.is_empty()
         {
-            if handover == Handover::WithHistory {
+            if !departure.is_forced {
                 let missing = self.missing(&node, &exclusive.packs).await?;
                 exclusive.packs.retain(|pack| missing.contains(&pack.id));
                 self.copy(&node, &exclusive.packs).await?;

@@ -13,13 +13,13 @@ mod uploads;
 pub(crate) use download::{
     download_available, download_or_warn, missing_contents, require_contents,
 };
-pub(crate) use exchange::{admission, exchange_records, has_own_host};
-pub(crate) use handover::{Handover, hand_over_directory, hand_over_space};
+pub(crate) use exchange::{admission, exchange_records};
+pub(crate) use handover::{Departure, hand_over_directory, hand_over_space};
 pub(crate) use hosts::Hosts;
 pub(crate) use mirrors::{
     add_mirror, has_connected_mirror, mirror_problems, remove_mirror, supply_mirrors, use_mirror,
 };
-pub(crate) use recovery::{is_key_forked, recover_withdrawn, replace_device_key};
+pub(crate) use recovery::{is_key_forked, recover_withdrawn};
 pub(crate) use syncer::{SyncOptions, sync};
 pub(crate) use uploads::{
     ExchangeOutcome, Repair, check_hosts, dispensable_packs, repack, supply_added_host,

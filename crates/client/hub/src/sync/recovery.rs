@@ -48,21 +48,3 @@ pub(crate) fn recover_withdrawn(repository: &mut Repository) -> Result<(usize, V
     }
     Ok((plan.batches.len(), records))
 }
-
-/// Switches to a new device key. If `rescue` is true, also restores all of this device's withdrawn
-/// batches of changes. Returns the DID of the device key and the number of restored batches. A
-/// `dry_run` changes nothing, and so returns the old key.
-pub(crate) fn replace_device_key(
-    repository: &mut Repository,
-    rescue: bool,
-    dry_run: bool,
-) -> Result<(String, usize)> {
-    let Repository { store, replica, .. } = repository;
-    let mut plan = store.rescue_plan(replica);
-    plan.batches.retain(|_| rescue);
-    if !dry_run {
-        repository.client.manual().replace_device_key(replica)?;
-        store.rescue(replica, &plan)?;
-    }
-    Ok((replica.device().did().to_string(), plan.batches.len()))
-}

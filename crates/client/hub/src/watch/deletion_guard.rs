@@ -12,19 +12,16 @@ const WINDOW: Duration = Duration::from_secs(30);
 
 /// The deletions that count towards a mass deletion.
 #[derive(Default)]
-pub(super) enum DeletionGuard {
-    /// No deletion was recorded lately.
-    #[default]
-    Idle,
-    /// The series continues if another deletion follows within [`WINDOW`].
-    Counting(Series),
-    /// The rest of the series awaits the user's confirmation. The series does not expire meanwhile, because
-    /// the rest alone might pass as an ordinary deletion.
-    Holding(Series),
+pub(super) struct DeletionGuard {
+    /// `None` if no deletion was recorded lately.
+    series: Option<Series>,
+    /// Whether the rest of the series awaits the user's confirmation. The series does not expire meanwhile,
+    /// because the rest alone might pass as an ordinary deletion.
+    is_withheld: bool,
 }
 
-/// Recorded deletions that followed each other closely.
-pub(super) struct Series {
+/// Recorded deletions that followed each other within [`WINDOW`].
+struct Series {
     files: usize,
     last_at: Instant,
     /// The version that was checked out before the first deletion.
@@ -44,42 +41,28 @@ impl DeletionGuard {
     /// Ends an expired series, and returns the number of deleted files that the next recording must add to its
     /// own.
     pub(super) fn recent_files(&mut self, now: Instant) -> usize {
-        if matches!(self, DeletionGuard::Counting(series) if now - series.last_at > WINDOW) {
-            *self = DeletionGuard::Idle;
-        }
-        match self {
-            DeletionGuard::Idle => 0,
-            DeletionGuard::Counting(series) | DeletionGuard::Holding(series) => series.files,
-        }
+        self.series
+            .take_if(|series| !self.is_withheld && now - series.last_at > WINDOW);
+        self.series.as_ref().map_or(0, |series| series.files)
     }
 
     /// Takes note of a recording that started from the version `base`.
     pub(super) fn observe(&mut self, deletions: Deletions, base: Frontier, now: Instant) {
-        let mut series = match std::mem::take(self) {
-            DeletionGuard::Idle if deletions.recorded == 0 => return,
-            DeletionGuard::Idle => Series {
+        self.is_withheld = deletions.is_withheld;
+        if deletions.recorded > 0 {
+            let series = self.series.get_or_insert(Series {
                 files: 0,
                 last_at: now,
                 version_before: base,
-            },
-            DeletionGuard::Counting(series) | DeletionGuard::Holding(series) => series,
-        };
-        if deletions.recorded > 0 {
+            });
             series.files += deletions.recorded;
             series.last_at = now;
         }
-        *self = if deletions.is_withheld {
-            DeletionGuard::Holding(series)
-        } else {
-            DeletionGuard::Counting(series)
-        };
     }
 
     /// If part of a withheld mass deletion was recorded, returns a sentence on how to undo that part.
     pub(super) fn problem(&self) -> Option<String> {
-        let DeletionGuard::Holding(series) = self else {
-            return None;
-        };
+        let series = self.series.as_ref().filter(|_| self.is_withheld)?;
         Some(format!(
             "the deletion of {} more files was synced just before. `hub restore --at {} .` brings back all of them",
             series.files,

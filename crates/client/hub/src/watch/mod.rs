@@ -10,6 +10,7 @@
 
 mod backoff;
 mod deletion_guard;
+mod event;
 mod exchanges;
 mod monitor;
 mod pacer;
@@ -30,6 +31,7 @@ use minca_client::advanced::{Disconnection, Session, SessionEvent};
 use minca_record::content_id::ContentId;
 use minca_record::version::Version;
 use tokio::signal::unix::{SignalKind, signal};
+use tokio::time::sleep_until;
 
 use crate::repository::{
     Lock, Login, MOVED, MirrorReport, REMOVED, Repository, describe_unreceived, needs_upgrade,
@@ -39,11 +41,11 @@ use crate::sync::{SyncOptions, has_connected_mirror, is_key_forked, recover_with
 use backoff::Backoff;
 use exchanges::{Exchanges, OtherHosts};
 use recorder::{RecordState, Recorder};
-use reporter::{LinkState, Outcome, PROBLEMS_FILE, Reporter, Task};
+use reporter::{Outcome, PROBLEMS_FILE, Reporter, Task};
 use updater::{Downloader, Updater};
 use uploader::Uploader;
 
-pub(crate) use reporter::{Event, watch_problems};
+pub(crate) use reporter::watch_problems;
 
 /// The interval between exchanges with the mirrors. Plugging in a drive causes no file system event.
 const MIRROR_INTERVAL: Duration = Duration::from_secs(5);
@@ -52,26 +54,13 @@ const REOPEN_DELAY: Duration = Duration::from_secs(1);
 const FINAL_SYNC_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Syncs until SIGINT or SIGTERM. Unrecorded edits are then synced, unless a second signal arrives.
-pub(crate) async fn watch(login: &Login, report: &dyn Fn(Event)) -> Result<()> {
+pub(crate) async fn watch(login: &Login) -> Result<()> {
     let _only_watcher = Lock::try_acquire(&login.location().state_path("watch"))?
         .context("`hub watch` is already running in this directory")?;
     crate::fs::remove(&login.location().state_path(PROBLEMS_FILE))?;
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut terminate = signal(SignalKind::terminate())?;
-    let mut watcher = Watcher {
-        login,
-        space: login.space()?,
-        reporter: Reporter::new(login, report),
-        session: Session::new(Vec::new()),
-        exchanges: Exchanges::new(),
-        recorder: Recorder::new(login),
-        downloader: Downloader::new(),
-        updater: Updater::new(),
-        uploader: Uploader::new(),
-        resume_backoff: Backoff::for_local_task(),
-        maintenance_backoff: Backoff::for_local_task(),
-        folder_synced_at: Instant::now(),
-    };
+    let mut watcher = Watcher::new(login, login.space()?, Reporter::new(login));
     let mut stop_requested = async || {
         tokio::select! {
             _ = interrupt.recv() => {}
@@ -85,44 +74,37 @@ pub(crate) async fn watch(login: &Login, report: &dyn Fn(Event)) -> Result<()> {
     if !watcher.recorder.has_pending_change() {
         return Ok(());
     }
-    watcher.reporter.outcome(Outcome::Syncing);
+    let mut reporter = watcher.reporter.clone();
     drop(watcher);
+    reporter.outcome(Outcome::Syncing);
     let cause = tokio::select! {
-        result = Box::pin(sync_deferred(login, report)) => match result {
+        result = Box::pin(sync_deferred(login, &mut reporter)) => match result {
             Ok(()) => return Ok(()),
             Err(error) => login.console().explain(error),
         },
         () = tokio::time::sleep(FINAL_SYNC_TIMEOUT) => "the sync took too long".to_owned(),
         () = stop_requested() => "the sync was interrupted".to_owned(),
     };
-    report(Event::Problem(format!(
+    reporter.warn(&format!(
         "the last edits may be only on this device until the next `hub sync` or `hub watch`: {cause}"
-    )));
+));
     Ok(())
 }
 
 /// Syncs once, as `hub sync` does, so that no edit stays deferred after `watch` has exited.
-async fn sync_deferred(login: &Login, report: &dyn Fn(Event)) -> Result<()> {
+async fn sync_deferred(login: &Login, reporter: &mut Reporter<'_>) -> Result<()> {
     let repository = Repository::open(login).await?;
     let (repository, synced) = Box::pin(sync(repository, SyncOptions::default())).await?;
     let version = repository.index().base();
-    let recording = &synced.recording;
-    if !recording.changes.is_empty() {
-        let changes = recording.changes.len();
-        report(Event::Recorded(
-            version.clone(),
-            changes,
-            recording.deleted_files,
-        ));
+    if !synced.recording.changes.is_empty() {
+        reporter.recorded(version, &synced.recording);
     }
     if synced.is_complete && !synced.hosts.is_empty() {
-        report(Event::Synced(version.clone()));
+        reporter.outcome(Outcome::Synced(version.clone()));
     }
-    synced
-        .problems
-        .into_iter()
-        .map(Event::Problem)
-        .for_each(report);
+    for problem in &synced.problems {
+        reporter.warn(problem);
+    }
     Ok(())
 }
 
@@ -155,16 +137,24 @@ enum Change {
     Nothing,
 }
 
-/// The reason that `watch` woke up.
-enum Wake {
-    /// The data folder and the mirrors must be synced.
-    Folder,
-    Session(SessionEvent),
-    /// A file has changed, or a timer has expired.
-    Work,
-}
+impl<'a> Watcher<'a> {
+    fn new(login: &'a Login, space: ContentId, reporter: Reporter<'a>) -> Watcher<'a> {
+        Watcher {
+            login,
+            space,
+            reporter,
+            session: Session::new(Vec::new()),
+            exchanges: Exchanges::new(),
+            recorder: Recorder::new(login),
+            downloader: Downloader::new(),
+            updater: Updater::new(),
+            uploader: Uploader::new(),
+            resume_backoff: Backoff::for_local_task(),
+            maintenance_backoff: Backoff::for_local_task(),
+            folder_synced_at: Instant::now(),
+        }
+    }
 
-impl Watcher<'_> {
     /// Opens the repository and runs `work` on it, and starts over after an error or after another
     /// command has taken the lock. Fails only if the repository cannot be opened on the first attempt, or
     /// if `.hub` is gone.
@@ -191,8 +181,10 @@ impl Watcher<'_> {
     }
 
     async fn work(&mut self, mut repository: Repository) -> Result<Infallible> {
-        if self.space != repository.login().space()? {
-            self.change_space(repository.login().space()?);
+        let space = repository.login().space()?;
+        if self.space != space {
+            // `hub prune` has moved the working directory, so forget the state of the previous space.
+            *self = Watcher::new(self.login, space, self.reporter.clone());
         }
         let mut folder = repository.client.folder().monitor()?;
         self.session.detach();
@@ -242,23 +234,8 @@ impl Watcher<'_> {
             } else {
                 self.next_timer(started)
             };
-            match self.sleep(&mut repository, &mut folder, deadline).await? {
-                Wake::Folder => self.sync_folder(&mut repository)?,
-                Wake::Session(event) => self.handle(event, &repository),
-                Wake::Work => {}
-            }
+            self.sleep(&mut repository, &mut folder, deadline).await?;
         }
-    }
-
-    /// Forgets the state that belongs to the previous space, after `hub prune` has moved the working directory.
-    fn change_space(&mut self, space: ContentId) {
-        self.space = space;
-        self.session = Session::new(Vec::new());
-        self.exchanges = Exchanges::new();
-        self.recorder = Recorder::new(self.login);
-        self.downloader = Downloader::new();
-        self.updater = Updater::new();
-        self.uploader = Uploader::new();
     }
 
     /// Reacts to new records, records local changes and updates the files, as far as each is due. Queues the
@@ -390,7 +367,7 @@ impl Watcher<'_> {
     fn expects_connection(&self, repository: &Repository) -> bool {
         self.session.host_count() > 0
             && !self.is_connected(repository)
-            && self.reporter.link() != LinkState::Disconnected
+            && !self.reporter.has_reported_disconnection()
     }
 
     fn handle(&mut self, event: SessionEvent, repository: &Repository) {
@@ -464,23 +441,25 @@ impl Watcher<'_> {
             .fold(self.exchanges.due_at(), Instant::min)
     }
 
-    /// Runs the session until there is a reason for another pass.
+    /// Runs the session until there is a reason for another pass: news from the data folder, a mirror or the host,
+    /// a changed file, or the `deadline`.
     async fn sleep(
         &mut self,
         repository: &mut Repository,
         folder: &mut FolderMonitor,
         deadline: Instant,
-    ) -> Result<Wake> {
+    ) -> Result<()> {
         let has_mirrors = !repository.mirrors().is_empty();
         let mirrors_due_at = self.folder_synced_at + MIRROR_INTERVAL;
-        Ok(tokio::select! {
+        tokio::select! {
             biased;
-            () = folder.sync_due() => Wake::Folder,
-            () = tokio::time::sleep_until(mirrors_due_at.into()), if has_mirrors => Wake::Folder,
-            event = next_news(&mut self.session, repository) => Wake::Session(event?),
-            () = self.recorder.changed() => Wake::Work,
-            () = tokio::time::sleep_until(deadline.into()) => Wake::Work,
-        })
+            () = folder.sync_due() => self.sync_folder(repository)?,
+            () = sleep_until(mirrors_due_at.into()), if has_mirrors => self.sync_folder(repository)?,
+            event = next_news(&mut self.session, repository) => self.handle(event?, repository),
+            () = self.recorder.changed() => {}
+            () = sleep_until(deadline.into()) => {}
+        }
+        Ok(())
     }
 
     /// Reports the state of the folder.

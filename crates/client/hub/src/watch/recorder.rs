@@ -83,14 +83,10 @@ impl Recorder {
         Some((first.to_owned(), self.pacer.deferred_paths().len()))
     }
 
-    fn has_deferred(&self) -> bool {
-        self.pacer.due_at().is_some()
-    }
-
     /// Schedules the recording of the deferred files that a checkout of head would change, and returns whether
     /// there are any. The checkout would otherwise have to skip them.
     pub(super) fn release_outdated(&mut self, repository: &mut Repository) -> Result<bool> {
-        if !self.has_deferred() {
+        if self.pacer.due_at().is_none() {
             return Ok(false);
         }
         let head = repository.store.head().clone();
@@ -187,7 +183,7 @@ impl Recorder {
         self.pacer.note_recording(decisions, Instant::now());
         let files = repository.index().files().count();
         self.monitor.scanned(files, self.pacer.due_at());
-        self.last_scan = if self.has_deferred() {
+        self.last_scan = if self.pacer.due_at().is_some() {
             RecordState::Pending
         } else if recording.is_complete() {
             RecordState::Complete
@@ -212,11 +208,7 @@ impl Recorder {
         problems.extend(lasting);
         reporter.set_problems(Task::Record, problems);
         if !recording.records.is_empty() {
-            reporter.recorded(
-                repository.index().base().clone(),
-                recording.changes.len(),
-                recording.deleted_files,
-            );
+            reporter.recorded(repository.index().base(), &recording);
         }
         Ok(recording.records)
     }

@@ -5,39 +5,13 @@ use std::mem::replace;
 
 use anyhow::Error;
 use hub_core::Frontier;
+use units::plural;
 
-use crate::repository::{ConflictReport, Location, Lock, Login};
+use super::event::Event;
+use crate::console::describe_changes;
+use crate::repository::{ConflictReport, Location, Lock, Login, Recording};
 
 pub(super) const PROBLEMS_FILE: &str = "watch-problems";
-
-/// An event that `hub watch` reports to the user.
-pub(crate) enum Event {
-    /// The working directory is being monitored.
-    Ready,
-    Connected,
-    Disconnected(String),
-    /// Changes were recorded. The fields are the new version, the number of changes, and the number of
-    /// deleted files.
-    Recorded(Frontier, usize, usize),
-    /// The files were updated. The fields are the checked-out version and the number of files written,
-    /// moved or removed.
-    Updated(Frontier, usize),
-    /// New conflicts have appeared. The fields are the number of all open conflicts, and the new conflicts.
-    Conflicts(usize, Vec<ConflictReport>),
-    /// The last [`Event::Synced`] may no longer be true, and work is in progress.
-    Syncing,
-    /// Some changed files are recorded only once they stop changing. The fields are the first path and the number
-    /// of files.
-    Deferred(String, usize),
-    /// Every save is recorded. Every host has all records and current files, and the files on disk are up to
-    /// date. The field is the folder's latest version.
-    Synced(Frontier),
-    /// Nothing is in progress, but something is missing on a host or on this device.
-    PartlySynced(Frontier),
-    Error(String),
-    /// A warning for the user, for example that some changes are held back until the user acts.
-    Problem(String),
-}
 
 /// The parts of the work of `watch` that can fail on their own.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -63,29 +37,49 @@ pub(crate) fn watch_problems(location: &Location) -> Vec<String> {
     text.lines().map(str::to_owned).collect()
 }
 
-/// The connection state that the user was last told.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum LinkState {
-    Unknown,
-    Connected,
-    Disconnected,
-}
-
-/// The state of the folder. Each variant is reported as the [`Event`] of that name.
+/// The state of the folder.
 #[derive(Clone, PartialEq)]
 pub(super) enum Outcome {
+    /// The last [`Outcome::Synced`] may no longer be true, and work is in progress.
     Syncing,
+    /// Some changed files are recorded only once they stop changing. The fields are the first path and the number
+    /// of files.
     Deferred(String, usize),
+    /// Every save is recorded. Every host has all records and current files, and the files on disk are up to
+    /// date. The field is the folder's latest version.
     Synced(Frontier),
+    /// Nothing is in progress, but something is missing on a host or on this device.
     PartlySynced(Frontier),
 }
 
+impl Outcome {
+    fn event(&self) -> Event {
+        match self {
+            Outcome::Syncing => Event::new("syncing", "Syncing"),
+            Outcome::Deferred(path, files) => {
+                let others = match files {
+                    0 | 1 => String::new(),
+                    _ => format!(" and {} more", files - 1),
+                };
+                let message =
+                    format!("Not synced yet: waiting for {path:?}{others} to stop changing");
+                Event::new("deferred", message).with_count(*files)
+            }
+            Outcome::Synced(version) => Event::new("synced", "Synced").at(version),
+            Outcome::PartlySynced(version) => {
+                Event::new("partly-synced", "Partly synced: see `hub status`").at(version)
+            }
+        }
+    }
+}
+
 /// Reports events, and remembers what the user was told.
+#[derive(Clone)]
 pub(super) struct Reporter<'a> {
     login: &'a Login,
-    report: &'a dyn Fn(Event),
     is_ready: bool,
-    link: LinkState,
+    /// What the user was last told about the connection, if anything.
+    is_connected: Option<bool>,
     /// `None` before the first report, and after a disconnection or a recording.
     outcome: Option<Outcome>,
     /// The current problems of each task, as sentences for the user.
@@ -96,12 +90,11 @@ pub(super) struct Reporter<'a> {
 }
 
 impl<'a> Reporter<'a> {
-    pub(super) fn new(login: &'a Login, report: &'a dyn Fn(Event)) -> Reporter<'a> {
+    pub(super) fn new(login: &'a Login) -> Reporter<'a> {
         Reporter {
             login,
-            report,
             is_ready: false,
-            link: LinkState::Unknown,
+            is_connected: None,
             outcome: None,
             problems: BTreeMap::new(),
             conflicts: Vec::new(),
@@ -109,37 +102,43 @@ impl<'a> Reporter<'a> {
         }
     }
 
-    pub(super) fn event(&self, event: Event) {
-        (self.report)(event);
+    fn print(&self, event: Event) {
+        // Syncing continues even if the output is closed or its disk is full.
+        self.login.console().print(&event).ok();
+    }
+
+    pub(super) fn warn(&self, problem: &str) {
+        self.print(Event::new("problem", format!("Warning: {problem}")));
     }
 
     pub(super) fn is_ready(&self) -> bool {
         self.is_ready
     }
 
-    pub(super) fn link(&self) -> LinkState {
-        self.link
+    pub(super) fn has_reported_disconnection(&self) -> bool {
+        self.is_connected == Some(false)
     }
 
     pub(super) fn ready(&mut self) {
         if !replace(&mut self.is_ready, true) {
-            self.event(Event::Ready);
+            self.print(Event::new("ready", "Watching; stop with Ctrl-C"));
         }
     }
 
     pub(super) fn connected(&mut self) {
-        if replace(&mut self.link, LinkState::Connected) != LinkState::Connected {
+        if self.is_connected.replace(true) != Some(true) {
             self.store_problems(Task::Connect, Vec::new());
-            self.event(Event::Connected);
+            self.print(Event::new("connected", "Connected"));
         }
     }
 
     pub(super) fn disconnected(&mut self, cause: String) {
-        if replace(&mut self.link, LinkState::Disconnected) != LinkState::Disconnected {
+        if self.is_connected.replace(false) != Some(false) {
             self.outcome = None;
             let problem = format!("not connected, so head may be outdated: {cause}");
             self.store_problems(Task::Connect, vec![problem]);
-            self.event(Event::Disconnected(cause));
+            let message = format!("Not connected, but still recording: {cause}");
+            self.print(Event::new("disconnected", message));
         }
     }
 
@@ -151,22 +150,32 @@ impl<'a> Reporter<'a> {
             _ => self.outcome.as_ref() != Some(&outcome),
         };
         if is_news {
-            self.outcome = Some(outcome.clone());
-            self.event(match outcome {
-                Outcome::Syncing => Event::Syncing,
-                Outcome::Deferred(path, files) => Event::Deferred(path, files),
-                Outcome::Synced(version) => Event::Synced(version),
-                Outcome::PartlySynced(version) => Event::PartlySynced(version),
-            });
+            self.print(outcome.event());
+            self.outcome = Some(outcome);
         }
     }
 
     /// Reports a recording. The next outcome is reported even if it is the same, so that the last line names
     /// the files that are still deferred.
-    pub(super) fn recorded(&mut self, version: Frontier, changes: usize, deleted_files: usize) {
+    pub(super) fn recorded(&mut self, version: &Frontier, recording: &Recording) {
         self.forget_error();
         self.outcome = None;
-        self.event(Event::Recorded(version, changes, deleted_files));
+        let count = recording.changes.len();
+        let message = format!(
+            "Recorded {}",
+            describe_changes(count, recording.deleted_files)
+        );
+        self.print(
+            Event::new("recorded", message)
+                .at(version)
+                .with_count(count),
+        );
+    }
+
+    /// Reports a checkout that has written, moved or removed this number of `files`.
+    pub(super) fn updated(&self, version: &Frontier, files: usize) {
+        let message = format!("Updated {}", plural(files, "file"));
+        self.print(Event::new("updated", message).at(version).with_count(files));
     }
 
     /// Replaces the reasons why mirrors cannot be used. After a change, the next outcome is reported even if it
@@ -191,7 +200,9 @@ impl<'a> Reporter<'a> {
             .cloned()
             .collect();
         if !new.is_empty() {
-            self.event(Event::Conflicts(open.len(), new));
+            let message = format!("{}: see `hub status`", plural(open.len(), "open conflict"));
+            let event = Event::new("conflicts", message).with_count(open.len());
+            self.print(event.with_conflicts(new));
         }
         self.conflicts = open;
     }
@@ -204,8 +215,8 @@ impl<'a> Reporter<'a> {
     /// Like [`error`](Reporter::error), for a finished sentence.
     pub(super) fn error_message(&mut self, message: String) {
         if self.last_error.as_ref() != Some(&message) {
-            self.last_error = Some(message.clone());
-            self.event(Event::Error(message));
+            self.print(Event::new("error", format!("Will retry: {message}")));
+            self.last_error = Some(message);
         }
     }
 
@@ -217,10 +228,8 @@ impl<'a> Reporter<'a> {
     /// Replaces the problems of a task, and reports the new ones.
     pub(super) fn set_problems(&mut self, task: Task, problems: Vec<String>) {
         let old = self.store_problems(task, problems.clone());
-        let new = problems
-            .into_iter()
-            .filter(|problem| !old.contains(problem));
-        new.map(Event::Problem).for_each(self.report);
+        let new = problems.iter().filter(|problem| !old.contains(problem));
+        new.for_each(|problem| self.warn(problem));
     }
 
     /// Replaces the problems of a task without reporting them, and returns the previous problems. Updates

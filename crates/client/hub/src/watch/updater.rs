@@ -11,7 +11,7 @@ use minca_record::version::Version;
 
 use super::backoff::Backoff;
 use super::recorder::{RecordState, Recorder};
-use super::reporter::{Event, Reporter, Task};
+use super::reporter::{Reporter, Task};
 use crate::console::Progress;
 use crate::merge::{MergedHead, Merger};
 use crate::repository::Repository;
@@ -187,7 +187,7 @@ impl Updater {
             if recorder.state() != RecordState::Failing {
                 reporter.forget_error();
             }
-            reporter.event(Event::Updated(repository.index().base().clone(), updated));
+            reporter.updated(repository.index().base(), updated);
         }
         self.outdated_paths_backoff.start();
         self.lock_check_at = Instant::now() + LOCK_CHECK_INTERVAL;
