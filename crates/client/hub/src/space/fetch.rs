@@ -2,7 +2,7 @@
 //! chunks of a pack that hold the wanted blobs.
 
 use std::collections::hash_map::Entry;
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::io;
 use std::ops::Range;
 use std::time::Duration;
@@ -47,7 +47,7 @@ impl BorrowedPack {
     /// An error of the disk.
     pub fn new(replica: &mut Replica, pack: FileRef) -> io::Result<BorrowedPack> {
         let mut own_chunks = Vec::new();
-        for chunk in 0..pack.size.div_ceil(CHUNK_SIZE) as u32 {
+        for chunk in all_chunks(pack) {
             if replica.sync_mut().files_mut().has_chunk(&pack.id, chunk)? {
                 own_chunks.push(chunk);
             }
@@ -145,44 +145,13 @@ impl Store {
         Ok(missing.iter().map(|blob| blob.id).collect())
     }
 
-    /// Downloads blobs, and skips any blob that the host lacks. `on_progress` receives the completed and
-    /// the total number of bytes.
-    ///
-    /// # Errors
-    /// [`SpaceError::Fetch`] if the connection or the disk fails, or no data arrives for `timeout`. The
-    /// next call resumes the download, also after this one was cancelled.
-    pub async fn fetch_blobs(
-        &self,
-        connection: &mut Connection,
-        replica: &mut Replica,
-        blobs: &[BlobId],
-        timeout: Duration,
-        mut on_progress: impl FnMut(u64, u64),
-    ) -> Result<(), SpaceError> {
-        let index = &self.state.index;
-        let mut blobs = blobs.to_vec();
-        for attempt in 0.. {
-            let locations = blobs
-                .iter()
-                .filter_map(|id| index.locations(id).nth(attempt));
-            let ranges = self.missing_ranges(replica, locations.flatten())?;
-            fetch_ranges(connection, replica, &ranges, timeout, &mut on_progress).await?;
-            blobs.retain(|id| index.locations(id).nth(attempt + 1).is_some());
-            blobs = self.missing_ids(replica, blobs)?;
-            if blobs.is_empty() {
-                break;
-            }
-        }
-        Ok(())
-    }
-
     /// Returns the ranges of chunks to download in order to read `blocks`, each with the pack that holds
     /// it. The ranges of the smallest pack come first.
     fn missing_ranges<'a>(
         &self,
         replica: &mut Replica,
         blocks: impl Iterator<Item = &'a Block>,
-    ) -> io::Result<Vec<(FileRef, Range<u32>)>> {
+    ) -> io::Result<Ranges> {
         let mut wanted: BTreeMap<_, (_, BTreeSet<u32>)> = BTreeMap::new();
         for (file, block) in blocks.filter_map(|block| Some((self.state.index.file(block)?, block)))
         {
@@ -190,13 +159,13 @@ impl Store {
             let (_, chunks) = wanted.entry((size, id)).or_insert((file, BTreeSet::new()));
             chunks.extend(file.chunks_of(block));
         }
-        let mut ranges = Vec::new();
-        for ((size, _), (file, chunks)) in wanted {
-            let count = size.div_ceil(CHUNK_SIZE) as u32;
+        let mut ranges = Ranges::new();
+        for (file, chunks) in wanted.into_values() {
+            let count = all_chunks(file.reference()).end;
             // If most of a pack is needed, fetch all of it. A complete pack is also kept in the data
             // folder, and can be uploaded to a host that has lost it.
             if chunks.len() as u32 > count / 4 * 3 && count >= 4 {
-                ranges.push((file.reference(), 0..count));
+                ranges.push_back((file.reference(), 0..count));
                 continue;
             }
             let mut missing = Vec::new();
@@ -210,44 +179,106 @@ impl Store {
     }
 }
 
-/// Downloads ranges of chunks, and skips any pack that the host lacks. `on_progress` receives the completed and
-/// the total number of bytes.
-///
-/// # Errors
-/// [`SpaceError::Fetch`] if the connection or the disk fails, or no new chunk arrives during a whole period of
-/// `timeout`.
-pub async fn fetch_ranges(
+/// Ranges of chunks, each with the pack that holds it.
+type Ranges = VecDeque<(FileRef, Range<u32>)>;
+
+/// A download from one host. It skips whatever the host lacks.
+#[derive(Default)]
+pub struct Download {
+    ranges: Ranges,
+    /// The blobs that are fetched after `ranges`, as far as they are still missing.
+    blobs: Vec<BlobId>,
+    /// The position of the stored copy of `blobs` that is tried next.
+    copy: usize,
+    done_bytes: u64,
+}
+
+impl Download {
+    /// Prepares the download of file contents. Each stored copy of a content is tried in turn.
+    pub fn of_blobs(blobs: Vec<BlobId>) -> Download {
+        Download {
+            blobs,
+            ..Download::default()
+        }
+    }
+
+    /// Prepares the download of whole packs.
+    pub fn of_packs(packs: &[FileRef]) -> Download {
+        let ranges = packs.iter().map(|pack| (*pack, all_chunks(*pack)));
+        Download {
+            ranges: ranges.collect(),
+            ..Download::default()
+        }
+    }
+
+    /// Runs the download to its end. If this call is cancelled, the next one continues it. `on_progress` receives
+    /// the completed and the total number of bytes.
+    ///
+    /// # Errors
+    /// [`SpaceError::Fetch`] if the connection or the disk fails, or no chunk arrives for `timeout`.
+    pub async fn run(
+        &mut self,
+        store: &Store,
+        connection: &mut Connection,
+        replica: &mut Replica,
+        timeout: Duration,
+        mut on_progress: impl FnMut(u64, u64),
+    ) -> Result<(), SpaceError> {
+        let size = |chunks: &Range<u32>| chunks.len() as u64 * CHUNK_SIZE;
+        loop {
+            let left: u64 = self.ranges.iter().map(|(_, chunks)| size(chunks)).sum();
+            let total = self.done_bytes + left;
+            while let Some((pack, chunks)) = self.ranges.front() {
+                let report = |bytes| on_progress(self.done_bytes + bytes, total);
+                fetch_chunks(connection, replica, *pack, chunks, timeout, report).await?;
+                self.done_bytes += size(chunks);
+                self.ranges.pop_front();
+            }
+            let copy_of = |id: &BlobId| store.state.index.locations(id).nth(self.copy);
+            self.blobs.retain(|id| copy_of(id).is_some());
+            self.blobs = store.missing_ids(replica, self.blobs.drain(..))?;
+            if self.blobs.is_empty() {
+                return Ok(());
+            }
+            let blocks = self.blobs.iter().filter_map(copy_of).flatten();
+            self.ranges = store.missing_ranges(replica, blocks)?;
+            self.copy += 1;
+        }
+    }
+}
+
+fn all_chunks(pack: FileRef) -> Range<u32> {
+    0..pack.size.div_ceil(CHUNK_SIZE) as u32
+}
+
+/// Fetches chunks of one pack. Times out only if no new chunk arrives during a whole period of `timeout`.
+async fn fetch_chunks(
     connection: &mut Connection,
     replica: &mut Replica,
-    ranges: &[(FileRef, Range<u32>)],
+    pack: FileRef,
+    chunks: &Range<u32>,
     timeout: Duration,
-    mut on_progress: impl FnMut(u64, u64),
-) -> Result<(), SpaceError> {
+    mut on_progress: impl FnMut(u64),
+) -> Result<(), FetchError> {
     let node = connection.node();
-    let size = |chunks: &Range<u32>| chunks.len() as u64 * CHUNK_SIZE;
-    let total = ranges.iter().map(|(_, chunks)| size(chunks)).sum();
-    let mut done = 0;
-    for (pack, chunks) in ranges {
-        let fetched = |replica: &Replica| replica.sync().chunks_fetched(&node, &pack.id) as u64;
-        loop {
-            let before = fetched(replica);
-            let report = |replica: &Replica| {
-                if replica.sync().is_fetching(&node, &pack.id) {
-                    on_progress(done + fetched(replica) * CHUNK_SIZE, total);
-                }
-            };
-            let fetch =
-                connection.fetch_file(replica, *pack, Some(chunks.clone()), timeout, report);
-            match fetch.await {
-                Err(FetchError::Connection(ConnectionError::TimedOut { .. }))
-                    if fetched(replica) > before => {}
-                // Skip the pack instead of failing the whole download. Another member can cause either
-                // error, by not uploading the pack or by stating a wrong size.
-                Err(FetchError::Transfer(TransferError::Missing | TransferError::Corrupt)) => break,
-                result => break result?,
+    let fetched = |replica: &Replica| replica.sync().chunks_fetched(&node, &pack.id) as u64;
+    loop {
+        let before = fetched(replica);
+        let report = |replica: &Replica| {
+            if replica.sync().is_fetching(&node, &pack.id) {
+                on_progress(pack.size.min(fetched(replica) * CHUNK_SIZE));
             }
+        };
+        let fetch = connection.fetch_file(replica, pack, Some(chunks.clone()), timeout, report);
+        match fetch.await {
+            Err(FetchError::Connection(ConnectionError::TimedOut { .. }))
+                if fetched(replica) > before => {}
+            // Skip the pack instead of failing the whole download. Another member can cause either
+            // error, by not uploading the pack or by stating a wrong size.
+            Err(FetchError::Transfer(TransferError::Missing | TransferError::Corrupt)) => {
+                return Ok(());
+            }
+            result => return result,
         }
-        done += size(chunks);
     }
-    Ok(())
 }

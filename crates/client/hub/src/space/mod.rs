@@ -35,7 +35,7 @@ use minca_client::advanced::replica::Replica;
 use serde::{Deserialize, Serialize};
 
 pub use error::{Defect, MissingInput, SpaceError, WaitingBatch, Warning};
-pub use fetch::{BorrowedPack, MissingBlob, fetch_ranges};
+pub use fetch::{BorrowedPack, Download, MissingBlob};
 pub use format::{RecordId, checkpoint_author};
 pub use ledger::{Ledger, LedgerEntry, ShortId};
 pub use name::{folder_name, set_folder_name};

@@ -17,11 +17,11 @@ use minca_client::advanced::replica::Replica;
 use minca_client::advanced::sync::TransferError;
 use minca_client::advanced::{nodes_to_dial, parse_node_url};
 use minca_client::{Client, ClientError};
-use minca_record::files::{CHUNK_SIZE, FileId, FileRef};
+use minca_record::files::{FileId, FileRef};
 
 use crate::console::Progress;
 use crate::repository::Repository;
-use crate::space::{BorrowedPack, SpaceError, Store, check_writable, fetch_ranges};
+use crate::space::{BorrowedPack, Download, SpaceError, Store, check_writable};
 
 /// Packs (bundles of file contents) are copied between hosts in groups of about this many bytes. This
 /// device downloads, uploads and then deletes one group at a time, so the group size bounds the disk space
@@ -83,27 +83,14 @@ impl<'a> Hosts<'a> {
     /// Downloads each of `blobs` that this device lacks, trying the hosts in turn. Returns the contents that no
     /// host has. Fails if a content is still missing and a host has not answered.
     pub(crate) async fn download(&mut self, blobs: Vec<BlobId>) -> Result<Vec<BlobId>> {
-        let timeout = self.client.timeout();
         let mut missing = self.store.missing_ids(self.replica, blobs)?;
         let mut result = Ok(());
         for node in self.nodes()? {
             if missing.is_empty() {
                 break;
             }
-            let store = &*self.store;
-            let fetched = visit(
-                self.client,
-                self.replica,
-                &node,
-                async |connection, replica| {
-                    let mut progress = Progress::bytes("Downloading");
-                    let report = |done, total| progress.set(done, total);
-                    Ok(store
-                        .fetch_blobs(connection, replica, &missing, timeout, report)
-                        .await?)
-                },
-            );
-            result = result.and(fetched.await);
+            let download = Download::of_blobs(missing.clone());
+            result = result.and(self.fetch(&node, download).await);
             missing = self.store.missing_ids(self.replica, missing)?;
         }
         if !missing.is_empty() {
@@ -120,10 +107,10 @@ impl<'a> Hosts<'a> {
         packs: &[FileRef],
     ) -> Result<HashSet<FileId>> {
         let timeout = self.client.timeout();
-        let missing = self.when_level(node, async |connection, replica| {
-            connection.missing_files(replica, packs, timeout).await
-        });
-        Ok(ids(&missing.await?))
+        let mut connection = self.connect_and_sync(node).await?;
+        let missing = connection.missing_files(self.replica, packs, timeout).await;
+        connection.close(self.replica).await;
+        Ok(ids(&missing.map_err(sync_error)?))
     }
 
     /// Asks the host `node` which of `packs` (bundles of file contents) it lacks. Uploads the missing packs
@@ -214,18 +201,23 @@ impl<'a> Hosts<'a> {
 
     /// Downloads from the host `source` the parts of `packs` that this device lacks.
     pub(super) async fn fetch_packs(&mut self, source: &str, packs: &[FileRef]) -> Result<()> {
-        let whole = |pack: FileRef| (pack, 0..pack.size.div_ceil(CHUNK_SIZE) as u32);
-        let ranges: Vec<_> = self.incomplete(packs).into_iter().map(whole).collect();
-        if ranges.is_empty() {
+        let packs = self.incomplete(packs);
+        if packs.is_empty() {
             return Ok(());
         }
+        self.fetch(source, Download::of_packs(&packs)).await
+    }
+
+    async fn fetch(&mut self, node: &str, mut download: Download) -> Result<()> {
         let timeout = self.client.timeout();
+        let mut connection = Box::pin(self.client.manual().connect(node, self.replica)).await?;
         let mut progress = Progress::bytes("Downloading");
         let report = |done, total| progress.set(done, total);
-        let fetch = async |connection: &mut Connection, replica: &mut Replica| {
-            Ok(fetch_ranges(connection, replica, &ranges, timeout, report).await?)
-        };
-        visit(self.client, self.replica, source, fetch).await
+        let fetched = download
+            .run(self.store, &mut connection, self.replica, timeout, report)
+            .await;
+        connection.close(self.replica).await;
+        Ok(fetched?)
     }
 
     /// Uploads packs to a host, and returns whether the host has stored all of them.
@@ -233,15 +225,16 @@ impl<'a> Hosts<'a> {
         if packs.is_empty() {
             return Ok(true);
         }
-        let client = self.client;
-        let uploaded = self.when_level(node, async |connection, replica| {
-            let upload = client.manual().upload_files(connection, replica, packs);
-            match with_upload_progress(client, upload).await {
-                Err(ConnectionError::TimedOut { .. }) => Ok(false),
-                result => result.map(|()| true),
-            }
-        });
-        uploaded.await
+        let mut connection = self.connect_and_sync(node).await?;
+        let manual = self.client.manual();
+        let upload = Box::pin(manual.upload_files(&mut connection, self.replica, packs));
+        let result = with_upload_progress(self.client, upload).await;
+        connection.close(self.replica).await;
+        match result {
+            Ok(()) => Ok(true),
+            Err(ConnectionError::TimedOut { .. }) => Ok(false),
+            Err(error) => Err(sync_error(error)),
+        }
     }
 
     pub(super) fn is_complete(&self, pack: &FileId) -> bool {
@@ -254,41 +247,17 @@ impl<'a> Hosts<'a> {
         packs.filter(|pack| !self.is_complete(&pack.id)).collect()
     }
 
-    /// Exchanges records with a host, and then runs `call`. The exchange must precede any upload, because a
+    /// Connects to a host and exchanges records with it. The exchange must precede any upload, because a
     /// host fetches a pack (a bundle of file contents) only once it has a record that refers to the pack.
-    async fn when_level<T>(
-        &mut self,
-        node: &str,
-        call: impl AsyncFnOnce(&mut Connection, &mut Replica) -> Result<T, ConnectionError>,
-    ) -> Result<T> {
+    async fn connect_and_sync(&mut self, node: &str) -> Result<Connection> {
         let timeout = self.client.timeout();
-        let visited = visit(
-            self.client,
-            self.replica,
-            node,
-            async |connection, replica| {
-                connection
-                    .sync_until_level(replica, timeout)
-                    .await
-                    .map_err(sync_error)?;
-                call(connection, replica).await.map_err(sync_error)
-            },
-        );
-        visited.await
+        let mut connection = Box::pin(self.client.manual().connect(node, self.replica)).await?;
+        if let Err(error) = connection.sync_until_level(self.replica, timeout).await {
+            connection.close(self.replica).await;
+            return Err(sync_error(error));
+        }
+        Ok(connection)
     }
-}
-
-/// Runs `call` on a new connection to the host `node`.
-async fn visit<T>(
-    client: &Client,
-    replica: &mut Replica,
-    node: &str,
-    call: impl AsyncFnOnce(&mut Connection, &mut Replica) -> Result<T>,
-) -> Result<T> {
-    let mut connection = Box::pin(client.manual().connect(node, replica)).await?;
-    let result = Box::pin(call(&mut connection, replica)).await;
-    Box::pin(connection.close(replica)).await;
-    result
 }
 
 pub(super) fn ids(packs: &[FileRef]) -> HashSet<FileId> {

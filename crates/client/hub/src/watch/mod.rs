@@ -377,7 +377,7 @@ impl<'a> Watcher<'a> {
                     self.reporter.error(failure);
                 }
                 self.reporter.connected();
-                self.downloader.reset_backoff();
+                self.downloader.restart();
                 self.uploader = Uploader::new();
             }
             SessionEvent::Disconnected(lost) => self.handle_disconnection(lost, repository),

@@ -15,12 +15,19 @@ use super::reporter::{Reporter, Task};
 use crate::console::Progress;
 use crate::merge::{MergedHead, Merger};
 use crate::repository::Repository;
+use crate::space::Download;
 use crate::sync::missing_contents;
 use crate::worktree::{LocalChanges, Reason};
 
 /// The number of download attempts, about 2 s in total, after which a checkout proceeds without the missing
 /// contents.
 const AWAITED_DOWNLOADS: u32 = 8;
+
+/// A download advances in steps, between which `watch` records saves and updates files. A step lasts
+/// `STEP_PER_PAUSE` times as long as the pause before it, so that the download of a large folder keeps its speed.
+const STEP_PER_PAUSE: u32 = 4;
+const MIN_STEP: Duration = Duration::from_secs(1);
+const MAX_STEP: Duration = Duration::from_secs(5);
 
 /// The interval between checks of the files that another process has locked. Unlocking causes no event.
 const LOCK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -31,6 +38,14 @@ pub(super) struct Downloader {
     /// Whether contents have arrived since the last checkout.
     has_new_contents: bool,
     backoff: Backoff,
+    paused: Option<PausedDownload>,
+}
+
+/// A download that has outlasted a step.
+struct PausedDownload {
+    download: Download,
+    progress: Progress,
+    since: Instant,
 }
 
 impl Downloader {
@@ -39,6 +54,7 @@ impl Downloader {
             missing: Vec::new(),
             has_new_contents: false,
             backoff: Backoff::new(Duration::from_millis(50), Duration::from_secs(5)),
+            paused: None,
         }
     }
 
@@ -46,13 +62,17 @@ impl Downloader {
         self.backoff.due_at()
     }
 
-    pub(super) fn reset_backoff(&mut self) {
+    /// Makes a new download of the missing contents due.
+    pub(super) fn restart(&mut self) {
         self.backoff.reset();
+        self.paused = None;
     }
 
     /// Returns whether a checkout should wait for contents, provided that a host is connected.
     pub(super) fn delays_checkout(&self) -> bool {
-        !self.missing.is_empty() && self.backoff.attempts() < AWAITED_DOWNLOADS
+        !self.missing.is_empty()
+            && self.paused.is_none()
+            && self.backoff.attempts() < AWAITED_DOWNLOADS
     }
 
     /// Updates the list of contents to download.
@@ -65,28 +85,48 @@ impl Downloader {
         let missing = missing_contents(repository, &version)?;
         let old: HashSet<_> = replace(&mut self.missing, missing).into_iter().collect();
         if !self.missing.iter().all(|blob| old.contains(blob)) {
-            self.backoff.reset();
+            self.restart();
+        } else if self.missing.len() < old.len() {
+            // The paused download may include contents that are no longer needed.
+            self.paused = None;
         }
         Ok(())
     }
 
-    /// Downloads the missing contents if that is due. Returns whether it tried.
+    /// Does the next step of the download if that is due, and returns whether it was.
     pub(super) async fn download(
         &mut self,
         connection: &mut Connection,
         repository: &mut Repository,
     ) -> Result<bool> {
-        if self.missing.is_empty() || !self.backoff.start() {
-            return Ok(false);
-        }
-        let before = self.missing.len();
+        let PausedDownload {
+            mut download,
+            mut progress,
+            since,
+        } = match self.paused.take() {
+            Some(paused) => paused,
+            None if self.missing.is_empty() || !self.backoff.start() => return Ok(false),
+            None => PausedDownload {
+                download: Download::of_blobs(self.missing.clone()),
+                progress: Progress::bytes("Downloading"),
+                since: Instant::now(),
+            },
+        };
+        let step = (since.elapsed() * STEP_PER_PAUSE).clamp(MIN_STEP, MAX_STEP);
         let timeout = repository.client.timeout();
         let Repository { store, replica, .. } = repository;
-        let mut progress = Progress::bytes("Downloading");
         let report = |done, total| progress.set(done, total);
-        store
-            .fetch_blobs(connection, replica, &self.missing, timeout, report)
-            .await?;
+        let running = download.run(store, connection, replica, timeout, report);
+        if let Ok(result) = tokio::time::timeout(step, running).await {
+            result?;
+        } else {
+            self.paused = Some(PausedDownload {
+                download,
+                progress,
+                since: Instant::now(),
+            });
+        }
+        let before = self.missing.len();
         self.missing = store.missing_ids(replica, self.missing.drain(..))?;
         self.has_new_contents |= self.missing.len() < before;
         Ok(true)

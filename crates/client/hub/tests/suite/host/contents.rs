@@ -220,3 +220,30 @@ async fn watch_notices_a_dead_connection_and_status_says_so() {
     bob.shell("echo 1 > f && hub sync");
     eventually!(alice.read("f").is_some());
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "slow"]
+async fn a_large_download_delays_neither_saves_nor_small_files_under_watch() {
+    let host = Host::start(&[]);
+    let proxy = TcpProxy::start_with_bandwidth(host.address(), 1_000_000);
+    let bob = host.init_through("bob", proxy.address());
+    let alice = host.join("alice", &bob);
+    alice.write("film", noise("film", 30_000_000));
+    alice.sync();
+    let watcher = bob.watch();
+    let before = proxy.traffic();
+    eventually!((proxy.traffic() - before).down > 1_000_000);
+
+    bob.write("note", "saved");
+    watcher.wait_for("recorded");
+    alice.write("photo", noise("photo", 50_000));
+    eventually!({
+        alice.sync();
+        alice.read("note").is_some()
+    });
+    eventually!(bob.root.join("photo").exists());
+    assert!(!bob.root.join("film").exists());
+
+    watcher.wait_for("synced");
+    bob.assert_tree(&alice.tree());
+}

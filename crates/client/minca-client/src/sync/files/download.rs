@@ -25,6 +25,7 @@ const SLOWED_RETRY_MS: u64 = 5_000;
 /// The downloads from one peer.
 #[derive(Debug, Default)]
 pub(in crate::sync) struct Downloads {
+    /// Smallest first, so that a large file does not keep the request slots from a small one.
     active: Vec<Download>,
     /// When the peer last made enough progress to reset the stall timer.
     last_progress_at: u64,
@@ -96,7 +97,9 @@ impl Downloads {
             Ok(list) => list,
         };
         let count = chunk_count(reference.size).and_then(|count| u32::try_from(count).ok());
-        self.active.push(Download {
+        let is_smaller = |other: &Download| other.reference.size <= reference.size;
+        let position = self.active.partition_point(is_smaller);
+        let download = Download {
             reference,
             list,
             chunks: chunks.unwrap_or(0..count.unwrap_or_default()).collect(),
@@ -104,7 +107,8 @@ impl Downloads {
             chunks_received: 0,
             retry_at: None,
             is_slowed: false,
-        });
+        };
+        self.active.insert(position, download);
         self.advance(cx);
     }
 
