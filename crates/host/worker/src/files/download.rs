@@ -239,7 +239,16 @@ impl Download {
     async fn list(&mut self, file: FoundFile) -> Option<FileRead> {
         let list = match file.cached {
             Some(bytes) => ChunkList::from_file(&bytes)?,
-            None => *file.list?,
+            None => {
+                // A device's verification takes the list as evidence of the file, which is another object.
+                if self.want.selection == PartSelection::List {
+                    let last_byte = file.size - 1..file.size;
+                    let read = self.downloader.bucket.read_file(&file.location, last_byte);
+                    let body = ok_or_log(read.await)?;
+                    drop(self.or_report(body)?);
+                }
+                *file.list?
+            }
         };
         let bytes = Bytes::copy_from_slice(list.as_bytes());
         Some(FileRead {
