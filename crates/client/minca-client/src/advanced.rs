@@ -83,7 +83,7 @@ pub mod replica {
     /// The extra mirror directories.
     pub mod mirrors {
         pub use crate::replica::mirrors::{
-            MirrorFailure, MirrorStatus, delete_files, has_space, is_absent, is_available,
+            MARKER, MirrorFailure, MirrorStatus, delete_files, has_space, is_absent, is_available,
             space_directories,
         };
     }

@@ -180,7 +180,7 @@ pub mod copies {
 pub mod restore {
     #[doc(inline)]
     pub use crate::{
-        api::{Backup, RestoreReport, RestoredSpace},
+        api::{Backup, RestoreReport, RestoredSpace, SkipReason},
         replica::mirrors::RestoreProblem,
     };
 }

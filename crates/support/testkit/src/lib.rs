@@ -27,6 +27,7 @@ pub mod file_client;
 pub mod flaky_bucket;
 pub mod garage_server;
 pub mod host_process;
+pub mod minio_server;
 pub mod poll;
 pub mod port;
 pub mod postgres_server;

@@ -229,7 +229,7 @@ fn hint(error: &ClientError) -> Option<String> {
             DialError::Io(_)
             | DialError::PinMismatch { .. }
             | DialError::UpgradeRejected { status: 200..=399 | 404 | 410, .. },
-        )) => MOVED.to_owned(),
+        )) => format!("{MOVED}. If the host is gone, see \"Move to another host\" in docs/own-copy.md"),
         ClientError::DepartureUnconfirmed(cause) => format!("{}. Use `--force` to leave anyway", retry_hint(cause)),
         ClientError::FilesNotStored => "See `holdfast member host status`".to_owned(),
         ClientError::ViewOnlyInvite => "Run `holdfast member key change`".to_owned(),

@@ -12,7 +12,7 @@ use super::hints::print_notices;
 use super::output::{Output, describe_space, display_name, escape_control, print_json};
 use super::program::Advice;
 use super::restore;
-use super::sync::print_space_summaries;
+use super::sync::{print_space_summaries, space_name};
 use super::unlock::FolderArgs;
 use crate::member::program::MEMBER;
 use minca_client::advanced::folder::entry::SpaceEntry;
@@ -153,7 +153,13 @@ pub(super) async fn recover(
         "Recovered the account {}",
         client.folder().account().did()
     )?;
-    print_space_summaries(&client, &outcomes, false, out)?;
+    let synced = print_space_summaries(&client, &outcomes, false, out);
+    for space in client.spaces()? {
+        writeln!(out, "{} ({}):", space_name(&client, space.id()), space.id())?;
+        restore::print_members(&client, space.id(), out)?;
+    }
+    writeln!(out, "{}", restore::CHECK_MEMBERS)?;
+    synced?;
     let note = "Files stay at the host until they are read, so it may have their only copy. \
         `holdfast member file get` downloads one.";
     Ok(writeln!(out, "{}", Advice(note))?)

@@ -4,13 +4,17 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Result, bail, ensure};
 use clap::Subcommand;
+use clock::UnixTime;
+use units::{describe_size, format_time};
 
 use super::FolderArgs;
 use super::hints::print_notices;
 use super::output::Output;
+use super::program::MEMBER;
 use super::sync::print_space_summaries;
 use minca_client::Client;
 use minca_client::advanced::replica::mirrors::is_available;
+use minca_client::copies::ListedMirror;
 
 /// `holdfast member mirror …`
 #[derive(Clone, Debug, Subcommand)]
@@ -28,7 +32,7 @@ pub enum MirrorCommand {
         /// The directory.
         directory: PathBuf,
     },
-    /// List this state directory's mirrors, and when each was last complete.
+    /// List this state directory's mirrors, when each was last complete, and how much other devices wrote there.
     List,
 }
 
@@ -52,19 +56,43 @@ pub(super) async fn run(
             )?;
         }
         MirrorCommand::List => {
-            for mirror in location.mirrors()? {
-                let note = if is_available(&mirror.path) {
-                    ""
-                } else {
-                    " (unavailable)"
-                };
-                let state = match mirror.complete_at {
-                    Some(time) => format!("last complete {}", units::format_time(time.seconds())),
-                    None => "not complete yet".to_owned(),
-                };
-                writeln!(out, "{}{note}: {state}", mirror.path.display())?;
+            for (mirror, foreign_bytes) in location.mirrors()? {
+                print_mirror(&mirror, foreign_bytes, out)?;
             }
         }
+    }
+    Ok(())
+}
+
+fn print_mirror(mirror: &ListedMirror, foreign_bytes: u64, out: Output<'_>) -> Result<()> {
+    let state = |time: Option<UnixTime>| match time {
+        Some(time) => format!("last complete {}", format_time(time.seconds())),
+        None => "not complete yet".to_owned(),
+    };
+    let path = mirror.path.display();
+    let note = if is_available(&mirror.path) {
+        ""
+    } else {
+        " (unavailable)"
+    };
+    writeln!(out, "{path}{note}: {}", state(mirror.complete_at))?;
+    let newest = mirror.spaces.values().max().copied().flatten();
+    let mut behind = mirror.spaces.clone();
+    behind.retain(|_, time| *time < newest);
+    for (space, time) in &behind {
+        writeln!(out, "  space {space}: {}", state(*time))?;
+    }
+    if !behind.is_empty() {
+        writeln!(out, "  all other spaces: {}", state(newest))?;
+    }
+    if foreign_bytes > 0 {
+        writeln!(
+            out,
+            "  {} were written by other devices, or belong to spaces that the account has left. This device never \
+             erases them, even after a deletion. If no other device uses this mirror, free that room: add a mirror in \
+             a new directory, run `{MEMBER} verify --all`, and then remove and delete this one.",
+            describe_size(foreign_bytes)
+        )?;
     }
     Ok(())
 }

@@ -14,6 +14,9 @@ use super::output::{Output, app_records, display_name, print_json, print_line};
 use super::program::{Advice, MEMBER};
 use minca_client::{Client, ClientError, Event, Events, Space, SyncOutcome};
 
+/// Follows the name of a space whose host refuses this device for good. That fails only a command for that one space.
+pub(super) const LOST_ACCESS: &str = "is closed to this device, and no longer syncs";
+
 /// `holdfast member sync`
 #[derive(Clone, Debug, Args)]
 pub(super) struct SyncArgs {
@@ -101,7 +104,7 @@ pub(super) async fn sync(client: Client, args: &SyncArgs, out: Output<'_>) -> Re
     }
     match outcomes
         .iter()
-        .filter(|outcome| outcome.result.is_err())
+        .filter(|outcome| outcome.result.is_err() && (space.is_some() || !outcome.has_lost_access))
         .count()
     {
         0 if is_incomplete => bail!("the sync is incomplete: see the messages above"),
@@ -118,6 +121,9 @@ fn print_outcome(client: &Client, outcome: &SyncOutcome, out: Output<'_>) -> Res
             let host = outcome.url.as_ref().map(|url| format!(" with {url}"));
             let host = host.unwrap_or_default();
             let reason = explain(error);
+            if outcome.has_lost_access {
+                return print_line(out, &format!("{name} {LOST_ACCESS}{host}: {reason}"));
+            }
             return print_line(out, &format!("Sync of {name}{host} failed: {reason}"));
         }
     };
@@ -145,6 +151,9 @@ fn to_json(outcome: &SyncOutcome, messages: Vec<String>) -> Object {
         ("space", outcome.space.to_string().into()),
         ("messages", Value::array(messages)),
     ]);
+    if outcome.has_lost_access {
+        json.insert("lostAccess", true);
+    }
     match &outcome.result {
         Err(error) => drop(json.insert("error", explain(error))),
         Ok(stats) => {
@@ -176,6 +185,9 @@ pub(super) fn print_space_summaries(
         let line = match &outcome.result {
             Ok(stats) => format!("synced   {name} (versions {})", stats.versions),
             Err(ClientError::NoHost) => continue,
+            Err(error) if outcome.has_lost_access => {
+                format!("skipped  {name} {LOST_ACCESS}: {}", explain(error))
+            }
             Err(error) => {
                 failed += 1;
                 format!("failed   {name}: {}", explain(error))

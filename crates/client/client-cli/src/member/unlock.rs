@@ -118,9 +118,19 @@ impl FolderArgs {
     }
 
     /// Lists the selected account's mirrors, even while a watch has locked the state directory.
-    pub(super) fn mirrors(&self) -> Result<Vec<ListedMirror>> {
+    /// Each has the bytes of its files that this device never erases.
+    pub(super) fn mirrors(&self) -> Result<Vec<(ListedMirror, u64)>> {
         let data = self.data_folder()?;
-        Ok(data.mirrors(&self.select(&data)?)?)
+        let account = self.select(&data)?;
+        let with_bytes = |mirror: ListedMirror| {
+            let bytes = data.foreign_bytes(&account, &mirror.path);
+            (mirror, bytes)
+        };
+        Ok(data
+            .mirrors(&account)?
+            .into_iter()
+            .map(with_bytes)
+            .collect())
     }
 
     /// Unlocks and opens the selected account.

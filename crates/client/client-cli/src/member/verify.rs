@@ -15,12 +15,12 @@ use super::args::SpaceSelector;
 use super::hints::print_notices;
 use super::output::{Output, print_json, print_line};
 use super::program::default_space;
-use super::sync::space_name;
+use super::sync::{LOST_ACCESS, space_name};
 
 /// `holdfast member verify`
 #[derive(Clone, Debug, Args)]
 pub struct VerifyArgs {
-    /// Read every version and file, instead of a random sample.
+    /// Read every version and file. Otherwise, the command checks that every file exists, and reads a random sample.
     #[arg(long)]
     all: bool,
     /// Send each host and mirror what it lacks, and check that again.
@@ -62,10 +62,14 @@ pub async fn verify(client: &Client, args: &VerifyArgs, out: Output<'_>) -> Resu
                 space_name(client, space)
             )?;
         }
+        for space in plan.spaces_without_access() {
+            let name = space_name(client, space);
+            writeln!(out, "{name} {LOST_ACCESS} with the host that refuses it")?;
+        }
         let scope = if args.all {
             "everything"
         } else {
-            "a random sample"
+            "that every file exists, and a random sample"
         };
         writeln!(
             out,
@@ -84,12 +88,14 @@ pub async fn verify(client: &Client, args: &VerifyArgs, out: Output<'_>) -> Resu
         }
     }
     if args.json {
-        for space in plan.spaces_without_copy() {
-            let skipped = [
-                ("space", space.to_string()),
-                ("status", "no copy".to_owned()),
-            ];
-            print_json(out, &Object::from(skipped))?;
+        for (status, spaces) in [
+            ("no copy", plan.spaces_without_copy()),
+            ("lost access", plan.spaces_without_access()),
+        ] {
+            for space in spaces {
+                let skipped = [("space", space.to_string()), ("status", status.to_owned())];
+                print_json(out, &Object::from(skipped))?;
+            }
         }
         for report in &reports {
             print_json(out, &to_json(report))?;
@@ -103,7 +109,7 @@ pub async fn verify(client: &Client, args: &VerifyArgs, out: Output<'_>) -> Resu
         "run `holdfast member verify --all --repair`"
     };
     let has_loss =
-        |report: &Report| !report.lost.is_empty() || (!args.repair && !report.repaired.is_empty());
+        |report: &Report| report.is_damaged() || (!args.repair && !report.repaired.is_empty());
     ensure!(
         !reports.iter().any(has_loss),
         "a host or mirror has lost data: {remedy}"
@@ -112,20 +118,45 @@ pub async fn verify(client: &Client, args: &VerifyArgs, out: Output<'_>) -> Resu
         reports.iter().all(Report::is_intact),
         "the check is incomplete: sync each device, and try again"
     );
+    ensure!(
+        space.is_none() || plan.spaces_without_access().is_empty(),
+        "a host was not checked, because it refuses this device"
+    );
     Ok(())
 }
 
-/// Summarizes reports by the worst of them.
-fn status(reports: &[&Report]) -> &'static str {
-    if reports.iter().any(|report| !report.lost.is_empty()) {
-        "damaged"
-    } else if reports.iter().any(|report| !report.is_intact()) {
-        "not checked"
-    } else if reports.iter().any(|report| !report.repaired.is_empty()) {
-        "repaired"
+/// The states of a report, from the worst to the best.
+const STATUSES: [&str; 4] = ["damaged", "not checked", "repaired", "intact"];
+
+fn status(report: &Report) -> &'static str {
+    let [damaged, not_checked, repaired, intact] = STATUSES;
+    if report.is_damaged() {
+        damaged
+    } else if !report.is_intact() {
+        not_checked
+    } else if !report.repaired.is_empty() {
+        repaired
     } else {
-        "intact"
+        intact
     }
+}
+
+/// Summarizes a place by its worst state. If that is not the state of every space, counts the others too.
+fn summarize(reports: &[&Report]) -> String {
+    let mut parts = Vec::new();
+    for state in STATUSES {
+        let count = reports
+            .iter()
+            .filter(|report| status(report) == state)
+            .count();
+        let spaces = plural(count, "space");
+        match state {
+            _ if count == 0 => {}
+            "intact" if !parts.is_empty() => parts.push(format!("no problem in {spaces}")),
+            _ => parts.push(format!("{state} ({spaces})")),
+        }
+    }
+    parts.join(", ")
 }
 
 fn print_places(client: &Client, reports: &[Report], out: Output<'_>) -> Result<()> {
@@ -137,8 +168,7 @@ fn print_places(client: &Client, reports: &[Report], out: Output<'_>) -> Result<
             .push(report);
     }
     for (place, reports) in places {
-        let spaces = plural(reports.len(), "space");
-        print_line(out, &format!("{place}: {} ({spaces})", status(&reports)))?;
+        print_line(out, &format!("{place}: {}", summarize(&reports)))?;
         for report in reports {
             let name = space_name(client, report.space);
             for finding in findings(report) {
@@ -153,6 +183,13 @@ fn findings(report: &Report) -> Vec<String> {
     let mut lines = Vec::new();
     for loss in &report.lost {
         lines.push(format!("{loss} is missing or damaged"));
+    }
+    for path in &report.damaged_segments {
+        lines.push(format!(
+            "{} is damaged. If a repair leaves it, another device wrote it: sync that device with the mirror, or \
+             else delete that file",
+            path.display()
+        ));
     }
     for loss in &report.repaired {
         lines.push(format!("{loss} was lost, and has been replaced"));
@@ -182,7 +219,7 @@ fn to_json(report: &Report) -> Object {
     Object::from([
         ("space", Value::from(report.space.to_string())),
         ("place", report.place.to_string().into()),
-        ("status", status(&[report]).into()),
+        ("status", status(report).into()),
         ("findings", Value::array(findings(report))),
     ])
 }

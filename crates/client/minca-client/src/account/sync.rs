@@ -292,6 +292,7 @@ impl AccountSync {
             self.spaces.folder().retire_space(space)?;
         }
         self.addresses.follow_addresses()?;
+        self.addresses.follow_dropped_addresses()?;
         let mut spaces = self.spaces.user_spaces()?;
         let departures = registry.read(memberships::departures)?;
         for (space, left_at) in departures {

@@ -20,7 +20,7 @@ pub use founding::ConstitutionDraft;
 pub use handle::SpaceHandle;
 pub use manual::Manual;
 pub use members::Members;
-pub use restore::{Backup, RestoreReport, RestoredSpace};
+pub use restore::{Backup, RestoreReport, RestoredSpace, SkipReason};
 pub use subscription::{HostInfo, Hosts};
 pub use succession::{Admission, Succession, Successor};
 pub use unsubscribe::{Addresses, Unsubscribe, Unsubscribed};

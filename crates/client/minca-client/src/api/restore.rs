@@ -9,11 +9,12 @@ use minca_record::content_id::ContentId;
 use super::client::Client;
 use crate::folder::FolderError;
 use crate::folder::entry::SpaceEntry;
+use crate::hosts::registry::has_carrier;
 use crate::hosts::{account_spaces, memberships, retirements};
 use crate::identity::Account;
 use crate::local::Spaces;
 use crate::replica::Replica;
-use crate::replica::mirrors::{Cards, Import, RestoreProblem};
+use crate::replica::mirrors::{Cards, Import, Problems, RestoreProblem};
 use crate::reports::{ClientError, Result};
 use crate::space::Space;
 use crate::storage::directory::Directory;
@@ -70,9 +71,17 @@ pub struct RestoreReport {
     pub registry_problems: Vec<RestoreProblem>,
     /// The account's spaces, sorted by id.
     pub spaces: Vec<RestoredSpace>,
-    /// The spaces on a hub drive for which the account has no intact card. They may belong to other accounts,
-    /// so they do not make the restore incomplete.
-    pub skipped: Vec<ContentId>,
+    /// The other spaces in the directory. They do not make the restore incomplete.
+    pub skipped: Vec<(ContentId, SkipReason)>,
+}
+
+/// Why a restore has skipped a space in its directory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SkipReason {
+    /// The account has left the space, or a successor has replaced it.
+    Ended,
+    /// Neither the registry nor an intact card has a key for the space. It may belong to another account.
+    NoKey,
 }
 
 impl RestoreReport {
@@ -95,6 +104,8 @@ pub struct RestoredSpace {
     pub files: usize,
     /// Empty if the space is complete.
     pub problems: Vec<RestoreProblem>,
+    /// What the device that wrote the backup lacked too, at its last verification. The space is still complete.
+    pub known_problems: Vec<RestoreProblem>,
 }
 
 impl Client {
@@ -129,10 +140,8 @@ impl Client {
             report.registry_problems = spaces.open_registry()?.write(|registry| {
                 let mut import = Import::new(&backup.root, registry);
                 import.copy_versions()?;
-                import.finish()
+                import.finish().map(|problems| problems.lost)
             })?;
-        } else {
-            report.skipped.clone_from(&backup.unopened);
         }
         let mut ids = BTreeSet::new();
         for entry in list_spaces(spaces, backup)? {
@@ -146,13 +155,17 @@ impl Client {
                 addresses.add_node_to_spaces(&node)?;
             }
         }
-        for id in ids {
+        for &id in &ids {
             let replica = spaces.open(&spaces.user_space(id)?)?;
             match replica.write(|replica| restore_space(backup, replica))? {
                 Some(restored) => report.spaces.push(restored),
-                None => spaces.folder().retire_space(id)?,
+                None => {
+                    spaces.folder().retire_space(id)?;
+                    report.skipped.push((id, SkipReason::Ended));
+                }
             }
         }
+        report.skipped.extend(list_skipped(spaces, backup, &ids)?);
         self.refresh_spaces();
         Ok(report)
     }
@@ -170,14 +183,50 @@ fn list_spaces(spaces: &Spaces, backup: &Backup) -> Result<Vec<SpaceEntry>> {
         entries.push(SpaceEntry::new(contacts, Vec::new()));
     }
     spaces.read_registry(|registry| {
-        let mut ended: BTreeSet<ContentId> = retirements::list(registry);
-        ended.extend(memberships::departures(registry).iter().map(|(id, _)| *id));
+        let ended = ended_spaces(registry);
         entries.retain(|entry| !ended.contains(&entry.space.id()));
-        if backup.has_registry {
-            entries.extend(memberships::list(registry, UnixTime::now()));
+        if !backup.has_registry {
+            return;
+        }
+        for mut listed in memberships::list(registry, UnixTime::now()) {
+            // The newest key comes last.
+            let mut keys = memberships::other_keys(registry, listed.space.id());
+            keys.extend(listed.space.space_keys().cloned());
+            listed.space = Space::with_keys(listed.space.constitution().clone(), keys);
+            entries.push(listed);
         }
     })?;
     Ok(entries)
+}
+
+/// Returns the backup's spaces other than the `listed` ones, the registry and the carry spaces.
+fn list_skipped(
+    spaces: &Spaces,
+    backup: &Backup,
+    listed: &BTreeSet<ContentId>,
+) -> Result<Vec<(ContentId, SkipReason)>> {
+    let opened = backup.opened.iter().map(Space::id);
+    let mut found: Vec<ContentId> = opened.chain(backup.unopened.iter().copied()).collect();
+    found.retain(|id| !listed.contains(id));
+    let ended = spaces.read_registry(|registry| {
+        found.retain(|id| *id != registry.space().id() && !has_carrier(registry, id));
+        ended_spaces(registry)
+    })?;
+    let with_reason = |id| {
+        if ended.contains(&id) {
+            (id, SkipReason::Ended)
+        } else {
+            (id, SkipReason::NoKey)
+        }
+    };
+    Ok(found.into_iter().map(with_reason).collect())
+}
+
+/// Returns the spaces that the account has left or retired.
+fn ended_spaces(registry: &Replica) -> BTreeSet<ContentId> {
+    let mut ended = retirements::list(registry);
+    ended.extend(memberships::departures(registry).iter().map(|(id, _)| *id));
+    ended
 }
 
 /// Returns `None` for a space that a successor on the same drive has replaced.
@@ -192,12 +241,13 @@ fn restore_space(backup: &Backup, replica: &mut Replica) -> Result<Option<Restor
         return Ok(None);
     }
     let files = import.copy_files()?;
-    let problems = import.finish()?;
+    let Problems { lost, expected } = import.finish()?;
     let versions = replica.store().len();
     Ok(Some(RestoredSpace {
         id,
         versions,
         files,
-        problems,
+        problems: lost,
+        known_problems: expected,
     }))
 }

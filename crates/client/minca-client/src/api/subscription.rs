@@ -399,6 +399,8 @@ impl Hosts<'_> {
         }
         // A description states the key of its own origin only, but can name any endpoint.
         let may_repin = origin_of(&node).as_ref() == Some(&info.origin);
+        let added = std::slice::from_ref(&node);
+        self.parts.spaces.allow_addresses(space, added)?;
         self.parts.spaces.update_entry(space, |entry| {
             if may_repin {
                 entry.add_or_repin_node(&node);

@@ -6,13 +6,15 @@ use std::time::Duration;
 
 use clock::UnixTime;
 use minca_hosting::status::Status;
+use minca_record::content_id::ContentId;
 
 use super::subscription::Hosts;
-use crate::folder::entry::SpaceEntry;
+use crate::folder::entry::{SpaceEntry, has_same_pin};
 use crate::hosts::api::HostClient;
 use crate::hosts::passes::close_carry_space;
 use crate::hosts::registry::{RegisteredHost, keep_seed, remove_carrier, remove_host};
 use crate::hosts::{account_spaces, memberships};
+use crate::local::{mirror_registry, origin_of, origin_of_either};
 use crate::reports::{ClientError, Notice, Result};
 
 /// Requests are dated in seconds, and a host ignores a request that is identical to an earlier one.
@@ -40,19 +42,25 @@ pub struct Unsubscribe {
 }
 
 /// The result of [`Hosts::unsubscribe`].
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Unsubscribed {
     /// The URL at which the host still carries the account's spaces, if only an address was left.
     pub continues_at: Option<String>,
     /// Whether a subscription should have ended, but the host has not confirmed that it did. Its
     /// monthly payment may continue.
     pub is_unconfirmed: bool,
+    /// The spaces that still sync at the host, because another subscription may keep them there: their own, or that
+    /// of the member whose invite names only this host. Leaving the host again drops them too.
+    pub remaining_spaces: Vec<ContentId>,
 }
 
 impl Hosts<'_> {
     /// Leaves the address `url`. Unless [other addresses remain](Hosts::remaining_addresses), this ends
     /// the subscription: the host cancels any monthly payment, and deletes the spaces that it carried
     /// only for this account on a date that becomes a notice.
+    ///
+    /// If the account does not subscribe at `url`, its devices stop dialing that address, which came from an invite or
+    /// was added to a single space.
     ///
     /// Sync first, to learn of the addresses that other devices have added.
     ///
@@ -62,7 +70,18 @@ impl Hosts<'_> {
     /// [`ClientError::DetachFailed`]. The account keeps its addresses in these cases.
     pub async fn unsubscribe(self, url: &str, options: Unsubscribe) -> Result<Unsubscribed> {
         let _lock = self.parts.account.lock().await;
-        let host = self.parts.addresses.host(url)?;
+        let Some(host) = self.subscription_at(url)? else {
+            for entry in self.spaces_dialing(url)?.1 {
+                let space = entry.space.id();
+                let nodes = nodes_at(&entry, &origin_of_either(url)?, None);
+                self.parts.addresses.drop_addresses(space, &nodes)?;
+                let warnings = self.parts.transfers.warnings();
+                Box::pin(warnings.report_renewals(space, &nodes)).await;
+            }
+            Box::pin(self.parts.account.update_hosts()).await?;
+            return Ok(Unsubscribed::default());
+        };
+        let url = &host.url;
         let remaining = self.remaining_addresses(url, options.addresses)?;
         let answering = Box::pin(self.first_answering(&remaining)).await;
         let successor = answering.or(remaining.first());
@@ -121,20 +140,24 @@ impl Hosts<'_> {
                 }
             }
         }
+        let mut remaining_spaces = Vec::new();
         match successor {
             Some(successor) => Box::pin(self.leave_address(&host, successor)).await?,
             None => {
+                remaining_spaces = self.drop_other_uses(&host, is_unconfirmed)?;
                 self.leave_host(&host, &leaving, reached)?;
                 if !is_unconfirmed {
                     // If two devices subscribed concurrently, the carry space may also be attached to a
                     // second subscription.
                     Box::pin(self.parts.account.close_unused_carry_spaces()).await?;
                 }
+                mirror_registry(&self.parts.spaces);
             }
         }
         Ok(Unsubscribed {
             continues_at: successor.map(|successor| successor.url.clone()),
             is_unconfirmed,
+            remaining_spaces,
         })
     }
 
@@ -163,7 +186,7 @@ impl Hosts<'_> {
 
     /// Returns the host's node URL, and the spaces that [leaving](Hosts::unsubscribe) it would stop
     /// syncing there. A space that has its own subscription at the host is not among them, and there
-    /// are none if another address remains.
+    /// are none if another address remains. Without a subscription at `url`, they are all that dial it.
     ///
     /// # Errors
     /// [`ClientError::UnknownHost`] or [`ClientError::NoSyncEndpoint`].
@@ -172,9 +195,11 @@ impl Hosts<'_> {
         url: &str,
         addresses: Addresses,
     ) -> Result<(String, Vec<SpaceEntry>)> {
-        let host = self.parts.addresses.host(url)?;
+        let Some(host) = self.subscription_at(url)? else {
+            return self.spaces_dialing(url);
+        };
         let node = self.parts.addresses.endpoint(&host)?;
-        if !self.remaining_addresses(url, addresses)?.is_empty() {
+        if !self.remaining_addresses(&host.url, addresses)?.is_empty() {
             return Ok((node, Vec::new()));
         }
         let mut spaces = self.parts.spaces.user_spaces()?;
@@ -186,6 +211,69 @@ impl Hosts<'_> {
             })
         })?;
         Ok((node, spaces))
+    }
+
+    /// Returns the account's subscription at a host's URL or node URL, if it has one.
+    ///
+    /// # Errors
+    /// An invalid URL, or a local failure.
+    pub fn subscription_at(self, url: &str) -> Result<Option<RegisteredHost>> {
+        let origin = origin_of_either(url)?;
+        let mut hosts = self.parts.addresses.hosts()?.into_iter();
+        let has_endpoint = |host: &RegisteredHost| {
+            host.node().and_then(|node| origin_of(&node)).as_ref() == Some(&origin)
+        };
+        let by_endpoint = hosts.clone().find(has_endpoint);
+        Ok(hosts.find(|host| host.url == origin).or(by_endpoint))
+    }
+
+    /// Checks that the account has something at `url` to [leave](Hosts::unsubscribe).
+    ///
+    /// # Errors
+    /// [`ClientError::UnknownHost`], an invalid URL, or a local failure.
+    pub fn check_known(self, url: &str) -> Result<()> {
+        if self.subscription_at(url)?.is_none() {
+            self.spaces_dialing(url)?;
+        }
+        Ok(())
+    }
+
+    /// Returns a node URL at the origin of `url`, and the spaces that dial that origin. Fails if there are none.
+    fn spaces_dialing(self, url: &str) -> Result<(String, Vec<SpaceEntry>)> {
+        let origin = origin_of_either(url)?;
+        let mut spaces = self.parts.spaces.user_spaces()?;
+        spaces.retain(|entry| !nodes_at(entry, &origin, None).is_empty());
+        let first = spaces.first();
+        let node = first.and_then(|entry| nodes_at(entry, &origin, None).pop());
+        Ok((node.ok_or(ClientError::UnknownHost(origin))?, spaces))
+    }
+
+    /// Drops `host` from the spaces that reach it other than through the account's subscription. Returns those that keep
+    /// it, because they may still be served there. None does if the host `is_gone`.
+    fn drop_other_uses(self, host: &RegisteredHost, is_gone: bool) -> Result<Vec<ContentId>> {
+        let own = host.node();
+        let mut kept = Vec::new();
+        for entry in self.parts.spaces.user_spaces()? {
+            let space = entry.space.id();
+            let listed = self
+                .parts
+                .spaces
+                .read_registry(|registry| memberships::find(registry, space, UnixTime::now()))?;
+            let listed = listed.map(|listed| listed.nodes).unwrap_or_default();
+            let nodes = nodes_at(&entry, &host.url, own.as_deref());
+            let has_own_subscription = listed.iter().any(|node| nodes.contains(node));
+            let invited = &entry.invited_nodes;
+            if !has_own_subscription && !invited.iter().any(|node| nodes.contains(node)) {
+                continue;
+            }
+            let has_other_invite = invited.iter().any(|node| !nodes.contains(node));
+            if is_gone || (has_other_invite && !has_own_subscription) {
+                self.parts.addresses.drop_addresses(space, &nodes)?;
+            } else {
+                kept.push(space);
+            }
+        }
+        Ok(kept)
     }
 
     /// Returns the first of `hosts` whose address answers with a signed status.
@@ -285,4 +373,15 @@ impl Hosts<'_> {
             addresses.try_for_each(|address| remove_host(registry, &address.url, now).map(drop))
         })
     }
+}
+
+/// Returns the space's node URLs, including an invite's, that are at `origin` or have the key of the node URL `pinned`.
+fn nodes_at(entry: &SpaceEntry, origin: &str, pinned: Option<&str>) -> Vec<String> {
+    let mut nodes = [&entry.nodes[..], &entry.invited_nodes].concat();
+    nodes.retain(|node| {
+        origin_of(node).as_deref() == Some(origin)
+            || pinned.is_some_and(|pinned| has_same_pin(node, pinned))
+    });
+    nodes.dedup();
+    nodes
 }

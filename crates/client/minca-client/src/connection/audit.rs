@@ -1,5 +1,6 @@
 //! Requests versions and chunks from a host without storing them (05 §6.4, §16.6).
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -29,7 +30,7 @@ pub(crate) enum Inconclusive {
     Connection(#[from] ConnectionError),
 }
 
-/// Sends one request at a time on a connection, which keeps syncing meanwhile.
+/// Sends requests on a connection, which keeps syncing meanwhile.
 pub(crate) struct Audit<'a> {
     connection: &'a mut Connection,
     timeout: Duration,
@@ -135,11 +136,41 @@ impl<'a> Audit<'a> {
             _ => None,
         });
         let done = response.await?;
-        let is_late = sent_at.elapsed() >= Duration::from_millis(CONCLUSIVE_ANSWER_MS);
-        if parts.is_empty() && (done.is_slowed || is_late) {
+        if parts.is_empty() && (done.is_slowed || is_late(sent_at)) {
             return Err(Inconclusive::Slowed);
         }
         Ok(parts)
+    }
+
+    /// Asks for the chunk lists of all `files` at once, and returns those that the host does not deliver. Unlike a
+    /// probe, such a request makes the host read its storage.
+    pub(crate) async fn missing_lists(
+        &mut self,
+        replica: &mut dyn ReplicaAccess,
+        files: &[FileRef],
+    ) -> Result<Vec<FileRef>, Inconclusive> {
+        let mut awaited = HashMap::new();
+        for file in files {
+            self.request(|out, id| write_want_file(out, id, &file.id, &PartSelection::List));
+            awaited.insert(file.id, *file);
+        }
+        let sent_at = Instant::now();
+        let mut missing = Vec::new();
+        while !awaited.is_empty() {
+            let response = self.receive(replica, |message| match message {
+                Message::FileDone(done) => Some((awaited.remove(&done.file)?, done)),
+                _ => None,
+            });
+            let (file, done) = response.await?;
+            if done.missing.is_empty() {
+                continue;
+            }
+            if done.is_slowed || is_late(sent_at) {
+                return Err(Inconclusive::Slowed);
+            }
+            missing.push(file);
+        }
+        Ok(missing)
     }
 
     fn request(&mut self, write: impl FnOnce(&mut Vec<u8>, RequestId)) -> RequestId {
@@ -169,4 +200,9 @@ impl<'a> Audit<'a> {
             Err(error) => Err(error.into()),
         }
     }
+}
+
+/// A host also answers "missing" to a request that it could not handle in time.
+fn is_late(sent_at: Instant) -> bool {
+    sent_at.elapsed() >= Duration::from_millis(CONCLUSIVE_ANSWER_MS)
 }

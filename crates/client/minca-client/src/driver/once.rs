@@ -89,6 +89,7 @@ impl Syncer {
                     space: entry.space.id(),
                     url: None,
                     result: Err(error),
+                    has_lost_access: false,
                 });
                 all.extend(outcomes.into_iter().chain(failure));
             }

@@ -170,7 +170,8 @@ impl SyncedSpace {
                 SyncState::Syncing | SyncState::Stalled => self.session.has_all_versions(replica),
                 _ => false,
             };
-            self.sync.check_mirrors(replica, check, is_current)
+            self.sync
+                .check_mirrors(replica, check, &self.hosts, is_current)
         })?;
         self.report_folder(spaces);
         Ok(())

@@ -146,6 +146,12 @@ impl DataFolder {
         Ok(mirror_list::load(&self.state_of(summary))?)
     }
 
+    /// Returns the size in bytes of the files in a mirror that this device never erases. Other devices wrote them, or
+    /// they belong to spaces that the account has left.
+    pub fn foreign_bytes(&self, summary: &AccountSummary, mirror: &Path) -> u64 {
+        mirror_list::foreign_bytes(&self.state_of(summary), mirror)
+    }
+
     /// Unlocks an account with this device's wrap, or else with `secret`, which is the passphrase
     /// or the recovery code. Writes nothing.
     ///

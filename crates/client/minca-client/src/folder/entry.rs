@@ -207,7 +207,7 @@ pub(crate) fn other_address<'a>(nodes: &'a [String], node: &str) -> Option<&'a S
     with_key().next()
 }
 
-pub(super) fn string_list(list: Option<&Value>) -> Vec<String> {
+pub(crate) fn string_list(list: Option<&Value>) -> Vec<String> {
     let list = list.and_then(Value::as_array);
     let texts = list.unwrap_or_default().iter().filter_map(Value::as_str);
     texts.map(str::to_owned).collect()

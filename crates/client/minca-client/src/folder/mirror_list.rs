@@ -1,13 +1,16 @@
 //! A device's list of extra mirrors, and when each was last complete.
 
+use std::collections::BTreeMap;
+use std::fs;
 use std::path::{Path, PathBuf};
 
 use clock::UnixTime;
+use minca_record::content_id::ContentId;
 use minca_record::json::{Object, Value};
 
 use super::FolderError;
 use super::entry::string_list;
-use super::state::{read_parsed, write};
+use super::state::{read_parsed, write, writer_id_at};
 use crate::storage::StorageError;
 use crate::storage::registry::parse_object;
 
@@ -19,8 +22,36 @@ const FILE_NAME: &str = "mirrors.json";
 pub struct ListedMirror {
     /// The mirror's directory.
     pub path: PathBuf,
-    /// The start of the last sync after which the mirror had every version and file of every space.
+    /// The latest time of which the mirror is known to have every version and file of every space.
     pub complete_at: Option<UnixTime>,
+    /// The same for each space, including the account registry. A space that has never been complete has `None`.
+    pub spaces: BTreeMap<ContentId, Option<UnixTime>>,
+}
+
+impl ListedMirror {
+    pub(super) fn new(path: PathBuf) -> ListedMirror {
+        ListedMirror {
+            path,
+            complete_at: None,
+            spaces: BTreeMap::new(),
+        }
+    }
+
+    /// Records that the mirror had the `complete` ones among the device's `spaces` at `time`.
+    pub(crate) fn record_check(
+        &mut self,
+        spaces: &[ContentId],
+        complete: &[ContentId],
+        time: UnixTime,
+    ) {
+        let with_time = |space: &ContentId| {
+            let earlier = self.spaces.get(space).copied().flatten();
+            (*space, complete.contains(space).then_some(time).or(earlier))
+        };
+        self.spaces = spaces.iter().map(with_time).collect();
+        let oldest = self.spaces.values().min().copied().flatten();
+        self.complete_at = oldest.or(self.complete_at);
+    }
 }
 
 /// Checks that a mirror's path is not a URL or an rclone remote. The prefix `./` allows a name with a colon.
@@ -39,13 +70,18 @@ pub fn check_mirror_is_local(path: &Path) -> Result<(), FolderError> {
 pub(super) fn load(state: &Path) -> Result<Vec<ListedMirror>, StorageError> {
     let remedy = "delete it and add the mirrors again";
     let list = read_parsed(&state.join(FILE_NAME), remedy, parse_object)?.unwrap_or_default();
-    let times = list.get("completeAt").and_then(Value::as_object);
+    let of_mirror = |field: &str, path: &str| list.get(field)?.as_object()?.get(path);
     let mut mirrors = Vec::new();
     for path in string_list(list.get("mirrors")) {
-        let time = times.and_then(|times| times.str_member(&path)?.parse().ok());
+        let spaces = of_mirror("spaces", &path).and_then(Value::as_object);
+        let spaces = spaces.into_iter().flat_map(Object::iter);
+        let spaces = spaces.filter_map(|(space, time)| {
+            Some((ContentId::parse(space.as_str()?).ok()?, parse_time(time)))
+        });
         mirrors.push(ListedMirror {
+            complete_at: of_mirror("completeAt", &path).and_then(parse_time),
+            spaces: spaces.collect(),
             path: path.into(),
-            complete_at: time.map(UnixTime::from_milliseconds),
         });
     }
     Ok(mirrors)
@@ -53,13 +89,49 @@ pub(super) fn load(state: &Path) -> Result<Vec<ListedMirror>, StorageError> {
 
 /// Saves the list. The paths must be valid UTF-8.
 pub(super) fn save(state: &Path, mirrors: &[ListedMirror]) -> Result<(), StorageError> {
+    let mut paths = Vec::new();
     let mut times = Object::default();
+    let mut spaces = Object::default();
     for mirror in mirrors {
-        if let (Some(path), Some(time)) = (mirror.path.to_str(), mirror.complete_at) {
-            times.insert(path, time.milliseconds().to_string());
+        let path = mirror.path.to_str().unwrap_or_default();
+        paths.push(path);
+        times.insert(path, format_time(mirror.complete_at));
+        let fields = mirror.spaces.iter();
+        let fields = fields.map(|(space, time)| (space.to_string(), format_time(*time)));
+        spaces.insert(path, fields.collect::<Object>());
+    }
+    let list = Object::from([
+        ("mirrors", Value::array(paths)),
+        ("completeAt", times.into()),
+        ("spaces", spaces.into()),
+    ]);
+    write(&state.join(FILE_NAME), &list.canonical())
+}
+
+fn parse_time(time: &Value) -> Option<UnixTime> {
+    time.as_str()?.parse().ok().map(UnixTime::from_milliseconds)
+}
+
+fn format_time(time: Option<UnixTime>) -> Value {
+    time.map_or(Value::Null, |time| time.milliseconds().to_string().into())
+}
+
+/// Adds up the files in the mirror at `path` that the device with the state directory `state` has not written under its
+/// current store writer ids. A directory that cannot be read counts as empty.
+pub(super) fn foreign_bytes(state: &Path, path: &Path) -> u64 {
+    let entries = |directory: &Path| fs::read_dir(directory).into_iter().flatten().flatten();
+    let mut total = 0;
+    for space in entries(path).chain(entries(&path.join("files"))) {
+        let Ok(id) = ContentId::parse(&space.file_name().to_string_lossy()) else {
+            continue;
+        };
+        let own = writer_id_at(state, id);
+        for writer in entries(&space.path()) {
+            if writer.file_name().to_str() != own.as_deref() {
+                let files = entries(&writer.path()).filter_map(|file| file.metadata().ok());
+                total += files.map(|metadata| metadata.len()).sum::<u64>();
+            }
         }
     }
-    let paths = Value::array(mirrors.iter().filter_map(|mirror| mirror.path.to_str()));
-    let list = Object::from([("mirrors", paths), ("completeAt", times.into())]);
-    write(&state.join(FILE_NAME), &list.canonical())
+    total
 }

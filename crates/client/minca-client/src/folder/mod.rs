@@ -630,11 +630,8 @@ impl MemberFolder {
         self.edit_mirrors(
             |mirrors| match mirrors.iter_mut().find(|mirror| mirror.path == path) {
                 // The path may now lead to another drive.
-                Some(mirror) => mirror.complete_at = None,
-                None => mirrors.push(ListedMirror {
-                    path,
-                    complete_at: None,
-                }),
+                Some(mirror) => *mirror = ListedMirror::new(path),
+                None => mirrors.push(ListedMirror::new(path)),
             },
         )
     }
@@ -669,14 +666,15 @@ impl MemberFolder {
         }
     }
 
-    pub(crate) fn mark_mirror_complete(
+    /// Changes the list's entry for the mirror at `path`, if it has one.
+    pub(crate) fn edit_mirror(
         &self,
         path: &Path,
-        time: UnixTime,
+        edit: impl FnOnce(&mut ListedMirror),
     ) -> Result<(), FolderError> {
         self.edit_mirrors(|mirrors| {
             if let Some(mirror) = mirrors.iter_mut().find(|mirror| mirror.path == path) {
-                mirror.complete_at = Some(time);
+                edit(mirror);
             }
         })
     }

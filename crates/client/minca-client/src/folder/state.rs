@@ -360,7 +360,16 @@ fn space_directories(state: &Path) -> Result<BTreeSet<ContentId>, StorageError> 
 }
 
 fn writer(state: &Path, id: ContentId, device: Did) -> Result<WriterState, StorageError> {
-    WriterState::load(state.join("writers").join(id.to_string()), device)
+    WriterState::load(writer_path(state, id), device)
+}
+
+/// Reads the device's store writer id in a space, without locking the state directory.
+pub(super) fn writer_id_at(state: &Path, id: ContentId) -> Option<String> {
+    WriterState::read_id(&writer_path(state, id))
+}
+
+fn writer_path(state: &Path, id: ContentId) -> PathBuf {
+    state.join("writers").join(id.to_string())
 }
 
 fn space_path(state: &Path, id: ContentId) -> PathBuf {

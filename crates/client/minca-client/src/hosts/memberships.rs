@@ -3,13 +3,14 @@
 use clock::UnixTime;
 use minca_access::history::Verdict;
 use minca_access::{Invite, check_invitation, encode_invite};
+use minca_record::base64url;
 use minca_record::content_id::ContentId;
 use minca_record::derive::SpaceKey;
 use minca_record::json::{Object, Text, Value};
 use minca_record::url::{MAX_URLS, NodeUrl};
 
-use super::retirements;
-use crate::folder::entry::SpaceEntry;
+use super::{dropped_addresses, retirements};
+use crate::folder::entry::{SpaceEntry, string_list};
 use crate::replica::{Replica, WriteError};
 use crate::space::Space;
 
@@ -19,6 +20,10 @@ const KEY_PREFIX: &str = "space:";
 /// Our own field for the nodes of the invite that the account joined with. They may not go into the
 /// membership's invite (03 §7.4), but a new device needs them to reach the inviter's host.
 const INVITED_NODES: &str = "inviteNodes";
+
+/// Our own field for the space's keys other than the invite's. An interrupted copy of a mirror can have the
+/// membership's new key, but not the key change through which that key opens the earlier ones.
+const OTHER_KEYS: &str = "otherKeys";
 
 /// Returns the account's spaces, except the retired ones, each with the key and nodes of its membership.
 pub(crate) fn list(registry: &Replica, now: UnixTime) -> Vec<SpaceEntry> {
@@ -52,7 +57,8 @@ pub(crate) fn is_deleted(registry: &Replica, space: ContentId) -> bool {
 /// Writes a space's membership if it is missing, or lacks `current_key` or one of the nodes.
 ///
 /// Pass a `current_key` only after a sync, so that a device that is behind, or an invite with a
-/// made-up key, cannot replace a better one. For the same reason, nodes are only ever added.
+/// made-up key, cannot replace a better one. For the same reason, nodes are only ever added, unless
+/// the account has [dropped](dropped_addresses) them.
 pub(crate) fn save(
     registry: &mut Replica,
     space: &Space,
@@ -69,8 +75,9 @@ pub(crate) fn save(
         .as_ref()
         .map(|entry| (&entry.nodes[..], &entry.invited_nodes[..]));
     let (listed_nodes, listed_invited) = listed.unwrap_or_default();
-    let nodes = union(listed_nodes, nodes);
-    let invited_nodes = union(listed_invited, invited_nodes);
+    let dropped = dropped_addresses::of_space(registry, space.id());
+    let nodes = union(listed_nodes, nodes, &dropped);
+    let invited_nodes = union(listed_invited, invited_nodes, &dropped);
     if key == existing_key && listed == Some((&nodes, &invited_nodes)) {
         return Ok(());
     }
@@ -81,6 +88,18 @@ pub(crate) fn save(
     ]);
     if !invited_nodes.is_empty() {
         body.insert(INVITED_NODES, Value::array(invited_nodes));
+    }
+    let listed_keys = other_keys(registry, space.id());
+    let known_keys = listed_keys.iter().chain(existing_key);
+    let mut others = Vec::new();
+    for other in known_keys.chain(space.space_keys()) {
+        let encoded = base64url::encode(other.bytes());
+        if Some(other) != key && !others.contains(&encoded) {
+            others.push(encoded);
+        }
+    }
+    if !others.is_empty() {
+        body.insert(OTHER_KEYS, Value::array(others));
     }
     let key = record_key(space.id());
     registry.write_if_changed(MEMBERSHIPS, &key, Some(body.into()), now)?;
@@ -103,26 +122,36 @@ pub(crate) fn find(registry: &Replica, space: ContentId, now: UnixTime) -> Optio
     let body = record.body.as_object()?;
     let invite = Invite::parse(body.str_member("invite")?).ok()?;
     let mut entry = SpaceEntry::from_invitation(check_invitation(invite, now.seconds()).ok()?);
-    let invited_nodes = body.get(INVITED_NODES).and_then(Value::as_array);
-    let invited_nodes = invited_nodes
-        .into_iter()
-        .flatten()
-        .filter_map(Value::as_str);
     // The account itself wrote this invite, so its nodes may be passed on.
     entry.nodes = entry.invited_nodes;
-    entry.invited_nodes = invited_nodes.map(str::to_owned).collect();
+    entry.invited_nodes = string_list(body.get(INVITED_NODES));
     entry.invite_secret = None;
+    let dropped = dropped_addresses::of_space(registry, space);
+    for nodes in [&mut entry.nodes, &mut entry.invited_nodes] {
+        nodes.retain(|node| !dropped.contains(node));
+    }
     let is_valid = entry.space.id() == space
         && body.str_member("space") == Some(&space.to_string())
         && space != registry.space().id();
     is_valid.then_some(entry)
 }
 
-/// Appends the pinned nodes of `new` whose pins are not listed yet, up to an invite's limit.
-fn union(listed: &[String], new: &[String]) -> Vec<String> {
+/// Returns the keys that a space's membership lists besides that of its invite, oldest first.
+pub(crate) fn other_keys(registry: &Replica, space: ContentId) -> Vec<SpaceKey> {
+    let record = registry.record(&record_key(space));
+    let body = record.as_ref().and_then(|record| record.body.as_object());
+    let keys = string_list(body.and_then(|body| body.get(OTHER_KEYS)));
+    keys.iter().filter_map(|key| SpaceKey::parse(key)).collect()
+}
+
+/// Appends the pinned nodes of `new` that are not dropped and whose pins are not listed yet, up to an invite's limit.
+fn union(listed: &[String], new: &[String], dropped: &[String]) -> Vec<String> {
     let pin = |node: &str| NodeUrl::parse(node).ok().and_then(|url| url.pin());
     let mut nodes = listed.to_vec();
-    for node in new.iter().filter(|node| pin(node).is_some()) {
+    for node in new
+        .iter()
+        .filter(|node| pin(node).is_some() && !dropped.contains(node))
+    {
         if nodes.len() < MAX_URLS && nodes.iter().all(|known| pin(known) != pin(node)) {
             nodes.push(node.clone());
         }

@@ -3,6 +3,7 @@
 
 pub(crate) mod account_spaces;
 pub(crate) mod api;
+pub(crate) mod dropped_addresses;
 pub(crate) mod links;
 pub(crate) mod memberships;
 pub(crate) mod passes;

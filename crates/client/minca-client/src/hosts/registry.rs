@@ -247,6 +247,11 @@ fn current_carrier(registry: &Replica, carry_space: &ContentId) -> Option<Object
     (generation(&body) == carry_generation(registry, &host)).then_some(body)
 }
 
+/// Returns whether `space` is or was one of the account's carry spaces.
+pub(crate) fn has_carrier(registry: &Replica, space: &ContentId) -> bool {
+    registry.record(&carrier_key(space)).is_some()
+}
+
 /// Returns whether the account has a carrier for this carry space that no device has removed or replaced.
 pub(crate) fn is_current_carrier(registry: &Replica, carry_space: &ContentId) -> bool {
     current_carrier(registry, carry_space).is_some()

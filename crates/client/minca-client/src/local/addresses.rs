@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use clock::UnixTime;
 use minca_hosting::device::origin;
+use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::json::Text;
 use minca_record::url::{NodeUrl, RelayUrl};
@@ -21,7 +22,7 @@ use crate::folder::entry::{SpaceEntry, has_same_pin, other_address};
 use crate::hosts::registry::{
     RegisteredHost, carry_generation, find_host, has_left, host_from_carrier, list_hosts,
 };
-use crate::hosts::{account_spaces, memberships};
+use crate::hosts::{account_spaces, dropped_addresses, memberships};
 use crate::replica::Replica;
 use crate::reports::{ClientError, Result, parse_node_url};
 
@@ -75,6 +76,42 @@ impl AddressBook {
         }
         self.spaces
             .edit_entries(|entry| !kept.contains(&entry.space.id()) && entry.remove_host(node))
+    }
+
+    /// Stops syncing `space` at each of `nodes`, on all of the account's devices.
+    pub(crate) fn drop_addresses(&self, space: ContentId, nodes: &[String]) -> Result<()> {
+        self.spaces.update_registry(|registry| {
+            for node in nodes {
+                dropped_addresses::add(registry, space, node, UnixTime::now())?;
+            }
+            Ok(())
+        })?;
+        self.spaces.update_entry(space, |entry| {
+            entry.nodes.retain(|node| !nodes.contains(node));
+            entry.invited_nodes.retain(|node| !nodes.contains(node));
+        })
+    }
+
+    /// Removes the addresses that another device has [dropped](AddressBook::drop_addresses). The account's own
+    /// hosts stay, because it may have subscribed since.
+    pub(crate) fn follow_dropped_addresses(&self) -> Result<()> {
+        let dropped = self.spaces.read_registry(dropped_addresses::list)?;
+        let hosts = self.hosts()?;
+        let own = hosts.iter().filter_map(|host| self.endpoint(host).ok());
+        let own: Vec<String> = own.collect();
+        self.spaces.edit_entries(|entry| {
+            let id = entry.space.id();
+            let is_dropped = |node: &String| {
+                let mut dropped = dropped.iter();
+                dropped.any(|dropped| dropped.space == id && dropped.node == *node)
+            };
+            let count = entry.nodes.len() + entry.invited_nodes.len();
+            entry
+                .nodes
+                .retain(|node| own.contains(node) || !is_dropped(node));
+            entry.invited_nodes.retain(|node| !is_dropped(node));
+            entry.nodes.len() + entry.invited_nodes.len() < count
+        })
     }
 
     /// Returns the keys that the account's records and this device's spaces have for `origin`.

@@ -9,8 +9,8 @@ use parking_lot::Mutex;
 use super::open_spaces::{Claim, OpenSpaces, SharedReplica};
 use crate::folder::entry::{Purpose, SpaceEntry};
 use crate::folder::{FolderError, MemberFolder};
-use crate::hosts::account_spaces;
 use crate::hosts::registry::RegisteredHost;
+use crate::hosts::{account_spaces, dropped_addresses};
 use crate::identity::randomness::SystemRandomness;
 use crate::replica::Replica;
 use crate::reports::{ClientError, Notice, Result, Subscribers};
@@ -144,6 +144,12 @@ impl Spaces {
     ) -> Result<()> {
         let _lock = self.entry_lock.lock();
         Ok(self.folder.update_space(space, change)?)
+    }
+
+    /// Lets `space` use `nodes` again, if the account has dropped them. Call this when the user adds an address.
+    pub(crate) fn allow_addresses(&self, space: ContentId, nodes: &[String]) -> Result<()> {
+        let now = UnixTime::now();
+        self.update_registry(|registry| Ok(dropped_addresses::remove(registry, space, nodes, now)?))
     }
 
     /// Returns the entry of an account space, adding it to the folder if necessary.

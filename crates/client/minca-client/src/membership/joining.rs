@@ -156,6 +156,8 @@ impl Joining {
                 entry.nodes.push(node);
             }
         }
+        let nodes = [&entry.nodes[..], &entry.invited_nodes].concat();
+        self.spaces.allow_addresses(id, &nodes)?;
         let is_new = self.spaces.add_or_merge(entry)?;
         // This supersedes the membership's deletion, if the account left the space earlier.
         self.spaces.update_registry(|registry| {

@@ -18,6 +18,7 @@ mod prepare;
 mod profiles;
 mod records;
 pub(crate) mod reduction;
+mod refusals;
 mod rescue;
 mod roles;
 mod roster;

@@ -425,6 +425,14 @@ impl ClientError {
             && self.disconnect_reason() == Some(DisconnectReason::Closed(1000))
     }
 
+    /// Returns whether a host has denied access in a way that the loss of a membership explains.
+    pub(crate) fn ends_access(&self) -> bool {
+        match self {
+            ClientError::Offline { notice, .. } => notice.cause == retention::Cause::Removed,
+            error => error.is_admission_denied() || error.is_former_member(),
+        }
+    }
+
     /// Returns whether a sync failed only after it had downloaded all of the host's versions.
     pub(crate) fn has_downloaded_all(&self) -> bool {
         matches!(

@@ -4,7 +4,7 @@ use std::fmt;
 use std::path::PathBuf;
 
 use minca_record::content_id::ContentId;
-use minca_record::files::{FileId, FileRef};
+use minca_record::files::FileId;
 
 use crate::replica::Replica;
 use crate::replica::mirrors::{MirrorFailure, MirrorStatus};
@@ -29,12 +29,8 @@ pub struct IncompleteMirror {
 }
 
 impl IncompleteMirror {
-    /// Returns `None` if the mirror is complete. `absent` has the files of which no intact copy is known.
-    pub(crate) fn find(
-        status: MirrorStatus,
-        absent: &[FileRef],
-        replica: &Replica,
-    ) -> Option<IncompleteMirror> {
+    /// Returns `None` if the mirror is complete.
+    pub(crate) fn find(status: MirrorStatus, replica: &Replica) -> Option<IncompleteMirror> {
         let mut found = IncompleteMirror {
             path: status.path,
             space: replica.space().id(),
@@ -47,8 +43,7 @@ impl IncompleteMirror {
         }
         found.versions = status.missing_versions;
         if replica.mirrors_files() {
-            let absent = absent.iter().map(|file| file.id);
-            let missing = absent.chain(status.missing_files).collect();
+            let missing = status.missing_files.into_iter().collect();
             for file in replica.files().standing_references(missing) {
                 let referrers = replica.store().file_references().referrers(&file.id);
                 let version = referrers

@@ -34,12 +34,18 @@ impl<'a> MirrorCheck<'a> {
     }
 
     /// Adds a replica that has just synced its mirrors. `is_current` is false if it could not reach its hosts.
-    pub(crate) fn add(&mut self, replica: &Replica, is_current: bool) -> Result<()> {
+    /// If it `has_lost_access`, the mirrors need not have the files that it lacks.
+    pub(crate) fn add(
+        &mut self,
+        replica: &Replica,
+        is_current: bool,
+        has_lost_access: bool,
+    ) -> Result<()> {
         if !self.has_mirrors() {
             return Ok(());
         }
         let absent = replica.files().absent_files();
-        for status in replica.mirror_statuses() {
+        for mut status in replica.mirror_statuses() {
             let Some((path, complete)) = self
                 .mirrors
                 .iter_mut()
@@ -47,7 +53,14 @@ impl<'a> MirrorCheck<'a> {
             else {
                 continue;
             };
-            let found = IncompleteMirror::find(status, &absent, replica);
+            for file in &absent {
+                if has_lost_access {
+                    status.missing_files.remove(&file.id);
+                } else {
+                    status.missing_files.insert(file.id);
+                }
+            }
+            let found = IncompleteMirror::find(status, replica);
             let found = replica.store().checked(found)?.into_inner();
             let is_known_absent =
                 |known: &IncompleteMirror| known.path == *path && known.is_absent();
@@ -60,7 +73,7 @@ impl<'a> MirrorCheck<'a> {
         Ok(())
     }
 
-    /// Adds the registry, and saves the time for each mirror that has all spaces. Returns what the others lack.
+    /// Adds the registry, and saves the time for each space that a mirror has in full. Returns what the mirrors lack.
     pub(crate) fn finish(mut self) -> Result<Vec<IncompleteMirror>> {
         if !self.has_mirrors() {
             return Ok(Vec::new());
@@ -71,15 +84,14 @@ impl<'a> MirrorCheck<'a> {
             required.push(registry.id());
             registry.write(|registry| {
                 let is_synced = registry.sync_mirrors().is_ok();
-                self.add(registry, is_synced)
+                self.add(registry, is_synced, false)
             })?;
         }
         for (path, complete) in &self.mirrors {
-            if required.iter().all(|space| complete.contains(space)) {
-                self.spaces
-                    .folder()
-                    .mark_mirror_complete(path, self.started_at)?;
-            }
+            let folder = self.spaces.folder();
+            folder.edit_mirror(path, |mirror| {
+                mirror.record_check(&required, complete, self.started_at)
+            })?;
         }
         Ok(self.incomplete)
     }

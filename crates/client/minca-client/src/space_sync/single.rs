@@ -33,6 +33,9 @@ pub struct SyncOutcome {
     pub url: Option<String>,
     /// The counts, or the reason that the sync failed.
     pub result: Result<SyncStats>,
+    /// Whether the sync failed because the host refuses this device for good, as after the account's removal. A retry
+    /// does not help. The copy on this device remains readable.
+    pub has_lost_access: bool,
 }
 
 /// The counts of a completed sync.
@@ -105,7 +108,7 @@ impl SingleSync {
         }
         let mut is_current = nodes.is_empty();
         let mut is_interrupted = false;
-        for node in nodes {
+        for node in nodes.clone() {
             let result = Box::pin(self.visit(&mut sync, replica, &node, pass_age)).await;
             match &result {
                 Ok(stats) if new_nodes.contains(&node) => {
@@ -120,13 +123,16 @@ impl SingleSync {
                 .as_ref()
                 .err()
                 .is_none_or(ClientError::has_downloaded_all);
+            let has_lost_access = result.as_ref().is_err_and(ClientError::ends_access)
+                && replica.read(|replica| replica.has_lost_access(std::slice::from_ref(&node)))?;
             outcomes.push(SyncOutcome {
                 space,
                 url: Some(node),
                 result,
+                has_lost_access,
             });
         }
-        replica.write(|replica| sync.check_mirrors(replica, mirrors, is_current))?;
+        replica.write(|replica| sync.check_mirrors(replica, mirrors, &nodes, is_current))?;
         sync.take_folder_result().transpose()?;
         if is_current && !is_interrupted && (mirrors.has_mirrors() || !outcomes.is_empty()) {
             replica.read(|replica| report_gaps(&self.spaces, replica))?;
@@ -208,6 +214,8 @@ impl SingleSync {
         } else {
             format!("{url}#{node}")
         };
+        self.spaces
+            .allow_addresses(space, std::slice::from_ref(&pinned))?;
         self.spaces
             .update_entry(space, |entry| _ = entry.add_or_repin_node(&pinned))
     }

@@ -155,12 +155,13 @@ impl SpaceSync {
         self.folder_result.take()
     }
 
-    /// Brings the mirrors up to date, and adds the space to `check`. `is_current` is false if the hosts may have
+    /// Brings the mirrors up to date, and adds the space to `check`. `is_current` is false if the `hosts` may have
     /// further versions.
     pub(crate) fn check_mirrors(
         &mut self,
         replica: &mut Replica,
         check: &mut MirrorCheck<'_>,
+        hosts: &[String],
         is_current: bool,
     ) -> Result<()> {
         if self.has_mirror {
@@ -168,9 +169,13 @@ impl SpaceSync {
         }
         self.sync_folder(replica)?;
         self.replication.request_listing();
+        // A device that has lost access gets nothing more, so the mirrors need only what it has.
+        let has_lost_access = replica.has_lost_access(hosts);
+        let is_synced = matches!(self.folder_result, Some(Ok(())));
         check.add(
             replica,
-            is_current && matches!(self.folder_result, Some(Ok(()))),
+            (is_current || has_lost_access) && is_synced,
+            has_lost_access,
         )
     }
 

@@ -2,7 +2,7 @@
 //! that must no longer sign there (02 §4.10).
 
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use minca_record::did::Did;
 use minca_record::hex;
@@ -34,6 +34,12 @@ impl WriterState {
             retired: field("retired"),
             path,
         })
+    }
+
+    /// Returns the store writer id in the file at `path`, if that is readable and has one.
+    pub(crate) fn read_id(path: &Path) -> Option<String> {
+        let object = parse_object(&fs::read(path).ok()?)?;
+        Some(object.str_member("id")?.to_owned())
     }
 
     pub(crate) fn into_id(self) -> Option<String> {

@@ -214,6 +214,9 @@ impl Session {
             unacknowledged: 0,
             source,
         };
+        if error.ends_access() {
+            replica.set_refused(self.url().unwrap_or_default(), true);
+        }
         Ok(self.schedule_retry(error, reason))
     }
 
@@ -428,6 +431,7 @@ impl Session {
     fn start(&mut self, handshake: Handshake, replica: &mut Replica) {
         // A connection that was detached has left its state in the replica.
         replica.sync_mut().disconnect_all();
+        replica.set_refused(self.url().unwrap_or_default(), false);
         self.connection_count += 1;
         self.state = State::Connected(Box::new(Link {
             connection: Connection::start(handshake, replica, None),

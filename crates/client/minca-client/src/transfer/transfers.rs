@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use minca_hosting::retention::Cause;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::files::{CHUNK_SIZE, FileRef};
@@ -81,6 +82,15 @@ impl Transfers {
         let mut event = ready!(session.poll_event(context, replica))?;
         if let SessionEvent::Disconnected(mut lost) = event {
             lost.error = self.warnings.explain_denial(&lost.url, space, lost.error);
+            // The host's statement overrides what the close code has suggested.
+            if let ClientError::Offline {
+                notice,
+                is_subscriber,
+                ..
+            } = &lost.error
+            {
+                replica.set_refused(&lost.url, *is_subscriber && notice.cause == Cause::Removed);
+            }
             event = SessionEvent::Disconnected(lost);
         }
         if session.connection_count() > earlier_connections

@@ -217,6 +217,38 @@ async fn a_hosts_stub_and_damaged_files_are_found_and_repaired() {
 
 #[tokio::test]
 #[ignore = "slow"]
+async fn the_default_check_finds_every_missing_file() {
+    let mut fixture = Fixture::with_host().await;
+    let mirror = fixture.add_mirror().await;
+    let client = Client::new(open_folder(&fixture.folder));
+    let space = client.space(fixture.space).unwrap();
+    // The sample then has few of the other files' chunks, or none.
+    write_file(&space, 40_000_000);
+    space.until_synced().await.unwrap();
+    let plan = client.plan_verification(Some(fixture.space), Coverage::Sample);
+    let plan = plan.await.unwrap();
+    let files = fixture.files;
+    let delete = |root: &Path| {
+        let mut paths = files_below(root);
+        paths.retain(|path| files.iter().any(|file| path.ends_with(file.id.to_string())));
+        assert_eq!(paths.len(), 2);
+        paths.iter().for_each(|path| fs::remove_file(path).unwrap());
+    };
+    delete(&mirror);
+    fixture.alter_host(|_, data| delete(data));
+    let mut reports = plan.run(|_| {}).await.unwrap();
+    reports.retain(|report| report.space == fixture.space);
+    assert_eq!(reports.len(), 2);
+    for report in reports {
+        assert_eq!(
+            &report.lost | &report.repaired,
+            files.map(Loss::File).into()
+        );
+    }
+}
+
+#[tokio::test]
+#[ignore = "slow"]
 async fn a_missing_version_is_found_although_the_fingerprints_match() {
     let mut fixture = Fixture::with_host().await;
     fixture

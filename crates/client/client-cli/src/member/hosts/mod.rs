@@ -27,7 +27,8 @@ pub(super) enum HostCommand {
     Status(StatusArgs),
     /// Stop using a host. It cancels any monthly payment, and later deletes the spaces that it
     /// carried only for this account. If the account also uses the host at another address, only
-    /// this address is removed, and the subscription continues.
+    /// this address is removed, and the subscription continues. Without a subscription, this drops
+    /// an address that came from an invite or from `sync --node`.
     Leave(LeaveArgs),
     /// Host one space under its own subscription, independent of any account.
     KeepSpace(KeepSpaceArgs),
@@ -110,7 +111,7 @@ pub(super) struct StatusArgs {
 /// `holdfast member host leave`
 #[derive(Clone, Debug, Args)]
 pub(super) struct LeaveArgs {
-    /// The host's URL.
+    /// The host's URL or node URL.
     url: String,
     /// Leave even if the host has the only copy of some files, is unreachable or refuses. Later
     /// syncs retry notifying it.

@@ -10,15 +10,18 @@ use units::describe_size;
 use super::status::{format_status, print_other_addresses, print_status, to_json};
 use super::{KeepSpaceArgs, LeaveArgs, MoveArgs, UseArgs};
 use crate::member::hints::print_notices;
-use crate::member::output::{Output, display_name, escape_control, print_json};
+use crate::member::output::{Output, display_name, escape_control, print_json, print_line};
 use crate::member::program::MEMBER;
-use crate::member::sync::print_space_summaries;
+use crate::member::sync::{print_space_summaries, space_name};
+use minca_client::advanced::folder::entry::is_same_node;
 use minca_client::advanced::hosts::CallError;
 use minca_client::subscription::Unsubscribe;
 use minca_client::{Client, ClientError, HostInfo};
 
 /// Maximum printed length of each field of a host's description.
 const MAX_FIELD_CHARS: usize = 200;
+
+const NO_LONGER_SYNCED: &str = "This account's spaces are no longer synced with that host.";
 
 pub(super) async fn use_host(client: Client, args: &UseArgs, out: Output<'_>) -> Result<()> {
     client.set_timeout(args.timeout);
@@ -127,7 +130,8 @@ pub(super) async fn leave(client: Client, args: &LeaveArgs, out: Output<'_>) -> 
         addresses: args.addresses(),
     };
     // An unknown host fails here, before any transfer.
-    client.hosts().get(&args.url)?;
+    let hosts = client.hosts();
+    hosts.check_known(&args.url)?;
     match Box::pin(print_exclusive_files(&client, args, out)).await {
         Ok(true) if !args.force => bail!(
             "the host was not left, because it may have the only copy of some files. Download them \
@@ -141,10 +145,19 @@ pub(super) async fn leave(client: Client, args: &LeaveArgs, out: Output<'_>) -> 
         }
         result => _ = result?,
     }
-    let host = client.hosts().get(&args.url)?;
-    let remaining = client
-        .hosts()
-        .remaining_addresses(&args.url, options.addresses)?;
+    if let Err(error) = print_shared_spaces(&client, args, out) {
+        print_line(
+            out,
+            &format!("Warning: cannot list the shared spaces: {error}"),
+        )?;
+    }
+    let Some(host) = hosts.subscription_at(&args.url)? else {
+        let left = Box::pin(hosts.unsubscribe(&args.url, options)).await;
+        print_notices(&client, false, out)?;
+        left?;
+        return Ok(writeln!(out, "{NO_LONGER_SYNCED}")?);
+    };
+    let remaining = hosts.remaining_addresses(&host.url, options.addresses)?;
     let fresh = if remaining.is_empty() {
         client.hosts().status(&host).await.ok()
     } else {
@@ -167,10 +180,15 @@ pub(super) async fn leave(client: Client, args: &LeaveArgs, out: Output<'_>) -> 
             if renews && !left.is_unconfirmed {
                 writeln!(out, "The host cancels the monthly payment.")?;
             }
-            writeln!(
-                out,
-                "This account's spaces are no longer synced with that host."
-            )?;
+            writeln!(out, "{NO_LONGER_SYNCED}")?;
+            for space in left.remaining_spaces {
+                writeln!(
+                    out,
+                    "{} still syncs there, under its own subscription or that of another member. To end that too, \
+                     repeat this command.",
+                    space_name(&client, space)
+                )?;
+            }
         }
     }
     if left.is_unconfirmed {
@@ -181,6 +199,29 @@ pub(super) async fn leave(client: Client, args: &LeaveArgs, out: Output<'_>) -> 
              address. Otherwise ask its operator to cancel the subscription.",
             host.subscription_key().did()
         )?;
+    }
+    Ok(())
+}
+
+/// Names the spaces whose other members may know no other host. Their devices learn an address only from an invite.
+fn print_shared_spaces(client: &Client, args: &LeaveArgs, out: Output<'_>) -> Result<()> {
+    let (node, spaces) = client.hosts().carried_spaces(&args.url, args.addresses())?;
+    for entry in spaces {
+        let id = entry.space.id();
+        let is_shared = client.space(id)?.inspect(|replica| {
+            replica.roster().members().len() > 1 || !replica.roster().open_invites().is_empty()
+        })?;
+        // An invite to another host shows that the members have moved.
+        let mut invited = entry.invited_nodes.iter();
+        if is_shared && invited.all(|invited| is_same_node(invited, &node)) {
+            writeln!(
+                out,
+                "{:?} ({id}) is shared, and its other members may know only that host. To keep syncing with them \
+                 elsewhere, send them a new invite, or join with one of theirs: see \"Move to another host\" in \
+                 docs/own-copy.md.",
+                display_name(&entry)
+            )?;
+        }
     }
     Ok(())
 }

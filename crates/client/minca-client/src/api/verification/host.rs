@@ -10,7 +10,7 @@ use minca_sync::message::{MAX_CHUNKS_PER_REPLY, MAX_IDS, Part, PartSelection};
 use parking_lot::Mutex;
 use thiserror::Error;
 
-use super::sample::{Sample, chunk_bytes};
+use super::sample::{Sample, chunk_bytes, list_bytes};
 use super::{Loss, Progress, Report};
 use crate::components::Components;
 use crate::connection::Connection;
@@ -19,6 +19,9 @@ use crate::local::Claim;
 use crate::replica::mirrors::is_valid_copy;
 use crate::reports::{ClientError, Result};
 use crate::transfer::{PassAge, Transfers, Visit, close_with};
+
+/// The number of chunk lists that are requested at once. A host allows a device 128 open requests.
+const LISTS_IN_FLIGHT: usize = 32;
 
 /// Why a check has ended early.
 #[derive(Debug, Error)]
@@ -171,9 +174,21 @@ impl<'a> HostCheck<'a> {
             self.read_versions(&mut audit, ids).await?;
             progress(batch.iter().map(|(_, size)| size).sum());
         }
+        let mut unsampled = Vec::new();
         for (file, chunks) in &sample.chunks {
-            self.read_file(&mut audit, node, *file, chunks.clone(), progress)
-                .await?;
+            if chunks.is_empty() {
+                unsampled.push(*file);
+            } else {
+                self.read_file(&mut audit, node, *file, chunks.clone(), progress)
+                    .await?;
+            }
+        }
+        for files in unsampled.chunks(LISTS_IN_FLIGHT) {
+            for file in audit.missing_lists(&mut self.replica, files).await? {
+                let is_confirmed = self.is_confirmed(file, node)?;
+                self.report.add_absent_file(file, is_confirmed);
+            }
+            progress(files.iter().copied().map(list_bytes).sum());
         }
         Ok(())
     }
@@ -242,14 +257,17 @@ impl<'a> HostCheck<'a> {
             }
         }
         if !chunks.is_empty() {
-            let id = ContentId::from_digest(*file.id.as_bytes());
-            let is_confirmed = self
-                .replica
-                .read(|replica| replica.store().confirmations().is_stored_by(&id, &node))?;
+            let is_confirmed = self.is_confirmed(file, node)?;
             // Serving the chunk list is how a host confirms a file.
             self.report
                 .add_absent_file(file, list.is_some() || is_confirmed);
         }
         Ok(())
+    }
+
+    fn is_confirmed(&self, file: FileRef, node: Did) -> Result<bool> {
+        let id = ContentId::from_digest(*file.id.as_bytes());
+        self.replica
+            .read(|replica| replica.store().confirmations().is_stored_by(&id, &node))
     }
 }

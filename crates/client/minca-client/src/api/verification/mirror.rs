@@ -6,11 +6,13 @@ use super::sample::{Sample, chunk_bytes};
 use super::{Loss, Progress, Report};
 use crate::local::SharedReplica;
 use crate::replica::Replica;
-use crate::replica::mirrors::{blob_store, is_available, is_valid_copy, read_versions};
+use crate::replica::mirrors::{
+    MirrorFailure, blob_store, is_available, is_valid_copy, read_versions,
+};
 use crate::reports::{ClientError, Result};
 use crate::storage::files::FileMirror;
 
-/// Reads all segments, and the chunks in `sample`.
+/// Reads all segments, and the chunk lists and chunks in `sample`.
 pub(super) fn check(
     replica: &SharedReplica,
     path: &Path,
@@ -39,12 +41,14 @@ fn read(
 ) -> Result<()> {
     replica.write(Replica::sync_mirrors)?;
     let root = blob_store(path);
-    let stored = read_versions(&root.join(report.space), |copy| {
+    let found = read_versions(&root.join(report.space), |copy| {
         // After a failure, the next call on the replica fails too.
         replica
             .read(|replica| is_valid_copy(copy, replica.store()))
             .unwrap_or(false)
     })?;
+    let stored = found.versions;
+    report.damaged_segments = found.damaged;
     for (id, size) in &sample.versions {
         report.lost.extend(match stored.get(id) {
             None => Some(Loss::Version(*id)),
@@ -72,11 +76,12 @@ fn read(
     }
     for (file, chunks) in &sample.chunks {
         let list = files.chunk_list(&file.id);
-        let is_intact = chunks.iter().all(|index| {
-            progress(chunk_bytes(*file, *index));
-            list.as_ref()
-                .is_some_and(|list| files.chunk(list, *index).is_some())
-        });
+        let is_intact = list.is_some()
+            && chunks.iter().all(|index| {
+                progress(chunk_bytes(*file, *index));
+                list.as_ref()
+                    .is_some_and(|list| files.chunk(list, *index).is_some())
+            });
         if !is_intact && !report.lost.contains(&Loss::File(*file)) {
             report.add_absent_file(
                 *file,
@@ -93,5 +98,17 @@ fn read(
         report.lost.retain(|loss| !matches!(loss, Loss::File(_)));
         report.unconfirmed.clear();
     }
-    replica.write(Replica::sync_mirrors).map(drop)
+    replica.write(Replica::sync_mirrors)?;
+    // A restore would name the segments that this device cannot store.
+    let statuses = replica.read(Replica::mirror_statuses)?;
+    let status = statuses.into_iter().find(|status| status.path == path);
+    if let Some(MirrorFailure::Read(cause)) = status.and_then(|status| status.failure)
+        && report.damaged_segments.is_empty()
+    {
+        report.not_checked = Some(cause);
+    }
+    if report.is_intact() && sample.has_all_files {
+        replica.write(|replica| replica.save_shortfall(path))?;
+    }
+    Ok(())
 }

@@ -18,7 +18,7 @@ use crate::components::Components;
 use crate::folder::entry::{Purpose, SpaceEntry, is_same_node};
 use crate::local::{SharedReplica, nodes_to_dial};
 use crate::replica::Replica;
-use crate::reports::Result;
+use crate::reports::{ClientError, Result};
 use crate::transfer::PassAge;
 use host::HostCheck;
 use sample::Sample;
@@ -36,7 +36,7 @@ type Progress<'a> = &'a mut (dyn FnMut(u64) + Send);
 /// How much of each space a [`Verification`] reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Coverage {
-    /// Random bodies and chunks, up to 0.5% of the space or 4 MiB, whichever is more.
+    /// The chunk list of every file, and random bodies and chunks, up to 0.5% of the space or 4 MiB, whichever is more.
     Sample,
     /// Every version and every chunk.
     All,
@@ -59,6 +59,8 @@ pub enum Coverage {
 pub struct Verification<'a> {
     parts: &'a Components,
     spaces: Vec<SpacePlan>,
+    /// A report for each space that this device cannot read.
+    unreadable: Vec<Report>,
 }
 
 struct SpacePlan {
@@ -67,6 +69,8 @@ struct SpacePlan {
     sample: Sample,
     /// What the sync found in each place.
     reports: Vec<Report>,
+    /// Whether a host refuses this device for good. That host gets no report.
+    has_lost_access: bool,
 }
 
 impl Client {
@@ -74,7 +78,7 @@ impl Client {
     /// and either `space` or all of the user's spaces.
     ///
     /// # Errors
-    /// An unknown space or a local failure. A place's failure is in its [`Report`].
+    /// An unknown space, or a local failure that concerns the whole account. Any other failure is in a [`Report`].
     pub async fn plan_verification(
         &self,
         space: Option<ContentId>,
@@ -84,6 +88,7 @@ impl Client {
         let mut plan = Verification {
             parts,
             spaces: Vec::new(),
+            unreadable: Vec::new(),
         };
         // The account's sync would resend the registry's lost versions without a report.
         for entry in parts.spaces.folder().spaces()? {
@@ -104,15 +109,28 @@ impl Client {
                 .transpose()?,
         );
         for entry in entries {
-            Box::pin(plan.sync(entry, pass_age)).await?;
+            let id = entry.space.id();
+            if let Err(error) = Box::pin(plan.sync(entry, pass_age)).await {
+                plan.unreadable.push(unreadable(id, &error));
+            }
         }
-        for space in &mut plan.spaces {
-            space.sample = space
-                .replica
-                .read(|replica| Sample::of_space(replica, coverage))?;
-        }
+        plan.spaces.retain_mut(|space| {
+            let has_lost_access = space.has_lost_access;
+            let select = |replica: &Replica| Sample::of_space(replica, coverage, has_lost_access);
+            let selected = space.replica.read(select);
+            selected
+                .map(|sample| space.sample = sample)
+                .map_err(|error| plan.unreadable.push(unreadable(space.id, &error)))
+                .is_ok()
+        });
         Ok(plan)
     }
+}
+
+fn unreadable(space: ContentId, error: &ClientError) -> Report {
+    let mut report = Report::new(space, Place::Device);
+    report.not_checked = Some(error.to_string());
+    report
 }
 
 impl Verification<'_> {
@@ -128,7 +146,15 @@ impl Verification<'_> {
 
     /// Returns the spaces that have neither a host nor a mirror, and therefore get no report.
     pub fn spaces_without_copy(&self) -> Vec<ContentId> {
-        let spaces = self.spaces.iter().filter(|space| space.reports.is_empty());
+        let spaces = self.spaces.iter();
+        let spaces = spaces.filter(|space| space.reports.is_empty() && !space.has_lost_access);
+        spaces.map(|space| space.id).collect()
+    }
+
+    /// Returns the spaces in which a host [refuses this device for good](crate::SyncOutcome::has_lost_access). That host
+    /// gets no report, and the other places need only what this device has.
+    pub fn spaces_without_access(&self) -> Vec<ContentId> {
+        let spaces = self.spaces.iter().filter(|space| space.has_lost_access);
         spaces.map(|space| space.id).collect()
     }
 
@@ -138,7 +164,7 @@ impl Verification<'_> {
     /// # Errors
     /// A local failure.
     pub async fn run(&self, mut on_progress: impl FnMut(u64) + Send) -> Result<Vec<Report>> {
-        let mut reports = Vec::new();
+        let mut reports = self.unreadable.clone();
         for space in &self.spaces {
             for mut report in space.reports.iter().cloned() {
                 Box::pin(self.check(&space.sample, &mut report, &mut on_progress)).await?;
@@ -156,7 +182,7 @@ impl Verification<'_> {
     pub async fn repair(&self, report: &mut Report) -> Result<()> {
         for delay in ATTEMPT_DELAYS {
             let absent = report.absent();
-            if absent.is_empty() {
+            if absent.is_empty() && report.damaged_segments.is_empty() {
                 break;
             }
             tokio::time::sleep(delay).await;
@@ -175,6 +201,7 @@ impl Verification<'_> {
                 .unconfirmed
                 .retain(|file| again.unconfirmed.contains(file));
             report.lost.extend(again.lost);
+            report.damaged_segments = again.damaged_segments;
         }
         Ok(())
     }
@@ -198,6 +225,7 @@ impl Verification<'_> {
         let earlier: Vec<Report> = earlier.flat_map(|space| space.reports).collect();
         let urls = replica.read(|replica| nodes_to_dial(&entry, replica))?;
         let mut reports = Vec::new();
+        let mut has_lost_access = false;
         for url in urls {
             let known = earlier.iter().find(
                 |report| matches!(&report.place, Place::Host(known) if is_same_node(known, &url)),
@@ -205,6 +233,7 @@ impl Verification<'_> {
             let mut report = known
                 .cloned()
                 .unwrap_or_else(|| Report::new(id, Place::Host(url.clone())));
+            let mut is_refused = false;
             for delay in ATTEMPT_DELAYS {
                 tokio::time::sleep(delay).await;
                 // The check connects again, and reports a failure that persists.
@@ -212,13 +241,17 @@ impl Verification<'_> {
                     .await?
                     .sync()
                     .await;
+                is_refused = synced.as_ref().is_err_and(ClientError::ends_access)
+                    && replica
+                        .read(|replica| replica.has_lost_access(std::slice::from_ref(&url)))?;
                 if pass_age == PassAge::Established
                     || !synced.is_err_and(|error| error.is_not_served())
                 {
                     break;
                 }
             }
-            reports.push(report);
+            has_lost_access |= is_refused;
+            reports.extend((!is_refused).then_some(report));
         }
         for mirror in replica.read(Replica::mirror_statuses)? {
             reports.push(Report::new(id, Place::Mirror(mirror.path)));
@@ -228,6 +261,7 @@ impl Verification<'_> {
             replica,
             sample: Sample::default(),
             reports,
+            has_lost_access,
         });
         Ok(())
     }
@@ -240,6 +274,7 @@ impl Verification<'_> {
     ) -> Result<()> {
         let replica = self.open(report.space)?;
         match report.place.clone() {
+            Place::Device => {}
             Place::Mirror(path) => mirror::check(&replica, &path, sample, report, progress),
             Place::Host(url) => {
                 let checked = HostCheck::new(self.parts, &url, report)
@@ -278,6 +313,7 @@ impl Verification<'_> {
                 .await;
         }
         match report.place.clone() {
+            Place::Device => {}
             Place::Mirror(_) => self.open(report.space)?.write(|replica| -> Result<()> {
                 replica.recheck_mirrors();
                 Ok(())

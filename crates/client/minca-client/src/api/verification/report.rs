@@ -7,13 +7,15 @@ use std::path::PathBuf;
 use minca_record::content_id::ContentId;
 use minca_record::files::FileRef;
 
-/// A host or a mirror.
+/// A host, a mirror or this device.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Place {
     /// A host, by its node URL.
     Host(String),
     /// A mirror, by its directory.
     Mirror(PathBuf),
+    /// This device. It gets a report only if it cannot read the space.
+    Device,
 }
 
 /// Something that a place must keep, and did not deliver.
@@ -41,6 +43,8 @@ pub struct Report {
     pub repaired: BTreeSet<Loss>,
     /// Absent files that this device has never seen in the place. Their upload may be incomplete.
     pub unconfirmed: BTreeSet<FileRef>,
+    /// A mirror's segments that are damaged, or have an unknown format. A repair deletes only those of this device.
+    pub damaged_segments: BTreeSet<PathBuf>,
     /// The number of versions that the sync sent, and that the host had not confirmed to this device.
     pub uploaded: usize,
     /// Why the check is incomplete. The text may quote untrusted input.
@@ -55,6 +59,7 @@ impl Report {
             lost: BTreeSet::new(),
             repaired: BTreeSet::new(),
             unconfirmed: BTreeSet::new(),
+            damaged_segments: BTreeSet::new(),
             uploaded: 0,
             not_checked: None,
         }
@@ -62,7 +67,12 @@ impl Report {
 
     /// Returns whether the place now has everything that was requested. It may have needed a repair.
     pub fn is_intact(&self) -> bool {
-        self.lost.is_empty() && self.unconfirmed.is_empty() && self.not_checked.is_none()
+        !self.is_damaged() && self.unconfirmed.is_empty() && self.not_checked.is_none()
+    }
+
+    /// Returns whether a loss or a damaged segment remains.
+    pub fn is_damaged(&self) -> bool {
+        !self.lost.is_empty() || !self.damaged_segments.is_empty()
     }
 
     /// Returns the losses and the unconfirmed files.
@@ -86,6 +96,7 @@ impl fmt::Display for Place {
         match self {
             Place::Host(url) => write!(f, "host {}", url.split('#').next().unwrap_or(url)),
             Place::Mirror(path) => write!(f, "mirror {}", path.display()),
+            Place::Device => f.write_str("this device"),
         }
     }
 }

@@ -21,7 +21,10 @@ const RESPONSE_BYTES: u64 = 1024;
 pub(super) struct Sample {
     /// Each version with its encoded size in bytes.
     pub(super) versions: Vec<(ContentId, u64)>,
+    /// A file without chunks is only checked for its existence.
     pub(super) chunks: BTreeMap<FileRef, BTreeSet<u32>>,
+    /// Whether `chunks` has each of the space's files that the places must have.
+    pub(super) has_all_files: bool,
 }
 
 #[derive(Hash)]
@@ -31,18 +34,20 @@ enum Item {
 }
 
 impl Sample {
-    pub(super) fn of_space(replica: &Replica, coverage: Coverage) -> Sample {
+    /// A device that `has_lost_access` cannot supply the files that it lacks, so those are left out.
+    pub(super) fn of_space(replica: &Replica, coverage: Coverage, has_lost_access: bool) -> Sample {
         let versions = replica.store().versions();
         let versions = versions.filter(|version| coverage == Coverage::All || !version.is_stub());
-        let files = [
-            replica.files().complete_files(),
-            replica.files().absent_files(),
-        ];
+        let mut files = replica.files().complete_files();
+        if !has_lost_access {
+            files.extend(replica.files().absent_files());
+        }
         let all = Sample {
             versions: versions
                 .map(|version| (version.id(), version.encode().len() as u64))
                 .collect(),
-            chunks: files.into_iter().flatten().map(with_all_chunks).collect(),
+            chunks: files.into_iter().map(with_all_chunks).collect(),
+            has_all_files: true,
         };
         match coverage {
             Coverage::All => all,
@@ -88,13 +93,14 @@ impl Sample {
         let order = RandomState::new();
         let mut items: Vec<Item> = self.items().collect();
         items.sort_by_cached_key(|item| order.hash_one(item));
-        let mut subset = Sample::default();
+        let files = self.chunks.keys();
+        let mut subset = Sample {
+            versions: Vec::new(),
+            chunks: files.map(|file| (*file, BTreeSet::new())).collect(),
+            has_all_files: self.has_all_files,
+        };
         for item in items {
-            let list = match item {
-                Item::Chunk(file, _) if !subset.chunks.contains_key(&file) => list_bytes(file),
-                _ => 0,
-            };
-            let Some(remaining) = budget.checked_sub(item.download_bytes() + list) else {
+            let Some(remaining) = budget.checked_sub(item.download_bytes()) else {
                 continue;
             };
             budget = remaining;
@@ -128,11 +134,9 @@ pub(super) fn chunk_bytes(file: FileRef, index: u32) -> u64 {
     chunk_len(file.size, index.into()).unwrap_or(0) * 4 / 3 + RESPONSE_BYTES
 }
 
-fn list_bytes(file: FileRef) -> u64 {
-    match chunk_count(file.size) {
-        None | Some(1) => 0,
-        Some(count) => count * 32 * 4 / 3 + RESPONSE_BYTES,
-    }
+/// Estimates the download of a chunk list.
+pub(super) fn list_bytes(file: FileRef) -> u64 {
+    chunk_count(file.size).unwrap_or(0) * 32 * 4 / 3 + RESPONSE_BYTES
 }
 
 #[cfg(test)]
@@ -157,11 +161,12 @@ mod tests {
                 .map(file)
                 .map(with_all_chunks)
                 .collect(),
+            has_all_files: true,
         }
     }
 
     #[test]
-    fn the_sample_of_a_gigabyte_is_under_one_percent() {
+    fn the_sample_of_a_gigabyte_has_every_file_and_under_one_percent_of_the_contents() {
         for (body_bytes, body_size, file_size) in [
             (0, 1, GB),
             (0, 1, 20_000),
@@ -171,9 +176,10 @@ mod tests {
             (GB / 100, 500, 10_000_000),
             (GB - 500_000, 500_000, 20),
         ] {
-            let bytes = space(body_bytes, body_size, file_size)
-                .random_subset()
-                .download_bytes();
+            let all = space(body_bytes, body_size, file_size);
+            let sample = all.random_subset();
+            assert!(sample.chunks.keys().eq(all.chunks.keys()));
+            let bytes = sample.items().map(|item| item.download_bytes()).sum();
             assert!((GB / 400..GB / 100).contains(&bytes), "{bytes}");
         }
     }

@@ -6,10 +6,10 @@ use std::path::PathBuf;
 
 use minca_access::BOXES;
 use minca_record::files::FileId;
-use minca_record::segment::{SegmentWriter, segment_versions};
 use units::plural;
 
-use super::segments;
+use super::segments::{self, has_known_format};
+use super::shortfall;
 use crate::replica::Replica;
 use crate::space::OpenedBody;
 use crate::storage::StorageError;
@@ -21,7 +21,7 @@ use crate::storage::local_store::mirror_index::Status;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum RestoreProblem {
-    /// The backup has no version of the space. A space that nobody has written to looks the same.
+    /// The backup has no version of the space. In a host's bucket, a space that nobody has written to looks the same.
     MissingSpace,
     /// A directory or a segment could not be read, for this reason.
     Unreadable(String),
@@ -50,9 +50,7 @@ pub enum RestoreProblem {
 impl fmt::Display for RestoreProblem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::MissingSpace => {
-                f.write_str("the space is missing, unless nobody has written to it")
-            }
+            Self::MissingSpace => f.write_str("the space is missing"),
             Self::Unreadable(reason) => write!(f, "cannot read {reason}"),
             Self::DamagedSegment(path) => {
                 write!(f, "{} is damaged, or has an unknown format", path.display())
@@ -80,6 +78,15 @@ impl fmt::Display for RestoreProblem {
             }
         }
     }
+}
+
+/// What a restored space lacks.
+#[derive(Debug, Default)]
+pub(crate) struct Problems {
+    /// What the backup has lost.
+    pub(crate) lost: Vec<RestoreProblem>,
+    /// What the device that wrote the backup lacked too.
+    pub(crate) expected: Vec<RestoreProblem>,
 }
 
 /// The import of one space. Its errors are failures of this device, never of the source.
@@ -175,41 +182,48 @@ impl<'a> Import<'a> {
         Ok(intact)
     }
 
-    /// Saves the space in the data folder, decrypts every record, and returns all problems.
-    pub(crate) fn finish(mut self) -> Result<Vec<RestoreProblem>, StorageError> {
+    /// Saves the space in the data folder, and returns all problems.
+    pub(crate) fn finish(mut self) -> Result<Problems, StorageError> {
         self.replica.sync_mirrors()?;
-        let store = &self.replica.store;
-        let space = self.replica.space();
-        let mut stubs = 0;
-        let mut unreadable = 0;
-        for version in store.current_versions() {
-            match space.open(&version) {
-                OpenedBody::Stub if self.replica.stands(&version) => stubs += 1,
-                // A key box has the fields of an encrypted body.
-                OpenedBody::Unreadable if version.collection() == BOXES => {}
-                OpenedBody::Unreadable if self.replica.stands(&version) => unreadable += 1,
-                _ => {}
-            }
-        }
-        if store.is_empty() {
-            self.problems.push(RestoreProblem::MissingSpace);
-        } else if unreadable > 0 || (space.is_private() && space.current_key().is_none()) {
-            self.problems.push(RestoreProblem::MissingKey {
-                records: unreadable,
-            });
-        }
-        if stubs > 0 {
-            self.problems.push(RestoreProblem::MissingBodies(stubs));
-        }
-        if let gaps @ 1.. = store.lines().missing_predecessors() {
-            self.problems.push(RestoreProblem::Gaps(gaps));
-        }
-        Ok(self.problems)
+        self.problems.extend(find_problems(self.replica));
+        let writers = self.source.join(self.replica.space().id());
+        Ok(Problems {
+            expected: shortfall::take_expected(&writers, &mut self.problems),
+            lost: self.problems,
+        })
     }
 }
 
-fn has_known_format(segment: &[u8]) -> bool {
-    !segment_versions(segment).is_empty() || segment == SegmentWriter::new().finish()
+/// Decrypts every record, and returns the versions, bodies and keys that the replica lacks.
+pub(super) fn find_problems(replica: &Replica) -> Vec<RestoreProblem> {
+    let store = &replica.store;
+    let space = replica.space();
+    let mut stubs = 0;
+    let mut unreadable = 0;
+    for version in store.current_versions() {
+        match space.open(&version) {
+            OpenedBody::Stub if replica.stands(&version) => stubs += 1,
+            // A key box has the fields of an encrypted body.
+            OpenedBody::Unreadable if version.collection() == BOXES => {}
+            OpenedBody::Unreadable if replica.stands(&version) => unreadable += 1,
+            _ => {}
+        }
+    }
+    let mut problems = Vec::new();
+    if store.is_empty() {
+        problems.push(RestoreProblem::MissingSpace);
+    } else if unreadable > 0 || (space.is_private() && space.current_key().is_none()) {
+        problems.push(RestoreProblem::MissingKey {
+            records: unreadable,
+        });
+    }
+    if stubs > 0 {
+        problems.push(RestoreProblem::MissingBodies(stubs));
+    }
+    if let gaps @ 1.. = store.lines().missing_predecessors() {
+        problems.push(RestoreProblem::Gaps(gaps));
+    }
+    problems
 }
 
 /// Returns whether the file is now complete. Intact chunks stay, so that another source can supply the rest.

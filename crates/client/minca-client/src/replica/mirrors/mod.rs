@@ -5,6 +5,7 @@ mod files;
 mod import;
 mod losses;
 mod segments;
+mod shortfall;
 
 use std::collections::HashSet;
 use std::io;
@@ -31,11 +32,11 @@ use segments::SegmentMirror;
 pub(crate) use segments::{is_valid_copy, read_versions};
 
 pub(crate) use cards::Cards;
-pub(crate) use import::Import;
 pub use import::RestoreProblem;
+pub(crate) use import::{Import, Problems};
 
 /// The file that distinguishes an extra mirror from the empty mount point of an unplugged drive.
-const MARKER: &str = ".holdfast-mirror";
+pub const MARKER: &str = ".holdfast-mirror";
 
 /// The warning for a data folder that cannot be read or written.
 const FOLDER_NOT_SYNCED: &str = "the data folder was not synced";
@@ -262,6 +263,10 @@ impl Mirror {
         };
         let copied = self.files.push(writer, store, files);
         self.segments.push(writer, store)?;
+        if self.extra_path.is_some() {
+            let is_empty = store.checked(store.is_empty())?.into_inner();
+            shortfall::save_emptiness(&self.segments.directory_of(writer), is_empty)?;
+        }
         // An unread version may reference a file again.
         if !self.segments.has_unsettled(writer) {
             let deleted = self.files.remove_superseded(writer, store)?;

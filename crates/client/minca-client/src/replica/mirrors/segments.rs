@@ -67,6 +67,15 @@ pub(super) fn path(writers: &Directory, (writer, name): &SegmentKey) -> PathBuf 
     writers.join(writer).path(name)
 }
 
+fn counter_of((_, name): &SegmentKey) -> u64 {
+    SegmentName::parse(name).map_or(0, |parsed| parsed.counter)
+}
+
+/// Returns whether a segment that matches its hash has a format that this release reads.
+pub(super) fn has_known_format(segment: &[u8]) -> bool {
+    !segment_versions(segment).is_empty() || segment == SegmentWriter::new().finish()
+}
+
 /// Returns `None` if the segment has vanished.
 fn read(writers: &Directory, key: &SegmentKey) -> Result<Option<Vec<u8>>, StorageError> {
     match writers.join(&key.0).read(&key.1, MAX_SEGMENT_BYTES)? {
@@ -97,35 +106,42 @@ pub(super) fn any_entry(writers: &Directory, mut predicate: impl FnMut(Value) ->
     })
 }
 
-/// Reads every segment, and returns the versions with a copy that satisfies `is_valid`. A value is true if
-/// such a copy is whole. Fails if a segment cannot be read, or is compacted meanwhile.
+/// The result of [`read_versions`].
+#[derive(Default)]
+pub(crate) struct MirroredVersions {
+    /// The versions with a valid copy. A value is true if such a copy is whole.
+    pub(crate) versions: BTreeMap<ContentId, bool>,
+    /// The segments that do not match their hash, or have an unknown format.
+    pub(crate) damaged: BTreeSet<PathBuf>,
+}
+
+/// Reads every segment. `is_valid` judges each copy of a version. Fails if a segment cannot be read, or is compacted
+/// meanwhile.
 pub(crate) fn read_versions(
     writers: &Directory,
     is_valid: impl Fn(&Version) -> bool,
-) -> Result<BTreeMap<ContentId, bool>, StorageError> {
-    let mut versions = BTreeMap::new();
+) -> Result<MirroredVersions, StorageError> {
+    let mut found = MirroredVersions::default();
     for writer in writers.subdirectories()? {
-        let directory = writers.join(writer);
-        for name in directory.files()? {
+        for name in writers.join(&writer).files()? {
             let Some(parsed) = SegmentName::parse(&name) else {
                 continue;
             };
-            let Some(bytes) = directory.read(&name, MAX_SEGMENT_BYTES)? else {
-                let vanished = io::ErrorKind::NotFound.into();
-                return Err(StorageError::at(&directory.path(&name))(vanished));
-            };
-            if !parsed.matches(&bytes) || count_values(&bytes) > MAX_SEGMENT_VALUES {
+            let key = (writer.clone(), name);
+            let bytes = read_existing(writers, &key)?;
+            if !parsed.matches(&bytes) || !has_known_format(&bytes) {
+                found.damaged.insert(path(writers, &key));
                 continue;
             }
             let copies = segment_versions(&bytes)
                 .into_iter()
                 .flat_map(Version::from_json);
             for copy in copies.filter(&is_valid) {
-                *versions.entry(copy.id()).or_default() |= !copy.is_stub();
+                *found.versions.entry(copy.id()).or_default() |= !copy.is_stub();
             }
         }
     }
-    Ok(versions)
+    Ok(found)
 }
 
 /// The segments of one space in one mirror.
@@ -155,6 +171,10 @@ impl SegmentMirror {
 
     pub(super) fn index(&self) -> &MirrorIndex {
         &self.index
+    }
+
+    pub(super) fn directory_of(&self, writer: &str) -> Directory {
+        self.writers.join(writer)
     }
 
     pub(super) fn take_lost(&mut self) -> HashSet<ContentId> {
@@ -272,9 +292,8 @@ impl SegmentMirror {
     }
 
     fn has_later_segment(&self, key: &SegmentKey) -> bool {
-        let counter = |name: &str| SegmentName::parse(name).map(|parsed| parsed.counter);
         let mut keys = self.segments.keys();
-        keys.any(|other| other.0 == key.0 && counter(&other.1) > counter(&key.1))
+        keys.any(|other| other.0 == key.0 && counter_of(other) > counter_of(key))
     }
 
     /// Returns whether a writer has a segment whose content is not yet known.
@@ -287,19 +306,29 @@ impl SegmentMirror {
 
     /// Writes the versions that the mirror lacks, together with those of the own segments that are
     /// due for compaction, and then deletes those segments. Must follow a successful pull.
+    ///
+    /// An own segment that is damaged is deleted too, if this database has had all of its versions. A database from a
+    /// backup may lack them.
     pub(super) fn push(&mut self, writer: &str, store: &LocalStore) -> Result<(), StorageError> {
         // In the order of their revisions, versions follow their dependencies.
         let mut versions = self.index.missing_versions();
         let mut obsolete = self.due_for_compaction(writer, !versions.is_empty());
+        // A damaged segment is no copy, so `versions` has what only it had.
+        let stored_through = self.index.own_segments_stored(writer);
+        let damaged = self.segments.iter().filter(|(key, segment)| {
+            key.0 == writer
+                && segment.status == Status::Damaged
+                && counter_of(key) <= stored_through.get()
+        });
+        obsolete.extend(damaged.map(|(key, _)| key.clone()));
         // Versions that other writers have are rewritten too, since those may be compacting as well.
         let rewritten = obsolete.iter().filter_map(|key| self.segments.get(key));
         versions.extend(rewritten.flat_map(|segment| self.index.versions_of(segment)));
 
-        let own = self.writers.join(writer);
+        let own = self.directory_of(writer);
         own.remove_temp_files()?;
         let own_keys = self.segments.keys().filter(|key| key.0 == writer);
-        let counters = own_keys.filter_map(|key| Some(SegmentName::parse(&key.1)?.counter));
-        let mut counter = counters.max().unwrap_or(0);
+        let mut counter = own_keys.map(counter_of).max().unwrap_or(0);
         let mut remaining = versions
             .into_values()
             .filter_map(|id| Some((id, store.get_encoded(&id)?)))
@@ -334,7 +363,12 @@ impl SegmentMirror {
         }
         let obsolete = store.checked(obsolete)?;
         self.index.mark_complete(store.revision());
-        self.delete(&own, obsolete)
+        self.delete(&own, obsolete)?;
+        if !self.has_unsettled(writer) {
+            // SQLite has no larger integers, and only a planted segment has such a counter.
+            stored_through.set(counter.min(i64::MAX.cast_unsigned()));
+        }
+        Ok(())
     }
 
     /// Deletes segments from the directory `own`. After a failed query, their replacements could lack versions.

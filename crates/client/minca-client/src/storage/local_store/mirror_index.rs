@@ -182,6 +182,12 @@ impl MirrorIndex {
         self.complete_through.set(revision);
     }
 
+    /// Returns the counter up to which the store has had the versions of each of `writer`'s segments.
+    pub(crate) fn own_segments_stored(&self, writer: &str) -> Watermark {
+        let task = format!("own segments {}", self.mirror);
+        Watermark::new(self.database.clone(), &task, writer.to_owned())
+    }
+
     pub(crate) fn verified_files(&self) -> VerifiedFiles {
         VerifiedFiles::new(self.database.clone(), self.mirror.clone())
     }

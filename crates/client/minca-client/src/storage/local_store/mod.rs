@@ -39,7 +39,7 @@ pub use lines::{Lines, Signer};
 use lost_edits::LostEdits;
 use mirror_index::MirrorIndex;
 use record_index::RecordIndex;
-use watermark::Watermark;
+pub(crate) use watermark::Watermark;
 
 /// The versions of one space, in an SQLite database.
 ///

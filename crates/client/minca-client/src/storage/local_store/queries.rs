@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use clock::UnixTime;
 use minca_record::content_id::ContentId;
 use minca_record::placement::VersionForm;
 use minca_record::version::Version;
@@ -58,6 +59,19 @@ impl LocalStore {
     /// Returns whether the store has no versions.
     pub fn is_empty(&self) -> bool {
         self.collections.is_empty()
+    }
+
+    /// Returns the latest time at which a stored version was written, by its writer's clock.
+    pub fn last_written_at(&self) -> Option<UnixTime> {
+        let query =
+            "SELECT max(timestamp) FROM versions INDEXED BY versions_by_time WHERE collection = ?1";
+        let latest = self.collections.values().filter_map(|collection| {
+            self.database.read(|sql, _| {
+                sql.first(query, [collection.row], |row| row.get::<_, Option<u64>>(0))
+            })?
+        });
+        let seconds: u64 = latest.max()?;
+        Some(UnixTime::from_milliseconds(seconds.saturating_mul(1000)))
     }
 
     /// Adds up the lengths of the stored bodies, in bytes of JSON.

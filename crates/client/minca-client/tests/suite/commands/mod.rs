@@ -7,6 +7,7 @@ mod files;
 mod host_recovery;
 mod hosts;
 mod lost_edits;
+mod moves;
 mod own_copy;
 mod partial_hosts;
 mod reductions;

@@ -1,5 +1,6 @@
 //! Restoring an account from a directory, and keeping the registry in a mirror current.
 
+mod damage;
 mod own_copy;
 mod registry;
 mod sources;

@@ -1,87 +1,237 @@
-//! Runs the commands of "Keep your own copy" with a real host, rclone and Garage.
+//! Runs the commands of "Keep your own copy" with a real host, rclone, the AWS CLI and MinIO.
 
 use std::fs;
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, Output};
 
-use minca_client::HostInfo;
-use testkit::garage_server::{BUCKET, OWNER, REGION, fresh_prefix, garage};
+use clock::UnixTime;
+use minca_client::{Client, DataFolder, HostInfo};
 use testkit::host_process::RunningHost;
+use testkit::minio_server::{Minio, OWNER};
 
-use super::{Setup, contents, fill_space};
+use super::{Contents, Setup, contents, fill_space};
+use crate::support::cli::run_with_flags;
+use crate::support::clients::{NOTES, note};
 
-/// Runs the `sh` blocks of `text` with the home directory `machine`.
-async fn run_commands(setup: &Setup, machine: &str, text: &str) {
-    let home = setup.path(machine);
-    for rest in text.split("```sh\n").skip(1) {
-        for line in rest.split_once("```").unwrap().0.lines() {
-            let line = line.replace('~', home.to_str().unwrap());
-            if let Some(arguments) = line.strip_prefix("holdfast member ") {
-                let arguments: Vec<&str> = arguments.split(' ').collect();
-                let (output, result) = setup.run(&format!("{machine}/data"), &arguments).await;
-                assert!(result.is_ok(), "{line}: {output}{result:?}");
+const MACHINE: (&str, &str) = ("machine", "machine-secret");
+
+/// An account on the machine `old`, which has followed the guide up to its first copy to the bucket.
+struct Guide {
+    text: String,
+    host: Option<RunningHost>,
+    bucket: Minio,
+    setup: Setup,
+}
+
+impl Guide {
+    /// `spaces` has each space's number of notes and of files.
+    async fn follow(spaces: &[(usize, u8)]) -> Guide {
+        testkit::services::require("rclone");
+        testkit::services::require("aws");
+        let bucket = Minio::start();
+        let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../docs/own-copy.md");
+        let text = fs::read_to_string(page)
+            .unwrap()
+            .replace("=ENDPOINT", &format!("={}", bucket.endpoint()))
+            .replace("=REGION", "=us-east-1")
+            .replace("OWNER_KEY", OWNER.0)
+            .replace("OWNER_SECRET", OWNER.1)
+            .replace("MACHINE_KEY", MACHINE.0)
+            .replace("MACHINE_SECRET", MACHINE.1)
+            .replace("BUCKET", "copy");
+        let setup = Setup::new();
+        let host = RunningHost::start(&setup.path("host"), &[]);
+        let info = HostInfo::fetch(&format!("http://{}", host.address)).await;
+        let old = setup.device("old/data");
+        old.hosts().subscribe(&info.unwrap()).await.unwrap();
+        for (notes, files) in spaces {
+            fill_space(&old, *notes, *files);
+        }
+        drop(old);
+
+        let guide = Guide {
+            text,
+            host: Some(host),
+            bucket,
+            setup,
+        };
+        for heading in ["1. Write down", "2. Add a mirror", "3. Create a bucket"] {
+            guide.run("old", &guide.commands(heading).concat()).await;
+        }
+        let policy = guide.blocks("3. Create a bucket", "json").concat();
+        guide.bucket.add_key(MACHINE, &policy);
+        guide.run("old", &guide.commands("4. Copy").concat()).await;
+        guide
+    }
+
+    fn blocks(&self, heading: &str, language: &str) -> Vec<String> {
+        let (_, rest) = self.text.split_once(&format!("\n## {heading}")).unwrap();
+        let section = rest.split("\n## ").next().unwrap();
+        let fence = format!("```{language}\n");
+        let blocks = section.split(&fence).skip(1);
+        blocks
+            .map(|block| block.split_once("```").unwrap().0.to_owned())
+            .collect()
+    }
+
+    fn commands(&self, heading: &str) -> Vec<String> {
+        self.blocks(heading, "sh")
+    }
+
+    /// Runs a shell script with the home directory `machine`.
+    fn shell(&self, machine: &str, script: &str) -> Output {
+        Command::new("sh")
+            .args(["-ec", script])
+            .env_clear()
+            .env("PATH", std::env::var_os("PATH").unwrap())
+            .env("HOME", self.setup.path(machine))
+            .env("RCLONE_CONFIG", self.setup.path("rclone.conf"))
+            .output()
+            .unwrap()
+    }
+
+    /// Runs a script whose commands of `holdfast member` come last. Every command must succeed.
+    async fn run(&self, machine: &str, script: &str) {
+        let script = script.replace('~', self.setup.path(machine).to_str().unwrap());
+        let mut parts = script.split("holdfast member ");
+        let shell = parts.next().unwrap();
+        let output = self.shell(machine, shell);
+        assert!(output.status.success(), "{shell}: {output:?}");
+        for line in parts {
+            let arguments: Vec<&str> = line.split_whitespace().collect();
+            let (output, result) = if arguments[0] == "--folder" {
+                let code = format!("--passphrase-file={}", self.setup.path("code").display());
+                run_with_flags(&[code], &arguments).await
             } else {
-                let output = Command::new("sh")
-                    .args(["-c", &line])
-                    .env_clear()
-                    .env("PATH", std::env::var_os("PATH").unwrap())
-                    .env("HOME", &home)
-                    .env("RCLONE_CONFIG", setup.path("rclone.conf"))
-                    .output()
-                    .unwrap();
-                assert!(output.status.success(), "{line}: {output:?}");
-            }
+                self.setup.run(&format!("{machine}/data"), &arguments).await
+            };
+            assert!(result.is_ok(), "{line}: {output}{result:?}");
         }
     }
-}
 
-/// `spaces` has each space's number of notes and of files. Returns the number of restored records.
-async fn follow_guide(spaces: &[(usize, u8)]) -> usize {
-    testkit::services::require("rclone");
-    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../docs/own-copy.md");
-    let guide = fs::read_to_string(page)
-        .unwrap()
-        .replace("ENDPOINT", &garage().endpoint())
-        .replace("REGION", REGION)
-        .replace("KEY_ID", OWNER.0)
-        .replace("SECRET", OWNER.1)
-        .replace("BUCKET", &format!("{BUCKET}/{}", fresh_prefix()));
-    let (copying, restoring) = guide.split_once("Restore on an empty machine").unwrap();
-
-    let setup = Setup::new();
-    let host = RunningHost::start(&setup.path("host"), &[]);
-    let info = HostInfo::fetch(&format!("http://{}", host.address))
-        .await
-        .unwrap();
-    let old = setup.device("old/data");
-    old.hosts().subscribe(&info).await.unwrap();
-    for (notes, files) in spaces {
-        fill_space(&old, *notes, *files);
+    /// Returns the command that the guide's timer runs.
+    fn copy_command(&self) -> String {
+        self.commands("4. Copy").pop().unwrap()
     }
-    let expected = contents(&old);
+
+    async fn sync_and_copy(&self) {
+        self.run("old", "holdfast member sync").await;
+        self.run("old", &self.copy_command()).await;
+    }
+
+    fn old(&self) -> Client {
+        self.setup.device("old/data")
+    }
+
+    /// Destroys the host and the machine `old`, and restores the bucket on another machine.
+    async fn restore(&mut self) -> Contents {
+        self.host.take().unwrap().kill();
+        fs::remove_dir_all(self.setup.path("host")).unwrap();
+        fs::remove_dir_all(self.setup.path("old")).unwrap();
+        self.run("new", &self.commands("6. Restore").concat()).await;
+        fs::remove_dir_all(self.setup.path("new/minca-copy")).unwrap();
+        contents(&self.setup.device("new/data"))
+    }
+
+    async fn restore_earlier(&self, machine: &str, time: UnixTime) -> Contents {
+        let script = self.commands("Restore an earlier day").concat();
+        self.run(machine, &script.replace("TIME", &time.to_string()))
+            .await;
+        let earlier = self.setup.path(machine).join("earlier");
+        let data = DataFolder::new(&earlier.join("data"), &earlier.join("state")).unwrap();
+        let folder = data.open(&data.select(None).unwrap(), self.setup.account.clone());
+        contents(&Client::new(folder.unwrap()))
+    }
+
+    /// Runs the AWS CLI with a key.
+    fn aws(&self, (id, secret): (&str, &str), arguments: &str) -> Output {
+        let endpoint = self.bucket.endpoint();
+        self.shell(
+            "old",
+            &format!(
+                "AWS_ENDPOINT_URL={endpoint} AWS_DEFAULT_REGION=us-east-1 AWS_ACCESS_KEY_ID={id} \
+                 AWS_SECRET_ACCESS_KEY={secret} aws s3api {arguments} --bucket copy --output text"
+            ),
+        )
+    }
+
+    fn query(&self, arguments: &str) -> String {
+        let output = self.aws(OWNER, arguments);
+        assert!(output.status.success(), "{arguments}: {output:?}");
+        String::from_utf8(output.stdout).unwrap().trim().to_owned()
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs MinIO, rclone and the AWS CLI"]
+async fn the_bucket_survives_a_deletion_and_ransomware() {
+    let guide = Guide::follow(&[(2, 1)]).await;
+    let expected = contents(&guide.old());
+    assert_eq!(expected.len(), 3);
+    let before_the_damage = UnixTime::now();
+
+    let old = guide.old();
+    for (space, key) in expected.keys() {
+        old.space(*space).unwrap().delete(key).unwrap();
+    }
     drop(old);
-    run_commands(&setup, "old", copying).await;
+    guide.sync_and_copy().await;
+    assert!(guide.restore_earlier("a", UnixTime::now()).await.is_empty());
+    for path in testkit::files_below(&guide.setup.path("old/minca-mirror")) {
+        fs::write(path, "pay the ransom").unwrap();
+    }
+    guide.run("old", &guide.copy_command()).await;
 
-    host.kill();
-    fs::remove_dir_all(setup.path("host")).unwrap();
-    fs::remove_dir_all(setup.path("old")).unwrap();
-    run_commands(&setup, "new", restoring).await;
-    fs::remove_dir_all(setup.path("new/minca-copy")).unwrap();
-    assert!(contents(&setup.device("new/data")) == expected);
-    expected.len()
+    let version = guide.query("list-object-versions --query 'Versions[-1].[Key,VersionId]'");
+    let (key, id) = version.split_once('\t').unwrap();
+    for attack in [
+        &format!("delete-object --key {key} --version-id {id}"),
+        "put-bucket-versioning --versioning-configuration Status=Suspended",
+        "delete-bucket-lifecycle",
+        r#"put-bucket-lifecycle-configuration --lifecycle-configuration \
+           '{"Rules": [{"Status": "Enabled", "Filter": {}, "Expiration": {"Days": 1}}]}'"#,
+        r#"put-bucket-policy --policy '{"Version": "2012-10-17", "Statement": []}'"#,
+    ] {
+        let error = String::from_utf8(guide.aws(MACHINE, attack).stderr).unwrap();
+        assert!(error.contains("AccessDenied"), "{attack}: {error}");
+    }
+    assert!(guide.restore_earlier("b", before_the_damage).await == expected);
 }
 
 #[tokio::test]
-#[ignore = "needs Garage and rclone"]
-async fn the_guide_restores_an_account() {
-    assert_eq!(follow_guide(&[(2, 1)]).await, 3);
+#[ignore = "needs MinIO, rclone and the AWS CLI"]
+async fn the_bucket_keeps_only_the_mirror_for_good_and_survives_an_interrupted_upload() {
+    let mut guide = Guide::follow(&[(2, 1)]).await;
+    let id = guide.old().spaces().unwrap()[0].id();
+    for number in 0..3 {
+        let space = guide.old().space(id).unwrap();
+        let key = space.records(NOTES).unwrap().remove(0).key;
+        space.edit(&key, note(&format!("edit {number}"))).unwrap();
+        drop(space);
+        guide.sync_and_copy().await;
+    }
+    let files = testkit::files_below(&guide.setup.path("old/minca-mirror"));
+    let count = "list-objects-v2 --query 'length(Contents)'";
+    assert_eq!(guide.query(count), files.len().to_string());
+    let days = "Rules[0].[NoncurrentVersionExpiration.NoncurrentDays,Expiration.Days]";
+    let expiry = guide.query(&format!(
+        "get-bucket-lifecycle-configuration --query '{days}'"
+    ));
+    assert_eq!(expiry, "90\tNone");
+
+    let expected = contents(&guide.old());
+    guide.run("old", "holdfast member key change").await;
+    guide.run("old", "holdfast member sync").await;
+    let interrupted = format!("{} --exclude '/{id}/**'", guide.copy_command().trim());
+    guide.run("old", &interrupted).await;
+    assert!(guide.restore().await == expected);
 }
 
 #[tokio::test]
-#[ignore = "slow, and needs Garage and rclone"]
+#[ignore = "slow, and needs MinIO, rclone and the AWS CLI"]
 async fn ten_thousand_records_and_a_hundred_files_survive_the_loss_of_everything_else() {
-    assert_eq!(
-        follow_guide(&[(5000, 50), (3000, 30), (2000, 20)]).await,
-        10_100
-    );
+    let mut guide = Guide::follow(&[(5000, 50), (3000, 30), (2000, 20)]).await;
+    let expected = contents(&guide.old());
+    assert_eq!(expected.len(), 10_100);
+    assert!(guide.restore().await == expected);
 }
