@@ -41,7 +41,7 @@ pub(super) async fn leave(
     let account = folder.account().clone();
     let client = Client::new(folder);
     // Check the URL first, so that an unknown host fails before any transfer.
-    client.hosts().get(departure.url)?;
+    client.hosts().check_known(departure.url)?;
     match Box::pin(hand_over(session, client, location, departure)).await {
         // With `--force`, only warn: a damaged folder must not prevent the account from leaving.
         Err(error) if departure.is_forced => {

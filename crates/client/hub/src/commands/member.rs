@@ -6,7 +6,7 @@ use std::io::stdout;
 
 use anyhow::{Context, Result, ensure};
 use clap::Parser;
-use client_cli::member::{self, FolderArgs, HostChange, MemberArgs};
+use client_cli::member::{self, FolderArgs, HostChange, MemberArgs, MirrorCommand};
 use minca_client::Client;
 use units::plural;
 
@@ -65,6 +65,9 @@ pub(super) async fn run(session: &Session<'_>, arguments: &[OsString]) -> Result
                 "this working directory belongs to another account: omit --account, or add --folder",
             )
         };
+        if args.mirror_command().is_some() || args.verify_args().is_some() {
+            location.note_account_mirrors(&session.console);
+        }
         if let Some(command) = args.mirror_command() {
             return Box::pin(mirrors::run(session, &own_login()?, command)).await;
         }
@@ -88,6 +91,9 @@ pub(super) async fn run(session: &Session<'_>, arguments: &[OsString]) -> Result
         if let Some(HostChange::Use { url }) = args.host_change() {
             return Box::pin(hosts::add(session, args, location, &url)).await;
         }
+    }
+    if let Some(MirrorCommand::Add { directory }) = args.mirror_command() {
+        Location::check_outside(directory, None)?;
     }
     if let Some(HostChange::Leave {
         url,

@@ -183,6 +183,7 @@ pub(super) async fn status(
 ) -> Result<Status> {
     let location = Location::discover()?;
     location.config()?;
+    location.note_account_mirrors(&session.console);
     let worktree = location.worktree();
     let mut index = worktree.load_index()?;
     let summary = match Summary::load(&location.state_directory()) {

@@ -138,6 +138,7 @@ pub(super) async fn sync(
     let repository = use_mirror(Repository::open(&login).await?, mirror).await?;
     repository.client.set_timeout(timeout);
     let (repository, synced) = Box::pin(crate::sync::sync(repository, options)).await?;
+    login.location().note_account_mirrors(&session.console);
     let mirrors = repository.mirrors().to_vec();
     let summary = &synced.summary;
     if let Some(warning) = &summary.sibling_warning {

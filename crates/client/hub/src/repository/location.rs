@@ -158,22 +158,47 @@ impl Location {
         Ok(file)
     }
 
+    /// Fails if a mirror at `path` would be inside any working directory, or inside `new_root`, which will become one.
+    pub(crate) fn check_outside(path: &Path, new_root: Option<&Path>) -> Result<()> {
+        let path = std::path::absolute(path)?;
+        let existing = path.ancestors().find_map(|path| path.canonicalize().ok());
+        let existing = existing.unwrap_or_default();
+        let new_root = new_root.filter(|root| existing.starts_with(root));
+        if let Some(root) = new_root.or(Location::root_above(&existing)) {
+            bail!(
+                "the mirror {path:?} would be synced with the working directory {root:?}: use a directory outside it"
+            );
+        }
+        Ok(())
+    }
+
     /// Fails unless `path` can become a mirror of this working directory. The parent of `path` must exist,
     /// because a missing parent usually means that the drive is not mounted.
     pub(crate) fn check_new_mirror(&self, path: &Path) -> Result<()> {
         check_mirror_is_local(path)?;
         let path = std::path::absolute(path)?;
-        let mut candidates = path.ancestors().take(2);
-        let existing = candidates.find_map(|candidate| candidate.canonicalize().ok());
+        let existing = path.ancestors().take(2).find(|path| path.exists());
         ensure!(
-            existing.as_ref().is_some_and(|found| found.is_dir()),
+            existing.is_some_and(Path::is_dir),
             "the mirror {path:?} is not a directory: connect its drive, or create the directory"
         );
-        ensure!(
-            !existing.is_some_and(|found| found.starts_with(self.root())),
-            "the mirror {path:?} would be synced with the working directory: use a directory outside it"
-        );
-        Ok(())
+        Location::check_outside(&path, Some(self.root()))
+    }
+
+    /// Names the account's mirrors, so that `Synced` does not seem to cover them. They belong to another device.
+    pub(crate) fn note_account_mirrors(&self, console: &Console) {
+        let list = || {
+            let config = self.read_config().ok()??;
+            let state = config.state.or_else(DataFolder::default_state)?;
+            let data = DataFolder::new(&config.folder, &state).ok()?;
+            data.mirrors(&data.select(Some(&config.account)).ok()?).ok()
+        };
+        for mirror in list().unwrap_or_default() {
+            console.notify(&format!(
+                "This command does not cover the account's mirror {:?}. `hub member sync` updates it.",
+                mirror.path
+            ));
+        }
     }
 
     /// Converts a path argument to a path relative to the root. The root itself becomes the empty string.

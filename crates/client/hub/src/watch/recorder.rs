@@ -198,7 +198,10 @@ impl Recorder {
         let lasting = recording.skipped.iter().filter(|skipped| {
             matches!(
                 skipped.reason,
-                SkipReason::Unreadable(_) | SkipReason::MountChanged | SkipReason::UnusableRules
+                SkipReason::Unreadable(_)
+                    | SkipReason::MountChanged
+                    | SkipReason::UnusableRules
+                    | SkipReason::Mirror
             )
         });
         let lasting = lasting

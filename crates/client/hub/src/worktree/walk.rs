@@ -6,11 +6,16 @@ use std::ops::Range;
 use std::path::Path;
 use std::{fmt, io};
 
+use minca_client::advanced::replica::mirrors::MARKER;
+
 use super::ignore_rules::{FILE_NAME, IgnoreRules, MAX_RULES, Rule};
 use super::index::MOUNT_CHANGED;
 use super::names::{self, join};
 use super::stat::{Identity, Stat};
 use super::{Error, Index, Reason, STATE_DIRECTORY, parallel};
+
+const IS_MIRROR: &str =
+    "the directory is a mirror, which hub never syncs; move the mirror out of the folder";
 
 /// The top-most path of an ignored subtree.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -58,6 +63,8 @@ pub enum SkipReason {
     Withheld,
     /// The file is the journal of a database that another process has locked.
     InUse,
+    /// The directory is a mirror. Syncing it would change the mirror, and so go on without end.
+    Mirror,
 }
 
 impl fmt::Display for SkipReason {
@@ -77,6 +84,7 @@ impl fmt::Display for SkipReason {
             Self::InUse => formatter.write_str(
                 "its database is open, so the latest changes to that are not synced; close the program",
             ),
+            Self::Mirror => formatter.write_str(IS_MIRROR),
             Self::UnusableRules => write!(
                 formatter,
                 "unreadable, too complex or over {MAX_RULES} bytes; all new files are ignored until it is corrected"
@@ -197,8 +205,17 @@ impl Walker<'_> {
         let directory_path = directory.map_or("", |(_, item)| &item.path);
         let entries = self.index.range_below(directory_path);
         let old_directory = directory.and_then(|(_, item)| self.old_path(item));
-        for child in fs::read_dir(self.root.join(directory_path))? {
-            let child = child?;
+        let children = fs::read_dir(self.root.join(directory_path))?;
+        let children: Vec<DirEntry> = children.collect::<io::Result<_>>()?;
+        // A tracked marker does not count, or any member could stop the others from syncing a directory.
+        if children.iter().any(|child| child.file_name() == MARKER)
+            && self.index.node_at(&join(directory_path, MARKER)).is_none()
+        {
+            directory.ok_or_else(|| io::Error::other(IS_MIRROR))?;
+            listing.skip(directory_path.to_owned(), SkipReason::Mirror);
+            return Ok(());
+        }
+        for child in children {
             if let Err(error) =
                 self.visit(directory, old_directory, entries.clone(), &child, listing)
             {

@@ -10,6 +10,7 @@ mod full_disk;
 mod hostile;
 mod members;
 mod mirrors;
+mod own_copy;
 mod prune;
 mod prune_safety;
 mod random;
