@@ -24,7 +24,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::{POLL_INTERVAL, TIMEOUT};
-use crate::support::{body, new_device, now, replica};
+use crate::support::{body, new_device, now};
 
 /// Divides the reference client's redial delays, so that more dials coincide with a takeover.
 const REDIAL_SPEEDUP: u32 = 4;

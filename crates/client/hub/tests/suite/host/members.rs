@@ -156,8 +156,8 @@ fn withdrawn_changes_stay_with_their_author_and_readable_for_their_receivers() {
     let mirror = host.path("mirror");
     let add = ["mirror", "add", mirror.to_str().unwrap()];
     alice.member(&add);
-    let error = failure(&mut removed.member_command(&add));
-    assert!(error.contains("was added, but is not complete"), "{error}");
+    let output = String::from_utf8(removed.member(&add)).unwrap();
+    assert!(output.contains("is closed to this device"), "{output}");
     let is_refused = ["record", "checkout", "sync"].map(|command| {
         let output = removed.command(&[command]).output().unwrap();
         let error = String::from_utf8(output.stderr).unwrap();

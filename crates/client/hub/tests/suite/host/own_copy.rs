@@ -6,7 +6,7 @@ const NOTE: &str = "does not cover the account's mirror";
 
 #[test]
 fn hub_names_the_accounts_mirror_that_it_does_not_update() {
-    let host = Host::start(&[]);
+    let mut host = Host::start(&[]);
     let alice = host.init("alice");
     assert!(!alice.shell("hub sync 2>&1").contains(NOTE));
     alice.shell("cd ..; hub member mirror add mirror");
@@ -22,7 +22,7 @@ fn hub_names_the_accounts_mirror_that_it_does_not_update() {
     }
 
     alice.shell("hub member sync; hub member recovery-code > ../code");
-    drop(host);
+    host.kill();
     let restored = Device::new(alice.home.join("restored"));
     restored.shell(
         "cd ..; hub member recover ../mirror --passphrase-file ../code; hub clone work work || true",
@@ -49,7 +49,7 @@ fn a_mirror_inside_a_folder_is_refused_and_never_synced() {
     alice.run(&["record"]);
     let status = alice.run(&["status"]);
     assert_eq!(status["skipped"][0]["path"], "mirror", "{status}");
-    assert!(!alice.shell("hub ls").contains("mirror/"));
+    assert!(!alice.shell("hub ls").contains(".holdfast-mirror"));
 }
 
 #[test]
