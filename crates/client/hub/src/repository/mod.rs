@@ -14,6 +14,7 @@
 //! set-aside/          files that a prune or a clone removed from the working directory
 //! queue, lock, watch  lock files
 //! watch-problems      what a running `watch` cannot do
+//! .gitignore          hides this directory from git
 //! tmp/                files being staged
 //! ```
 

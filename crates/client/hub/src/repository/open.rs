@@ -74,6 +74,7 @@ impl Repository {
         let created = durable_fs::create_folder_if_missing(&directory);
         created.with_context(|| format!("cannot create {directory:?}"))?;
         login.location.check_owner()?;
+        login.location.hide_from_git();
         let _lock = Lock::acquire(login).await?;
         login.set_space(add_space(&login.client()?)?);
         if login.location.known_space().is_none() {

@@ -77,3 +77,15 @@ fn every_sync_names_the_files_that_wait_and_one_command_releases_them() {
     bob.sync();
     assert_eq!(bob.shell("cat mine.md theirs.md"), "alice\nalice\n");
 }
+
+#[test]
+fn the_state_directory_has_a_rule_that_hides_it_from_git() {
+    let directory = Directory::new();
+    directory.run(&["init"]);
+    assert_eq!(directory.read(".hub/.gitignore").unwrap(), "*\n");
+    // An earlier release wrote no such file, and a full disk leaves it empty.
+    for damage in ["rm .hub/.gitignore", ": > .hub/.gitignore"] {
+        directory.shell(&format!("{damage} && hub status"));
+        assert_eq!(directory.read(".hub/.gitignore").unwrap(), "*\n");
+    }
+}
