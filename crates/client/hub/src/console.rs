@@ -11,9 +11,11 @@ use hub_core::Frontier;
 use indicatif::{ProgressBar, ProgressStyle};
 use minca_client::ClientError;
 use minca_client::error::WriteError;
+use rustix::io::Errno;
 use serde::Serialize;
 use units::plural;
 
+use crate::disks::Disks;
 use crate::space::SpaceError;
 
 /// A progress bar appears only after the work that it tracks has run for this long.
@@ -40,6 +42,7 @@ pub(crate) struct Console {
     /// The `--folder` and `--state` flags that select this working directory's account. They are inserted
     /// into the `hub member` commands that messages suggest.
     member_flags: Arc<OnceLock<String>>,
+    disks: Arc<OnceLock<Disks>>,
 }
 
 impl Console {
@@ -47,6 +50,7 @@ impl Console {
         Console {
             json,
             member_flags: Arc::default(),
+            disks: Arc::default(),
         }
     }
 
@@ -56,6 +60,10 @@ impl Console {
 
     pub(crate) fn set_member_flags(&self, flags: String) {
         self.member_flags.get_or_init(|| flags);
+    }
+
+    pub(crate) fn set_disks(&self, disks: Disks) {
+        self.disks.get_or_init(|| disks);
     }
 
     /// Prints a result to standard output. A slow reader can block this call, so release the repository's
@@ -102,16 +110,34 @@ impl Console {
             _ => (add_hint(error), remedy),
         };
         let message = format_error(&error);
-        // Detect a full disk by searching the error's message. Walking the chain of causes would miss some
-        // cases, because several variants of `ClientError` do not expose their I/O error as a source.
-        let disk_full = rustix::io::Errno::NOSPC.to_string();
-        let remedy = remedy.or(message
-            .contains(&disk_full)
-            .then_some("Nothing recorded is lost: free some space and repeat the command"));
         self.adapt(&match remedy {
             Some(remedy) => format!("{message}. {remedy}"),
-            None => message,
+            None => self.add_disk_advice(message),
         })
+    }
+
+    /// Adds the full directory and the remedy to an error's message, if the error is a full disk.
+    pub(crate) fn add_disk_advice(&self, message: String) -> String {
+        // Search the message. Walking the chain of causes would miss some cases, because several variants
+        // of `ClientError` do not expose their I/O error as a source.
+        let causes = [
+            Errno::NOSPC.to_string(),
+            Errno::DQUOT.to_string(),
+            io::ErrorKind::StorageFull.to_string(),
+        ];
+        if !causes.iter().any(|cause| message.contains(cause)) {
+            return message;
+        }
+        // The full disk may be a third one, such as that of a mirror or of the output.
+        match self.disks.get().filter(|disks| disks.is_one_nearly_full()) {
+            Some(disks) => format!(
+                "{message}. Nothing recorded is lost, but {}",
+                disks.advice()
+            ),
+            None => format!(
+                "{message}. Nothing recorded is lost: free some space and repeat the command"
+            ),
+        }
     }
 
     /// Rewrites the `holdfast member` commands that a message suggests into `hub` commands for this working

@@ -16,6 +16,7 @@
 
 pub mod commands;
 mod console;
+mod disks;
 pub mod file_time;
 pub mod fs;
 mod merge;

@@ -13,8 +13,8 @@ use super::mirrors::list_mirrors;
 use super::prune::describe_sizes;
 use crate::console::{list_some, short, short_id};
 use crate::repository::{
-    Change, ConflictReport, Location, Lock, MirrorReport, Repository, Summary, UnsentFile,
-    describe_set_aside,
+    Change, ConflictReport, DiskSpace, Location, Lock, MirrorReport, Repository, Summary,
+    UnsentFile, describe_set_aside,
 };
 use crate::space::Sizes;
 use crate::watch::watch_problems;
@@ -182,7 +182,7 @@ pub(super) async fn status(
     detail: Detail,
 ) -> Result<Status> {
     let location = Location::discover()?;
-    location.config()?;
+    let disks = location.disks(&location.config()?);
     location.note_account_mirrors(&session.console);
     let worktree = location.worktree();
     let mut index = worktree.load_index()?;
@@ -208,6 +208,14 @@ pub(super) async fn status(
     let scan = worktree.scan(&index)?;
     let mut warnings: Vec<String> = summary.sibling_warning.iter().cloned().collect();
     warnings.extend(scan.mass_deletion(0).map(|deletion| deletion.to_string()));
+    if index.lacks_disk_space() {
+        warnings.push(disks.advice());
+    } else if scan.changed_bytes() > DiskSpace::measure(&disks, &index).for_packs() {
+        let advice = disks.advice();
+        warnings.push(format!(
+            "the unrecorded changes may not fit, because {advice}"
+        ));
+    }
     warnings.extend(describe_set_aside(&location));
     warnings.extend(watch_problems(&location));
     let mirrors = MirrorReport::load(&location);

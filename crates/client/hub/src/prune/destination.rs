@@ -129,7 +129,9 @@ pub(super) async fn transfer_changes(
         deleted_unedited: &deleted_unedited,
     };
     let mut batch = new.store.begin(&mut new.replica, theirs.version())?;
-    batch.set_space_limit(DiskSpace::measure(repository.login(), repository.index()).for_packs());
+    batch.set_space_limit(
+        DiskSpace::measure(&repository.login().disks(), repository.index()).for_packs(),
+    );
     let provisional = batch.provisional_id();
     let mut draft = Draft::new(&theirs, provisional, batch.counter_floor());
     let old_contents = OldContents {

@@ -8,8 +8,9 @@ use minca_record::content_id::ContentId;
 use units::describe_size;
 
 use crate::console::path_word;
+use crate::disks::free_bytes;
 use crate::fs::bytes_below;
-use crate::repository::{DiskSpace, Repository, describe_set_aside, earlier_spaces, free_bytes};
+use crate::repository::{DiskSpace, Repository, describe_set_aside, earlier_spaces};
 
 /// An allowance for the records of the new space, and for the overhead of its packs.
 const OVERHEAD_BYTES: u64 = 128 << 10;
@@ -27,7 +28,8 @@ pub(super) struct Demand {
 
 /// Fails unless the move fits on this device. The old history cannot make room, because it is deleted last.
 pub(super) fn check_disk(repository: &Repository, demand: Demand) -> Result<()> {
-    let space = DiskSpace::measure(repository.login(), repository.index());
+    let disks = repository.login().disks();
+    let space = DiskSpace::measure(&disks, repository.index());
     let packs = demand.transferred.saturating_add(demand.downloaded);
     let shortfall = space.shortfall(packs, demand.written);
     if shortfall == 0 {
@@ -35,9 +37,10 @@ pub(super) fn check_disk(repository: &Repository, demand: Demand) -> Result<()> 
     }
     let set_aside = describe_set_aside(repository.location());
     bail!(
-        "nothing was pruned, because the new space needs room beside the old one until the move is complete. \
-         Delete or move {} of files from the disk of this directory and of the data folder, and repeat the \
-         command. Files that you delete from this directory need no room in the new space, and are lost{}",
+        "nothing was pruned, because the new space needs room beside the old one until the move is complete, \
+         and {}. Delete or move {} of files from that disk, and repeat the command. Files that you delete \
+         from this directory need no room in the new space, and are lost{}",
+        disks.advice(),
         describe_size(shortfall),
         set_aside.map_or_else(String::new, |sentence| format!(". {sentence}"))
     )

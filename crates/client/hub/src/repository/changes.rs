@@ -138,6 +138,8 @@ pub(crate) struct Recording {
     pub(crate) skipped: Vec<SkippedPath>,
     /// A mass deletion that was not recorded, because the user has not confirmed it.
     pub(crate) withheld: Option<MassDeletion>,
+    /// Which disk is full, if a file was skipped for that reason.
+    disk_advice: Option<String>,
     /// The signed Minca versions that were written to the space to store `changes`.
     pub(crate) records: Vec<Version>,
 }
@@ -163,6 +165,7 @@ impl Recording {
             .iter()
             .map(ToString::to_string)
             .chain(failed)
+            .chain(self.disk_advice.clone())
             .collect()
     }
 }
@@ -238,7 +241,7 @@ impl Repository {
             check_writable(&mut self.replica)?;
         }
         let mut batch = self.store.begin(&mut self.replica, tree.version())?;
-        batch.set_space_limit(DiskSpace::measure(&self.login, &self.index).for_packs());
+        batch.set_space_limit(DiskSpace::measure(&self.login.disks(), &self.index).for_packs());
         let mut draft = Draft::new(&tree, batch.provisional_id(), batch.counter_floor());
         let mut progress = Progress::files("Recording");
         let mut done = 0;
@@ -268,7 +271,10 @@ impl Repository {
                 changes.retain(|change| change.path != skipped.path);
             }
         }
+        let mut reasons = recorded.skipped.iter().map(|skipped| skipped.reason);
+        let is_disk_full = reasons.any(|reason| reason == SkipReason::NoSpace);
         let mut recording = Recording {
+            disk_advice: is_disk_full.then(|| self.login.disks().advice()),
             skipped: recorded.skipped,
             withheld,
             ..Recording::default()
@@ -452,7 +458,7 @@ impl Repository {
         let mut blobs = Blobs {
             unmerged,
             tree: &tree,
-            space: DiskSpace::measure(&self.login, &self.index),
+            space: DiskSpace::measure(&self.login.disks(), &self.index),
             store: &self.store,
             new_file_time,
             reader: self.store.reader(&mut self.replica),
@@ -503,7 +509,11 @@ impl Repository {
 
     /// Returns a sentence for each reason why a checkout failed to update files on disk.
     pub(crate) fn checkout_problems(&self) -> Vec<String> {
-        self.describe_outdated(Reason::is_failure)
+        let mut problems = self.describe_outdated(Reason::is_failure);
+        if self.index.lacks_disk_space() {
+            problems.push(self.login.disks().advice());
+        }
+        problems
     }
 
     /// Describes the paths that a checkout could not update. Returns one sentence for each reason for which

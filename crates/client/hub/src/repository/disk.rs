@@ -1,9 +1,6 @@
 //! Measures the disk space that is available for file contents.
 
-use std::os::unix::fs::MetadataExt;
-use std::path::Path;
-
-use super::location::Login;
+use crate::disks::Disks;
 use crate::worktree::Index;
 
 /// The disk space that stays free when large file contents are stored, so that the index and small changes
@@ -26,15 +23,11 @@ pub(crate) struct DiskSpace {
 }
 
 impl DiskSpace {
-    pub(crate) fn measure(login: &Login, index: &Index) -> DiskSpace {
-        let own = login.location().state_directory();
-        let folder = login.data_folder();
-        let device = |path: &Path| path.metadata().map(|metadata| metadata.dev()).ok();
-        let free = free_bytes(&own).min(free_bytes(folder));
+    pub(crate) fn measure(disks: &Disks, index: &Index) -> DiskSpace {
         let reserved = RESERVED_BYTES + RESERVED_BYTES_PER_FILE * index.files().count() as u64;
         DiskSpace {
-            free: free.saturating_sub(reserved),
-            copies: 1 + u64::from(device(&own) == device(folder)),
+            free: disks.free_bytes().saturating_sub(reserved),
+            copies: 1 + u64::from(disks.are_same()),
         }
     }
 
@@ -56,15 +49,4 @@ impl DiskSpace {
         self.free = left.unwrap_or(self.free);
         left.is_some() || size <= SMALL_CONTENT_BYTES
     }
-}
-
-/// Returns the free space on the file system of `path`, or `u64::MAX` if that is unknown.
-pub(crate) fn free_bytes(path: &Path) -> u64 {
-    // Some network file systems report a total size of zero blocks.
-    let status = rustix::fs::statvfs(path)
-        .ok()
-        .filter(|status| status.f_blocks > 0);
-    status.map_or(u64::MAX, |status| {
-        status.f_bavail.saturating_mul(status.f_frsize)
-    })
 }

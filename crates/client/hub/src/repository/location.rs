@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::summary::Summary;
 use crate::console::{Console, path_word};
+use crate::disks::Disks;
 use crate::worktree::{STATE_DIRECTORY, Worktree};
 
 const CONFIG: &str = "config";
@@ -149,6 +150,10 @@ impl Location {
 
     pub(crate) fn state_directory(&self) -> PathBuf {
         self.root().join(STATE_DIRECTORY)
+    }
+
+    pub(crate) fn disks(&self, config: &Config) -> Disks {
+        Disks::new(self.state_directory(), config.folder.clone())
     }
 
     /// Returns the path of a file in `.hub`.
@@ -288,6 +293,7 @@ impl Login {
             config.folder
         );
         let selector = Some(config.account.clone());
+        console.set_disks(location.disks(&config));
         let flags = folder_args(&config, selector, args, console);
         let account = unlock(&flags, console)?;
         Ok(Login {
@@ -358,6 +364,7 @@ impl Login {
                 old.folder
             );
         }
+        console.set_disks(location.disks(&config));
         let flags = folder_args(&config, account, args, console);
         let is_new = if_no_account == IfNoAccount::Create && data.accounts()?.is_empty();
         let account = if is_new {
@@ -386,8 +393,8 @@ impl Login {
         &self.console
     }
 
-    pub(super) fn data_folder(&self) -> &Path {
-        &self.config.folder
+    pub(crate) fn disks(&self) -> Disks {
+        self.location.disks(&self.config)
     }
 
     pub(crate) fn account(&self) -> &str {
@@ -409,7 +416,7 @@ impl Login {
         let data = DataFolder::new(&self.config.folder, &self.location.state_path("state"))?
             // `recover_withdrawn` rescues these records.
             .exclude_from_rescue("hub.")
-            .on_warning(move |message| console.warn(message))
+            .on_warning(move |message| console.warn(console.add_disk_advice(message.to_string())))
             // The space is unknown while `hub init` or `hub clone` creates the working directory.
             .manage_mirrors(self.space().ok());
         let summary = data.select(Some(&self.config.account))?;

@@ -43,7 +43,7 @@ pub(crate) use changes::{Change, RecordOptions, Recording, UnstablePathError};
 pub(crate) use completeness::{describe_unreceived, needs_upgrade, unsent_report};
 pub(crate) use conflicts::ConflictReport;
 pub(crate) use dates::parse_date;
-pub(crate) use disk::{DiskSpace, free_bytes};
+pub(crate) use disk::DiskSpace;
 pub(crate) use edits::{Edit, apply_edit};
 pub(crate) use files::{UnsentFile, contents_of, files_where, list_files};
 pub(crate) use labels::{

@@ -336,8 +336,9 @@ impl Repository {
     }
 
     pub(super) fn print_notices(&mut self) {
+        let console = &self.login.console;
         for message in take_messages(&self.client) {
-            self.login.console.notify(&message);
+            console.notify(&console.add_disk_advice(message));
         }
     }
 }

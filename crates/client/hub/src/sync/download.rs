@@ -29,7 +29,7 @@ pub(crate) fn missing_contents(
         let shown = changed.filter(|node| tree.merged_nodes(node.id)[0] == node.id);
         wanted.extend(shown.map(|node| node.blob));
     }
-    let mut space = DiskSpace::measure(repository.login(), index);
+    let mut space = DiskSpace::measure(&repository.login().disks(), index);
     let store = &repository.store;
     let mut missing = store.missing_blobs(&mut repository.replica, wanted)?;
     missing.retain(|blob| space.take(blob.missing_bytes, blob.size));

@@ -67,7 +67,8 @@ pub(crate) async fn exchange(
     let cause = error.as_ref().map(ToString::to_string);
     for message in take_messages(&repository.client) {
         if cause.as_ref().is_none_or(|cause| !message.contains(cause)) {
-            repository.console().notify(&message);
+            let console = repository.console();
+            console.notify(&console.add_disk_advice(message));
         }
     }
     let incomplete = || is_incomplete.then(|| anyhow!("see the messages above"));

@@ -100,7 +100,7 @@ impl fmt::Display for Reason {
             Self::InvalidContent => {
                 "its stored content is damaged or invalid; sync again, or `hub restore` an earlier version"
             }
-            Self::NoSpace => "there is not enough disk space for it; free some space",
+            Self::NoSpace => "there is not enough disk space for it",
             &Self::Unwritable(number) => {
                 let cause = io::Error::from_raw_os_error(number).kind();
                 return write!(formatter, "cannot be changed ({cause}); make it and its directory writable");
@@ -199,6 +199,12 @@ impl Index {
         self.unmaterialized
             .iter()
             .map(|(path, reason)| (path.as_str(), *reason))
+    }
+
+    /// Whether a path is unmaterialized because its content did not fit on the disk.
+    pub fn lacks_disk_space(&self) -> bool {
+        self.unmaterialized()
+            .any(|(_, reason)| reason == Reason::NoSpace)
     }
 
     /// The deleted directories that a checkout could not remove from disk because they were not empty. Such

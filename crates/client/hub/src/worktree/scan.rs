@@ -237,6 +237,13 @@ impl<'a> Scan<'a> {
         changes
     }
 
+    /// The total size in bytes of the new and modified files.
+    pub fn changed_bytes(&self) -> u64 {
+        let items = self.listing.items.iter().zip(&self.contents);
+        let changed = items.filter(|(_, content)| **content == Content::Different);
+        changed.fold(0, |total, (item, _)| total.saturating_add(item.stat.size))
+    }
+
     /// The number of deleted files, including those in deleted directories.
     pub fn deleted_files(&self) -> usize {
         let files = self.missing_entries().filter(|entry| !entry.is_directory());

@@ -2,7 +2,7 @@
 
 use testkit::small_disk::SmallDisk;
 
-use super::fixture::{Device, Host, noise, output};
+use super::fixture::{Device, Host, failure, noise, output};
 
 #[test]
 #[ignore = "needs root"]
@@ -39,6 +39,8 @@ fn record_sync_and_checkout_fail_on_a_full_disk_and_succeed_afterwards_as_root()
                 error.contains("No space left") || error.contains("not enough disk space"),
                 "{arguments:?}: {error}"
             );
+            let advice = format!("the disk of {:?}", inside.root);
+            assert!(error.contains(&advice), "{arguments:?}: {error}");
         }
     };
 
@@ -59,4 +61,44 @@ fn record_sync_and_checkout_fail_on_a_full_disk_and_succeed_afterwards_as_root()
     alice.sync();
     alice.assert_settled();
     assert_eq!(alice.log_length(), 3);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_full_data_folder_is_named_with_the_remedy_as_root() {
+    let host = Host::start(&[]);
+    let disk = SmallDisk::mount(host.path("disk"), 8);
+    let folder = disk.folder().join("account");
+    let alice = host.init("alice");
+    let bob = Device::new(host.path("bob"));
+    let command = |arguments: &[&str]| disk.in_namespace(&bob.command(arguments));
+    let invite = alice.invite();
+    output(&mut command(&[
+        "clone",
+        &invite,
+        "--folder",
+        folder.to_str().unwrap(),
+    ]));
+    let assert_named = |commands: &[&[&str]]| {
+        let mut messages = vec![String::from_utf8(output(&mut command(&["status"]))).unwrap()];
+        messages.extend(
+            commands
+                .iter()
+                .map(|arguments| failure(&mut command(arguments))),
+        );
+        for message in messages {
+            let name = format!("the disk of the data folder {folder:?}");
+            assert!(message.contains(&name), "{message}");
+            assert!(message.contains("--folder NEW_PATH"), "{message}");
+        }
+    };
+
+    bob.write("song", noise("song", 9_000_000));
+    assert_named(&[&["record"], &["sync"]]);
+    bob.shell("rm song");
+
+    alice.write("film", noise("film", 9_000_000));
+    alice.sync();
+    failure(&mut command(&["sync"]));
+    assert_named(&[&["sync"], &["checkout"]]);
 }
