@@ -183,9 +183,7 @@ fn describe_plan(plan: &PrunePlan) -> String {
         ));
     }
     for problem in &plan.unread_mirrors {
-        lines.push(format!(
-            "warning: {problem}. The changes that only it has arrive when their devices move"
-        ));
+        lines.push(format!("warning: {problem}"));
     }
     if !plan.unavailable.is_empty() {
         lines.push(format!(

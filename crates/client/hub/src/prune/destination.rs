@@ -1,6 +1,6 @@
 //! Transfers a working directory's changes into the folder's new space, and builds the index for that space.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::path::PathBuf;
 
 use anyhow::{Result, ensure};
@@ -63,7 +63,7 @@ pub(super) async fn transfer_changes(
     announced: &HashSet<BlobId>,
 ) -> Result<()> {
     let ledger = new.ledger();
-    let versions = versions_to_transfer(repository, new, &ledger, role)?;
+    let versions = versions_to_transfer(&repository.store, &new.replica, &ledger, role)?;
     if let Err(error) = check_writable(&mut new.replica) {
         let account = repository.login().account();
         let has_own_changes = repository.store.batches().any(|batch| {
@@ -238,17 +238,42 @@ pub(super) fn untransferred_contents(
     repository: &Repository,
     new: &Destination,
 ) -> Result<HashSet<BlobId>> {
-    Ok(versions_to_transfer(repository, new, &new.ledger(), Role::Follower)?.blobs)
+    Ok(versions_to_transfer(
+        &repository.store,
+        &new.replica,
+        &new.ledger(),
+        Role::Follower,
+    )?
+    .blobs)
+}
+
+/// Returns the paths of the changes in the space `old` that the repository's space, which succeeds it, lacks.
+pub(super) fn untransferred_paths(repository: &Repository, old: &Replica) -> Result<Vec<String>> {
+    let old = Store::without_snapshot(old)?;
+    let versions = versions_to_transfer(
+        &old,
+        &repository.replica,
+        &repository.ledger(),
+        Role::Follower,
+    )?;
+    let tree = old.history().tree(&versions.ours)?;
+    let ops = old.history().difference(&versions.ours, &versions.base)?;
+    let paths: BTreeSet<String> = ops
+        .iter()
+        .filter_map(|op| tree.last_path(op.node()))
+        .collect();
+    Ok(paths.into_iter().collect())
 }
 
 fn versions_to_transfer(
-    repository: &Repository,
-    new: &Destination,
+    old: &Store,
+    new: &Replica,
     ledger: &Ledger,
     role: Role,
 ) -> Result<Versions> {
-    let history = repository.store.history();
-    let members = new.replica.keys().readers();
+    let history = old.history();
+    let account = new.device().account().did().to_string();
+    let members = new.keys().readers();
     let members: HashSet<String> = members.iter().map(ToString::to_string).collect();
     let is_included =
         |batch: &Batch| ledger.contains(&LedgerEntry::Batch(ShortId::of_batch(batch.replica())));
@@ -257,12 +282,12 @@ fn versions_to_transfer(
     let is_wanted = |batch: &Batch| {
         batch.is_in_head()
             && (role == Role::Founder
-                || batch.author() == repository.login().account()
+                || batch.author() == account
                 || members.contains(batch.author()))
     };
     let mut included: Vec<OpId> = Vec::new();
     let mut wanted: Vec<OpId> = Vec::new();
-    for batch in repository.store.batches() {
+    for batch in old.batches() {
         if is_included(batch) {
             included.extend(batch.frontier().iter());
         } else if is_wanted(batch) {

@@ -41,7 +41,9 @@ use crate::sync::{
     missing_contents, recover_withdrawn, supply_mirrors,
 };
 use crate::worktree::LocalChanges;
-use destination::{Destination, index_for, scan_working_files, transfer_changes};
+use destination::{
+    Destination, index_for, scan_working_files, transfer_changes, untransferred_paths,
+};
 use preview::Preview;
 use transfer::hidden_files;
 
@@ -95,6 +97,12 @@ pub(crate) enum PruneStep {
 async fn survey(repository: &mut Repository, failure: Option<Error>) -> Result<PruneStep> {
     ensure!(!repository.is_removed(), REMOVED);
     if has_unfinished_prune(repository.login()) && !repository.has_moved() {
+        if let Err(error) = warn_of_changes_on_mirrors(repository) {
+            let console = repository.console();
+            console.warn(
+                console.explain(error.context("cannot look for changes that only a mirror has")),
+            );
+        }
         return Ok(PruneStep::Finish);
     }
     ensure!(
@@ -250,15 +258,41 @@ fn describe_unread_mirrors(repository: &Repository) -> Vec<String> {
     statuses
         .filter_map(|status| {
             let path = status.path;
-            match status.failure? {
-                MirrorFailure::Absent => Some(format!("the mirror {path:?} is not connected")),
-                MirrorFailure::Read(cause) => {
-                    Some(format!("the mirror {path:?} cannot be read ({cause})"))
-                }
-                MirrorFailure::Write(_) => None,
-            }
+            let problem = match status.failure? {
+                MirrorFailure::Absent => "is not connected".to_owned(),
+                MirrorFailure::Read(cause) => format!("cannot be read ({cause})"),
+                MirrorFailure::Write(_) => return None,
+            };
+            Some(format!(
+                "the mirror {path:?} {problem}. The changes that only it has arrive when their devices move"
+            ))
         })
         .collect()
+}
+
+/// Names the changes that stay behind on a mirror that was away when this directory switched to the new space.
+/// Reading the old space also gives that mirror the record that names the successor.
+fn warn_of_changes_on_mirrors(repository: &Repository) -> Result<()> {
+    if repository.replica.mirror_statuses().is_empty() {
+        return Ok(());
+    }
+    let console = repository.console();
+    for problem in describe_unread_mirrors(repository) {
+        console.warn(problem);
+    }
+    for space in earlier_spaces(repository.login())? {
+        repository.client.folder().extend_mirrors(space);
+        let old = repository.client.manual().replica(space)?;
+        let paths = untransferred_paths(repository, &old)?;
+        if !paths.is_empty() {
+            console.warn(format!(
+                "only the old space has the latest changes to these paths, so they arrive when their devices \
+                 move: {}",
+                list_files(&paths)
+            ));
+        }
+    }
+    Ok(())
 }
 
 /// Transfers the changes that the new space lacks. The founder may leave only the `announced` contents to other
@@ -485,7 +519,7 @@ pub(crate) async fn finish_prune(login: &Login) -> Result<Repository> {
         return Err(failure.context(KEPT));
     }
     for space in earlier_spaces(repository.login())? {
-        repository.client.folder().discard_contents(space)?;
+        room::discard_history(&repository, space)?;
     }
     forget_earlier_spaces(repository.location())?;
     repository.replica.sync_mirrors()?;

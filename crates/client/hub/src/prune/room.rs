@@ -1,4 +1,4 @@
-//! Checks that the new space fits on this device and on its mirrors, and frees a mirror that is too full for it.
+//! Checks that the new space fits on this device and on its mirrors, and frees the room that the old space takes.
 
 use std::path::PathBuf;
 
@@ -106,4 +106,26 @@ pub(super) fn describe_remaining_packs(repository: &Repository) -> Result<Vec<St
         }
     }
     Ok(sentences)
+}
+
+/// Deletes this working directory's history of the old space `id`, and names each directory that still has
+/// contents of that space. Those stay, because a working directory that has not moved may need them.
+pub(super) fn discard_history(repository: &Repository, id: ContentId) -> Result<()> {
+    let folder = repository.client.folder();
+    let mut directories = vec![folder.discard_contents(id)?];
+    for mirror in folder.mirrors()? {
+        let [_, packs] = mirrors::space_directories(&mirror, id);
+        directories.push(packs);
+    }
+    for directory in directories {
+        if let bytes @ 1.. = bytes_below(&directory) {
+            repository.console().notify(&format!(
+                "{directory:?} still has {} of the old history, which other working directories may need. Once \
+                 all of them have moved or are gone, `rm -r {}` frees that room.",
+                describe_size(bytes),
+                path_word(&directory)
+            ));
+        }
+    }
+    Ok(())
 }

@@ -68,7 +68,7 @@ impl<'a> Succession<'a> {
     pub fn found_successor(self, old: &Replica) -> Result<Replica> {
         let entry = self.successor_entry(old, successor_of(old.space())?)?;
         let id = entry.space.id();
-        self.parts.spaces.folder().mirror_successor(id);
+        self.parts.spaces.folder().extend_mirrors(id);
         self.parts.joining.add_space(entry)?;
         let mut replica = self.parts.spaces.open_exclusively(id)?;
         replica.inheritance().inherit_access(old, UnixTime::now())?;
@@ -166,7 +166,7 @@ impl<'a> Succession<'a> {
     /// A local failure.
     pub async fn join_successor(self, successor: Successor) -> Result<Replica> {
         let id = successor.entry.space.id();
-        self.parts.spaces.folder().mirror_successor(id);
+        self.parts.spaces.folder().extend_mirrors(id);
         self.parts.joining.add_space(successor.entry)?;
         Box::pin(self.parts.syncer.sync(id, &[])).await?;
         let mut replica = self.parts.spaces.open_exclusively(id)?;

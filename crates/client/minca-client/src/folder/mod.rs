@@ -175,8 +175,8 @@ pub struct MemberFolder {
     registry: Registry,
     /// `None` for an account in memory.
     disk: Option<DiskLocation>,
-    /// See [`mirror_successor`](MemberFolder::mirror_successor).
-    mirrored_successor: Mutex<Option<ContentId>>,
+    /// See [`extend_mirrors`](MemberFolder::extend_mirrors).
+    second_mirrored_space: Mutex<Option<ContentId>>,
 }
 
 /// An account's place in the data folder, and its state directory.
@@ -230,7 +230,7 @@ impl MemberFolder {
                 state,
                 mirror_list_lock: Mutex::default(),
             }),
-            mirrored_successor: Mutex::default(),
+            second_mirrored_space: Mutex::default(),
         })
     }
 
@@ -243,7 +243,7 @@ impl MemberFolder {
             registry: Registry::in_memory(LocalKey::new(&account)),
             account,
             disk: None,
-            mirrored_successor: Mutex::default(),
+            second_mirrored_space: Mutex::default(),
         })
     }
 
@@ -452,9 +452,10 @@ impl MemberFolder {
         Ok(self.disk()?.state.remove_space(id, device)?)
     }
 
-    /// Extends mirrors that are [limited to one space](DataFolder::manage_mirrors) to its successor `id`.
-    pub(crate) fn mirror_successor(&self, id: ContentId) {
-        *self.mirrored_successor.lock() = Some(id);
+    /// Extends mirrors that are [limited to one space](DataFolder::manage_mirrors) to the space `id`, which is its
+    /// successor or predecessor. Each call replaces the previous one.
+    pub fn extend_mirrors(&self, id: ContentId) {
+        *self.second_mirrored_space.lock() = Some(id);
     }
 
     /// Hides a space from [`spaces`](MemberFolder::spaces). It can still be opened by its id.
@@ -468,11 +469,12 @@ impl MemberFolder {
 
     /// Deletes a space's records and this device's files from the folder and from this device. Unlike
     /// [`remove_space`](MemberFolder::remove_space), this keeps the space's keys and the other writers' files, so
-    /// the folder's other clients keep their own copies and can still read them.
+    /// the folder's other clients keep their own copies and can still read them. Returns the directory of
+    /// those files, which exists only if there are any.
     ///
     /// # Errors
     /// [`FolderError::SpaceInUse`] or [`FolderError::Storage`].
-    pub fn discard_contents(&self, id: ContentId) -> Result<(), FolderError> {
+    pub fn discard_contents(&self, id: ContentId) -> Result<PathBuf, FolderError> {
         let _lock = self.locks.lock(id).ok_or(FolderError::SpaceInUse(id))?;
         let device = self.device().did();
         let blob_store = self.blob_store()?;
@@ -481,7 +483,8 @@ impl MemberFolder {
         if let Some(writer) = state.writer_id(id, device)? {
             FileMirror::delete_writer(&blob_store, id, &writer)?;
         }
-        Ok(state.remove_space(id, device)?)
+        state.remove_space(id, device)?;
+        Ok(FileMirror::space_path(&blob_store, id))
     }
 
     /// Deletes the leftovers of the spaces whose removal is recorded in the folder.
@@ -529,7 +532,7 @@ impl MemberFolder {
         let (extra, extra_warnings) = match disk.data.mirrored_space {
             None if disk.data.manages_mirrors => (Vec::new(), Warnings::default()),
             None => (disk.state.mirrors()?, disk.data.warnings.clone()),
-            Some(space) if space == id || *self.mirrored_successor.lock() == Some(id) => {
+            Some(space) if space == id || *self.second_mirrored_space.lock() == Some(id) => {
                 (disk.state.mirrors()?, Warnings::default())
             }
             Some(_) => (Vec::new(), Warnings::default()),

@@ -83,6 +83,46 @@ fn the_founder_is_told_of_a_drive_that_is_not_connected() {
 }
 
 #[test]
+fn a_repeated_prune_names_the_changes_on_a_drive_that_was_away() {
+    let directory = tempfile::tempdir().unwrap();
+    let (alice, bob) = pair_on_a_drive(directory.path());
+    alice.sync();
+    bob.shell("echo report > report; hub sync");
+    alice.shell("echo edit >> notes; mv ../../drive ../../pocket");
+    let error = failure(&mut alice.command(&["prune", "--yes"]));
+    assert_contains(&error, "the prune is unfinished");
+
+    let report = alice.shell("mv ../../pocket ../../drive; hub prune --yes 2>&1");
+    assert_contains(&report, "when their devices move: report\n");
+    bob.run(&["prune", "--yes"]);
+    alice.sync();
+    assert_eq!(alice.read("report").unwrap(), "report\n");
+}
+
+#[test]
+fn a_prune_names_the_directories_that_keep_old_contents() {
+    let directory = tempfile::tempdir().unwrap();
+    let (alice, _) = pair_on_a_drive(directory.path());
+    alice.write("film", noise("film", 300_000));
+    alice.sync();
+    let old = alice.space();
+    alice.shell(&format!(
+        "rm -r .hub; hub clone {old} . --mirror ../../drive"
+    ));
+
+    let report = alice.shell("hub prune --yes 2>&1");
+    assert_contains(&report, &format!("/stores/spaces/files/{old}\" still has "));
+    assert_contains(&report, &format!("/drive/files/{old}\" still has "));
+    for command in report.split('`').filter(|part| part.starts_with("rm -r ")) {
+        alice.shell(command);
+    }
+    assert_eq!(
+        alice.shell("hub sync > /dev/null; hub cat notes"),
+        "notes\n"
+    );
+}
+
+#[test]
 #[ignore = "slow"]
 fn a_change_that_is_synced_during_the_founders_prune_is_taken_along() {
     let host = Host::start(&[]);
