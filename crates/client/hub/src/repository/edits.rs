@@ -9,7 +9,7 @@ use hub_core::{Kind, NodeId, Projection};
 use super::changes::Change;
 use super::conflicts::settle;
 use super::open::Repository;
-use crate::worktree::{IGNORE_FILE, join, split};
+use crate::worktree::{IGNORE_FILE, has_rules, join, split};
 
 /// A change that a command makes directly. Paths are relative to the root.
 pub(crate) enum Edit {
@@ -70,7 +70,7 @@ pub(crate) fn apply_edit(repository: &mut Repository, edit: &Edit) -> Result<Vec
 fn ignore(repository: &mut Repository, path: &str) -> Result<()> {
     let is_directory =
         existing(&repository.base_tree()?.projection(), path)?.kind == Kind::Directory;
-    ensure!(path != IGNORE_FILE, "{IGNORE_FILE} cannot be untracked");
+    ensure!(!has_rules(path), "{path} cannot be untracked");
     let worktree = repository.worktree();
     if worktree.ignores(&repository.index, path, is_directory)? {
         return Ok(());

@@ -43,7 +43,7 @@ use self::apply::NextChange;
 use self::directory::Cursor;
 pub(crate) use self::directory::{open_if_equal, read_regular};
 pub use self::error::{BoxError, Error};
-pub use self::ignore_rules::{FILE_NAME as IGNORE_FILE, Relaxation};
+pub use self::ignore_rules::{FILE_NAME as IGNORE_FILE, Relaxation, has_rules};
 use self::ignore_rules::{IgnoreRules, Rule};
 pub use self::index::{Index, Reason};
 use self::matching::ProvenMoves;

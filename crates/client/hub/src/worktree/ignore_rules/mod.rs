@@ -405,6 +405,10 @@ impl<'a> IgnoreRules<'a> {
     }
 
     fn matching_pattern(&self, path: &str, is_directory: bool) -> Option<Rule> {
+        // The other devices would not get the rules, and would upload the files that this one ignores.
+        if !is_directory && has_rules(path) {
+            return None;
+        }
         let is_editor_file = || !is_directory && self.is_editor_file(path);
         let matched = self.patterns.as_ref();
         match matched.map(|patterns| patterns.matched(path, is_directory)) {
@@ -470,10 +474,18 @@ pub(super) fn is_being_saved(root: &Path, path: &str) -> bool {
             .any(|copy| copy.ctime().abs_diff(now) <= MAX_SAVE_SECONDS)
 }
 
+/// Returns whether the file at `path` supplies rules: `.hubignore` or a [colliding file](colliding_rules).
+pub fn has_rules(path: &str) -> bool {
+    // `.hubignore~` itself is an editor's backup.
+    let is_collision =
+        |suffix: &str| suffix.len() > 1 && suffix.starts_with('~') && !suffix.contains('/');
+    let suffix = path.strip_prefix(FILE_NAME);
+    suffix.is_some_and(|suffix| suffix.is_empty() || is_collision(suffix))
+}
+
 /// Returns the rules in the files named `.hubignore~SUFFIX`, except negated rules (`!`). Such a file
 /// appears when two synced files are both named `.hubignore`, and one of them gets a suffix.
 fn colliding_rules(root: &Path) -> String {
-    let prefix = format!("{FILE_NAME}~");
     let names: BTreeSet<_> = fs::read_dir(root)
         .into_iter()
         .flatten()
@@ -481,10 +493,10 @@ fn colliding_rules(root: &Path) -> String {
         .map(|entry| entry.file_name())
         .collect();
     let mut rules = String::new();
-    // Skip `.hubignore~` itself, which is an editor's backup.
-    for name in names.iter().filter(|name| {
-        name.len() > prefix.len() && name.as_encoded_bytes().starts_with(prefix.as_bytes())
-    }) {
+    for name in names
+        .iter()
+        .filter(|name| *name != FILE_NAME && has_rules(&name.to_string_lossy()))
+    {
         let bytes = read_regular(&root.join(name), MAX_RULES).unwrap_or_default();
         let text = String::from_utf8_lossy(&bytes);
         rules.extend(

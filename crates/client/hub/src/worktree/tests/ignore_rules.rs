@@ -308,3 +308,16 @@ fn a_file_that_arrives_together_with_its_rule_is_not_recorded() {
     tree.write(".env=secret");
     assert_no_secret_is_recorded(&mut tree);
 }
+
+#[test]
+fn a_withheld_file_stays_withheld_when_another_device_gives_it_the_name_of_a_rules_file() {
+    let mut tree = with_rules(".env", "");
+    let created = tree.remote(|draft, _| {
+        draft.create(ROOT, ".env", Kind::File).unwrap();
+    });
+    tree.receive(&created);
+    tree.write(".env=secret");
+    let renamed = rename(&mut tree, ".env", ".hubignore~1");
+    tree.receive(&renamed);
+    assert_no_secret_is_recorded(&mut tree);
+}

@@ -89,3 +89,17 @@ fn the_state_directory_has_a_rule_that_hides_it_from_git() {
         assert_eq!(directory.read(".hub/.gitignore").unwrap(), "*\n");
     }
 }
+
+#[test]
+fn no_pattern_hides_the_rules() {
+    for pattern in [".*", "*"] {
+        let (alice, bob) = Directory::pair(&[]);
+        alice.write(".hubignore", format!("{pattern}\n"));
+        alice.write(".hubignore~1", "*.o\n");
+        alice.sync();
+        bob.shell("hub sync && echo secret > .token && echo '*.log' >> .hubignore && hub sync");
+        assert_eq!(bob.run(&["ls"]), ".hubignore\n.hubignore~1\n");
+        alice.sync();
+        assert_contains(&alice.read(".hubignore").unwrap(), "*.log");
+    }
+}
