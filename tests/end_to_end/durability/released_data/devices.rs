@@ -112,13 +112,20 @@ impl Site {
         self.share("kim", "guarded", "lee", "unguarded");
         self.write("unguarded/.hubignore", "*.log\n");
         self.run("lee", "hub -C unguarded sync");
-        self.run("kim", "hub -C guarded sync");
+        self.sync_guarded();
         assert_eq!(self.read("guarded/.hubignore"), "*.log\n");
+    }
+
+    /// After release 0.3.0, this sync exits with 1 while the former rule holds a file back.
+    fn sync_guarded(&self) {
+        let output = self.command("kim", "hub -C guarded sync").output().unwrap();
+        let is_held_back = String::from_utf8_lossy(&output.stderr).contains("stay in force");
+        assert!(output.status.success() || is_held_back, "{output:?}");
     }
 
     fn check_former_ignore_rule(&self) {
         let is_shared = || {
-            self.run("kim", "hub -C guarded sync");
+            self.sync_guarded();
             self.run("lee", "hub -C unguarded sync");
             self.root.join("unguarded/private.key").exists()
         };

@@ -18,7 +18,7 @@ use crate::repository::{
 };
 use crate::space::Sizes;
 use crate::watch::watch_problems;
-use crate::worktree::split;
+use crate::worktree::{SkipReason, split};
 
 const MAX_WITHDRAWN_LISTED: usize = 10;
 
@@ -56,6 +56,9 @@ pub(super) struct Status {
     #[serde(serialize_with = "flatten")]
     warnings: Vec<Vec<String>>,
     sizes: Sizes,
+    /// Whether a former ignore rule holds back a new file or an edit.
+    #[serde(skip)]
+    is_held_back: bool,
     #[serde(skip)]
     detail: Detail,
 }
@@ -106,7 +109,11 @@ impl Display for Status {
                 "Pinned at {version}: `hub checkout` returns to head ({head})."
             )?,
             (_, true) => writeln!(f, "At {version}, but head is {head}: run `hub sync`.")?,
-            _ if self.waiting > 0 || !self.unsent.is_empty() || !self.unmaterialized.is_empty() => {
+            _ if self.waiting > 0
+                || self.is_held_back
+                || !self.unsent.is_empty()
+                || !self.unmaterialized.is_empty() =>
+            {
                 writeln!(f, "Partly synced at {version}.")?;
             }
             _ => writeln!(f, "At head ({version}).")?,
@@ -246,7 +253,11 @@ pub(super) async fn status(
         .filter(|ignored| ignored.by_default)
         .map(|ignored| ignored.path.clone())
         .partition(|path| split(path).1 == ".git");
+    let has_withheld_edit = skipped
+        .clone()
+        .any(|skipped| skipped.reason == SkipReason::Withheld);
     Ok(Status {
+        is_held_back: has_withheld_edit || scan.formerly_ignored().next().is_some(),
         version: index.base().id().to_string(),
         head: summary.head.id().to_string(),
         behind: summary.head != *index.base(),

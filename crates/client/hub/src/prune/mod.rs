@@ -129,7 +129,10 @@ async fn survey(repository: &mut Repository, failure: Option<Error>) -> Result<P
     recover_withdrawn(repository)?;
     repository.resume_checkout()?;
     if check_writable(&mut repository.replica).is_ok() {
-        let problems = repository.record(RecordOptions::default())?.problems();
+        let mut recording = repository.record(RecordOptions::default())?;
+        // A move leaves ignored files alone, and keeps the former rules.
+        recording.still_ignored.clear();
+        let problems = recording.problems();
         ensure!(problems.is_empty(), problems.join(". "));
     }
     if role == Role::Founder

@@ -138,6 +138,8 @@ pub(crate) struct Recording {
     pub(crate) skipped: Vec<SkippedPath>,
     /// A mass deletion that was not recorded, because the user has not confirmed it.
     pub(crate) withheld: Option<MassDeletion>,
+    /// The paths that only a former ignore rule holds back.
+    pub(crate) still_ignored: Vec<String>,
     /// Which disk is full, if a file was skipped for that reason.
     disk_advice: Option<String>,
     /// The signed Minca versions that were written to the space to store `changes`.
@@ -150,6 +152,7 @@ impl Recording {
         use SkipReason::{NotUtf8, SpecialFile, Symlink};
         let mut reasons = self.skipped.iter().map(|skipped| skipped.reason);
         self.withheld.is_none()
+            && self.still_ignored.is_empty()
             && reasons.all(|reason| matches!(reason, Symlink | SpecialFile | NotUtf8))
     }
 
@@ -161,11 +164,19 @@ impl Recording {
             .filter(|skipped| matches!(skipped.reason, SkipReason::NoSpace | SkipReason::Withheld));
         let failed =
             failed.map(|skipped| format!("{:?} is not recorded: {}", skipped.path, skipped.reason));
+        let still_ignored = (!self.still_ignored.is_empty()).then(|| {
+            format!(
+                "not synced, because earlier ignore rules stay in force on this device (see `hub status`): {}. \
+                 Put the rules back in .hubignore, or end them with `hub unignore`",
+                list_files(&self.still_ignored)
+            )
+        });
         self.withheld
             .iter()
             .map(ToString::to_string)
             .chain(failed)
             .chain(self.disk_advice.clone())
+            .chain(still_ignored)
             .collect()
     }
 }
@@ -219,14 +230,7 @@ impl Repository {
                 .read(&blob, &mut content);
             read.ok().map(|_| content)
         })?;
-        let still_ignored: Vec<&str> = scan.formerly_ignored().collect();
-        if still_ignored != self.still_ignored && !still_ignored.is_empty() {
-            self.login.console.warn(format!(
-                "not synced, because earlier ignore rules stay in force on this device (see `hub status`): {}",
-                list_files(&still_ignored)
-            ));
-        }
-        self.still_ignored = still_ignored.into_iter().map(str::to_owned).collect();
+        let still_ignored = scan.formerly_ignored().map(str::to_owned).collect();
         let withheld = scan.mass_deletion(options.recent_deletions);
         let withheld = withheld.filter(|_| !options.confirm_deletions);
         if withheld.is_some() {
@@ -277,6 +281,7 @@ impl Repository {
             disk_advice: is_disk_full.then(|| self.login.disks().advice()),
             skipped: recorded.skipped,
             withheld,
+            still_ignored,
             ..Recording::default()
         };
         if ops.is_empty() {
@@ -317,11 +322,14 @@ impl Repository {
         Ok(recording.changes)
     }
 
-    /// Scans the working directory, and returns the first path that has an unrecorded change.
+    /// Scans the working directory, and returns the first path that has an unrecorded change or that a former
+    /// ignore rule holds back.
     pub(crate) fn first_unrecorded_path(&self) -> Result<Option<String>> {
         let worktree = self.location().worktree();
-        let changes = worktree.scan(&self.index)?.changes();
-        Ok(changes.into_iter().next().map(|change| change.path))
+        let scan = worktree.scan(&self.index)?;
+        let changed = scan.changes().into_iter().next().map(|change| change.path);
+        let still_ignored = scan.formerly_ignored().next().map(str::to_owned);
+        Ok(changed.or(still_ignored))
     }
 
     /// Matches the files that a directory without a checked-out version has with the files of the folder's latest

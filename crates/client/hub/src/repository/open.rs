@@ -47,8 +47,6 @@ pub(crate) struct Repository {
     /// The statuses that `mirrors` describes.
     pub(super) reported_statuses: Vec<MirrorStatus>,
     pub(crate) standing: Standing,
-    /// The paths that only a former ignore rule holds back, as of the last warning about them.
-    pub(super) still_ignored: Vec<String>,
     // Fields are dropped in the order of their declaration. `_lock` must stay last, so that the lock is
     // released only after `replica` and `member` are closed.
     pub(crate) replica: Replica,
@@ -142,7 +140,6 @@ impl Repository {
             login: login.clone(),
             store,
             index: Index::default(),
-            still_ignored: Vec::new(),
             trees: TreeCache::default(),
             refused: RefusedPacks::new(summary.iter().flat_map(Summary::refused_packs).collect()),
             missing_packs: MissingPacks::load(location),

@@ -43,8 +43,8 @@ use self::apply::NextChange;
 use self::directory::Cursor;
 pub(crate) use self::directory::{open_if_equal, read_regular};
 pub use self::error::{BoxError, Error};
+use self::ignore_rules::IgnoreRules;
 pub use self::ignore_rules::{FILE_NAME as IGNORE_FILE, Relaxation, has_rules};
-use self::ignore_rules::{IgnoreRules, Rule};
 pub use self::index::{Index, Reason};
 use self::matching::ProvenMoves;
 use self::moves::RenamedTree;
@@ -234,13 +234,17 @@ impl Worktree {
         let Ok(mut cursor) = Cursor::new(&self.root) else {
             return false;
         };
+        let mut relaxations = rules.relaxations().into_iter();
+        let has_former_rule = relaxations.any(|relaxation| !relaxation.is_tracked_file(index));
         paths.iter().all(|&path| {
+            // Only a scan finds out which files a former rule holds back after a change.
+            if has_rules(path) || (has_former_rule && !rules.ignores_currently(path, true)) {
+                return false;
+            }
             let Some(entry) = index.entry_at(path) else {
                 return match std::fs::symlink_metadata(self.root.join(path)) {
                     Ok(metadata) => {
-                        // A scan must report a new file that only a former rule ignores.
-                        let is_former = rules.rule(path, metadata.is_dir()) == Some(Rule::Former);
-                        (rules.ignores(path, metadata.is_dir()) && !is_former)
+                        rules.ignores_currently(path, metadata.is_dir())
                             || ancestors(path).any(|at| self.unusable(at).is_some())
                     }
                     Err(error) => error.kind() == std::io::ErrorKind::NotFound,
@@ -256,9 +260,9 @@ impl Worktree {
         })
     }
 
-    /// Whether the ignore rules match `path` or one of its directories.
+    /// Whether `.hubignore` or a default rule matches `path` or one of its directories.
     pub fn ignores(&self, index: &Index, path: &str, is_directory: bool) -> Result<bool, Error> {
-        Ok(IgnoreRules::load(self, index)?.ignores(path, is_directory))
+        Ok(IgnoreRules::load(self, index)?.ignores_currently(path, is_directory))
     }
 
     /// Returns the changes of the ignore rules that the user has not accepted, sorted.

@@ -366,13 +366,19 @@ impl<'a> Scan<'a> {
     }
 
     /// The changes of the ignore rules that the user has not accepted, sorted. A tracked file is listed only if it
-    /// has been edited.
+    /// has been edited. Another path is listed only if no current rule ignores it.
     pub fn relaxations(&self) -> Vec<Relaxation> {
         let edited = self.skipped().iter();
         let edited: HashSet<String> = edited.map(|skipped| format!("/{}", skipped.path)).collect();
         let mut relaxations = self.rules.relaxations();
-        relaxations.retain(|relaxation| {
-            !relaxation.is_tracked_file(self.index) || edited.contains(relaxation.name())
+        relaxations.retain(|relaxation| match relaxation {
+            _ if relaxation.is_tracked_file(self.index) => edited.contains(relaxation.name()),
+            Relaxation::Path(name) => {
+                let path = &name[1..];
+                let is_directory = self.worktree.root().join(path).is_dir();
+                !self.rules.ignores_currently(path, is_directory)
+            }
+            _ => true,
         });
         relaxations
     }

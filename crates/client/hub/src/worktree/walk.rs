@@ -281,9 +281,12 @@ impl Walker<'_> {
             tracked.or_else(was_tracked).is_none()
                 && old_path().is_some_and(|old| self.rules.ignores(&old, is_directory))
         };
-        let mut rule = directory
-            .and_then(|item| item.rule)
-            .or_else(|| self.rules.rule(&path, is_directory));
+        // A former rule of the directory does not hold back a file that a current rule ignores.
+        let inherited = directory.and_then(|item| item.rule);
+        let mut rule = inherited
+            .filter(|rule| *rule != Rule::Former)
+            .or_else(|| self.rules.rule(&path, is_directory))
+            .or(inherited);
         if rule.is_none() && was_ignored() {
             rule = Some(Rule::Former);
             listing.withheld.push(path.clone());

@@ -51,15 +51,18 @@ impl fmt::Display for Relaxation {
         match self {
             Self::Rule(rule) => write!(
                 formatter,
-                "the ignore rule {rule:?} is not in .hubignore, but stays in force on this device"
+                "the ignore rule {rule:?} is not in .hubignore, but stays in force on this device. Put it back \
+                 in .hubignore to keep it"
             )?,
             Self::Negation(line) => write!(
                 formatter,
-                "the new line {line:?} in .hubignore does not override this device's earlier ignore rules"
+                "the new line {line:?} in .hubignore does not override this device's earlier ignore rules. \
+                 Remove the line to keep them"
             )?,
             Self::Path(path) => write!(
                 formatter,
-                "{path:?} stays ignored, so this device does not upload its content"
+                "{path:?} stays ignored, so this device does not upload its content. Add it to .hubignore to \
+                 keep that (`hub rm --cached` does so for a tracked path)"
             )?,
         }
         let separator = if self.name().starts_with('-') {
@@ -68,7 +71,10 @@ impl fmt::Display for Relaxation {
             ""
         };
         let name = shell_word(self.name());
-        write!(formatter, ". `hub unignore {separator}{name}` ends that")
+        write!(
+            formatter,
+            ", or run `hub unignore {separator}{name}` to sync the files"
+        )
     }
 }
 

@@ -205,6 +205,12 @@ impl<'a> IgnoreRules<'a> {
         ancestors(path).any(|at| self.rule(at, at != path || is_directory).is_some())
     }
 
+    /// Like [`ignores`](Self::ignores), but disregards the former rules.
+    pub(super) fn ignores_currently(&self, path: &str, is_directory: bool) -> bool {
+        let mut rules = ancestors(path).filter_map(|at| self.rule(at, at != path || is_directory));
+        rules.any(|rule| rule != Rule::Former)
+    }
+
     /// Whether the content of `path` must stay on this device, even if the path is tracked.
     pub(super) fn is_withheld(&self, path: &str) -> bool {
         self.former.has_path(path)

@@ -13,9 +13,10 @@ fn pair_with_a_secret() -> (Directory, Directory) {
 fn untracking_the_rules_releases_nothing_until_the_printed_command_is_run() {
     let (alice, bob) = pair_with_a_secret();
     bob.shell("echo other > .hubignore && hub sync");
-    assert_contains(&alice.shell("hub sync 2>&1"), "stays in force");
-    bob.shell("hub mv .hubignore rules && hub rm --cached rules && hub rm .hubignore && hub sync");
-    alice.shell("hub sync && hub sync && mkdir app && echo later > app/.env && hub sync");
+    assert_contains(&alice.error(&["sync"]), "stays in force");
+    bob.shell("hub mv .hubignore rules && hub rm --cached rules && rm rules");
+    bob.shell("hub rm .hubignore && hub sync");
+    alice.shell("! hub sync && ! hub sync && mkdir app && echo later > app/.env && ! hub sync");
     bob.sync();
     assert_eq!((bob.read(".env"), bob.read("app/.env")), (None, None));
 
@@ -46,7 +47,7 @@ fn a_sync_names_a_changed_file_that_another_device_added_at_an_ignored_path() {
 fn damaged_former_rules_stop_the_recording_until_the_user_discards_them() {
     let (alice, bob) = pair_with_a_secret();
     bob.shell("rm .hubignore && hub sync");
-    alice.shell("hub sync && echo garbage > .hub/ignore-rules");
+    alice.shell("! hub sync && echo garbage > .hub/ignore-rules");
     let error = alice.error(&["sync"]);
     alice.shell("echo .env > .hubignore");
     alice.shell(quoted_command(&error, "hub unignore"));
@@ -72,7 +73,7 @@ fn every_sync_names_the_files_that_wait_and_one_command_releases_them() {
     alice.shell("echo '*.md' > .hubignore && hub sync");
     bob.shell("hub sync && echo other > .hubignore && echo bob > theirs.md && hub sync");
     alice.shell("hub sync && echo alice > mine.md");
-    assert_contains(&alice.shell("hub sync 2>&1"), "(see `hub status`): mine.md");
+    assert_contains(&alice.error(&["sync"]), "(see `hub status`): mine.md");
     alice.shell("echo alice > theirs.md && hub unignore '*.md' && hub sync");
     bob.sync();
     assert_eq!(bob.shell("cat mine.md theirs.md"), "alice\nalice\n");
@@ -102,4 +103,34 @@ fn no_pattern_hides_the_rules() {
         alice.sync();
         assert_contains(&alice.read(".hubignore").unwrap(), "*.log");
     }
+}
+
+#[test]
+fn a_file_that_a_former_rule_holds_back_makes_the_sync_partial_until_the_rule_is_back() {
+    let (alice, bob) = pair_with_a_secret();
+    bob.shell("echo other > .hubignore && hub sync");
+    // The first sync removes the rule only after it has recorded.
+    for _ in 0..2 {
+        assert_contains(&alice.shell("! hub sync 2>&1"), "Put the rules back");
+    }
+    let status = alice.run(&["status"]);
+    assert_contains(&status, "Partly synced");
+    assert_contains(
+        &status,
+        "in .hubignore to keep it, or run `hub unignore .env`",
+    );
+    alice.shell("echo .env >> .hubignore && hub sync");
+    assert_contains(&alice.run(&["status"]), "At head");
+    bob.sync();
+    assert_eq!(bob.read(".env"), None);
+}
+
+#[test]
+fn a_former_rule_holds_back_no_file_that_a_current_rule_ignores() {
+    let (alice, bob) = Directory::pair(&[]);
+    alice.shell("printf 'drafts/\\n*.o\\n' > .hubignore && hub sync");
+    bob.sync();
+    alice.shell("echo '*.o' > .hubignore && mkdir drafts && hub sync");
+    bob.shell("hub sync && touch drafts/a.o && hub sync && touch drafts/new.md");
+    assert_contains(&bob.error(&["sync"]), "(see `hub status`): drafts/new.md.");
 }

@@ -27,7 +27,7 @@ fn many_former_ignore_rules_fit_on_a_screen() {
     let (alice, bob) = Directory::pair(&[]);
     alice.shell("seq 50 > .hubignore && touch {1..50} && hub sync");
     bob.shell("hub sync && rm .hubignore && hub sync");
-    alice.sync();
+    alice.error(&["sync"]);
     let status = alice.run(&["status"]);
     assert!(status.lines().count() <= 24, "{status}");
     assert_contains(&status, "50 paths in the top directory");

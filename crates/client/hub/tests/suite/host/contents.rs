@@ -247,3 +247,18 @@ async fn a_large_download_delays_neither_saves_nor_small_files_under_watch() {
     watcher.wait_for("synced");
     bob.assert_tree(&alice.tree());
 }
+
+#[test]
+#[ignore = "slow"]
+fn watch_is_partly_synced_while_a_former_ignore_rule_holds_a_file_back() {
+    let host = Host::start(&[]);
+    let alice = host.init("alice");
+    alice.shell("echo .env > .hubignore; echo secret > .env");
+    let bob = host.join("bob", &alice);
+    let watcher = alice.watch();
+    watcher.wait_for("synced");
+    bob.shell("echo other > .hubignore; hub sync");
+    watcher.wait_for("partly-synced");
+    alice.shell("rm .env");
+    watcher.wait_for("synced");
+}
