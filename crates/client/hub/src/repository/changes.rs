@@ -21,12 +21,12 @@ use super::open::Repository;
 use super::set_aside::{keep_displaced_files, set_leftovers_aside};
 use super::standing::REMOVED;
 use super::switch::has_unfinished_prune;
-use crate::console::{Progress, short_id};
+use crate::console::{Progress, path_word, short_id};
 use crate::file_time::FileTime;
 use crate::space::{BlobReader, SpaceError, Store, check_writable};
 use crate::worktree::{
     self, BlobSource, ChangeKind, IGNORE_FILE, LocalChanges, MassDeletion, Reason, SkipReason,
-    SkippedPath, Target, split,
+    SkippedPath, Target, has_rules, split,
 };
 
 /// A change to one path, as shown to the user.
@@ -118,6 +118,8 @@ pub(crate) struct RecordOptions<'a> {
     /// added to the new deletions when checking for a [mass deletion](worktree::Scan::mass_deletion).
     pub(crate) recent_deletions: usize,
     pub(crate) deferral: Option<Deferral<'a>>,
+    /// The path that the caller is about to untrack. A rule that matches it causes no warning.
+    untracked: Option<&'a str>,
 }
 
 impl RecordOptions<'_> {
@@ -244,6 +246,18 @@ impl Repository {
         if !changes.is_empty() {
             check_writable(&mut self.replica)?;
         }
+        if changes.iter().any(|change| has_rules(&change.path)) {
+            let mut tracked = scan.tracked_despite_rules();
+            tracked.retain(|path| Some(path.as_str()) != options.untracked);
+            if let Some(first) = tracked.first() {
+                self.login.console.warn(format!(
+                    "the ignore rules match tracked paths, which are still synced: {}. To stop syncing a path, \
+                     run a command such as `hub rm --cached {}` in the top directory",
+                    list_files(&tracked),
+                    path_word(first)
+                ));
+            }
+        }
         let mut batch = self.store.begin(&mut self.replica, tree.version())?;
         batch.set_space_limit(DiskSpace::measure(&self.login.disks(), &self.index).for_packs());
         let mut draft = Draft::new(&tree, batch.provisional_id(), batch.counter_floor());
@@ -312,9 +326,12 @@ impl Repository {
     }
 
     /// Records the changes in the working directory and returns them. Prints a warning for changes that
-    /// stay unrecorded until the user acts.
-    pub(crate) fn record_with_warnings(&mut self) -> Result<Vec<Change>> {
-        let recording = self.record(RecordOptions::default())?;
+    /// stay unrecorded until the user acts. `untracked` is the path that the caller is about to untrack, if any.
+    pub(crate) fn record_with_warnings(&mut self, untracked: Option<&str>) -> Result<Vec<Change>> {
+        let recording = self.record(RecordOptions {
+            untracked,
+            ..RecordOptions::default()
+        })?;
         recording
             .problems()
             .iter()

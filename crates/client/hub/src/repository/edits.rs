@@ -28,10 +28,14 @@ pub(crate) enum Edit {
 /// Applies `edit` and records it. Unrecorded changes are recorded first, so that the edit cannot
 /// overwrite them.
 pub(crate) fn apply_edit(repository: &mut Repository, edit: &Edit) -> Result<Vec<Change>> {
-    let mut changes = repository.record_with_warnings()?;
-    if let Edit::Untrack(path) = edit {
+    let untracked = match edit {
+        Edit::Untrack(path) => Some(path.as_str()),
+        _ => None,
+    };
+    let mut changes = repository.record_with_warnings(untracked)?;
+    if let Some(path) = untracked {
         ignore(repository, path)?;
-        changes.extend(repository.record_with_warnings()?);
+        changes.extend(repository.record_with_warnings(untracked)?);
     }
     let tree = repository.base_tree()?;
     let before = tree.projection();

@@ -88,7 +88,7 @@ async fn restore_deleted(
         selection = Selection::Ongoing;
     }
     let mut changes = restored_changes(&undone);
-    changes.extend(repository.record_with_warnings()?);
+    changes.extend(repository.record_with_warnings(None)?);
     let tree = repository.base_tree()?;
     let before = tree.projection();
     let (batch, mut draft) = repository.begin(&tree)?;
@@ -121,7 +121,7 @@ async fn restore_version(
         );
     }
     let mut changes = restored_changes(&undo_unrecorded_deletions(repository, &scope).await?);
-    changes.extend(repository.record_with_warnings()?);
+    changes.extend(repository.record_with_warnings(None)?);
     let tree = repository.base_tree()?;
     let before = tree.projection();
     let mut entries: Vec<_> = source

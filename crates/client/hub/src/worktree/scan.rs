@@ -8,7 +8,7 @@ use std::{fmt, io};
 use hub_core::{BlobId, NodeId};
 
 use super::directory::{Cursor, open_regular, read_regular};
-use super::ignore_rules::{IgnoreRules, Relaxation, is_being_saved};
+use super::ignore_rules::{IgnoreRules, Relaxation, Rule, is_being_saved};
 use super::index::Entry;
 use super::matching::{Matching, ProvenMoves, is_extension};
 use super::names::{ancestors, fold_case, join, split};
@@ -387,6 +387,20 @@ impl<'a> Scan<'a> {
     pub fn tracked_but_ignored(&self) -> Vec<String> {
         let items = self.listing.items.iter().filter(|item| item.rule.is_some());
         let mut paths: Vec<_> = items.map(|item| item.path.clone()).collect();
+        paths.sort_unstable();
+        paths
+    }
+
+    /// The top-most tracked paths that a rule in `.hubignore` matches, sorted.
+    pub fn tracked_despite_rules(&self) -> Vec<String> {
+        let items = &self.listing.items;
+        let is_matched = |item: &Item| item.rule == Some(Rule::User);
+        let is_top_most =
+            |item: &Item| !item.parent.is_some_and(|parent| is_matched(&items[parent]));
+        let matched = items
+            .iter()
+            .filter(|item| self.rules.are_usable() && is_matched(item) && is_top_most(item));
+        let mut paths: Vec<_> = matched.map(|item| item.path.clone()).collect();
         paths.sort_unstable();
         paths
     }

@@ -134,3 +134,18 @@ fn a_former_rule_holds_back_no_file_that_a_current_rule_ignores() {
     bob.shell("hub sync && touch drafts/a.o && hub sync && touch drafts/new.md");
     assert_contains(&bob.error(&["sync"]), "(see `hub status`): drafts/new.md.");
 }
+
+#[test]
+fn a_new_rule_that_matches_tracked_paths_says_so_once() {
+    let directory = Directory::with_files(&[".obsidian/layout.json", "cache", "note"]);
+    let warning = directory.shell("echo .obsidian/ > .hubignore && hub sync 2>&1");
+    assert_contains(&warning, "still synced: .obsidian. ");
+    assert!(!directory.shell("hub sync 2>&1").contains("still synced"));
+    directory.shell(quoted_command(&warning, "hub rm --cached"));
+    assert!(
+        !directory
+            .shell("hub rm --cached cache 2>&1")
+            .contains("still synced")
+    );
+    assert_eq!(directory.run(&["ls"]), ".hubignore\nnote\n");
+}
