@@ -33,6 +33,9 @@ pub struct MissingBlob {
 /// there are more, the whole pack is kept.
 const MAX_RESTORED_CHUNKS: usize = 64;
 
+/// A content of up to this many bytes is downloaded before the larger ones, even if they share a pack.
+const SMALL_BLOB_BYTES: u64 = 1 << 20;
+
 /// A pack that this device downloads completely only in order to upload it to another host.
 pub struct BorrowedPack {
     pack: FileRef,
@@ -240,8 +243,17 @@ impl Download {
             if self.blobs.is_empty() {
                 return Ok(());
             }
-            let blocks = self.blobs.iter().filter_map(copy_of).flatten();
-            self.ranges = store.missing_ranges(replica, blocks)?;
+            let mut ranges_of = |blobs: &[BlobId]| {
+                store.missing_ranges(replica, blobs.iter().filter_map(copy_of).flatten())
+            };
+            let mut all = ranges_of(&self.blobs)?;
+            let is_small = |id: &BlobId| store.blob_size(id) <= Some(SMALL_BLOB_BYTES);
+            let small = self.blobs.partition_point(is_small);
+            if small < self.blobs.len() {
+                self.ranges = ranges_of(&self.blobs[..small])?;
+                all.retain(|range| !self.ranges.contains(range));
+            }
+            self.ranges.extend(all);
             self.copy += 1;
         }
     }

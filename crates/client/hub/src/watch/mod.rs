@@ -416,7 +416,11 @@ impl<'a> Watcher<'a> {
         let Some(connection) = self.session.connection() else {
             return Ok(false);
         };
-        if self.downloader.download(connection, repository).await? {
+        if self
+            .downloader
+            .download(connection, repository, &self.recorder, &mut self.reporter)
+            .await?
+        {
             return Ok(true);
         }
         if self.session.status(&repository.replica) != Some(SyncStatus::Level) {

@@ -2,16 +2,20 @@
 
 use std::collections::BTreeMap;
 use std::mem::replace;
+use std::time::{Duration, Instant};
 
 use anyhow::Error;
 use hub_core::Frontier;
-use units::plural;
+use units::{describe_size, plural};
 
 use super::event::Event;
 use crate::console::describe_changes;
 use crate::repository::{ConflictReport, Location, Lock, Login, Recording};
 
 pub(super) const PROBLEMS_FILE: &str = "watch-problems";
+
+/// The shortest interval between two reports of a download's progress.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The parts of the work of `watch` that can fail on their own.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -80,13 +84,14 @@ pub(super) struct Reporter<'a> {
     is_ready: bool,
     /// What the user was last told about the connection, if anything.
     is_connected: Option<bool>,
-    /// `None` before the first report, and after a disconnection or a recording.
+    /// `None` before the first report, and after a disconnection, a recording or a report of progress.
     outcome: Option<Outcome>,
     /// The current problems of each task, as sentences for the user.
     problems: BTreeMap<Task, Vec<String>>,
     /// The open conflicts at the last check.
     conflicts: Vec<ConflictReport>,
     last_error: Option<String>,
+    progress_due_at: Instant,
 }
 
 impl<'a> Reporter<'a> {
@@ -99,6 +104,7 @@ impl<'a> Reporter<'a> {
             problems: BTreeMap::new(),
             conflicts: Vec::new(),
             last_error: None,
+            progress_due_at: Instant::now(),
         }
     }
 
@@ -173,6 +179,21 @@ impl<'a> Reporter<'a> {
                 .at(version)
                 .with_count(count),
         );
+    }
+
+    /// Reports that `done` of `total` bytes are downloaded, unless the last such report is recent.
+    pub(super) fn downloading(&mut self, done: u64, total: u64) {
+        let now = Instant::now();
+        if now >= self.progress_due_at {
+            self.progress_due_at = now + PROGRESS_INTERVAL;
+            self.outcome = None;
+            let message = format!(
+                "Downloading: {} of {}",
+                describe_size(done),
+                describe_size(total)
+            );
+            self.print(Event::new("downloading", message));
+        }
     }
 
     /// Reports a checkout that has written, moved or removed this number of `files`.

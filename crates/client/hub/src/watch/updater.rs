@@ -12,7 +12,6 @@ use minca_record::version::Version;
 use super::backoff::Backoff;
 use super::recorder::{RecordState, Recorder};
 use super::reporter::{Reporter, Task};
-use crate::console::Progress;
 use crate::merge::{MergedHead, Merger};
 use crate::repository::Repository;
 use crate::space::Download;
@@ -25,6 +24,7 @@ const AWAITED_DOWNLOADS: u32 = 8;
 
 /// A download advances in steps, between which `watch` records saves and updates files. A step lasts
 /// `STEP_PER_PAUSE` times as long as the pause before it, so that the download of a large folder keeps its speed.
+/// It ends early when a recording is due.
 const STEP_PER_PAUSE: u32 = 4;
 const MIN_STEP: Duration = Duration::from_secs(1);
 const MAX_STEP: Duration = Duration::from_secs(5);
@@ -44,7 +44,6 @@ pub(super) struct Downloader {
 /// A download that has outlasted a step.
 struct PausedDownload {
     download: Download,
-    progress: Progress,
     since: Instant,
 }
 
@@ -98,31 +97,41 @@ impl Downloader {
         &mut self,
         connection: &mut Connection,
         repository: &mut Repository,
+        recorder: &Recorder,
+        reporter: &mut Reporter<'_>,
     ) -> Result<bool> {
+        // The first step is never shortened, so that a checkout waits for a short download.
+        let now = Instant::now();
+        let timers = recorder.timers().into_iter();
+        let recording_at = timers
+            .filter(|time| self.paused.is_some() && *time > now)
+            .min();
         let PausedDownload {
             mut download,
-            mut progress,
             since,
         } = match self.paused.take() {
             Some(paused) => paused,
             None if self.missing.is_empty() || !self.backoff.start() => return Ok(false),
             None => PausedDownload {
                 download: Download::of_blobs(self.missing.clone()),
-                progress: Progress::bytes("Downloading"),
                 since: Instant::now(),
             },
         };
         let step = (since.elapsed() * STEP_PER_PAUSE).clamp(MIN_STEP, MAX_STEP);
+        let step = recording_at.map_or(step, |time| step.min(time - now));
         let timeout = repository.client.timeout();
         let Repository { store, replica, .. } = repository;
-        let report = |done, total| progress.set(done, total);
+        let mut progress = None;
+        let report = |done, total| progress = Some((done, total));
         let running = download.run(store, connection, replica, timeout, report);
         if let Ok(result) = tokio::time::timeout(step, running).await {
             result?;
         } else {
+            if let Some((done, total)) = progress {
+                reporter.downloading(done, total);
+            }
             self.paused = Some(PausedDownload {
                 download,
-                progress,
                 since: Instant::now(),
             });
         }

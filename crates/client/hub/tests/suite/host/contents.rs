@@ -229,8 +229,14 @@ async fn a_large_download_delays_neither_saves_nor_small_files_under_watch() {
     let bob = host.init_through("bob", proxy.address());
     let alice = host.join("alice", &bob);
     alice.write("film", noise("film", 30_000_000));
+    // This file is recorded after the film, and can share a pack with it.
+    alice.write("subtitles", noise("subtitles", 50_000));
     alice.sync();
+    let start = proxy.traffic();
     let watcher = bob.watch();
+    watcher.wait_for("downloading");
+    eventually!(bob.root.join("subtitles").exists());
+    assert!((proxy.traffic() - start).down < 10_000_000);
     let before = proxy.traffic();
     eventually!((proxy.traffic() - before).down > 1_000_000);
 
