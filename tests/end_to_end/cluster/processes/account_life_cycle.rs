@@ -108,7 +108,8 @@ async fn scenario() {
     )
     .await;
     write(&alice, &club, "after the removal").await;
-    assert!(try_member(&guest, &["sync"]).await.is_err());
+    let sync = ["sync", "--space", &club];
+    assert!(try_member(&guest, &sync).await.is_err());
     assert!(try_member(&guest, &["join", &link]).await.is_err());
     assert_eq!(notes(&guest, &club).await, ["from the guest", "joined"]);
     // Carol's only device was offline during the key change.

@@ -37,7 +37,7 @@ impl Group {
             urls,
             alice,
             bob,
-            space: str_field(&founded[0], "space").to_owned(),
+            space: str_field(&founded[0], "id").to_owned(),
             root,
         };
         group.invite_bob(&["open", "editor"]).await;
@@ -170,7 +170,7 @@ async fn a_space_without_access_is_reported_and_fails_nothing_else() {
     fs::write(&file, "content").unwrap();
     run_ok(&group.alice, &["file", "put", &file]).await;
     let own = json_lines(&run_ok(&group.bob, &["found", "Own", "--json"]).await);
-    let own = str_field(&own[0], "space");
+    let own = str_field(&own[0], "id");
     run_ok(&group.bob, &["host", "use", &group.urls[0]]).await;
     let bob = open_folder(&group.bob).account().did();
     run_ok(&group.alice, &["remove", &bob.to_string()]).await;
