@@ -13,6 +13,7 @@ use minca_record::segment::{SegmentName, SegmentWriter, segment_versions};
 use testkit::host_process::RunningHost;
 
 use super::{Setup, contents, fill_space, read_tree};
+use crate::support::cli::copy_tree;
 use crate::support::clients::{NOTES, note, texts};
 
 /// Replaces a space's segments by one for each version that `keep` accepts, in reverse order.
@@ -149,17 +150,32 @@ fn a_missing_space_is_reported() {
 }
 
 #[test]
-fn a_missing_key_change_leaves_pending_versions_and_unreadable_records() {
+fn a_missing_key_change_leaves_pending_versions() {
     let problems =
         problems_after(|space| rewrite_segments(space, |version| !is_in(version, "sys.key")));
+    let is_pending = |problem| matches!(problem, &RestoreProblem::PendingVersions(_));
     assert!(
-        matches!(problems[0], RestoreProblem::PendingVersions(_)),
+        !problems.is_empty() && problems.iter().all(is_pending),
         "{problems:?}"
     );
-    assert!(
-        problems.contains(&RestoreProblem::MissingKey { records: 2 }),
-        "{problems:?}"
-    );
+}
+
+#[test]
+fn a_key_that_the_registry_and_the_boxes_lack_is_reported() {
+    let setup = Setup::new();
+    let space = fill_space(&setup.mirrored_device(), 0, 0).id();
+    copy_tree(&setup.path("mirror"), &setup.path("older"));
+    let old = setup.device("old");
+    let handle = old.space(space).unwrap();
+    handle.members().change_key().unwrap();
+    handle.create(NOTES, note("with the new key")).unwrap();
+    drop((handle, old));
+    let directory = setup.path(&format!("older/{space}"));
+    copy_tree(&setup.path(&format!("mirror/{space}")), &directory);
+    rewrite_segments(&directory, |version| !is_in(version, "sys.box"));
+    let (_, report) = setup.restore("new", "older");
+    let problems = &report.spaces[0].problems;
+    assert_eq!(problems, &[RestoreProblem::MissingKey { records: 1 }]);
 }
 
 #[test]
