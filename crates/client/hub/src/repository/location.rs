@@ -173,6 +173,20 @@ impl Location {
         Ok(file)
     }
 
+    /// Fails if the data folder or the state directory of `config` is inside this working directory.
+    fn check_account_is_outside(&self, config: &Config) -> Result<()> {
+        let state = config.state.clone().or_else(DataFolder::default_state);
+        for path in state.iter().chain([&config.folder]) {
+            let existing = path.ancestors().find_map(|path| path.canonicalize().ok());
+            ensure!(
+                !existing.is_some_and(|path| path.starts_with(self.root())),
+                "the account's keys in {path:?} would be synced with the working directory: use \
+                 another directory, or set --folder and --state"
+            );
+        }
+        Ok(())
+    }
+
     /// Fails if a mirror at `path` would be inside any working directory, or inside `new_root`, which will become one.
     pub(crate) fn check_outside(path: &Path, new_root: Option<&Path>) -> Result<()> {
         let path = std::path::absolute(path)?;
@@ -209,8 +223,9 @@ impl Location {
             data.mirrors(&data.select(Some(&config.account)).ok()?).ok()
         };
         for mirror in list().unwrap_or_default() {
+            // The console would rewrite the command to `hub sync` if it were in backticks.
             console.notify(&format!(
-                "This command does not cover the account's mirror {:?}. `hub member sync` updates it.",
+                "This command does not cover the account's mirror {:?}. To update it, run: hub member sync",
                 mirror.path
             ));
         }
@@ -292,6 +307,7 @@ impl Login {
             "the data folder {:?} is missing: if it has moved, pass its new path with --folder",
             config.folder
         );
+        location.check_account_is_outside(&config)?;
         let selector = Some(config.account.clone());
         console.set_disks(location.disks(&config));
         let flags = folder_args(&config, selector, args, console);
@@ -342,15 +358,7 @@ impl Login {
             account: String::new(),
             space: String::new(),
         };
-        let state = config.state.clone().or_else(DataFolder::default_state);
-        for path in state.iter().chain([&config.folder]) {
-            let existing = path.ancestors().find_map(|path| path.canonicalize().ok());
-            ensure!(
-                !existing.is_some_and(|path| path.starts_with(location.root())),
-                "the account's keys in {path:?} would be synced with the working directory: use \
-                 another directory, or set --folder and --state"
-            );
-        }
+        location.check_account_is_outside(&config)?;
         let data = DataFolder::new(&config.folder, &location.state_path("state"))?;
         if let Some(old) = &old {
             let selected = data.select(account.as_deref());

@@ -482,6 +482,10 @@ impl<'a> Watcher<'a> {
         let mirrors = repository.mirrors();
         let failures = mirrors.iter().filter_map(MirrorReport::describe_failure);
         self.reporter.set_mirror_failures(failures.collect());
+        // The advice for a missing content is wrong, and harmful, while that content arrives.
+        if self.downloader.is_running() && self.is_connected(repository) {
+            return None;
+        }
         let mut upload_problems = if self.is_connected(repository) {
             self.uploader.problems()?.to_vec()
         } else if self.session.host_count() == 0 && mirrors.iter().any(|mirror| mirror.connected) {

@@ -67,6 +67,11 @@ impl Downloader {
         self.paused = None;
     }
 
+    /// Returns whether a download has outlasted a step, and continues.
+    pub(super) fn is_running(&self) -> bool {
+        self.paused.is_some()
+    }
+
     /// Returns whether a checkout should wait for contents, provided that a host is connected.
     pub(super) fn delays_checkout(&self) -> bool {
         !self.missing.is_empty()

@@ -18,7 +18,8 @@ fn hub_names_the_accounts_mirror_that_it_does_not_update() {
         "member mirror list",
     ] {
         let output = alice.shell(&format!("hub {command} 2>&1"));
-        assert!(output.contains(NOTE), "{command}: {output}");
+        let has_remedy = output.contains("run: hub member sync");
+        assert!(output.contains(NOTE) && has_remedy, "{command}: {output}");
     }
 
     alice.shell("hub member sync; hub member recovery-code > ../code");
@@ -50,6 +51,16 @@ fn a_mirror_inside_a_folder_is_refused_and_never_synced() {
     let status = alice.run(&["status"]);
     assert_eq!(status["skipped"][0]["path"], "mirror", "{status}");
     assert!(!alice.shell("hub ls").contains(".holdfast-mirror"));
+}
+
+#[test]
+fn a_data_folder_that_was_moved_into_the_folder_is_refused() {
+    let directory = tempfile::tempdir().unwrap();
+    let alice = Device::new(directory.path().join("alice"));
+    alice.run(&["init"]);
+    std::fs::rename(alice.data_folder(), alice.root.join("data")).unwrap();
+    let error = failure(&mut alice.command(&["sync", "--folder", "data"]));
+    assert!(error.contains("would be synced"), "{error}");
 }
 
 #[test]
