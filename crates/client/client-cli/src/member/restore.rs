@@ -60,10 +60,7 @@ pub(super) fn run(folder: &FolderArgs, directory: &Path, out: Output<'_>) -> Res
         print_members(&client, space.id, out)?;
         print_problems(&space.problems, out)?;
         for problem in &space.known_problems {
-            print_line(
-                out,
-                &format!("  as on the device that wrote this copy: {problem}"),
-            )?;
+            print_line(out, &format!("  warning: {problem}"))?;
         }
     }
     for (space, reason) in report.skipped.iter().take(MAX_NAMED_SKIPS) {

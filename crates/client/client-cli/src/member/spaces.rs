@@ -147,6 +147,13 @@ pub(super) fn list(folder: &MemberFolder, args: &SpacesArgs, out: Output<'_>) ->
         for node in &entry.nodes {
             writeln!(out, "  host     {}", escape_control(node))?;
         }
+        for node in entry
+            .invited_nodes
+            .iter()
+            .filter(|node| !entry.nodes.contains(node))
+        {
+            writeln!(out, "  host     {} (from an invite)", escape_control(node))?;
+        }
     }
     failure
 }

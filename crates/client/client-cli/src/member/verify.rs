@@ -81,7 +81,10 @@ pub async fn verify(client: &Client, args: &VerifyArgs, out: Output<'_>) -> Resu
     let bar = ProgressBar::new(plan.total_bytes()).with_style(style);
     let mut reports = plan.run(|bytes| bar.inc(bytes)).await?;
     bar.finish_and_clear();
-    ensure!(!reports.is_empty(), "there is no host or mirror to check");
+    ensure!(
+        !reports.is_empty() || !plan.spaces_without_access().is_empty(),
+        "there is no host or mirror to check"
+    );
     if args.repair {
         for report in &mut reports {
             plan.repair(report).await?;

@@ -91,6 +91,17 @@ impl AccountSync {
         }
     }
 
+    /// Finds out whether `hosts`, which have denied access to `space`, refuse this account for good.
+    pub(crate) async fn examine_denials(&self, space: ContentId, hosts: &[String]) -> Result<()> {
+        for host in hosts {
+            if let Some(entry) = self.spaces.entry(space)? {
+                let replica = self.spaces.open(&entry)?;
+                self.transfers.has_lost_access(&replica, host).await?;
+            }
+        }
+        Ok(())
+    }
+
     /// Runs `work`, and syncs the account if that has changed the registry. The hosts thus learn of new keys and ended
     /// links, even if this device never syncs again.
     pub(crate) async fn publish_after<T>(

@@ -104,7 +104,8 @@ pub struct RestoredSpace {
     pub files: usize,
     /// Empty if the space is complete.
     pub problems: Vec<RestoreProblem>,
-    /// What the device that wrote the backup lacked too, at its last verification. The space is still complete.
+    /// What the device that wrote the backup lacked too, at its last verification, and any files without a record.
+    /// The space still counts as complete.
     pub known_problems: Vec<RestoreProblem>,
 }
 

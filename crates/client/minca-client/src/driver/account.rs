@@ -23,6 +23,14 @@ const SYNC_INTERVAL: Duration = Duration::from_secs(3600);
 /// The delay after a failed sync. It doubles with each failure.
 const FIRST_RETRY_DELAY: Duration = Duration::from_secs(30);
 
+/// A space that syncs in the background.
+pub(super) struct OpenSpace {
+    pub(super) id: ContentId,
+    pub(super) hosts: Vec<String>,
+    /// The hosts that deny access.
+    pub(super) denied_by: Vec<String>,
+}
+
 /// Schedules and runs the syncs of the account.
 pub(super) struct AccountSchedule {
     running: Option<BoxFuture<'static, AccountOutcome>>,
@@ -72,8 +80,8 @@ impl AccountSchedule {
         self.running.is_none().then_some(self.due_at)
     }
 
-    /// Starts a sync. `open` lists each open space with its hosts.
-    pub(super) fn start(&mut self, open: Vec<(ContentId, Vec<String>)>) {
+    /// Starts a sync, which also follows up on the `open` spaces.
+    pub(super) fn start(&mut self, open: Vec<OpenSpace>) {
         self.due_at = Instant::now() + SYNC_INTERVAL;
         let account = Arc::clone(&self.account);
         let spaces = Arc::clone(&self.spaces);
@@ -111,11 +119,12 @@ impl AccountSchedule {
     }
 }
 
-async fn sync(account: &AccountSync, open: Vec<(ContentId, Vec<String>)>) -> Result<PassAge> {
+async fn sync(account: &AccountSync, open: Vec<OpenSpace>) -> Result<PassAge> {
     let pass_age = account.sync_account().await?;
     let followed = async {
-        for (space, hosts) in open {
-            account.follow_up(space, &hosts).await?;
+        for space in open {
+            account.follow_up(space.id, &space.hosts).await?;
+            account.examine_denials(space.id, &space.denied_by).await?;
         }
         Ok(pass_age)
     };

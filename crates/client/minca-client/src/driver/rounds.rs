@@ -8,7 +8,7 @@ use std::time::Duration;
 use minca_record::content_id::ContentId;
 use tokio::time::Instant;
 
-use super::account::{AccountSchedule, RegistryListener};
+use super::account::{AccountSchedule, OpenSpace, RegistryListener};
 use super::board::{Command, Selection, Status, SyncState};
 use super::mirrors::MirrorSchedule;
 use super::space::{SyncedSpace, Turn};
@@ -287,15 +287,12 @@ impl Driver {
         Ok(())
     }
 
-    /// Returns each open space with its hosts.
-    fn open_spaces(&self) -> Vec<(ContentId, Vec<String>)> {
-        self.states
-            .iter()
-            .filter_map(|(space, state)| match state {
-                SpaceState::Open(open) => Some((*space, open.hosts().to_vec())),
-                _ => None,
-            })
-            .collect()
+    fn open_spaces(&self) -> Vec<OpenSpace> {
+        let open = self.states.values().filter_map(|state| match state {
+            SpaceState::Open(open) => Some(open.describe()),
+            _ => None,
+        });
+        open.collect()
     }
 }
 

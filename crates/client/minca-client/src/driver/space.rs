@@ -11,7 +11,7 @@ use minca_record::files::FileRef;
 use tokio::sync::{OwnedMutexGuard, oneshot};
 use tokio::time::Instant;
 
-use super::account::AccountSchedule;
+use super::account::{AccountSchedule, OpenSpace};
 use super::board::{Status, SyncState};
 use super::downloads::Downloads;
 use crate::folder::entry::{SpaceEntry, is_same_node};
@@ -125,8 +125,13 @@ impl SyncedSpace {
         })
     }
 
-    pub(super) fn hosts(&self) -> &[String] {
-        &self.hosts
+    pub(super) fn describe(&self) -> OpenSpace {
+        let denied_by = self.denied_by.union(&self.unreported_denials);
+        OpenSpace {
+            id: self.id,
+            hosts: self.hosts.clone(),
+            denied_by: denied_by.cloned().collect(),
+        }
     }
 
     pub(super) fn status(&self) -> Status {

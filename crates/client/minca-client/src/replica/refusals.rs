@@ -1,16 +1,12 @@
 //! Remembers which hosts have refused this device for good.
-//!
-//! A host gives one close code for a space that it lacks, and for a device that may not read it. Only the second
-//! follows a welcome, and only once: the host then bars the device (04 §6.3).
 
 use super::Replica;
 use crate::storage::local_store::Watermark;
 
 impl Replica {
-    /// Records whether the host at the node URL `url` has welcomed this device, and then denied it access.
+    /// Records whether the host at the node URL `url` stores the space, but does not let this account read it.
     pub(crate) fn set_refused(&self, url: &str, is_refused: bool) {
-        // A device without any version never had access.
-        let value = u64::from(is_refused && !self.store.is_empty());
+        let value = u64::from(is_refused);
         let refusal = self.refusal(url);
         if refusal.get() != value {
             refusal.set(value);

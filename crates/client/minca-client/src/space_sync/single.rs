@@ -124,7 +124,7 @@ impl SingleSync {
                 .err()
                 .is_none_or(ClientError::has_downloaded_all);
             let has_lost_access = result.as_ref().is_err_and(ClientError::ends_access)
-                && replica.read(|replica| replica.has_lost_access(std::slice::from_ref(&node)))?;
+                && self.transfers.has_lost_access(replica, &node).await?;
             outcomes.push(SyncOutcome {
                 space,
                 url: Some(node),

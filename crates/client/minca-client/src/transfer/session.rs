@@ -214,9 +214,6 @@ impl Session {
             unacknowledged: 0,
             source,
         };
-        if error.ends_access() {
-            replica.set_refused(self.url().unwrap_or_default(), true);
-        }
         Ok(self.schedule_retry(error, reason))
     }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use futures::FutureExt;
 use minca_hosting::retention::Cause;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
@@ -14,12 +15,12 @@ use parking_lot::Mutex;
 use tokio::sync::watch::{Receiver, Sender};
 
 use super::session::{Session, SessionEvent};
-use super::warnings::HostWarnings;
+use super::warnings::{HostWarnings, has_same_time};
 use crate::connection::{Connection, ConnectionError, Options, ReplicaAccess};
 use crate::folder::entry::pinned_url;
 use crate::identity::Account;
 use crate::identity::randomness::SystemRandomness;
-use crate::local::{Spaces, check_address_in};
+use crate::local::{SharedReplica, Spaces, check_address_in};
 use crate::replica::Replica;
 use crate::reports::{ClientError, Result, parse_node_url};
 use crate::space::Space;
@@ -82,7 +83,7 @@ impl Transfers {
         let mut event = ready!(session.poll_event(context, replica))?;
         if let SessionEvent::Disconnected(mut lost) = event {
             lost.error = self.warnings.explain_denial(&lost.url, space, lost.error);
-            // The host's statement overrides what the close code has suggested.
+            // The host's signed statement overrides any other evidence.
             if let ClientError::Offline {
                 notice,
                 is_subscriber,
@@ -118,6 +119,33 @@ impl Transfers {
             }
         })?;
         checked
+    }
+
+    /// Returns whether the host at `url`, which has just denied access, refuses this account for good.
+    ///
+    /// A host has one close code for a space that it lacks, and for a device that it bars. It welcomes a new key only in the
+    /// second case, and then closes the connection unless that key's note names a member (04 §6.3).
+    pub(crate) async fn has_lost_access(&self, replica: &SharedReplica, url: &str) -> Result<bool> {
+        let (space, is_known, is_empty) = replica.read(|replica| {
+            let is_known = replica.has_lost_access(&[url.to_owned()]);
+            (
+                replica.space().clone(),
+                is_known,
+                replica.store().is_empty(),
+            )
+        })?;
+        // A device without any version never had access.
+        if is_known || is_empty {
+            return Ok(is_known);
+        }
+        let account = self.spaces.folder().account();
+        let probe = fetch_access_history(space, account, url, Some(self.timeout()));
+        let is_closed =
+            |error: ClientError| matches!(error, ClientError::Sync { .. }) && error.ends_access();
+        let is_refused = probe.boxed().await.is_err_and(is_closed)
+            && has_same_time(url, replica.id()).boxed().await;
+        replica.read(|replica| replica.set_refused(url, is_refused))?;
+        Ok(is_refused)
     }
 
     /// Starts to report the upload of the awaited files that `node` has not confirmed.

@@ -27,6 +27,8 @@ const REPEAT_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 /// Shorter than a call's usual timeout, because the sync waits for the request.
 const TIMEOUT: Duration = Duration::from_secs(12);
 
+const MAX_CLOCK_DIFFERENCE_SECONDS: u64 = 60;
+
 /// Fetches the hosts' warnings, and turns the new ones into notices.
 pub(crate) struct HostWarnings {
     /// The recent warnings, and when each became a notice.
@@ -230,6 +232,15 @@ pub(crate) async fn offline_error(node: &str, space: ContentId) -> Option<Client
         space,
         notice,
         is_subscriber: false,
+    })
+}
+
+/// Returns whether the host of `node` states about the same time as this device's clock. With a wrong clock, the
+/// device's note is invalid, and the host takes the device for a stranger.
+pub(super) async fn has_same_time(node: &str, space: ContentId) -> bool {
+    let status = space_status(node, space).await;
+    status.is_some_and(|(_, status)| {
+        status.at.abs_diff(UnixTime::now().seconds()) <= MAX_CLOCK_DIFFERENCE_SECONDS
     })
 }
 

@@ -217,7 +217,7 @@ fn print_shared_spaces(client: &Client, args: &LeaveArgs, out: Output<'_>) -> Re
             writeln!(
                 out,
                 "{:?} ({id}) is shared, and its other members may know only that host. To keep syncing with them \
-                 elsewhere, send them a new invite, or join with one of theirs: see \"Move to another host\" in \
+                 elsewhere, send them a new invite and update any keepers, or join with their invite: see \"Move to another host\" in \
                  docs/own-copy.md.",
                 display_name(&entry)
             )?;

@@ -242,8 +242,7 @@ impl Verification<'_> {
                     .sync()
                     .await;
                 is_refused = synced.as_ref().is_err_and(ClientError::ends_access)
-                    && replica
-                        .read(|replica| replica.has_lost_access(std::slice::from_ref(&url)))?;
+                    && self.parts.transfers.has_lost_access(&replica, &url).await?;
                 if pass_age == PassAge::Established
                     || !synced.is_err_and(|error| error.is_not_served())
                 {

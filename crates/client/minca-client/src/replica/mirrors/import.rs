@@ -1,5 +1,6 @@
 //! Copies a space from a read-only blob store into a replica, and finds what is still missing.
 
+use std::collections::HashSet;
 use std::fmt;
 use std::io;
 use std::path::PathBuf;
@@ -45,6 +46,8 @@ pub enum RestoreProblem {
         /// The key of a record that references the file.
         record: String,
     },
+    /// The backup has this many files that no version lists. The copy was interrupted, or has lost those versions.
+    UnlistedFiles(usize),
 }
 
 impl fmt::Display for RestoreProblem {
@@ -70,6 +73,11 @@ impl fmt::Display for RestoreProblem {
             Self::MissingKey { records } => {
                 write!(f, "the key of {} is missing", plural(*records, "record"))
             }
+            Self::UnlistedFiles(count) => write!(
+                f,
+                "the copy has {} without a record, so it may lack the newest writes of a device",
+                plural(*count, "file")
+            ),
             Self::MissingFile { file, record } => {
                 write!(
                     f,
@@ -85,7 +93,7 @@ impl fmt::Display for RestoreProblem {
 pub(crate) struct Problems {
     /// What the backup has lost.
     pub(crate) lost: Vec<RestoreProblem>,
-    /// What the device that wrote the backup lacked too.
+    /// What need not be a loss.
     pub(crate) expected: Vec<RestoreProblem>,
 }
 
@@ -187,8 +195,19 @@ impl<'a> Import<'a> {
         self.replica.sync_mirrors()?;
         self.problems.extend(find_problems(self.replica));
         let writers = self.source.join(self.replica.space().id());
+        let mut expected = shortfall::take_expected(&writers, &mut self.problems);
+        // A crash between a file and its segment leaves the same traces, so this is no error.
+        let store = &self.replica.store;
+        let copies = FileMirror::new(self.source, self.replica.space().id()).copies();
+        let mut unlisted: HashSet<FileId> = copies.into_iter().map(|(file, _)| file).collect();
+        unlisted.retain(|file| {
+            !store.references_file(file) && !store.file_references().is_listed_by_superseded(file)
+        });
+        if !unlisted.is_empty() {
+            expected.push(RestoreProblem::UnlistedFiles(unlisted.len()));
+        }
         Ok(Problems {
-            expected: shortfall::take_expected(&writers, &mut self.problems),
+            expected,
             lost: self.problems,
         })
     }

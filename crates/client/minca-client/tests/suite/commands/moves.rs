@@ -2,7 +2,9 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
+use minca_client::{Client, SyncState};
 use tempfile::TempDir;
 use testkit::host_process::RunningHost;
 
@@ -227,4 +229,35 @@ async fn a_space_that_its_host_no_longer_stores_still_fails_the_sync() {
         assert!(!output.contains("is closed to this device"), "{output}");
         result.is_err()
     });
+}
+
+#[tokio::test]
+#[ignore = "needs the holdfast binary"]
+async fn a_removal_during_a_watch_is_lost_access_and_a_takedown_is_not() {
+    for is_removal in [true, false] {
+        let group = Group::new().await;
+        let watch = Client::new(open_folder(&group.bob));
+        let space = watch.space(watch.spaces().unwrap()[0].id()).unwrap();
+        watch.start_syncing().unwrap();
+        space.until_synced().await.unwrap();
+        if is_removal {
+            run_ok(
+                &group.alice,
+                &["remove", &watch.account().did().to_string()],
+            )
+            .await;
+        } else {
+            let mut takedown = Command::new(testkit::host_process::binary());
+            takedown.args(["admin", "takedown", &group.space, "--reason=test", "--data"]);
+            let output = takedown.arg(group.root.path().join("a")).output().unwrap();
+            assert!(output.status.success(), "{output:?}");
+        }
+        testkit::eventually!(matches!(
+            space.sync_state(),
+            SyncState::Denied | SyncState::Offline
+        ));
+        drop((space, watch));
+        let (output, result) = run_with_output(&group.bob, &["sync"]).await;
+        assert_eq!(result.is_ok(), is_removal, "{output}");
+    }
 }

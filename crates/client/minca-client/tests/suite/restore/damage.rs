@@ -226,3 +226,20 @@ async fn a_restore_names_the_spaces_that_it_skips() {
         "{report:?}"
     );
 }
+
+#[tokio::test]
+async fn a_restore_names_the_files_whose_records_are_missing() {
+    let setup = Setup::new();
+    let space = fill_space(&setup.mirrored_device(), 1, 0).id();
+    let earlier = setup.segments(space);
+    let handle = setup.device("old").space(space).unwrap();
+    handle.write_file(FILES, "file", &mut &[7; 10][..]).unwrap();
+    drop(handle);
+    for path in setup.segments(space) {
+        if !earlier.contains(&path) {
+            fs::remove_file(path).unwrap();
+        }
+    }
+    let output = setup.recover("new").await;
+    assert!(output.contains("1 file without a record"), "{output}");
+}
