@@ -261,7 +261,8 @@ async fn a_misnamed_record_fails_the_commands_and_stops_the_sweep() {
         .root
         .join("host/revisions")
         .join(head.file_stem().unwrap());
-    let renamed = |path: &Path| path.with_file_name(file_name(path).to_lowercase());
+    // An encoded name can lack capital letters, but always has small ones.
+    let renamed = |path: &Path| path.with_file_name(file_name(path).to_uppercase());
     for path in [&head, &revisions] {
         std::fs::rename(path, renamed(path)).unwrap();
     }
