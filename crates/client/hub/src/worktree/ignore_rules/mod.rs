@@ -480,7 +480,7 @@ pub(super) fn is_being_saved(root: &Path, path: &str) -> bool {
             .any(|copy| copy.ctime().abs_diff(now) <= MAX_SAVE_SECONDS)
 }
 
-/// Returns whether the file at `path` supplies rules: `.hubignore` or a [colliding file](colliding_rules).
+/// Returns whether the file at `path` supplies rules: `.hubignore` or a file whose name has collided with it.
 pub fn has_rules(path: &str) -> bool {
     // `.hubignore~` itself is an editor's backup.
     let is_collision =
