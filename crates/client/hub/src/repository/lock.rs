@@ -5,12 +5,12 @@
 //! After releasing `lock`, it cannot take `lock` again ahead of that process, because it would first need
 //! `queue`. The waiting process also truncates `queue`, so that a file system event wakes the holder.
 
-use std::fs::{File, TryLockError};
 use std::path::Path;
 use std::pin::pin;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use durable_fs::FileLock;
 use notify::{Config, Event, EventKindMask, RecommendedWatcher, RecursiveMode, Watcher};
 use tokio::sync::mpsc::{Sender, channel};
 
@@ -24,9 +24,7 @@ const NOTICE_DELAY: Duration = Duration::from_secs(3);
 
 /// Exclusive access to a working directory, until dropped.
 #[derive(Debug)]
-pub(crate) struct Lock {
-    file: File,
-}
+pub(crate) struct Lock(FileLock);
 
 impl Lock {
     /// Waits for the working directory's lock, and prints a notice if the wait is long.
@@ -38,7 +36,8 @@ impl Lock {
                 return Ok(lock);
             }
             queue
-                .file
+                .0
+                .file()
                 .set_len(0)
                 .context("cannot ask `hub watch` for the lock")?;
             Lock::wait_for(&path).await
@@ -72,14 +71,8 @@ impl Lock {
 
     /// Locks the file at `path`. Returns `None` if the file is already locked.
     pub(crate) fn try_acquire(path: &Path) -> Result<Option<Lock>> {
-        let context = || format!("cannot lock {path:?}");
-        let file = File::options().append(true).create(true).open(path);
-        let file = file.with_context(context)?;
-        match file.try_lock() {
-            Ok(()) => Ok(Some(Lock { file })),
-            Err(TryLockError::WouldBlock) => Ok(None),
-            Err(TryLockError::Error(error)) => Err(error).with_context(context),
-        }
+        let lock = FileLock::try_acquire(path).with_context(|| format!("cannot lock {path:?}"))?;
+        Ok(lock.map(Lock))
     }
 
     /// Waits for the lock on the file at `path`. This polls instead of blocking, so that a signal such as

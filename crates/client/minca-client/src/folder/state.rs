@@ -16,7 +16,7 @@
 
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
-use std::fs::{self, File, OpenOptions, Permissions, TryLockError};
+use std::fs::{self, Permissions};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
@@ -40,7 +40,7 @@ use crate::storage::salvage::salvage;
 use crate::storage::writer::WriterState;
 use crate::storage::{StorageError, Warnings};
 use durable_fs::{
-    create_folder_if_missing, ignore_not_found, rename_durably, sync_parent, write_atomic,
+    FileLock, create_folder_if_missing, ignore_not_found, rename_durably, sync_parent, write_atomic,
 };
 
 const LOCK: &str = "lock";
@@ -89,17 +89,11 @@ impl DeviceState {
             if fs::metadata(&path)?.permissions().mode() & 0o077 != 0 {
                 fs::set_permissions(&path, Permissions::from_mode(0o700))?;
             }
-            OpenOptions::new()
-                .append(true)
-                .create(true)
-                .open(path.join(LOCK))
+            FileLock::try_acquire(&path.join(LOCK))
         };
-        let lock = open().map_err(StorageError::at(&path))?;
-        match lock.try_lock() {
-            Ok(()) => {}
-            Err(TryLockError::WouldBlock) => return Err(FolderError::InUse(path)),
-            Err(TryLockError::Error(error)) => return Err(StorageError::at(&path)(error).into()),
-        }
+        let Some(lock) = open().map_err(StorageError::at(&path))? else {
+            return Err(FolderError::InUse(path));
+        };
         let has_journal = |id| space_path(&path, id).join(JOURNAL).exists();
         if space_directories(&path)?.into_iter().any(has_journal) {
             return Err(FolderError::NeedsIntermediateRelease(path));
@@ -316,7 +310,7 @@ fn discard_device_key(state: &Path, key: &LocalKey) -> Result<(), StorageError> 
 fn open_database(
     state: &Path,
     key: &LocalKey,
-    lock: Arc<File>,
+    lock: Arc<FileLock>,
     warnings: &Warnings,
 ) -> Result<Database, StorageError> {
     let directory = state.join(DATABASE);

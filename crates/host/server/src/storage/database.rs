@@ -1,11 +1,11 @@
 //! The database that the settings name: SQLite in the data folder, or Postgres.
 
-use std::fs::File;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use backon::{ExponentialBuilder, Retryable};
+use durable_fs::FileLock;
 use futures::future::{BoxFuture, LocalBoxFuture};
 use store::postgres::{MigrationOutcome, migrate};
 use store::{OpenError, PoolMetrics, SqliteReader, Store, StoreMetrics, lock_folder};
@@ -49,7 +49,7 @@ pub struct Database {
     /// Whether other processes may write to the database.
     is_shared: bool,
     /// Held until the database is closed. `None` for SQLite, whose store owns the lock.
-    folder_lock: Option<File>,
+    folder_lock: Option<FileLock>,
 }
 
 impl Database {
@@ -99,7 +99,7 @@ impl Database {
         Database::from_store(store, self.folder_lock, self.is_shared)
     }
 
-    fn from_store(store: Arc<Store>, folder_lock: Option<File>, is_shared: bool) -> Database {
+    fn from_store(store: Arc<Store>, folder_lock: Option<FileLock>, is_shared: bool) -> Database {
         Database {
             store,
             is_shared,

@@ -66,6 +66,7 @@ impl SqliteBackend {
         let room = self
             .lock
             .as_ref()
+            .map(durable_fs::FileLock::file)
             .map_or(u64::MAX, durable_fs::room_for_data);
         room.saturating_sub(self.disk.wal.metadata().map_or(0, |wal| wal.len()))
     }

@@ -18,7 +18,6 @@ mod read;
 mod reader;
 mod transaction;
 
-use std::fs::File;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -65,7 +64,7 @@ struct SqliteBackend {
     unchecked_writer: SqlitePool,
     readers: SqlitePool,
     /// The data folder's lock. `None` in a [`SqliteReader`].
-    lock: Option<File>,
+    lock: Option<durable_fs::FileLock>,
     /// The expiry times of renewed leases and reports are rounded up to a multiple of this duration,
     /// which is at least a millisecond. See
     /// [`Store::open_sqlite_quiet`](crate::Store::open_sqlite_quiet).
@@ -201,7 +200,7 @@ impl Backend for SqliteBackend {
         self.unchecked_writer.close().await;
         self.writer.close().await;
         // Release the data folder's lock now, even if handles to the store remain.
-        if let Some(Err(error)) = self.lock.as_ref().map(File::unlock) {
+        if let Some(Err(error)) = self.lock.as_ref().map(|lock| lock.file().unlock()) {
             tracing::warn!(%error, "cannot unlock the data folder; the lock is released when the process exits");
         }
     }

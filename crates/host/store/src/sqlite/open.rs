@@ -21,7 +21,7 @@ use super::error::store_error;
 use super::{BUSY_TIMEOUT, SqliteBackend};
 use crate::error::{StoreError, StoreResult};
 use crate::sql::{Store, schema};
-use durable_fs::create_folder;
+use durable_fs::{FileLock, create_folder};
 
 static MIGRATIONS: LazyLock<Migrator> = LazyLock::new(|| schema::migrator(schema::SQLITE));
 
@@ -185,25 +185,16 @@ async fn end_leases(writer: &SqlitePool) -> Result<(), sqlx::Error> {
     Ok(())
 }
 
-/// Locks a data folder for as long as the returned file is open. Creates the folder if necessary.
+/// Locks a data folder until the result is dropped. Creates the folder if necessary.
 /// Opening the store takes this lock itself.
 ///
 /// # Errors
 /// [`OpenError::Folder`], [`OpenError::InUse`].
-pub fn lock_folder(folder: &Path) -> Result<File, OpenError> {
+pub fn lock_folder(folder: &Path) -> Result<FileLock, OpenError> {
     let folder_error = |error: std::io::Error| OpenError::Folder(error.kind());
     create_folder(folder).map_err(folder_error)?;
-    let file = File::options()
-        .create(true)
-        .truncate(false)
-        .write(true)
-        .open(folder.join(LOCK_FILE))
-        .map_err(folder_error)?;
-    match file.try_lock() {
-        Ok(()) => Ok(file),
-        Err(TryLockError::WouldBlock) => Err(OpenError::InUse),
-        Err(TryLockError::Error(error)) => Err(folder_error(error)),
-    }
+    let lock = FileLock::try_acquire(&folder.join(LOCK_FILE)).map_err(folder_error)?;
+    lock.ok_or(OpenError::InUse)
 }
 
 /// Whether a process holds the data folder's lock. Creates nothing.

@@ -9,11 +9,11 @@ mod space;
 pub(crate) mod sql;
 mod version_cache;
 
-use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
 use clock::UnixTime;
+use durable_fs::FileLock;
 use durable_fs::create_folder_if_missing;
 use minca_record::content_id::ContentId;
 use parking_lot::Mutex;
@@ -53,7 +53,7 @@ struct Shared {
     connection: Connection,
     /// `None` in memory.
     files: Option<DatabaseFiles>,
-    _lock: Option<Arc<File>>,
+    _lock: Option<Arc<FileLock>>,
     /// The spaces that have written in the open transaction.
     participants: Vec<Failure>,
     /// After a failed sync, the database shows rows that may not be on disk.
@@ -68,7 +68,7 @@ impl Database {
     /// are checked in full.
     pub(crate) fn open(
         mut files: DatabaseFiles,
-        lock: Option<Arc<File>>,
+        lock: Option<Arc<FileLock>>,
     ) -> Result<Database, DatabaseError> {
         let path = files.database();
         let io_error = |error| DatabaseError::from_io(&path, error);
@@ -118,7 +118,7 @@ impl Database {
     fn new(
         connection: Connection,
         files: Option<DatabaseFiles>,
-        lock: Option<Arc<File>>,
+        lock: Option<Arc<FileLock>>,
     ) -> Database {
         Database(Arc::new(Mutex::new(Shared {
             connection,
