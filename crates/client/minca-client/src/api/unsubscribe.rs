@@ -249,7 +249,8 @@ impl Hosts<'_> {
     }
 
     /// Drops `host` from the spaces that reach it other than through the account's subscription. Returns those that keep
-    /// it, because they may still be served there. None does if the host `is_gone`.
+    /// it, because they may still be served there. A space with its own subscription keeps even a host that `is_gone`, so
+    /// that the user learns of its payment.
     fn drop_other_uses(self, host: &RegisteredHost, is_gone: bool) -> Result<Vec<ContentId>> {
         let own = host.node();
         let mut kept = Vec::new();
@@ -267,7 +268,7 @@ impl Hosts<'_> {
                 continue;
             }
             let has_other_invite = invited.iter().any(|node| !nodes.contains(node));
-            if is_gone || (has_other_invite && !has_own_subscription) {
+            if !has_own_subscription && (is_gone || has_other_invite) {
                 self.parts.addresses.drop_addresses(space, &nodes)?;
             } else {
                 kept.push(space);

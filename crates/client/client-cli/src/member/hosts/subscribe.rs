@@ -184,8 +184,8 @@ pub(super) async fn leave(client: Client, args: &LeaveArgs, out: Output<'_>) -> 
             for space in left.remaining_spaces {
                 writeln!(
                     out,
-                    "{} still syncs there, under its own subscription or that of another member. To end that too, \
-                     repeat this command.",
+                    "{} still syncs there, under its own subscription or that of another member. To stop syncing it there, \
+                     repeat this command. A space's own monthly payment continues until its payer cancels it at the host.",
                     space_name(&client, space)
                 )?;
             }

@@ -165,6 +165,21 @@ async fn a_subscriber_stays_a_guest_until_the_space_moves() {
 
 #[tokio::test]
 #[ignore = "needs the holdfast binary"]
+async fn leaving_a_dead_host_names_a_space_that_has_its_own_subscription() {
+    let mut group = Group::new().await;
+    run_ok(&group.alice, &["host", "keep-space", &group.urls[0]]).await;
+    group.hosts[0].take().unwrap().kill();
+    let output = group.move_alice(&["--force"]).await;
+    assert!(
+        output.contains("still syncs there") && output.contains("own monthly payment continues"),
+        "{output}"
+    );
+    run_ok(&group.alice, &["host", "leave", &group.urls[0], "--force"]).await;
+    run_ok(&group.alice, &["sync"]).await;
+}
+
+#[tokio::test]
+#[ignore = "needs the holdfast binary"]
 async fn a_space_without_access_is_reported_and_fails_nothing_else() {
     let group = Group::new().await;
     // Bob gets the record, but can never download its file.
