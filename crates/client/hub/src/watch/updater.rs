@@ -37,6 +37,8 @@ pub(super) struct Downloader {
     missing: Vec<BlobId>,
     /// Whether contents have arrived since the last checkout.
     has_new_contents: bool,
+    /// The bytes that have arrived since `missing` was last empty.
+    done_bytes: u64,
     backoff: Backoff,
     paused: Option<PausedDownload>,
 }
@@ -52,6 +54,7 @@ impl Downloader {
         Downloader {
             missing: Vec::new(),
             has_new_contents: false,
+            done_bytes: 0,
             backoff: Backoff::new(Duration::from_millis(50), Duration::from_secs(5)),
             paused: None,
         }
@@ -87,6 +90,9 @@ impl Downloader {
             repository.store.head().clone()
         };
         let missing = missing_contents(repository, &version)?;
+        if self.missing.is_empty() {
+            self.done_bytes = 0;
+        }
         let old: HashSet<_> = replace(&mut self.missing, missing).into_iter().collect();
         if !self.missing.iter().all(|blob| old.contains(blob)) {
             self.restart();
@@ -126,23 +132,26 @@ impl Downloader {
         let step = recording_at.map_or(step, |time| step.min(time - now));
         let timeout = repository.client.timeout();
         let Repository { store, replica, .. } = repository;
-        let mut progress = None;
-        let report = |done, total| progress = Some((done, total));
-        let running = download.run(store, connection, replica, timeout, report);
+        let before = store.missing_blobs(replica, self.missing.clone())?;
+        let running = download.run(store, connection, replica, timeout, |_, _| {});
         if let Ok(result) = tokio::time::timeout(step, running).await {
             result?;
         } else {
-            if let Some((done, total)) = progress {
-                reporter.downloading(done, total);
-            }
             self.paused = Some(PausedDownload {
                 download,
                 since: Instant::now(),
             });
         }
-        let before = self.missing.len();
-        self.missing = store.missing_ids(replica, self.missing.drain(..))?;
-        self.has_new_contents |= self.missing.len() < before;
+        let after = store.missing_blobs(replica, self.missing.clone())?;
+        self.has_new_contents |= after.len() < self.missing.len();
+        self.missing = after.iter().map(|blob| blob.id).collect();
+        // The progress is that of the contents, because a new content restarts the download.
+        let [bytes_before, bytes_left]: [u64; 2] =
+            [before, after].map(|blobs| blobs.iter().map(|blob| blob.missing_bytes).sum());
+        self.done_bytes += bytes_before.saturating_sub(bytes_left);
+        if self.is_running() {
+            reporter.downloading(self.done_bytes, self.done_bytes + bytes_left);
+        }
         Ok(true)
     }
 }

@@ -242,11 +242,13 @@ async fn a_large_download_delays_neither_saves_nor_small_files_under_watch() {
 
     bob.write("note", "saved");
     watcher.wait_for("recorded");
-    alice.write("photo", noise("photo", 50_000));
     eventually!({
         alice.sync();
         alice.read("note").is_some()
     });
+    // This file has several chunks, so its download takes more than one request.
+    alice.write("photo", noise("photo", 400_000));
+    alice.sync();
     eventually!(bob.root.join("photo").exists());
     assert!(!bob.root.join("film").exists());
 

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::ops::Range;
 
-use minca_record::files::{ChunkList, FileId, FileRef, chunk_count};
+use minca_record::files::{CHUNK_SIZE, ChunkList, FileId, FileRef, chunk_count};
 use minca_sync::files::{FetchProgress, FileFetch};
 use minca_sync::message::{
     FileBytes, FileDone, MAX_CHUNKS_PER_REPLY, MAX_FILE_BYTES, Part, PartSelection, RequestId,
@@ -19,6 +19,9 @@ use crate::sync::event::{Event, TransferError};
 /// Maximum concurrent `want-file` requests per peer.
 const MAX_IN_FLIGHT: usize = 4;
 
+/// The smallest [`Window`], in chunks. With one chunk, the link would be idle between requests.
+const MIN_WINDOW: usize = 2;
+
 /// The delay before parts are requested again from a host that is limiting its rate.
 const SLOWED_RETRY_MS: u64 = 5_000;
 
@@ -31,6 +34,36 @@ pub(in crate::sync) struct Downloads {
     last_progress_at: u64,
     bytes_since_progress: usize,
     has_received_chunk: bool,
+    window: Window,
+}
+
+/// Limits what one download has requested to what has arrived in the last second or two. Every other message from
+/// the peer waits behind those chunks, which on a slow link would otherwise take a long time.
+#[derive(Debug, Default)]
+struct Window {
+    bytes_in_this_tick: usize,
+    bytes_in_last_tick: usize,
+}
+
+impl Window {
+    fn tick(&mut self) {
+        self.bytes_in_last_tick = std::mem::take(&mut self.bytes_in_this_tick);
+    }
+
+    /// Returns the number of concurrent requests for one file.
+    fn requests(&self) -> usize {
+        self.chunks().min(MAX_IN_FLIGHT)
+    }
+
+    fn chunks_per_request(&self) -> u32 {
+        let chunks = self.chunks() / self.requests();
+        chunks.min(MAX_CHUNKS_PER_REPLY as usize) as u32
+    }
+
+    fn chunks(&self) -> usize {
+        let bytes = self.bytes_in_this_tick + self.bytes_in_last_tick;
+        (bytes / CHUNK_SIZE as usize).max(MIN_WINDOW)
+    }
 }
 
 /// The download of one file.
@@ -119,6 +152,7 @@ impl Downloads {
         let Some((download, request)) = self.find_request(message.id, &file) else {
             return;
         };
+        self.window.bytes_in_this_tick += length;
         let download = &mut self.active[download];
         let result = match download.in_flight[request].receive(message, download.list.as_ref()) {
             FetchProgress::Dropped => return,
@@ -165,6 +199,7 @@ impl Downloads {
 
     /// Repeats the requests that are due, and fails all downloads if the peer has stalled.
     pub(in crate::sync) fn expire(&mut self, cx: &mut Context) {
+        self.window.tick();
         let due = self
             .active
             .iter_mut()
@@ -206,8 +241,12 @@ impl Downloads {
         let mut finished = Vec::new();
         for download in &mut self.active {
             let file = download.reference.id;
-            while free_slots > 0 && download.retry_at.is_none() {
-                let parts = match download.next_request(cx.files) {
+            while free_slots > 0
+                && download.retry_at.is_none()
+                && download.in_flight.len() < self.window.requests()
+            {
+                let parts = match download.next_request(self.window.chunks_per_request(), cx.files)
+                {
                     Ok(Some(parts)) => parts,
                     Ok(None) => break,
                     Err(error) => {
@@ -271,8 +310,12 @@ fn report(file: FileId, result: Result<(), TransferError>, cx: &mut Context) {
 }
 
 impl Download {
-    /// Returns the next request, sized to fit in one reply, if one can be sent now.
-    fn next_request(&mut self, files: &mut dyn FileStore) -> io::Result<Option<PartSelection>> {
+    /// Returns the next request, for at most `max_chunks` chunks, if one can be sent now.
+    fn next_request(
+        &mut self,
+        max_chunks: u32,
+        files: &mut dyn FileStore,
+    ) -> io::Result<Option<PartSelection>> {
         if self.list.is_none() && chunk_count(self.reference.size) != Some(1) {
             return Ok(self.in_flight.is_empty().then_some(PartSelection::List));
         }
@@ -282,7 +325,7 @@ impl Download {
                 continue;
             }
             let mut last = first;
-            while last - first + 1 < MAX_CHUNKS_PER_REPLY
+            while last - first + 1 < max_chunks
                 && self.chunks.remove(&(last + 1))
                 && !files.has_chunk(&file, last + 1)?
             {

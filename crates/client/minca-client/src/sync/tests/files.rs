@@ -172,16 +172,32 @@ fn requested_parts(payloads: &VecDeque<Vec<u8>>) -> Vec<PartSelection> {
 }
 
 #[test]
+fn a_download_requests_only_as_much_as_has_recently_arrived() {
+    let (mut pair, mut link, reference) = pair_with_raw_file(&content(64 * CHUNK_SIZE as usize));
+    start_fetch(&mut pair, &mut link, reference);
+    // Answers all requests, and returns the sizes of the next ones.
+    let round_trip = |pair: &mut [Replica; 2], link: &mut TestLink| {
+        while link.deliver(pair, 0) {}
+        while link.deliver(pair, 1) {}
+        let requests = requested_parts(&link.inbox[0]);
+        let sizes = requests.iter().map(|parts| parts.parts().count());
+        sizes.collect::<Vec<_>>()
+    };
+    for second in 0..3 {
+        assert_eq!(round_trip(&mut pair, &mut link), [1, 1]);
+        tick(&mut pair, &mut link, 2 * second + 1);
+        tick(&mut pair, &mut link, 2 * second + 2);
+    }
+    assert!((0..8).any(|_| round_trip(&mut pair, &mut link) == [4, 4, 4, 4]));
+}
+
+#[test]
 fn chunks_left_out_of_a_reply_are_requested_again() {
-    let bytes = content(20 * CHUNK_SIZE as usize);
+    let bytes = content(24 * CHUNK_SIZE as usize);
     let (mut pair, mut link, reference) = pair_with_raw_file(&bytes);
     start_fetch(&mut pair, &mut link, reference);
     link.deliver(&mut pair, 0);
     while link.deliver(&mut pair, 1) {}
-    assert_eq!(
-        requested_parts(&link.inbox[0]),
-        [0..=3, 4..=7, 8..=11, 12..=15].map(PartSelection::Chunks)
-    );
     // The peer sends one chunk per reply.
     while let Some(payload) = link.inbox[0].front_mut() {
         let Message::WantFile(want) = parse(payload) else {
