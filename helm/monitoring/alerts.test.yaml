@@ -1078,6 +1078,22 @@ tests:
           - {labels: '{alertname="HoldfastWalletScanBehind", severity="warning", job="holdfast"}', value: 1}
       - {expr: *firing, eval_time: 37m, exp_samples: []}
 
+  - name: a read of the chain fails once, and later for a long time
+    interval: 1m
+    input_series:
+      - *up
+      - *role
+      - *shards
+      - {series: 'minca_host_wallet_scan_fault{job="holdfast", instance="a", cause="node_error"}', values: 1 0x50}
+      - {series: 'minca_host_wallet_scan_fault{job="holdfast", instance="a", cause="rate_limit"}', values: 0x9 1x20 0x20}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 24m, exp_samples: []}
+      - expr: *firing
+        eval_time: 25m
+        exp_samples:
+          - {labels: '{alertname="HoldfastWalletScanFault", severity="warning", job="holdfast", cause="rate_limit"}', value: 1}
+      - {expr: *firing, eval_time: 37m, exp_samples: []}
+
   - name: the leader cannot keep up
     interval: 1m
     input_series:

@@ -680,6 +680,17 @@ groups:
           description: "{{ $labels.job }} has not read the last {{ $value | humanizeDuration }} of the chain."
           runbook_url: docs/operations/runbooks.md#holdfastwalletscanbehind
 
+      - alert: HoldfastWalletScanFault
+        expr: |
+          max by (job, cause) (max_over_time(minca_host_wallet_scan_fault{job=~"holdfast.*"}[5m])) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: The host cannot read the chain
+          description: "{{ $labels.job }} may miss wallet payments. The cause is {{ $labels.cause }}."
+          runbook_url: docs/operations/runbooks.md#holdfastwalletscanfault
+
       # This alert and the next detect a backlog. HoldfastJobFailing detects individual failures.
       - alert: HoldfastLedgerBackupBehind
         expr: |

@@ -38,6 +38,8 @@ async fn payments_count_once_across_an_outage_of_the_node_a_rollback_and_a_resto
         report.contains("fail  wallet") && !report.contains(API_KEY),
         "{report}"
     );
+    let fault = r#"minca_host_wallet_scan_fault{cause="node_error"} 1"#;
+    eventually!(kit.metrics().await.contains(fault));
     back_up(&kit).await;
 
     let temporary = tempfile::tempdir().unwrap();
@@ -73,6 +75,11 @@ async fn payments_count_once_across_an_outage_of_the_node_a_rollback_and_a_resto
         .as_str()
         .unwrap()
         .to_owned();
+    let error = Operator::new(&kit)
+        .run(&["search", &hash])
+        .await
+        .unwrap_err();
+    assert!(error.to_string().contains("admin transfers"), "{error}");
     let transfer = format!("{CHAIN_ID}:{hash}:0");
     Operator::new(&kit)
         .run(&["assign-transfer", &transfer, &subscription])

@@ -73,7 +73,7 @@ pub use subscription_views::{
 };
 pub use subscriptions::{PaidUntilRequest, QuotaRequest};
 pub use suspensions::{SuspendedKind, SuspendedView, TakedownRequest};
-pub use transfers::{AssignRequest, RescanRequest, TransferView};
+pub use transfers::{AssignRequest, LikelyPayer, RescanRequest, TransferView};
 
 /// The maximum number of entries in a response.
 const PAGE_SIZE: usize = 500;

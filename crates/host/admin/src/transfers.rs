@@ -9,15 +9,17 @@ use control_plane::web::FormatNumber;
 use minca_hosting::subscription::SubscriptionId;
 use minca_hosting::wallet::TransferId;
 use serde::{Deserialize, Serialize};
-use store::{StoreError, WalletCategory, WalletKey, WalletRecord};
+use store::{WalletCategory, WalletKey, WalletRecord};
 use utoipa::{IntoParams, ToSchema};
 
 use super::audit_writer::AuditEvent;
 use super::error::AdminError;
 use super::{Admin, PAGE_SIZE};
 
-/// New payments wait for a rescan, and a rescan cannot be cancelled, so its length has a limit.
+/// The host keeps an invoice for 31 days, so it could not match an older transfer.
 const MAX_RESCAN_DAYS: u64 = 30;
+
+const MAX_LIKELY_PAYERS: usize = 5;
 
 /// USDC that has arrived at the host's receiving address.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -32,8 +34,20 @@ pub struct TransferView {
     pub state: String,
     /// The subscription of an assigned or credited transfer.
     pub subscription: Option<String>,
-    /// For a late transfer: the subscription whose expired invoice has exactly this amount.
-    pub expired_invoice_of: Option<String>,
+    /// For an unmatched or dismissed transfer: up to five earlier invoices with a close amount, the likeliest first.
+    #[serde(default)]
+    pub likely_payers: Vec<LikelyPayer>,
+}
+
+/// An invoice that a transfer may have been meant to pay.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct LikelyPayer {
+    /// The subscription that the invoice is for.
+    pub subscription: String,
+    /// The invoice's amount, in millionths of a dollar.
+    pub amount: i64,
+    /// When the invoice was opened, in seconds since 1970.
+    pub at: u64,
 }
 
 /// The subscription that gets a transfer.
@@ -120,7 +134,7 @@ pub(super) async fn dismiss_transfer(
     admin.transfer(id).await.map(Json)
 }
 
-/// Makes the leader read the last days of the chain again. No transfer counts twice.
+/// Makes the leader read the last days of the chain again, in place of any unfinished rescan. No transfer counts twice.
 #[utoipa::path(
     post,
     path = "/admin/transfers/rescan",
@@ -143,8 +157,8 @@ pub(super) async fn rescan(
     }
     let since = (admin.clock)().saturating_sub(request.days * units::DAY);
     let event = AuditEvent::new("rescan").detail(request.days.counted("day"));
-    let rewind = async move { Ok(ScanProgress::new(&service).rewind(receiver, since).await?) };
-    admin.audited(event, rewind).await?;
+    let rescan = async move { Ok(ScanProgress::new(&service).rescan(receiver, since).await?) };
+    admin.audited(event, rescan).await?;
     Ok(Json(request))
 }
 
@@ -195,8 +209,9 @@ impl Admin {
         text: &str,
     ) -> Result<SubscriptionId, AdminError> {
         let id = self.resolve(text).await?;
-        let is_known =
-            [&transfer.subscription, &transfer.expired_invoice_of].contains(&&Some(id.to_string()));
+        let payers = transfer.likely_payers.iter();
+        let mut known = (payers.map(|payer| &payer.subscription)).chain(&transfer.subscription);
+        let is_known = known.any(|known| *known == id.to_string());
         if !is_known && self.store.subscription_revision(&id).await?.is_none() {
             return Err(AdminError::not_found(
                 "subscription not found: check its id, or ask the user to start a payment in the app, \
@@ -219,23 +234,22 @@ impl Admin {
             .content
             .as_transfer()
             .ok_or(WalletError::UnknownTransfer)?;
-        let mut invoice = None;
+        let mut invoices = Vec::new();
         if state.payee().is_none() {
-            let key = WalletKey::Invoice(transfer.receiver, transfer.amount);
-            invoice = match self.store.wallet_record(&key.id()).await {
-                Err(StoreError::Corrupt(_)) => None,
-                found => found?.and_then(|found| found.content.as_invoice()),
-            };
+            invoices = (self.store.close_invoices(&transfer, MAX_LIKELY_PAYERS)).await?;
         }
-        // A stranger may have obtained a later invoice after seeing the transfer.
-        let expired = invoice.filter(|invoice| invoice.created_at <= transfer.block_time);
+        let likely_payers = invoices.iter().map(|invoice| LikelyPayer {
+            subscription: invoice.subscription.to_string(),
+            amount: invoice.amount,
+            at: invoice.created_at,
+        });
         Ok(TransferView {
             id: transfer.id().to_string(),
             at: transfer.block_time,
             amount: transfer.amount.micros(),
             state: record.content.category().name().to_owned(),
             subscription: state.payee().map(|payee| payee.subscription.to_string()),
-            expired_invoice_of: expired.map(|invoice| invoice.payee.subscription.to_string()),
+            likely_payers: likely_payers.collect(),
         })
     }
 }

@@ -4,6 +4,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 use std::{fmt, io};
 
+use backon::{ExponentialBuilder, Retryable};
 use minca_hosting::billing::Money;
 use minca_hosting::wallet::{Address, Hash, Receiver, TokenTransfer};
 use minca_record::hex;
@@ -13,6 +14,28 @@ use serde::{Deserialize, Deserializer};
 use serde_json::{Value, json};
 
 const TIMEOUT: Duration = Duration::from_secs(15);
+
+/// The waits before a request is repeated at a node that limits its rate. They end before `doctor` gives up.
+const RATE_LIMIT_BACKOFF: ExponentialBuilder = ExponentialBuilder::new()
+    .with_min_delay(Duration::from_millis(200))
+    .with_max_delay(Duration::from_secs(2))
+    .with_total_delay(Some(Duration::from_secs(12)))
+    .without_max_times()
+    .with_jitter();
+
+/// Some providers report a rate limit in a JSON-RPC error with one of these texts, and not with HTTP 429.
+const RATE_LIMIT_TEXTS: [&str; 4] = [
+    "rate limit",
+    "rate exceeded",
+    "too many requests",
+    "per second",
+];
+
+/// The host ignores a smaller transfer. It can pay no invoice, and is worth less than its record costs.
+const MIN_AMOUNT: Money = Money::from_cents(1);
+
+/// A transfer of less than this is *small*.
+pub(crate) const SMALL_AMOUNT: Money = Money::from_cents(100);
 
 /// The limit on the size of a response. The logs of a full block fit.
 const MAX_RESPONSE_BYTES: usize = 32 << 20;
@@ -79,6 +102,11 @@ pub enum ChainError {
     /// The node is unreachable or overloaded, or denies access.
     #[error("the node at `wallet.rpc-url` is unavailable: {0}")]
     Unavailable(String),
+    /// The node kept refusing a request because of its rate limit.
+    #[error(
+        "the node at `wallet.rpc-url` keeps limiting the rate of requests ({0}): use a larger plan or another node"
+    )]
+    RateLimited(String),
     /// The node did not complete this method. A request for fewer blocks may succeed.
     #[error("the node at `wallet.rpc-url` failed to answer {0}: {1}")]
     Failed(&'static str, String),
@@ -164,8 +192,13 @@ impl Chain {
     /// # Errors
     /// The node failed, or reports no such block.
     pub async fn safe_block(&self) -> Result<Block, ChainError> {
-        self.call("eth_getBlockByNumber", json!(["safe", false]))
-            .await
+        const REQUEST: &str = "eth_getBlockByNumber for the block tag `safe`";
+        let block = self.call("eth_getBlockByNumber", json!(["safe", false]));
+        block.await.map_err(|error| match error {
+            ChainError::Failed(_, cause) => ChainError::Failed(REQUEST, cause),
+            ChainError::Invalid(_) => ChainError::Invalid(REQUEST),
+            other => other,
+        })
     }
 
     pub(crate) async fn block(&self, number: u64) -> Result<Block, ChainError> {
@@ -179,34 +212,50 @@ impl Chain {
         Ok(block)
     }
 
-    /// Returns the last block up to `head` that is older than `time`, or else the chain's first block.
+    /// Returns `None` if the node twice fails to return a block below its safe block, which it may have discarded.
+    pub(crate) async fn retained_block(&self, number: u64) -> Result<Option<Block>, ChainError> {
+        for _ in 0..2 {
+            match self.block(number).await {
+                Err(ChainError::Failed(..) | ChainError::Invalid(_)) => {}
+                block => return block.map(Some),
+            }
+        }
+        Ok(None)
+    }
+
+    /// Returns the last block up to `head` that is older than `time`, or else the chain's first block, with `true`. If
+    /// the node has discarded that block, returns the oldest block that the node has, with `false`.
     pub(crate) async fn last_block_before(
         &self,
         time: u64,
         head: Block,
-    ) -> Result<Block, ChainError> {
-        // Search backwards in growing steps first, because a node may have discarded its oldest blocks.
-        let mut older = head;
+    ) -> Result<(Block, bool), ChainError> {
+        if head.timestamp < time {
+            return Ok((head, true));
+        }
+        // The search goes backwards in growing steps first, because a node may have discarded its oldest blocks.
         let mut newer = head;
+        let mut older: Option<(u64, Option<Block>)> = None;
         let mut step = 1_u64;
-        while older.timestamp >= time && older.number > 0 {
-            newer = older;
-            older = self.block(older.number.saturating_sub(step)).await?;
+        loop {
+            let number = match older {
+                None if newer.number == 0 => return Ok((newer, true)),
+                None => newer.number.saturating_sub(step),
+                Some((number, block)) if number + 1 == newer.number => {
+                    return Ok((block.unwrap_or(newer), block.is_some()));
+                }
+                Some((number, _)) => number.midpoint(newer.number),
+            };
+            match self.retained_block(number).await? {
+                Some(block) if block.timestamp >= time => newer = block,
+                block => older = Some((number, block)),
+            }
             step = step.saturating_mul(2);
         }
-        while newer.number - older.number > 1 {
-            let middle = self.block(older.number.midpoint(newer.number)).await?;
-            if middle.timestamp < time {
-                older = middle;
-            } else {
-                newer = middle;
-            }
-        }
-        Ok(older)
     }
 
-    /// Returns the transfers in `blocks` that brought money to `receiver`. Empty transfers and the
-    /// receiver's transfers to itself bring none.
+    /// Returns the transfers in `blocks` that brought at least a cent to `receiver` from another address. Only the first
+    /// `max_small` of those under a dollar are among them.
     ///
     /// # Errors
     /// The node failed, or returned a log that was not asked for or is not on its chain.
@@ -214,6 +263,7 @@ impl Chain {
         &self,
         receiver: Receiver,
         blocks: RangeInclusive<u64>,
+        max_small: usize,
     ) -> Result<Vec<TokenTransfer>, ChainError> {
         let method = "eth_getLogs";
         let own_topic = receiver.address.to_topic();
@@ -226,6 +276,7 @@ impl Chain {
         let logs: Vec<Log> = self.call(method, json!([filter])).await?;
         let mut transfers = Vec::new();
         let mut previous: Option<Block> = None;
+        let mut small = 0;
         for log in logs {
             let [event, from, to] = log.topics;
             let is_requested = log.address == receiver.token
@@ -236,8 +287,14 @@ impl Chain {
                 return Err(ChainError::Invalid(method));
             }
             let amount = Money::from_micros(saturating_integer(&log.data.0));
-            if log.removed || from == own_topic || amount == Money::ZERO {
+            if log.removed || from == own_topic || amount < MIN_AMOUNT {
                 continue;
+            }
+            if amount < SMALL_AMOUNT {
+                small += 1;
+                if small > max_small {
+                    continue;
+                }
             }
             let block = match previous {
                 Some(block) if block.number == log.block_number => block,
@@ -283,6 +340,15 @@ impl Chain {
         method: &'static str,
         params: Value,
     ) -> Result<T, ChainError> {
+        let request = json!({ "jsonrpc": "2.0", "id": 1, "method": method, "params": params });
+        let send = || self.send(method, &request);
+        let is_limited = |error: &ChainError| matches!(error, ChainError::RateLimited(_));
+        let result = send.retry(RATE_LIMIT_BACKOFF).when(is_limited).await?;
+        T::deserialize(result).map_err(|_| ChainError::Invalid(method))
+    }
+
+    /// Sends `request` once, and returns its `result`.
+    async fn send(&self, method: &'static str, request: &Value) -> Result<Value, ChainError> {
         let transport_error = |error: reqwest::Error| {
             let is_timeout = error.is_timeout();
             let cause = outbound::describe(&error.without_url());
@@ -292,15 +358,17 @@ impl Chain {
                 ChainError::Unavailable(cause)
             }
         };
-        let request = json!({ "jsonrpc": "2.0", "id": 1, "method": method, "params": params });
-        let sent = self.client.post(self.url.clone()).json(&request).send();
+        let sent = self.client.post(self.url.clone()).json(request).send();
         let mut response = sent.await.map_err(transport_error)?;
         let status = response.status();
-        if matches!(
-            status,
-            StatusCode::UNAUTHORIZED | StatusCode::TOO_MANY_REQUESTS
-        ) {
-            return Err(ChainError::Unavailable(format!("HTTP {status}")));
+        match status {
+            StatusCode::UNAUTHORIZED => {
+                return Err(ChainError::Unavailable(format!("HTTP {status}")));
+            }
+            StatusCode::TOO_MANY_REQUESTS => {
+                return Err(ChainError::RateLimited(format!("HTTP {status}")));
+            }
+            _ => {}
         }
         let body = outbound::read_body(&mut response, MAX_RESPONSE_BYTES).await;
         let Some(body) = body.map_err(transport_error)? else {
@@ -309,15 +377,22 @@ impl Chain {
                 "the response is too large".to_owned(),
             ));
         };
-        let answer: Value = serde_json::from_slice(&body).unwrap_or_default();
+        let mut answer: Value = serde_json::from_slice(&body).unwrap_or_default();
         if !answer["error"].is_null() {
             let message = self.redact(answer["error"].to_string());
+            let lowercase = message.to_lowercase();
+            if RATE_LIMIT_TEXTS.iter().any(|text| lowercase.contains(text)) {
+                return Err(ChainError::RateLimited(message));
+            }
             return Err(ChainError::Failed(method, message));
         }
         if !status.is_success() {
             return Err(ChainError::Failed(method, format!("HTTP {status}")));
         }
-        T::deserialize(&answer["result"]).map_err(|_| ChainError::Invalid(method))
+        Ok(answer
+            .get_mut("result")
+            .map(Value::take)
+            .unwrap_or_default())
     }
 }
 

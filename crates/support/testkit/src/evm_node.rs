@@ -4,6 +4,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
 
 use axum::extract::State;
 use axum::http::StatusCode;
@@ -34,6 +35,17 @@ pub enum NodeFault {
     Unavailable,
     /// Refuses to return the logs of more than this many blocks.
     MaxBlocks(u64),
+    /// Refuses to return more than this many logs.
+    MaxLogs(usize),
+    /// Answers HTTP 429 after this many requests, until a tenth of a second has passed.
+    RateLimit(u32),
+    /// Has discarded the logs of the earlier blocks, and their headers unless it `keeps_headers`.
+    History {
+        first_block: u64,
+        keeps_headers: bool,
+    },
+    /// Knows no block with the tag `safe`.
+    NoSafeBlock,
     /// Reports no logs.
     NoLogs,
     /// Returns the logs of all contracts.
@@ -45,6 +57,8 @@ struct Proxy {
     client: reqwest::Client,
     node_url: String,
     fault: Arc<Mutex<Option<NodeFault>>>,
+    /// When the present period of the rate limit began, and the requests since then.
+    requests: Arc<Mutex<(Instant, u32)>>,
 }
 
 /// A chain that mines one block per transaction. Dropping it stops the node.
@@ -75,6 +89,7 @@ impl EvmNode {
             client: reqwest::Client::builder().no_proxy().build().unwrap(),
             node_url: format!("http://{address}"),
             fault: Arc::default(),
+            requests: Arc::new(Mutex::new((Instant::now(), 0))),
         };
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}/{API_KEY}", listener.local_addr().unwrap());
@@ -172,6 +187,11 @@ impl EvmNode {
         self.call("anvil_mine", json!([blocks])).await;
     }
 
+    /// The number of the latest block.
+    pub async fn height(&self) -> u64 {
+        quantity(&self.call("eth_blockNumber", json!([])).await).unwrap()
+    }
+
     /// Returns a point at which the chain can later fork.
     pub async fn mark(&self) -> Value {
         self.call("evm_snapshot", json!([])).await
@@ -237,6 +257,16 @@ impl EvmNode {
 }
 
 impl Proxy {
+    /// Counts a request, and returns the number in the present period of the rate limit.
+    fn count_request(&self) -> u32 {
+        let mut requests = self.requests.lock().unwrap();
+        if requests.0.elapsed() > Duration::from_millis(100) {
+            *requests = (Instant::now(), 0);
+        }
+        requests.1 += 1;
+        requests.1
+    }
+
     async fn ask_node(&self, request: &Value) -> reqwest::Result<Value> {
         self.client
             .post(&self.node_url)
@@ -253,29 +283,56 @@ async fn forward(
     Json(mut request): Json<Value>,
 ) -> Result<Json<Value>, StatusCode> {
     let fault = *proxy.fault.lock().unwrap();
-    if fault == Some(NodeFault::Unavailable) {
-        return Err(StatusCode::SERVICE_UNAVAILABLE);
-    }
-    if request["method"] == "eth_getLogs" {
-        let filter = &mut request["params"][0];
-        let block =
-            |name: &str| u64::from_str_radix(&filter[name].as_str().unwrap()[2..], 16).unwrap();
-        match fault {
-            Some(NodeFault::MaxBlocks(limit)) if block("toBlock") - block("fromBlock") >= limit => {
-                return Ok(Json(
-                    json!({ "error": { "code": -32005, "message": format!("too many blocks for {API_KEY}") } }),
-                ));
-            }
-            Some(NodeFault::NoLogs) => return Ok(Json(json!({ "result": [] }))),
-            Some(NodeFault::IgnoresToken) => filter["address"] = Value::Null,
-            _ => {}
+    let refusal = |message: &str| {
+        Ok(Json(
+            json!({ "error": { "code": -32005, "message": message } }),
+        ))
+    };
+    let is_for_logs = request["method"] == "eth_getLogs";
+    let parameter = &request["params"][0];
+    let header = quantity(parameter);
+    let from = quantity(&parameter["fromBlock"]);
+    let distance = (quantity(&parameter["toBlock"]).zip(from)).map(|(to, from)| to - from);
+    match fault {
+        Some(NodeFault::Unavailable) => return Err(StatusCode::SERVICE_UNAVAILABLE),
+        Some(NodeFault::RateLimit(limit)) if proxy.count_request() > limit => {
+            return Err(StatusCode::TOO_MANY_REQUESTS);
         }
+        Some(NodeFault::MaxBlocks(limit)) if distance >= Some(limit) => {
+            return refusal(&format!("too many blocks for {API_KEY}"));
+        }
+        Some(NodeFault::History {
+            first_block,
+            keeps_headers,
+        }) => {
+            if from.is_some_and(|from| from < first_block) {
+                return refusal("pruned history unavailable");
+            }
+            if !keeps_headers && header.is_some_and(|number| number < first_block) {
+                return Ok(Json(json!({ "result": null })));
+            }
+        }
+        Some(NodeFault::NoSafeBlock) if *parameter == "safe" => {
+            return Ok(Json(json!({ "result": null })));
+        }
+        Some(NodeFault::NoLogs) if is_for_logs => return Ok(Json(json!({ "result": [] }))),
+        Some(NodeFault::IgnoresToken) if is_for_logs => {
+            request["params"][0]["address"] = Value::Null
+        }
+        _ => {}
     }
-    proxy
-        .ask_node(&request)
-        .await
-        .map(Json)
-        .map_err(|_| StatusCode::BAD_GATEWAY)
+    let answer = proxy.ask_node(&request).await;
+    let answer = answer.map_err(|_| StatusCode::BAD_GATEWAY)?;
+    match (fault, answer["result"].as_array()) {
+        (Some(NodeFault::MaxLogs(limit)), Some(logs)) if logs.len() > limit => {
+            refusal(&format!("query returned more than {limit} results"))
+        }
+        _ => Ok(Json(answer)),
+    }
+}
+
+fn quantity(value: &Value) -> Option<u64> {
+    u64::from_str_radix(value.as_str()?.strip_prefix("0x")?, 16).ok()
 }
 
 fn folder() -> PathBuf {

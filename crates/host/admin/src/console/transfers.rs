@@ -7,7 +7,7 @@ use axum::extract::{Path, Query};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Redirect, Response};
 use axum::{Extension, Form, Json};
-use control_plane::hosting::ScanProgress;
+use control_plane::hosting::ScanStatus;
 use control_plane::web::{FormatMoney, FormatNumber, page};
 use minca_hosting::billing::Money;
 use serde::Deserialize;
@@ -53,19 +53,15 @@ pub(super) async fn show(
     Query(query): Query<TransferQuery>,
 ) -> Result<Response, AdminError> {
     let service = admin.service()?;
-    let read_until = match service.chain() {
-        Some(chain) => {
-            ScanProgress::new(service)
-                .read_until(chain.receiver())
-                .await?
-        }
+    let status = match service.chain() {
+        Some(chain) => ScanStatus::load(&admin.store, chain.receiver()).await?,
         None => None,
     };
     let mut rows = admin.transfers(&query, PAGE_ROWS + 1).await?;
     let shown = TransfersPage {
         layout,
         state: query.category()?.name(),
-        read_until,
+        read_until: status.and_then(|status| status.read_until),
         next: paginate(&mut rows).map(|last| last.id.clone()),
         rows,
     };

@@ -2,9 +2,10 @@
 
 use instrumentation::{Registry, gauge_value};
 use minca_hosting::billing::Entry;
-use prometheus::{IntCounterVec, IntGauge};
+use prometheus::{IntCounterVec, IntGauge, IntGaugeVec};
 
 use super::ReconcileReport;
+use super::wallet::FAULT_CAUSES;
 use crate::smtp::SmtpError;
 
 const MAIL_KINDS: &[&str] = &["confirmation", "balance", "notice", "limit"];
@@ -31,6 +32,7 @@ pub struct BillingMetrics {
     differences: IntCounterVec,
     unmatched_transfers: IntGauge,
     chain_lag: IntGauge,
+    scan_faults: IntGaugeVec,
 }
 
 impl BillingMetrics {
@@ -81,6 +83,11 @@ impl BillingMetrics {
                 "minca_host_wallet_lag_seconds",
                 "The age of the block up to which the host has read the chain. Only the leader reports it.",
             )?,
+            scan_faults: registry.gauges(
+                "minca_host_wallet_scan_fault",
+                "1 while a read of the chain fails for this cause, or has skipped blocks. Only the leader reports it.",
+                &[("cause", FAULT_CAUSES)],
+            )?,
         })
     }
 
@@ -99,10 +106,19 @@ impl BillingMetrics {
         }
     }
 
-    pub(super) fn set_wallet_state(&self, unmatched_transfers: u64, lag_seconds: u64) {
+    pub(super) fn set_wallet_state(
+        &self,
+        unmatched_transfers: u64,
+        lag_seconds: u64,
+        faults: &[&str],
+    ) {
         self.unmatched_transfers
             .set(gauge_value(unmatched_transfers));
         self.chain_lag.set(gauge_value(lag_seconds));
+        for cause in FAULT_CAUSES {
+            let gauge = self.scan_faults.with_label_values(&[cause]);
+            gauge.set(faults.contains(cause).into());
+        }
     }
 
     pub(super) fn record_mail(&self, kind: &str, result: &Result<(), SmtpError>) {

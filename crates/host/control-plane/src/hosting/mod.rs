@@ -35,7 +35,7 @@ pub use service::{
     BillingClock, Ledgers, Notices, Payments, Period, ReconcileReport, RecordBackups, Reviewer,
     SubscriptionService,
 };
-pub use wallet::{ALERT_AMOUNT, ChainScan, ScanProgress, Transfers, WalletError};
+pub use wallet::{ALERT_AMOUNT, ChainScan, ScanProgress, ScanStatus, Transfers, WalletError};
 
 /// The host's public description and rate limits.
 #[derive(Clone, Debug)]

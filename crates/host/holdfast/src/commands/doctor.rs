@@ -15,7 +15,7 @@ use super::local_host::LocalHost;
 use super::output::format_error;
 use super::storage_checks::check_sqlite_file;
 use control_plane::chain::Chain;
-use control_plane::hosting::ALERT_AMOUNT;
+use control_plane::hosting::{ALERT_AMOUNT, ScanStatus};
 use control_plane::payments::PaymentProvider;
 use server::certificate::CertificateSource;
 use server::config::{Config, Environment, LimitReport, LoadedConfig, Resources};
@@ -26,7 +26,7 @@ use server::storage::bucket::CommandBucket;
 use server::storage::database::Database;
 use server::storage::ownership::{self, OpenMode, Ownership};
 use server::storage::{StorageError, data_folder, host_key};
-use store::{BucketHealth, DatabaseSize, IntegrityCheck, Milestone};
+use store::{BucketHealth, ChainRead, DatabaseSize, IntegrityCheck, Milestone};
 
 /// Longest time that one check may take.
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -610,7 +610,9 @@ impl Storage {
         chain.check().await?;
         let receiver = chain.receiver();
         let safe = chain.safe_block().await?;
-        chain.transfers(receiver, safe.number..=safe.number).await?;
+        chain
+            .transfers(receiver, safe.number..=safe.number, 0)
+            .await?;
         let works = format!(
             "the node serves USDC on {}, for {}",
             chain.name(),
@@ -623,30 +625,46 @@ impl Storage {
                 "{works}, but its safe block is from {time}: check that the node is in sync"
             )));
         }
-        let mut cursor = None;
+        let mut status = None;
         let mut unmatched = 0;
         if let Some(database) = &self.database {
-            cursor = database.store().scan_cursor(&receiver).await?;
-            if cursor.is_some() {
-                unmatched = database
-                    .store()
-                    .count_unmatched_transfers(ALERT_AMOUNT)
-                    .await?;
-            }
+            let store = database.store();
+            status = ScanStatus::load(store, receiver).await?;
+            unmatched = store.count_unmatched_transfers(ALERT_AMOUNT).await?;
         }
-        Ok(if cursor.is_none_or(|cursor| is_old(cursor.read_until)) {
-            Finding::Warn(format!(
-                "{works}, but the host has not read the recent blocks: check that the workers run and \
+        if let Some((read, failure)) = status.as_ref().and_then(|status| status.failures.first()) {
+            let task = match read {
+                ChainRead::First => "the scan for new payments",
+                ChainRead::Second => "the second read of the chain",
+            };
+            let cause = &failure.message;
+            return Ok(Finding::Warn(format!(
+                "{works}, but {task} makes no progress: {cause}"
+            )));
+        }
+        let read_until = status.as_ref().and_then(|status| status.read_until);
+        Ok(
+            if let Some(skipped) = status.and_then(|status| status.skipped) {
+                Finding::Warn(format!(
+                    "{works}, but it refused the transfers of blocks from {} to {}, which are too old or too crowded for \
+                 it: set another node, and run `holdfast admin rescan`",
+                    units::format_time(skipped.since),
+                    units::format_time(skipped.until)
+                ))
+            } else if read_until.is_none_or(is_old) {
+                Finding::Warn(format!(
+                    "{works}, but the host has not read the recent blocks: check that the workers run and \
                  have the `wallet` settings, and look for the job `wallet_scan` in their logs"
-            ))
-        } else if unmatched > 0 {
-            let transfers = units::plural(unmatched, "transfer");
-            Finding::Warn(format!(
-                "{works}, but {transfers} matched no invoice: run `holdfast admin transfers`"
-            ))
-        } else {
-            Finding::Ok(format!("{works}, and the host reads the chain"))
-        })
+                ))
+            } else if unmatched > 0 {
+                let transfers = units::plural(unmatched, "transfer");
+                Finding::Warn(format!(
+                    "{works}, but {transfers} matched no invoice: run `holdfast admin transfers`"
+                ))
+            } else {
+                Finding::Ok(format!("{works}, and the host reads the chain"))
+            },
+        )
     }
 
     /// A front-end must reach every worker. Workers do not connect to each other.

@@ -70,7 +70,10 @@ pub use subscription::{AcceptedRequest, DueReview, Milestone, SubscriptionChange
 pub use support::{
     ErasurePlan, KeepReason, PlannedSpace, SpaceCondition, SpaceFacts, StalledSpace,
 };
-pub use wallet::{ScanCursor, WalletCategory, WalletContent, WalletKey, WalletRecord};
+pub use wallet::{
+    ChainRead, CloseInvoice, Rescan, ScanCursor, ScanFailure, SkippedBlocks, WalletCategory,
+    WalletContent, WalletKey, WalletRecord,
+};
 
 pub(crate) use decision::{ErasedRecipient, ErasedSpace, ErasedSubscription};
 pub(crate) use mailbox::MailUsage;

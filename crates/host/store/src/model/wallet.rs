@@ -1,6 +1,7 @@
 //! The host records of wallet payments, and the progress of the scan of a chain.
 
 use minca_hosting::billing::Money;
+use minca_hosting::subscription::SubscriptionId;
 use minca_hosting::wallet::{
     Hash, Invoice, Payee, Receiver, TokenTransfer, TransferId, TransferState,
 };
@@ -61,20 +62,96 @@ pub enum WalletCategory {
     Credited,
 }
 
-/// The last block whose transfers to one receiver are recorded and backed up. The cursor itself has no
-/// backup, because a scan can safely start again at the checkpoint.
+/// The host reads each block twice, with a cursor for each read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ChainRead {
+    /// Follows the safe block, and finds new payments.
+    First,
+    /// Follows some hours later, and finds what the node has omitted. A [`Rescan`] moves it back.
+    Second,
+}
+
+/// The last block that one read has passed for one receiver. The cursor has no backup, because a read can safely start
+/// again at the checkpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ScanCursor {
-    /// The cursor is valid only while the checkpoint has this revision.
+    /// The cursor is valid only while the checkpoint has this revision. For the second read, the revision is that of
+    /// the [`Rescan`], or 0 without one.
     pub checkpoint_revision: u64,
     /// The block's number.
     pub block: u64,
     /// The block's hash, by which a scan detects a reorganisation.
     pub hash: Hash,
-    /// The time of the safe block when a scan last reached it, in seconds since 1970. It does not
-    /// advance while a scan reads a backlog.
+    /// The block time at which the read last had no backlog, in seconds since 1970.
     pub read_until: u64,
+    /// Covers the blocks that the read has passed without their transfers.
+    #[serde(default)]
+    pub skipped: Option<SkippedBlocks>,
+}
+
+/// A period with blocks whose transfers the node has refused to return. Times are in seconds since 1970.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SkippedBlocks {
+    /// The time of the first such block.
+    pub since: u64,
+    /// The time of the last such block.
+    pub until: u64,
+}
+
+/// An operator's latest request to start the second read again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Rescan {
+    /// Counts the requests from 1.
+    pub revision: u64,
+    /// A block time, in seconds since 1970.
+    pub since: u64,
+}
+
+/// The error with which a read has ended, if it has made no progress since.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ScanFailure {
+    /// The value of a metric's label, such as `rate_limit`.
+    pub cause: String,
+    /// For the operator. It identifies no payer.
+    pub message: String,
+}
+
+/// An invoice that an unmatched transfer may have been meant to pay.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CloseInvoice {
+    /// The invoice's payee.
+    pub subscription: SubscriptionId,
+    /// In millionths of a dollar.
+    pub amount: i64,
+    /// In seconds since 1970.
+    pub created_at: u64,
+}
+
+impl ChainRead {
+    /// Both reads, in the order in which they reach a block.
+    pub const ALL: [ChainRead; 2] = [ChainRead::First, ChainRead::Second];
+}
+
+impl ScanCursor {
+    /// Notes that the read has skipped the blocks from the time `since` to `until`.
+    pub fn skip(&mut self, since: u64, until: u64) {
+        self.skipped = SkippedBlocks::union(self.skipped, Some(SkippedBlocks { since, until }));
+    }
+}
+
+impl SkippedBlocks {
+    /// Returns the shortest period that covers both.
+    pub fn union(
+        one: Option<SkippedBlocks>,
+        other: Option<SkippedBlocks>,
+    ) -> Option<SkippedBlocks> {
+        let periods = one.into_iter().chain(other);
+        periods.reduce(|one, other| SkippedBlocks {
+            since: one.since.min(other.since),
+            until: one.until.max(other.until),
+        })
+    }
 }
 
 impl WalletKey {

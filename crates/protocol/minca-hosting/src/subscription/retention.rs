@@ -25,7 +25,7 @@ const PAYMENT_WAIT_DAYS: u64 = 14;
 
 /// How long a deletion waits for pending payments in total. This is enough for the next monthly payment
 /// and a bank debit.
-const MAX_PAYMENT_WAIT_DAYS: u64 = 42;
+pub const MAX_PAYMENT_WAIT_DAYS: u64 = 42;
 
 /// Why a service ends. The first four causes concern all of a subscription's spaces.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

@@ -104,7 +104,8 @@ async fn pay_from_wallet(
     )?;
     writeln!(
         out,
-        "The payment counts once it is final, which takes some minutes."
+        "The payment counts once it is final, which can take 20 minutes. Wait for that, and do not pay again while the \
+         host still asks for a payment."
     )?;
     Ok(())
 }

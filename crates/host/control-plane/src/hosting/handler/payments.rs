@@ -6,7 +6,7 @@ use minca_hosting::billing::{Money, State};
 use minca_hosting::offline::Quote;
 use minca_hosting::payment::{PayError, PayRequest, PaymentMethod};
 use minca_hosting::subscription::{Subscription, SubscriptionId};
-use minca_hosting::wallet::{AmountPool, Payee, WalletRequest};
+use minca_hosting::wallet::{AmountPool, Invoice, Payee, WalletRequest};
 use serde_json::json;
 use store::{StoreError, SubscriptionChange, SuspensionTarget};
 
@@ -279,8 +279,15 @@ impl Handler {
             offer: payment.quote.offer.as_ref().map(|(amount, _)| *amount),
         };
         let invoices = Invoices::new(&self.service, chain.receiver());
+        let deletion_at = Box::pin(self.deletion_time(&payment)).await?;
+        let instructions = |invoice: Invoice| {
+            let mut request = invoice.to_request(chain.name());
+            // A later transfer is still credited, but an unpaid invoice postpones no deletion.
+            request.expires = request.expires.min(deletion_at.unwrap_or(u64::MAX));
+            request
+        };
         if let Some(invoice) = invoices.find(payee, amount).await? {
-            return Ok(invoice.to_request(chain.name()));
+            return Ok(instructions(invoice));
         }
         let pool = match payment.payer.referrer_id() {
             Some(_) => AmountPool::Subscribers,
@@ -291,7 +298,33 @@ impl Handler {
         let (opened, backed_up) =
             tokio::join!(invoices.open(payee, amount, pool), self.back_up(&id));
         backed_up?;
-        Ok(opened?.to_request(chain.name()))
+        Ok(instructions(opened?))
+    }
+
+    /// Returns the earliest time at which the host may delete data that `payment` would keep. That is the present time if a
+    /// deletion is overdue.
+    async fn deletion_time(&self, payment: &AcceptedPayment) -> Result<Option<u64>, StoreError> {
+        let AcceptedPayment { payer, now, .. } = payment;
+        let notices = payer.lifecycle.retention.notices();
+        let mut notices: Vec<_> = notices
+            .filter(|notice| notice.cause.is_undone_by_payment())
+            .collect();
+        // Another subscription may retain the payer's offline spaces.
+        for offline in self
+            .service
+            .offline()
+            .offline_spaces_of(Some(payer), *now)
+            .await?
+        {
+            let retained = self
+                .service
+                .notices()
+                .offline_notice(&offline.space)
+                .await?;
+            notices.extend(retained.map(|(_, notice)| notice));
+        }
+        let earliest = notices.iter().map(|notice| notice.due_at()).min();
+        Ok(earliest.map(|at| at.max(*now)))
     }
 
     /// Creates a checkout page at the payment provider, and returns its URL.

@@ -4,9 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jobs::{Error, Job, Runner};
+use store::ChainRead;
 
 use crate::hosting::service::SubscriptionService;
-use crate::hosting::wallet::{ALERT_AMOUNT, ChainScan, ScanProgress};
+use crate::hosting::wallet::{ALERT_AMOUNT, ChainScan, SKIPPED_BLOCKS, ScanStatus};
 
 const SCAN_INTERVAL: Duration = Duration::from_secs(10);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(60);
@@ -21,17 +22,23 @@ pub(super) fn spawn(runner: &Runner, service: &Arc<SubscriptionService>) {
     }
     let interval = SCAN_INTERVAL.min(service.review_interval);
     let job = |name| Job::new(name).backoff(interval, MAX_RETRY_DELAY);
-    runner.spawn_periodic(
-        job("wallet_scan"),
-        interval,
-        Arc::clone(service),
-        |service| async move {
-            if let Some(scan) = ChainScan::new(&service) {
-                scan.run().await?;
-            }
-            Ok(())
-        },
-    );
+    // Each read has its own job, so that new payments never wait for the second read.
+    for (name, read) in [
+        ("wallet_scan", ChainRead::First),
+        ("wallet_second_read", ChainRead::Second),
+    ] {
+        runner.spawn_periodic(
+            job(name),
+            interval,
+            Arc::clone(service),
+            move |service| async move {
+                if let Some(scan) = ChainScan::new(&service) {
+                    scan.run(read).await?;
+                }
+                Ok(())
+            },
+        );
+    }
     // This is a separate job, because a scan of a backlog can take long.
     let gauges = Arc::new(Gauges(Arc::clone(service)));
     runner.spawn_periodic(
@@ -50,11 +57,16 @@ impl Gauges {
                 .store
                 .count_unmatched_transfers(ALERT_AMOUNT)
                 .await?;
-            let read_until = ScanProgress::new(service)
-                .read_until(chain.receiver())
-                .await?;
-            let lag_seconds = read_until.map_or(0, |time| (service.clock)().saturating_sub(time));
-            metrics.set_wallet_state(unmatched, lag_seconds);
+            let mut lag_seconds = 0;
+            let mut causes = Vec::new();
+            let status = ScanStatus::load(&service.store, chain.receiver()).await?;
+            if let Some(status) = &status {
+                let read_until = status.read_until.unwrap_or(status.checkpoint_time);
+                lag_seconds = (service.clock)().saturating_sub(read_until);
+                causes.extend(status.failures.iter().map(|(_, failure)| &*failure.cause));
+                causes.extend(status.skipped.map(|_| SKIPPED_BLOCKS));
+            }
+            metrics.set_wallet_state(unmatched, lag_seconds, &causes);
         }
         Ok(())
     }
@@ -63,7 +75,7 @@ impl Gauges {
 impl Drop for Gauges {
     fn drop(&mut self) {
         if let Some(metrics) = &self.0.metrics {
-            metrics.set_wallet_state(0, 0);
+            metrics.set_wallet_state(0, 0, &[]);
         }
     }
 }

@@ -13,17 +13,28 @@ mod transfers;
 
 use minca_hosting::billing::Money;
 use minca_hosting::subscription::SubscriptionId;
-use store::StoreError;
+use store::{ScanFailure, StoreError};
 
 use crate::chain::ChainError;
 
 pub(super) use invoices::Invoices;
-pub use progress::ScanProgress;
+pub use progress::{ScanProgress, ScanStatus};
 pub use scan::ChainScan;
 pub use transfers::Transfers;
 
 /// The smallest unmatched transfer that raises an alert. Anyone can send less at almost no cost.
-pub const ALERT_AMOUNT: Money = Money::from_cents(100);
+pub const ALERT_AMOUNT: Money = crate::chain::SMALL_AMOUNT;
+
+/// The values of the label `cause`: those of [`WalletError::to_failure`], and one for skipped blocks.
+pub(super) const FAULT_CAUSES: &[&str] = &[
+    "rate_limit",
+    "node_unavailable",
+    "node_error",
+    "wrong_settings",
+    "storage",
+    SKIPPED_BLOCKS,
+];
+pub(super) const SKIPPED_BLOCKS: &str = "skipped_blocks";
 
 /// An operation on wallet payments failed. Repeating it is safe.
 #[derive(Debug, thiserror::Error)]
@@ -52,4 +63,23 @@ pub enum WalletError {
     /// The transfer already belongs to this subscription.
     #[error("the transfer is already assigned")]
     AlreadyAssigned(SubscriptionId),
+}
+
+impl WalletError {
+    /// Describes the error for `doctor` and the alerts, which run in other processes.
+    fn to_failure(&self) -> ScanFailure {
+        let cause = match self {
+            WalletError::Chain(ChainError::RateLimited(_)) => "rate_limit",
+            WalletError::Chain(ChainError::Unavailable(_)) => "node_unavailable",
+            WalletError::Chain(ChainError::WrongChain { .. } | ChainError::WrongToken(_)) => {
+                "wrong_settings"
+            }
+            WalletError::Chain(_) => "node_error",
+            _ => "storage",
+        };
+        ScanFailure {
+            cause: cause.to_owned(),
+            message: self.to_string(),
+        }
+    }
 }

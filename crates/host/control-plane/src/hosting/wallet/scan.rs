@@ -1,20 +1,33 @@
-//! Reads the chain up to its safe block, and records the transfers to the host.
+//! Reads the chain, and records the transfers to the host.
+//!
+//! The first read follows the safe block. The second read follows it at a distance of some hours, because a provider's
+//! server that lags behind its others reports no logs for the blocks that it lacks, and no error.
 
-use minca_hosting::wallet::{Invoice, Receiver};
-use store::{ScanCursor, Store};
+use minca_hosting::wallet::{Receiver, TokenTransfer};
+use store::{ChainRead, ScanCursor, SkippedBlocks, Store};
 
 use super::WalletError;
 use super::progress::{Position, ScanProgress};
 use super::transfers::Transfers;
 use crate::chain::{Block, Chain, ChainError};
-use crate::hosting::service::{PAGE_SIZE, SubscriptionService};
+use crate::hosting::service::SubscriptionService;
 
-/// The most blocks in one request for logs. A scan halves the number until its node accepts it.
+/// The most blocks in one request for logs. A read halves the number until its node accepts it.
 const MAX_BLOCKS_PER_REQUEST: u64 = 2_000;
 
-/// A scan reads each block a second time, this many blocks later. A provider's server that lags behind
-/// its others reports no logs for the blocks that it lacks, and no error.
-const SECOND_READ_DISTANCE: u64 = 300;
+/// The second read takes only the blocks that are at least this much older than the safe block.
+const SECOND_READ_DELAY_SECONDS: u64 = 3 * 60 * 60;
+
+/// The second read advances in steps of at least this length, which saves requests.
+const SECOND_READ_STEP_SECONDS: u64 = 15 * 60;
+
+/// The first read leaves further transfers under a dollar in one request's blocks to the second read. Anyone can
+/// send many of them, and each takes several requests to the bucket.
+const MAX_SMALL_TRANSFERS: usize = 20;
+
+/// A read that has skipped `n` consecutive blocks skips `n / SKIP_GROWTH` more at once. It thus passes days of history
+/// that the node has discarded, but skips no readable block after a few crowded ones.
+const SKIP_GROWTH: u64 = 8;
 
 /// Finds and credits wallet payments. Several scans may run at once, and a scan may stop at any point.
 pub struct ChainScan<'a> {
@@ -35,80 +48,166 @@ impl ChainScan<'_> {
         })
     }
 
-    /// Reads all safe blocks that are new, and credits the transfers that have a payee.
+    /// Reads all blocks that are due for `read`, and credits the transfers that have a payee. The first read does
+    /// not depend on the second, so the two can run concurrently.
     ///
     /// # Errors
-    /// The node, the database or the bucket failed. The next scan continues where this one stopped.
-    pub async fn run(&self) -> Result<(), WalletError> {
+    /// The node, the database or the bucket failed. The next call continues where this one stopped.
+    pub async fn run(&self, read: ChainRead) -> Result<(), WalletError> {
         // The database may be older than the bucket, and the host restarts once it can tell.
         if self.store.detector().is_unverified() {
             return Ok(());
         }
-        let read = Box::pin(self.read_all()).await;
+        let result = Box::pin(self.read_all(read)).await;
+        let failure = result.as_ref().err().map(WalletError::to_failure);
+        let reported = self.store.set_scan_failure(read, failure.as_ref()).await;
         let credited = Box::pin(self.transfers.credit_assigned()).await;
-        read.and(credited)
+        result.and(credited).and(Ok(reported?))
     }
 
-    async fn read_all(&self) -> Result<(), WalletError> {
+    async fn read_all(&self, read: ChainRead) -> Result<(), WalletError> {
         let current = self.chain.receiver();
         // This comes first, so that a node which is unreachable at the first start hides no transfer.
         self.progress.ensure_checkpoint(current).await?;
-        let safe = self.chain.safe_block().await?;
         let mut result = Ok(());
         for position in self.progress.positions().await? {
-            let receiver = position.receiver;
+            let receiver = position.receiver();
             // Payers may use a former address for as long as it has invoices.
             let is_in_use = receiver == current
                 || (receiver.has_same_token(&current)
                     && self.store.oldest_invoice_time(&receiver).await?.is_some());
-            let is_read = |cursor: ScanCursor| {
-                cursor.hash == safe.hash && cursor.read_until == safe.timestamp
-            };
-            if is_in_use && !position.cursor.is_some_and(is_read) {
-                result = result.and(Box::pin(self.read(&position, safe)).await);
+            if is_in_use {
+                result = result.and(match read {
+                    ChainRead::First => Box::pin(self.read_first(&position)).await,
+                    ChainRead::Second => Box::pin(self.read_second(&position)).await,
+                });
             }
         }
         result
     }
 
-    async fn read(&self, position: &Position, safe: Block) -> Result<(), WalletError> {
-        self.check_settings(position.receiver).await?;
-        if position
-            .cursor
-            .is_some_and(|cursor| cursor.block > safe.number)
-        {
+    async fn read_first(&self, position: &Position) -> Result<(), WalletError> {
+        let read = ChainRead::First;
+        let safe = self.chain.safe_block().await?;
+        let is_read =
+            |cursor: ScanCursor| cursor.hash == safe.hash && cursor.read_until == safe.timestamp;
+        if position.cursor(read).is_some_and(is_read) {
+            return Ok(());
+        }
+        if let Some(cursor) = Box::pin(self.advance(position, read, safe, safe)).await? {
+            let progress = &self.progress;
+            progress.finish_first(position, cursor, safe).await?;
+        }
+        Ok(())
+    }
+
+    async fn read_second(&self, position: &Position) -> Result<(), WalletError> {
+        let read = ChainRead::Second;
+        let first_until = position.read_until(ChainRead::First);
+        let until = first_until.saturating_sub(SECOND_READ_DELAY_SECONDS);
+        if until < position.read_until(read) + SECOND_READ_STEP_SECONDS {
+            return Ok(());
+        }
+        let safe = self.chain.safe_block().await?;
+        if safe.timestamp < first_until {
             // This node is behind the one that answered before.
             return Ok(());
         }
-        let receiver = position.receiver;
-        let mut cursor = self.start(position, safe).await?;
+        let (last, _) = self.chain.last_block_before(until, safe).await?;
+        // An operator may be looking for a recent payment. The cursor then returns, so the delay still holds.
+        let end = if position.is_rescanning() { safe } else { last };
+        if let Some(cursor) = Box::pin(self.advance(position, read, end, safe)).await? {
+            let cursor = ScanCursor {
+                block: last.number,
+                hash: last.hash,
+                read_until: until,
+                ..cursor
+            };
+            self.progress.finish_second(position, cursor).await?;
+        }
+        Ok(())
+    }
+
+    /// Moves the cursor of `read` to the block `end`. Returns `None` if the node is behind the cursor, or if a rescan
+    /// has replaced the cursor.
+    async fn advance(
+        &self,
+        position: &Position,
+        read: ChainRead,
+        end: Block,
+        safe: Block,
+    ) -> Result<Option<ScanCursor>, WalletError> {
+        let receiver = position.receiver();
+        self.check_settings(receiver).await?;
+        if (position.cursor(read)).is_some_and(|cursor| cursor.block > safe.number) {
+            return Ok(None);
+        }
+        let mut cursor = self.start(position, read, safe).await?;
         let mut max_blocks = MAX_BLOCKS_PER_REQUEST;
-        while cursor.block < safe.number {
-            let blocks = max_blocks.min(safe.number - cursor.block);
+        let mut consecutive_skipped = 0;
+        while cursor.block < end.number {
+            let first = cursor.block + 1;
+            let remaining = end.number - cursor.block;
+            let blocks = max_blocks.min(remaining);
             // Read the hash before the logs, so that the next scan detects a reorganisation in between.
-            let last = self.chain.block(cursor.block + blocks).await?;
-            match Box::pin(self.read_blocks(position, cursor.block + 1, last.number)).await {
-                Err(WalletError::Chain(ChainError::Failed(..))) if blocks > 1 => {
+            let mut last = self.chain.block(cursor.block + blocks).await?;
+            match self.find(receiver, read, first, last.number, safe).await? {
+                Some(found) => {
+                    Box::pin(self.transfers.record(&found)).await?;
+                    consecutive_skipped = 0;
+                    // The failure that shortened the requests may have been temporary.
+                    max_blocks = (max_blocks + max_blocks.div_ceil(8)).min(MAX_BLOCKS_PER_REQUEST);
+                }
+                None if blocks > 1 => {
                     max_blocks = blocks / 2;
                     continue;
                 }
-                read => read?,
+                None => {
+                    let since = last.timestamp;
+                    let most = remaining.min(MAX_BLOCKS_PER_REQUEST);
+                    let skipped = (consecutive_skipped / SKIP_GROWTH).clamp(1, most);
+                    last = self.chain.block(cursor.block + skipped).await?;
+                    consecutive_skipped += skipped;
+                    cursor.skip(since, last.timestamp);
+                }
             }
-            // The failure that shortened the requests may have been temporary.
-            max_blocks = (max_blocks + max_blocks.div_ceil(8)).min(MAX_BLOCKS_PER_REQUEST);
             cursor.block = last.number;
             cursor.hash = last.hash;
-            self.store.set_scan_cursor(&receiver, &cursor).await?;
+            if !self.progress.save(receiver, read, &cursor).await? {
+                return Ok(None);
+            }
         }
-        let read_until = self
-            .progress
-            .finish(position, cursor, safe.timestamp)
-            .await?;
-        let reserved_since = read_until.saturating_sub(Invoice::RESERVED_SECONDS);
-        Ok(self
-            .store
-            .delete_invoices(&receiver, reserved_since, PAGE_SIZE)
-            .await?)
+        Ok(Some(cursor))
+    }
+
+    /// Returns the transfers from the block `first` to `last`, or `None` if the node refuses those blocks. It refuses a
+    /// single block only if it does so twice, and answers for the `safe` block in between.
+    async fn find(
+        &self,
+        receiver: Receiver,
+        read: ChainRead,
+        first: u64,
+        last: u64,
+        safe: Block,
+    ) -> Result<Option<Vec<TokenTransfer>>, ChainError> {
+        let max_small = match read {
+            ChainRead::First => MAX_SMALL_TRANSFERS,
+            ChainRead::Second => usize::MAX,
+        };
+        let request = || self.chain.transfers(receiver, first..=last, max_small);
+        let mut found = request().await;
+        if first == last && matches!(found, Err(ChainError::Failed(..))) {
+            let control = safe.number..=safe.number;
+            self.chain.transfers(receiver, control, 0).await?;
+            found = request().await;
+            if let Err(error @ ChainError::Failed(..)) = &found {
+                tracing::warn!(%error, "skipping a block whose wallet transfers cannot be read");
+            }
+        }
+        match found {
+            Err(ChainError::Failed(..)) => Ok(None),
+            found => found.map(Some),
+        }
     }
 
     /// Checks the chain id and the token, and tells the front-ends whether the node contradicts them.
@@ -127,48 +226,36 @@ impl ChainScan<'_> {
         Ok(checked?)
     }
 
-    /// Records the transfers from the block `first` to `last`, and in the blocks whose second read is due.
-    async fn read_blocks(
+    /// Returns the stored cursor if its block is still on the chain, and otherwise an earlier one.
+    async fn start(
         &self,
         position: &Position,
-        first: u64,
-        last: u64,
-    ) -> Result<(), WalletError> {
-        let found = self
-            .chain
-            .transfers(position.receiver, first..=last)
-            .await?;
-        self.transfers.record(&found).await?;
-        if let Some(end) = last.checked_sub(SECOND_READ_DISTANCE) {
-            let earlier = first.saturating_sub(SECOND_READ_DISTANCE)..=end;
-            let mut found = self.chain.transfers(position.receiver, earlier).await?;
-            // Older transfers may predate the host's use of the address.
-            found.retain(|transfer| transfer.block_time >= position.checkpoint_time);
-            self.transfers.record(&found).await?;
-        }
-        Ok(())
-    }
-
-    /// Returns the stored cursor if its block is still on the chain, and otherwise one at the checkpoint.
-    async fn start(&self, position: &Position, safe: Block) -> Result<ScanCursor, ChainError> {
-        if let Some(cursor) = position.cursor {
-            if self.chain.block(cursor.block).await?.hash == cursor.hash {
-                return Ok(cursor);
+        read: ChainRead,
+        safe: Block,
+    ) -> Result<ScanCursor, ChainError> {
+        let stored = position.cursor(read);
+        if let Some(cursor) = stored {
+            match self.chain.retained_block(cursor.block).await? {
+                Some(block) if block.hash == cursor.hash => return Ok(cursor),
+                Some(_) => tracing::error!(
+                    "the chain has replaced a safe block, so the host reads it again; check that the wallet \
+                     still has the transfers that were credited recently"
+                ),
+                None => {}
             }
-            tracing::error!(
-                "the chain has replaced a safe block, so the host reads it again; check that the wallet \
-                 still has the transfers that were credited recently"
-            );
         }
-        let block = self
-            .chain
-            .last_block_before(position.checkpoint_time, safe)
-            .await?;
+        let since = position.restart_time(read);
+        let (block, is_complete) = self.chain.last_block_before(since, safe).await?;
+        let discarded = (!is_complete).then_some(SkippedBlocks {
+            since,
+            until: block.timestamp,
+        });
         Ok(ScanCursor {
-            checkpoint_revision: position.checkpoint.revision,
+            checkpoint_revision: position.revision(read),
             block: block.number,
             hash: block.hash,
-            read_until: block.timestamp.min(position.checkpoint_time),
+            read_until: block.timestamp.min(since),
+            skipped: SkippedBlocks::union(stored.and_then(|cursor| cursor.skipped), discarded),
         })
     }
 }

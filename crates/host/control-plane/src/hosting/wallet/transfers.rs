@@ -79,8 +79,7 @@ impl Transfers<'_> {
         }
     }
 
-    /// Stores and backs up the transfers that are not known yet. `found` must have all transfers of some
-    /// safe blocks.
+    /// Stores and backs up the transfers that are not known yet. `found` has transfers of some safe blocks.
     pub(super) async fn record(&self, found: &[TokenTransfer]) -> Result<(), WalletError> {
         for transfer in found {
             match self

@@ -400,7 +400,9 @@ impl World {
         self.review().await;
         if let Some(scan) = ChainScan::new(&self.service) {
             // A test may have made the node fail.
-            let _ = scan.run().await;
+            for read in store::ChainRead::ALL {
+                let _ = scan.run(read).await;
+            }
         }
         self.send_mail().await;
         // An outage of Stripe fails the sweep.

@@ -11,6 +11,7 @@ use anyhow::{Result, bail, ensure};
 use backup::{AccountScanner, ExportGaps};
 use clap::Subcommand;
 use hyper::Method;
+use minca_hosting::wallet::Hash;
 use serde::Serialize;
 use server::config::ConfigArgs;
 use store::Role;
@@ -136,6 +137,11 @@ pub(super) async fn run(runner: &CommandRunner, command: &SupportCommand) -> Res
     match command {
         SupportCommand::Search { text, .. } => {
             let found = search(text).await?;
+            ensure!(
+                found != SearchView::default() || Hash::parse(text.trim()).is_none(),
+                "no subscription got a transfer with this hash: look for it with `holdfast admin transfers`, \
+                 also with `--state dismissed`"
+            );
             ensure!(
                 found != SearchView::default(),
                 "nothing matches this identifier"

@@ -93,18 +93,25 @@ impl Render for TransferView {
             format_time(self.at),
             self.state
         );
-        match (&self.subscription, &self.expired_invoice_of) {
-            (Some(id), _) => format!("{line} to {id}"),
-            (None, Some(id)) => format!("{line}; an expired invoice of {id} has this amount"),
-            (None, None) => line,
+        if let Some(id) = &self.subscription {
+            return format!("{line} to {id}");
         }
+        let payers = self.likely_payers.iter().map(|payer| {
+            format!(
+                "\n  likely payer {}, with an invoice for ${} from {}",
+                payer.subscription,
+                Money::from_micros(payer.amount),
+                format_time(payer.at)
+            )
+        });
+        payers.fold(line, |text, payer| text + &payer)
     }
 }
 
 impl Render for RescanRequest {
     fn render(&self) -> String {
         format!(
-            "The leader will read the last {} of the chain again. New payments wait until it has finished.",
+            "The leader will read the last {} of the chain again. This replaces any unfinished rescan.",
             plural(self.days, "day")
         )
     }

@@ -84,12 +84,12 @@ pub(crate) async fn an_amount_has_one_invoice_until_that_is_deleted(store: &Stor
         []
     );
 
-    for (micros, payers) in [(11, 1), (10_011, 1), (12, 0), (13, 0)] {
+    for (micros, payers) in [(11, 1), (6, 1), (5, 0), (23, 1), (24, 0)] {
         let (transfer, _) = transfer(0, micros, TransferState::Unmatched)
             .as_transfer()
             .unwrap();
         assert_eq!(
-            store.probable_payers(&transfer).await.unwrap().len(),
+            store.close_invoices(&transfer, 9).await.unwrap().len(),
             payers
         );
     }

@@ -164,15 +164,19 @@ async fn an_invoice_can_be_paid_after_the_operator_has_changed_the_address() {
 #[tokio::test]
 #[ignore = "needs Anvil"]
 async fn a_second_read_finds_what_a_lagging_node_left_out() {
-    let (world, node) = wallet_host().await;
+    let (mut world, node) = wallet_host().await;
     let user = User::new(1);
     let units = invoice(&world, &user, 10).await;
     node.set_fault(Some(NodeFault::NoLogs));
     node.send(units).await;
-    settle_and_scan(&world, &node).await;
+    for _ in 0..2 {
+        node.mine(400).await;
+        world.advance(HOUR).await;
+        settle_and_scan(&world, &node).await;
+    }
     node.set_fault(None);
-    node.mine(300).await;
-    scan(&world).await.unwrap();
+    world.advance(2 * HOUR).await;
+    settle_and_scan(&world, &node).await;
     assert_eq!(payments(&world, user.id()).await, [units]);
 }
 

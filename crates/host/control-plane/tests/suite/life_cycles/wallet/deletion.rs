@@ -44,7 +44,47 @@ async fn a_strangers_unpaid_invoices_keep_the_data_only_until_the_chain_is_read(
     space_invoice(&world, user.space, 60).await.unwrap();
     node.settle().await;
     world.run_jobs().await;
+    assert_eq!(world.deleted_on(user.space), None, "the second read is due");
+    world.advance(3 * HOUR).await;
+    node.settle().await;
+    world.run_jobs().await;
     assert_eq!(world.deleted_on(user.space), Some(92));
+}
+
+#[tokio::test]
+#[ignore = "needs Anvil"]
+async fn no_deadline_is_later_than_the_deletion() {
+    let (mut world, user, _node) = last_hour().await;
+    let path = format!("/host/spaces/{}/pay", user.space);
+    for seconds_left in [HOUR, 0] {
+        let own = user.call(&world, "POST", "/pay", pay_body(50)).await;
+        let body = pay_body(50).to_string();
+        for (_, answer) in [own, world.request(("POST", &path), &[], body).await] {
+            let answer: Value = serde_json::from_str(&answer).unwrap();
+            assert_eq!(answer["request"]["expires"], now() + seconds_left);
+        }
+        world.advance(2 * HOUR).await;
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs Anvil"]
+async fn only_a_close_transfer_keeps_the_data_and_for_a_bounded_time() {
+    for (units, deleted_on) in [(50_010_000, 93 + 42), (24_000_000, 93)] {
+        let (mut world, user, node) = last_hour().await;
+        // Another subscription has the nearest invoice.
+        invoice(&world, &User::new(7), units / 1_000_000).await;
+        invoice(&world, &user, 48).await;
+        node.send(units).await;
+        for day in [93, 110, 130, 133, 134] {
+            world.run_until(day - 1).await;
+            node.settle().await;
+            world.run_until(day).await;
+            node.settle().await;
+            world.run_jobs().await;
+        }
+        assert_eq!(world.deleted_on(user.space), Some(deleted_on));
+    }
 }
 
 #[tokio::test]

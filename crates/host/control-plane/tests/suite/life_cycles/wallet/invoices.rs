@@ -231,5 +231,5 @@ async fn an_amount_is_reused_only_after_a_month_and_never_for_an_earlier_transfe
     node.send(units).await;
     settle_and_scan(&world, &node).await;
     assert_eq!(payments(&world, User::new(99).id()).await, [units]);
-    assert_eq!(unmatched(&world).await[0].expired_invoice_of, None);
+    assert_eq!(unmatched(&world).await[0].likely_payers, []);
 }

@@ -3,15 +3,17 @@
 mod chain;
 mod deletion;
 mod invoices;
+mod limits;
 mod once;
 mod unmatched;
 
-use control_plane::hosting::{ChainScan, WalletError};
+use control_plane::hosting::{ChainScan, ScanStatus, WalletError};
 use minca_hosting::billing::Event;
 use minca_hosting::subscription::SubscriptionId;
 use minca_hosting::wallet::Receiver;
 use minca_record::content_id::ContentId;
 use serde_json::{Value, json};
+use store::ChainRead;
 use testkit::evm_node::{CHAIN_ID, EvmNode, OPERATOR};
 
 use super::user::User;
@@ -72,7 +74,17 @@ async fn space_invoice(world: &World, space: ContentId, dollars: u64) -> Result<
 }
 
 async fn scan(world: &World) -> Result<(), WalletError> {
-    ChainScan::new(&world.service).unwrap().run().await
+    read(world, ChainRead::First).await?;
+    read(world, ChainRead::Second).await
+}
+
+async fn read(world: &World, read: ChainRead) -> Result<(), WalletError> {
+    ChainScan::new(&world.service).unwrap().run(read).await
+}
+
+async fn status(world: &World, node: &EvmNode) -> ScanStatus {
+    let status = ScanStatus::load(world.store(), receiver(node)).await;
+    status.unwrap().unwrap()
 }
 
 async fn settle_and_scan(world: &World, node: &EvmNode) {

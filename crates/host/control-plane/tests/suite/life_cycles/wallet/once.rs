@@ -64,7 +64,11 @@ async fn a_crash_at_any_step_of_a_scan_credits_once_even_if_the_database_is_lost
             node.send(units).await;
             node.settle().await;
             let process = world.process_with(CrashAfter(steps.into()));
-            let is_complete = ChainScan::new(&process).unwrap().run().await.is_ok();
+            let is_complete = ChainScan::new(&process)
+                .unwrap()
+                .run(ChainRead::First)
+                .await
+                .is_ok();
             if loses_database {
                 world.restore().await;
             }

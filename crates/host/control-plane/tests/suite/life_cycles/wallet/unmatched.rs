@@ -27,7 +27,10 @@ async fn wrong_and_late_transfers_wait_for_an_operator() {
     };
     assert_eq!(alerts().await, 2);
     let [late, short, dust] = unmatched(&world).await.try_into().unwrap();
-    assert_eq!(late.expired_invoice_of, Some(ada.id().to_string()));
+    for transfer in [&late, &short] {
+        assert_eq!(transfer.likely_payers[0].subscription, ada.id().to_string());
+    }
+    assert_eq!(dust.likely_payers, []);
     assert_eq!(dust.amount, 999_999);
     assert!(payments(&world, ada.id()).await.is_empty());
 

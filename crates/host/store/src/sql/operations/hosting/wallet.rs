@@ -4,11 +4,14 @@ use minca_hosting::billing::Money;
 use minca_hosting::subscription::SubscriptionId;
 use minca_hosting::wallet::{Hash, Receiver, TokenTransfer};
 use minca_record::content_id::ContentId;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 use crate::error::{StoreFuture, StoreResult, corrupt};
 use crate::middleware::Operation;
 use crate::model::{
-    BackupState, RecordKey, ScanCursor, WalletCategory, WalletContent, WalletRecord,
+    BackupState, ChainRead, CloseInvoice, RecordKey, Rescan, ScanCursor, ScanFailure,
+    WalletCategory, WalletContent, WalletRecord,
 };
 use crate::sql::Store;
 use crate::sql::operations::backup::records;
@@ -35,8 +38,10 @@ const INVOICES_OF: &str = "SELECT id, revision, content FROM wallet_records
 const INVOICED_SUBSCRIPTIONS: &str = "SELECT DISTINCT subscription FROM wallet_records
     WHERE receiver = $1 AND invoiced_at >= $2";
 
-const PROBABLE_PAYERS: &str = "SELECT DISTINCT subscription FROM wallet_records
-    WHERE receiver = $1 AND invoiced_at <= $2 AND (amount - $3) % 10000 = 0";
+/// A difference of whole cents comes first, because the other decimals of an invoice are random.
+const CLOSE_INVOICES: &str = "SELECT subscription, amount, invoiced_at FROM wallet_records
+    WHERE receiver = $1 AND invoiced_at <= $2 AND amount >= $3 AND amount <= $4
+    ORDER BY (amount - $5) % 10000 <> 0, abs(amount - $5), invoiced_at DESC LIMIT $6";
 
 const OLDEST_INVOICES: &str = "SELECT id, invoiced_at FROM wallet_records
     WHERE receiver = $1 AND invoiced_at < $2 ORDER BY invoiced_at LIMIT $3";
@@ -159,19 +164,25 @@ impl Store {
         })
     }
 
-    /// Returns the subscriptions with an invoice that precedes `transfer` and differs from its amount by
-    /// whole cents. The transfer may be their payment, which arrived late or without an exchange's fee.
-    pub fn probable_payers<'a>(
+    /// Returns at most `limit` invoices that precede `transfer` and have from half to twice its amount, the likeliest
+    /// first. The transfer may be their payment, which arrived late, rounded or without an exchange's fee. A stranger may
+    /// have obtained a later invoice after seeing the transfer.
+    pub fn close_invoices<'a>(
         &'a self,
         transfer: &'a TokenTransfer,
-    ) -> StoreFuture<'a, Vec<SubscriptionId>> {
-        self.run(operation("probable_payers"), async move {
+        limit: usize,
+    ) -> StoreFuture<'a, Vec<CloseInvoice>> {
+        self.run(operation("close_invoices"), async move {
+            let amount = transfer.amount.micros();
             let params: Params = &[
                 &transfer.receiver.to_string(),
                 &transfer.block_time,
-                &transfer.amount.micros(),
+                &(amount / 2),
+                &amount.saturating_mul(2),
+                &amount,
+                &limit,
             ];
-            self.read_all(PROBABLE_PAYERS, params).await
+            self.read_all(CLOSE_INVOICES, params).await
         })
     }
 
@@ -231,23 +242,69 @@ impl Store {
             .await
     }
 
-    /// Returns the cursor of `receiver`, or `None` if it has no readable one.
-    pub async fn scan_cursor(&self, receiver: &Receiver) -> StoreResult<Option<ScanCursor>> {
-        let text = self.host_property(&cursor_property(receiver)).await?;
-        Ok(text.and_then(|text| serde_json::from_str(&text).ok()))
+    /// Returns the cursor of `read` for `receiver`, or `None` if there is no readable one.
+    pub async fn scan_cursor(
+        &self,
+        receiver: &Receiver,
+        read: ChainRead,
+    ) -> StoreResult<Option<ScanCursor>> {
+        self.json_property(&cursor_property(receiver, read)).await
     }
 
-    /// Replaces the cursor of `receiver`. The write needs no fence, because a former leader's cursor
-    /// only makes the scan repeat some blocks.
+    /// Replaces a cursor. The write needs no fence, because a former leader's cursor only makes the read repeat some
+    /// blocks.
     pub async fn set_scan_cursor(
         &self,
         receiver: &Receiver,
+        read: ChainRead,
         cursor: &ScanCursor,
     ) -> StoreResult<()> {
-        let text =
-            serde_json::to_string(cursor).map_err(|_| corrupt("a scan cursor is not JSON"))?;
-        self.set_host_property(&cursor_property(receiver), Some(&text))
+        self.set_json_property(&cursor_property(receiver, read), Some(cursor))
             .await
+    }
+
+    /// Returns the latest rescan of `receiver`, even if it has finished.
+    pub async fn rescan(&self, receiver: &Receiver) -> StoreResult<Option<Rescan>> {
+        self.json_property(&rescan_property(receiver)).await
+    }
+
+    /// Sets the result of [`Store::rescan`].
+    pub async fn set_rescan(&self, receiver: &Receiver, rescan: &Rescan) -> StoreResult<()> {
+        self.set_json_property(&rescan_property(receiver), Some(rescan))
+            .await
+    }
+
+    /// Returns why `read` makes no progress, or `None` if it works.
+    pub async fn scan_failure(&self, read: ChainRead) -> StoreResult<Option<ScanFailure>> {
+        self.json_property(failure_property(read)).await
+    }
+
+    /// Sets the result of [`Store::scan_failure`]. Writes nothing if that does not change.
+    pub async fn set_scan_failure(
+        &self,
+        read: ChainRead,
+        failure: Option<&ScanFailure>,
+    ) -> StoreResult<()> {
+        if self.scan_failure(read).await?.as_ref() == failure {
+            return Ok(());
+        }
+        self.set_json_property(failure_property(read), failure)
+            .await
+    }
+
+    async fn json_property<T: DeserializeOwned>(&self, name: &str) -> StoreResult<Option<T>> {
+        let text = self.host_property(name).await?;
+        Ok(text.and_then(|text| serde_json::from_str(&text).ok()))
+    }
+
+    async fn set_json_property<T: Serialize + Sync>(
+        &self,
+        name: &str,
+        value: Option<&T>,
+    ) -> StoreResult<()> {
+        let text = value.map(serde_json::to_string).transpose();
+        let text = text.map_err(|_| corrupt("the state of a scan is not JSON"))?;
+        self.set_host_property(name, text.as_deref()).await
     }
 }
 
@@ -287,8 +344,22 @@ fn refuted_property(receiver: &Receiver) -> String {
     format!("refuted_receiver {receiver}")
 }
 
-fn cursor_property(receiver: &Receiver) -> String {
-    format!("scan_cursor {receiver}")
+fn cursor_property(receiver: &Receiver, read: ChainRead) -> String {
+    match read {
+        ChainRead::First => format!("scan_cursor {receiver}"),
+        ChainRead::Second => format!("second_read_cursor {receiver}"),
+    }
+}
+
+fn rescan_property(receiver: &Receiver) -> String {
+    format!("rescan {receiver}")
+}
+
+fn failure_property(read: ChainRead) -> &'static str {
+    match read {
+        ChainRead::First => "scan_failure",
+        ChainRead::Second => "second_read_failure",
+    }
 }
 
 fn operation(name: &'static str) -> Operation {
@@ -303,6 +374,16 @@ impl FromRow for WalletRecord {
         Ok(WalletRecord {
             revision: row.get(1)?,
             content: content.ok_or_else(|| corrupt("a wallet record is damaged"))?,
+        })
+    }
+}
+
+impl FromRow for CloseInvoice {
+    fn from_row(row: Row) -> StoreResult<CloseInvoice> {
+        Ok(CloseInvoice {
+            subscription: row.get(0)?,
+            amount: row.get(1)?,
+            created_at: row.get(2)?,
         })
     }
 }

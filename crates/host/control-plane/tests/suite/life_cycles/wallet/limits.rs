@@ -1,0 +1,138 @@
+//! The limits of public nodes, and strangers who send transfers to the host.
+
+use testkit::evm_node::NodeFault;
+
+use super::*;
+use crate::life_cycles::world::{DAY, HOUR};
+
+async fn rescan(world: &World, days: u64) {
+    let body = json!({ "days": days });
+    world.admin("POST", "transfers/rescan", body).await;
+}
+
+#[tokio::test]
+#[ignore = "needs Anvil"]
+async fn a_rate_limit_only_slows_the_first_scan_and_a_restore() {
+    let (mut world, node) = wallet_host().await;
+    let user = User::new(1);
+    let units = invoice(&world, &user, 10).await;
+    node.set_fault(Some(NodeFault::RateLimit(3)));
+    node.send(units).await;
+    settle_and_scan(&world, &node).await;
+    assert_eq!(payments(&world, user.id()).await, [units]);
+    node.send(units).await;
+    world.stop_for(DAY).await;
+    node.settle().await;
+    world.restore().await;
+    assert_eq!(payments(&world, user.id()).await, [units, units]);
+}
+
+#[tokio::test]
+#[ignore = "needs Anvil"]
+async fn a_failing_read_keeps_its_cause_until_it_makes_progress() {
+    let (world, node) = wallet_host().await;
+    for (fault, cause, text) in [
+        (NodeFault::RateLimit(0), "rate_limit", "429"),
+        (NodeFault::NoSafeBlock, "node_error", "the block tag `safe`"),
+        (NodeFault::MaxBlocks(0), "node_error", "too many blocks"),
+    ] {
+        node.set_fault(Some(fault));
+        scan(&world).await.unwrap_err();
+        let status = status(&world, &node).await;
+        let (_, failure) = &status.failures[0];
+        assert_eq!(failure.cause, cause);
+        assert!(failure.message.contains(text), "{failure:?}");
+        assert_eq!(status.skipped, None);
+    }
+    node.set_fault(None);
+    scan(&world).await.unwrap();
+    assert_eq!(status(&world, &node).await.failures, []);
+}
+
+#[tokio::test]
+#[ignore = "needs Anvil"]
+async fn crowded_blocks_hold_up_no_later_payment_and_stay_reported_until_they_are_read() {
+    let (mut world, node) = wallet_host().await;
+    let user = User::new(1);
+    let units = invoice(&world, &user, 10).await;
+    node.set_fault(Some(NodeFault::MaxLogs(1)));
+    for amounts in [[0, 0], [0, units], [0, 0]] {
+        node.send_twice(amounts).await;
+    }
+    node.send(units).await;
+    for _ in 0..2 {
+        settle_and_scan(&world, &node).await;
+        assert_eq!(payments(&world, user.id()).await, [units]);
+        assert!(status(&world, &node).await.skipped.is_some());
+        world.advance(4 * HOUR).await;
+    }
+    node.set_fault(None);
+    rescan(&world, 1).await;
+    settle_and_scan(&world, &node).await;
+    assert_eq!(payments(&world, user.id()).await, [units, units]);
+    assert_eq!(status(&world, &node).await.skipped, None);
+}
+
+#[tokio::test]
+#[ignore = "needs Anvil"]
+async fn the_first_read_records_few_small_transfers_and_no_read_records_dust() {
+    let (mut world, node) = wallet_host().await;
+    let user = User::new(1);
+    let units = invoice(&world, &user, 10).await;
+    for _ in 0..22 {
+        node.send_twice([9_999, 10_000]).await;
+    }
+    node.send(units).await;
+    settle_and_scan(&world, &node).await;
+    assert_eq!(payments(&world, user.id()).await, [units]);
+    assert_eq!(unmatched(&world).await.len(), 20);
+    world.advance(4 * HOUR).await;
+    settle_and_scan(&world, &node).await;
+    assert_eq!(unmatched(&world).await.len(), 22);
+}
+
+#[tokio::test]
+#[ignore = "needs Anvil"]
+async fn a_rescan_beyond_the_nodes_history_holds_up_no_payment() {
+    for keeps_headers in [true, false] {
+        let (mut world, node) = wallet_host().await;
+        let user = User::new(1);
+        node.mine(100).await;
+        scan(&world).await.unwrap();
+        world.advance(7 * DAY).await;
+        settle_and_scan(&world, &node).await;
+        node.set_fault(Some(NodeFault::History {
+            first_block: node.height().await,
+            keeps_headers,
+        }));
+        world.advance(2 * DAY).await;
+        node.mine(30).await;
+        rescan(&world, 10).await;
+        let units = invoice(&world, &user, 10).await;
+        node.send(units).await;
+        node.settle().await;
+        read(&world, ChainRead::First).await.unwrap();
+        assert_eq!(payments(&world, user.id()).await, [units]);
+
+        scan(&world).await.unwrap();
+        assert!(status(&world, &node).await.skipped.is_some());
+        rescan(&world, 1).await;
+        scan(&world).await.unwrap();
+        assert_eq!(status(&world, &node).await.skipped, None);
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs Anvil"]
+async fn a_rescan_finds_a_recent_payment_at_once() {
+    let (world, node) = wallet_host().await;
+    let user = User::new(1);
+    let units = invoice(&world, &user, 10).await;
+    node.set_fault(Some(NodeFault::NoLogs));
+    node.send(units).await;
+    settle_and_scan(&world, &node).await;
+    node.set_fault(None);
+    rescan(&world, 1).await;
+    scan(&world).await.unwrap();
+    assert_eq!(payments(&world, user.id()).await, [units]);
+}
