@@ -17,6 +17,7 @@ use instrumentation::gauge_value;
 use prometheus::{Histogram, IntGauge};
 use store::{
     ClusterSnapshot, Holder, Lease, Listener, OperationKind, Rank, Shard, Store, StoreError, Topic,
+    WorkerStatus,
 };
 use tokio::sync::watch;
 use tokio::time::{Duration, Instant, sleep, timeout};
@@ -149,14 +150,15 @@ impl Balancer {
         timeout(LEAVE_TIMEOUT, rounds).await.unwrap_or(false)
     }
 
-    /// Waits until a worker that is not draining is registered. Cancel-safe.
+    /// Waits until another worker that is not draining is registered. Cancel-safe.
     pub(super) async fn wait_for_successor(&mut self) {
         loop {
             self.listener.changed().await;
+            // This worker may have failed to mark itself as draining.
+            let is_successor =
+                |worker: &WorkerStatus| worker.info.id != self.id && !worker.is_draining;
             let snapshot = self.store.cluster_snapshot().await;
-            if snapshot
-                .is_ok_and(|snapshot| snapshot.workers.iter().any(|worker| !worker.is_draining))
-            {
+            if snapshot.is_ok_and(|snapshot| snapshot.workers.iter().any(is_successor)) {
                 return;
             }
         }

@@ -17,7 +17,7 @@ use crate::metrics::WorkerMetrics;
 const STEP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The steps that a stopping worker runs, in the order of their declaration, while its leases are still
-/// being renewed. If another worker registers during `flush`, the stopping worker tries to hand its
+/// being renewed. If another worker can take the shards during `flush`, the stopping worker tries to hand its
 /// shards to that worker, and repeats every step except `stop_backups`.
 pub(crate) trait ShutdownSteps: Send + Sync + 'static {
     /// Waits for the shard's queued commits.
@@ -156,9 +156,9 @@ async fn hand_over_or_flush(
         tokio::select! {
             biased;
             is_flushed = steps.flush() => return is_flushed && is_settled,
-            () = balancer.wait_for_successor(), if is_settled => {}
+            () = balancer.wait_for_successor() => {}
         }
-        // Another worker has registered and can take the shards, so stop using the leases. The next
+        // Another worker can take the shards and flush them, so stop using the leases. The next
         // balancing round releases them in the database. If the other worker stops too, this worker
         // acquires them again.
         for lease in table.all() {

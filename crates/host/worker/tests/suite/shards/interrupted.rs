@@ -8,7 +8,7 @@ use store::{NewSpace, Shard};
 use testkit::flaky_bucket::PutFault;
 use testkit::{eventually, eventually_eq};
 
-use super::{Cluster, Device, HOUR, MOVING, counts};
+use super::{Cluster, Device, HOUR, MOVING, STAYING, counts};
 
 #[tokio::test]
 #[ignore = "needs Postgres"]
@@ -24,6 +24,29 @@ async fn a_successor_interrupts_the_final_flush() {
         cluster.start(2).await
     };
     let (is_clean, second) = tokio::join!(first.worker.stop(), successor);
+    assert!(is_clean, "the flush ran into its timeout");
+    eventually_eq!(counts([&second]), [8]);
+    eventually!(cluster.is_flushed(&device).await);
+}
+
+#[tokio::test]
+#[ignore = "needs Postgres"]
+async fn a_handover_that_the_database_has_failed_resumes_during_the_final_flush() {
+    let cluster = Cluster::new(HOUR).await;
+    let (mut first, faults) = cluster.start_faulty(1).await;
+    let second = cluster.start(2).await;
+    eventually_eq!(counts([&first, &second]), [4, 4]);
+    let mut device = Device::join(&mut first, STAYING).await;
+    first.control.flush().await.unwrap();
+    device.write(&mut first).await;
+    faults.break_puts(&device.space.id().to_string(), PutFault::Hang);
+    let fails = &first.store.middleware.fails_cluster_reads;
+    fails.store(true, Ordering::SeqCst);
+    let recovery = async {
+        eventually!(faults.broken_puts() > 0);
+        fails.store(false, Ordering::SeqCst);
+    };
+    let (is_clean, ()) = tokio::join!(first.worker.stop(), recovery);
     assert!(is_clean, "the flush ran into its timeout");
     eventually_eq!(counts([&second]), [8]);
     eventually!(cluster.is_flushed(&device).await);

@@ -19,6 +19,7 @@ pub struct Faults {
     /// The peak of `commits_waiting`.
     pub max_commits_waiting: AtomicUsize,
     pub fails_heartbeats: AtomicBool,
+    pub fails_cluster_reads: AtomicBool,
     pub fails_restores: AtomicBool,
     /// The next restore is recorded as complete, notifies `killed`, and never continues.
     pub hangs_after_restore: AtomicBool,
@@ -70,6 +71,7 @@ impl Faults {
             commits_waiting: AtomicUsize::new(0),
             max_commits_waiting: AtomicUsize::new(0),
             fails_heartbeats: AtomicBool::new(false),
+            fails_cluster_reads: AtomicBool::new(false),
             fails_restores: AtomicBool::new(false),
             hangs_after_restore: AtomicBool::new(false),
             fails_lookups: AtomicBool::new(false),
@@ -187,6 +189,7 @@ impl Middleware for Faults {
                 self.lookups.fetch_sub(1, Ordering::SeqCst);
                 return result;
             }
+            "cluster_snapshot" if is_set(&self.fails_cluster_reads) => return failed(),
             "heartbeat" if is_set(&self.fails_heartbeats) => return failed(),
             "mark_restored" if is_set(&self.fails_restores) => return failed(),
             "mark_restored" if self.hangs_after_restore.swap(false, Ordering::SeqCst) => {
