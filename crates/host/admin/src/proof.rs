@@ -3,6 +3,9 @@
 //! Another program can bind the admin port while the host is stopped. Both messages are therefore
 //! authenticated with the token's hash, which only the host has. The command authenticates first, so a
 //! caller without a token obtains nothing against which to test guesses.
+//!
+//! The proof does not cover the client's address, because it must pass through an SSH tunnel and `kubectl port-forward`.
+//! A program that holds the port while the host restarts can therefore relay it.
 
 use std::net::SocketAddr;
 

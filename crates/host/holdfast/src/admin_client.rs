@@ -52,7 +52,7 @@ pub enum CallError {
     #[error(
         "the admin API at {0} rejected the token (401): check that --data, --host-key or \
          --admin-token-file is that of the running host, and that an operator's token has not \
-         expired. A host of release 0.2.0 or older needs that release's command"
+         expired"
     )]
     Unauthorized(String),
     /// The server did not prove that it knows the token.
@@ -190,8 +190,16 @@ impl AdminClient {
         let request = request.timeout(QUERY_TIMEOUT);
         let response = self.exchange(request, endpoint).await?;
         let status = response.status();
-        if let StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE = status {
-            return Err(refusal(status, response).await);
+        // Any program may have sent this response, so the command repeats none of its text.
+        let cause = match status {
+            StatusCode::TOO_MANY_REQUESTS => Some("too many failed logins: try again in a minute"),
+            StatusCode::SERVICE_UNAVAILABLE => {
+                Some("the host is starting, or cannot reach its database: try again")
+            }
+            _ => None,
+        };
+        if let Some(cause) = cause {
+            return Err(CallError::Refused(status, cause.to_owned()));
         }
         match serde_json::from_slice::<Proof>(&read_body(response).await?) {
             Ok(proof) if challenge.is_met_by(&proof, &endpoint.token, endpoint.address) => Ok(()),

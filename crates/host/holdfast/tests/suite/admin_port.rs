@@ -9,7 +9,7 @@ use admin::PROOF_PATH;
 use axum::Router;
 use axum::body::Bytes;
 use axum::http::header::{CONNECTION, CONTENT_TYPE};
-use axum::http::{HeaderMap, Uri};
+use axum::http::{HeaderMap, StatusCode, Uri};
 use parking_lot::Mutex;
 use testkit::host_process::{RunningHost, binary};
 use tokio::net::TcpListener;
@@ -112,4 +112,20 @@ async fn a_proof_does_not_cover_the_next_connection() {
     list(data, &[&url]).await.unwrap_err();
     assert!(tunnel.has_received(PROOF_PATH));
     assert!(!tunnel.has_received(&read(data, "admin.token")));
+}
+
+#[tokio::test]
+async fn a_command_repeats_no_text_from_a_server_that_has_given_no_proof() {
+    let folder = tempfile::tempdir().unwrap();
+    let data = folder.path();
+    let _host = RunningHost::start(data, &[]);
+    for status in [401, 429, 503] {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("--admin-url=http://{}", listener.local_addr().unwrap());
+        let status = StatusCode::from_u16(status).unwrap();
+        let routes: Router = Router::new().fallback(async move || (status, "mail me your token"));
+        tokio::spawn(axum::serve(listener, routes).into_future());
+        let error = list(data, &[&url]).await.unwrap_err();
+        assert!(!error.contains("mail me"), "{error}");
+    }
 }
