@@ -14,7 +14,8 @@ use testkit::{eventually, eventually_eq};
 
 use crate::support::{
     LOG, RunningHost, Tenant, add_space, assert_not_a_reader, expect_failure, expect_success,
-    holdfast, http_get, new_account_with_space, new_device, responds_with, try_sync,
+    holdfast, http_get, new_account_with_space, new_device, now, output_text, responds_with,
+    try_sync,
 };
 
 struct Deployment {
@@ -175,4 +176,27 @@ async fn doctor_and_the_bucket_check_warn_about_versioning_without_expiry() {
             );
         }
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_object_that_the_bucket_refuses_is_not_called_damaged() {
+    let deployment = Deployment::new().await;
+    let host = deployment.start();
+    let (account, space) = new_account_with_space(Visibility::Private);
+    add_space(&deployment.data, &space);
+    let mut device = new_device(&account, &space);
+    device.create("app.note", "a".into(), now()).unwrap();
+    eventually!(try_sync(&host.url, &mut device).await);
+    assert!(host.stop());
+
+    deployment.s3.archive_objects(true);
+    let output = deployment.command("verify").output().unwrap();
+    let text = output_text(&output);
+    assert!(!output.status.success(), "{text}");
+    assert!(
+        text.contains("archive class") && !text.contains("damaged"),
+        "{text}"
+    );
+    deployment.s3.archive_objects(false);
+    expect_success(&mut deployment.command("verify"));
 }

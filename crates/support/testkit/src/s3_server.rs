@@ -40,6 +40,7 @@ struct ServerState {
     /// Number of upcoming requests to reject with `SlowDown`.
     throttled: AtomicUsize,
     requests: AtomicU64,
+    is_archived: std::sync::atomic::AtomicBool,
     /// The lifecycle rules, if the bucket claims to be versioned.
     versioning: OnceLock<&'static str>,
 }
@@ -73,6 +74,7 @@ impl S3Server {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let state = Arc::new(ServerState {
+            is_archived: Default::default(),
             auth,
             throttled: AtomicUsize::new(0),
             requests: AtomicU64::new(0),
@@ -103,6 +105,11 @@ impl S3Server {
     /// versions.
     pub fn claim_versioning(&self, rules: &'static str) {
         self.state.versioning.set(rules).unwrap();
+    }
+
+    /// Sets whether reads of segments and files fail as they do in one of Amazon's archive classes.
+    pub fn archive_objects(&self, is_archived: bool) {
+        self.state.is_archived.store(is_archived, Ordering::SeqCst);
     }
 
     /// Number of requests received so far.
@@ -169,7 +176,17 @@ async fn serve(stream: TcpStream, s3: S3Service, state: Arc<ServerState>) {
             .fetch_update(Ordering::SeqCst, Ordering::SeqCst, decrement);
         let s3 = s3.clone();
         let rules = state.versioning.get().copied();
+        let path = request.uri().path();
+        let is_archived = state.is_archived.load(Ordering::SeqCst)
+            && request.method() == hyper::Method::GET
+            && (path.ends_with(".seg") || path.contains("/files/"));
         async move {
+            if is_archived {
+                let body = "<Error><Code>InvalidObjectState</Code></Error>";
+                let mut response = Response::new(Body::from(body.to_owned()));
+                *response.status_mut() = hyper::StatusCode::FORBIDDEN;
+                return Ok(response);
+            }
             if throttled.is_ok() {
                 return Ok::<HttpResponse, HttpError>(slow_down());
             }

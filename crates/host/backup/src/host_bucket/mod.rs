@@ -152,7 +152,7 @@ impl HostBucket {
 
 /// Calls `read`, with retries, to read one object. Returns `None` if every attempt fails while the bucket
 /// answers other requests. The caller can then treat that one object as damaged, instead of failing a
-/// whole scrub or restore.
+/// whole scrub or restore. A refusal is an error, because it says nothing about the object's content.
 pub(crate) async fn read_object<T, F: Future<Output = Result<T, BucketError>>>(
     bucket: &HostBucket,
     read: impl Fn() -> F,
@@ -160,7 +160,8 @@ pub(crate) async fn read_object<T, F: Future<Output = Result<T, BucketError>>>(
     for _ in 0..READ_ATTEMPTS {
         match read().await {
             Ok(found) => return Ok(Some(found)),
-            Err(error) => tracing::debug!(%error, "an object could not be read"),
+            Err(error @ BucketError::Denied(_)) => return Err(error),
+            Err(error) => tracing::info!(%error, "an object could not be read"),
         }
         match bucket.objects().get(OWNER_KEY, 0).await {
             Ok(_) | Err(BucketError::NotFound) => {}

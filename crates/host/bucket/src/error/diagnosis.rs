@@ -60,6 +60,10 @@ const RESPONSES: &[(&[&str], &str)] = &[
         "the bucket is full: raise its quota or add storage",
     ),
     (
+        &super::ARCHIVED_CODES,
+        "the object is in an archive class: remove the lifecycle rule, and copy the objects back to a class that can be read",
+    ),
+    (
         &["AccessDenied", "status code: 403"],
         "the credentials lack a permission: allow get, put, list, delete and multipart uploads",
     ),

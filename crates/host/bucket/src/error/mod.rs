@@ -47,6 +47,9 @@ pub enum BucketError {
     CheckInterrupted,
 }
 
+/// The codes with which Amazon and Azure refuse to read an object in an archive class.
+const ARCHIVED_CODES: [&str; 2] = ["InvalidObjectState", "BlobArchived"];
+
 impl BucketError {
     /// Converts the error of a request for `key`.
     pub fn from_request(error: object_store::Error, key: &Path) -> Self {
@@ -62,6 +65,7 @@ impl BucketError {
             Error::PermissionDenied { .. } | Error::Unauthenticated { .. } => {
                 Self::Denied(describe(&error, key))
             }
+            _ if is_archived(&error) => Self::Denied(describe(&error, key)),
             Error::Generic { .. } if format_error_chain(&error).contains(MISSING_KEY_CODE) => {
                 Self::NotFound
             }
@@ -89,6 +93,11 @@ const MISSING_KEY_CODE: &str = "NoSuchKey";
 
 /// The error codes of S3, Google and Azure for a missing bucket.
 const MISSING_BUCKET_CODES: [&str; 2] = ["NoSuchBucket", "ContainerNotFound"];
+
+fn is_archived(error: &object_store::Error) -> bool {
+    let text = format_error_chain(error);
+    ARCHIVED_CODES.iter().any(|code| text.contains(code))
+}
 
 /// Whether the bucket itself is missing, which must not be mistaken for a missing object.
 fn is_bucket_missing(error: &object_store::Error) -> bool {

@@ -20,6 +20,8 @@ pub(super) const TRANSACTION_POOLING: &str = "a connection pooler such as PgBoun
 pub(super) const NO_ANSWER: &str = "Postgres did not answer in time; check the server's load, its synchronous standbys and the network";
 pub(super) const CANCELLED_WAIT: &str = "a commit's wait for the synchronous standby was cancelled; \
     check that the standby is running and connected";
+/// Part of the message with which Postgres refuses every write until its tables are vacuumed.
+const WRAPAROUND: &str = "wraparound";
 const BAD_LOGIN: &str = "Postgres refused the login; check the user name and password";
 const NO_DATABASE: &str = "the Postgres database does not exist; create it or correct its name";
 
@@ -73,6 +75,7 @@ const STATES: &[(&str, &str, Kind, &str)] = &[
     ("53200", "", Transient, "Postgres is out of memory; give it more or lower `store.connections`"),
     ("53300", "", Transient, "Postgres has too many connections; raise `max_connections` or the role's limit, or lower `store.connections`"),
     ("53", "", Transient, "Postgres reached a resource limit; raise the limit named in its log"),
+    ("54", WRAPAROUND, Transient, "Postgres has run out of transaction ids; drop unused replication slots, end old and prepared transactions, and run VACUUM"),
     ("54", "", Operation, "a statement exceeds a size limit of Postgres; report this as a bug, with the server's log"),
     ("55000", "accepting connections", Transient, "the database does not accept connections; turn its ALLOW_CONNECTIONS on"),
     ("55P03", "", Operation, "waiting for a lock timed out; find the blocking session in pg_stat_activity"),
@@ -115,6 +118,7 @@ pub(super) fn batch_rejection(error: &Error) -> Option<&'static str> {
     let error = error.as_database_error()?;
     match error.code()?.get(..2)? {
         _ if error.is_unique_violation() => Some(WriteError::ALREADY_STORED),
+        "54" if error.message().contains(WRAPAROUND) => None,
         // Data exception, constraint violation, size limit.
         "22" | "23" | "54" => Some(WriteError::VALUE_REJECTED),
         _ => None,
@@ -199,6 +203,17 @@ fn describe_tls(error: &rustls::Error) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn exhausted_transaction_ids_are_an_outage() {
+        let message =
+            "database is not accepting commands to avoid wraparound data loss in database \"x\"";
+        let (kind, text) = diagnose_state("54000", message);
+        assert!(
+            matches!(kind, Transient) && text.contains("VACUUM"),
+            "{text}"
+        );
+    }
 
     #[test]
     fn no_rule_is_shadowed_and_none_repeats_the_servers_message() {
