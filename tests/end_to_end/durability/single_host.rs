@@ -14,8 +14,7 @@ use testkit::{eventually, eventually_eq};
 
 use crate::support::{
     LOG, RunningHost, Tenant, add_space, assert_not_a_reader, expect_failure, expect_success,
-    holdfast, http_get, new_account_with_space, new_device, now, output_text, responds_with,
-    try_sync,
+    holdfast, http_get, new_account_with_space, new_device, now, responds_with, try_sync,
 };
 
 struct Deployment {
@@ -179,20 +178,31 @@ async fn doctor_and_the_bucket_check_warn_about_versioning_without_expiry() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn doctor_and_the_bucket_check_fail_for_a_rule_that_deletes_current_objects() {
+    let deployment = Deployment::new().await;
+    deployment.s3.claim_versioning(
+        "<Rule><ID>tidy</ID><Status>Enabled</Status><Expiration><Days>30</Days></Expiration>\
+         <NoncurrentVersionExpiration></NoncurrentVersionExpiration></Rule>",
+    );
+    for command in ["doctor", "bucket check"] {
+        let text = expect_failure(&mut deployment.command(command));
+        assert!(text.contains("\"tidy\" deletes"), "{text}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_object_that_the_bucket_refuses_is_not_called_damaged() {
     let deployment = Deployment::new().await;
     let host = deployment.start();
     let (account, space) = new_account_with_space(Visibility::Private);
-    add_space(&deployment.data, &space);
+    add_space(deployment.command("carry add"), &space);
     let mut device = new_device(&account, &space);
     device.create("app.note", "a".into(), now()).unwrap();
     eventually!(try_sync(&host.url, &mut device).await);
     assert!(host.stop());
 
     deployment.s3.archive_objects(true);
-    let output = deployment.command("verify").output().unwrap();
-    let text = output_text(&output);
-    assert!(!output.status.success(), "{text}");
+    let text = expect_failure(&mut deployment.command("verify"));
     assert!(
         text.contains("archive class") && !text.contains("damaged"),
         "{text}"

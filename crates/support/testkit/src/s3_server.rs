@@ -193,13 +193,16 @@ async fn serve(stream: TcpStream, s3: S3Service, state: Arc<ServerState>) {
             let query = request.uri().query().unwrap_or_default().to_owned();
             let response = s3.call(request.map(Body::from)).await?;
             // The server has checked the signature, but lacks these operations.
-            let body =
-                match rules.filter(|_| response.status() == hyper::StatusCode::NOT_IMPLEMENTED) {
-                    Some(rules) if query.contains("lifecycle") => rules,
-                    Some(_) if query.contains("versioning") => "<Status>Enabled</Status>",
-                    _ => return Ok(response),
-                };
-            Ok(Response::new(Body::from(body.to_owned())))
+            let body = match rules
+                .filter(|_| response.status() == hyper::StatusCode::NOT_IMPLEMENTED)
+            {
+                Some(rules) if query.contains("lifecycle") => {
+                    format!("<LifecycleConfiguration>{rules}</LifecycleConfiguration>")
+                }
+                Some(_) if query.contains("versioning") => "<Status>Enabled</Status>".to_owned(),
+                _ => return Ok(response),
+            };
+            Ok(Response::new(Body::from(body)))
         }
     });
     // An error only means that the client disconnected.

@@ -14,6 +14,7 @@ use tokio::runtime::Handle;
 use super::local_host::LocalHost;
 use super::output::format_error;
 use super::storage_checks::check_sqlite_file;
+use bucket::remote::Lifecycle;
 use control_plane::chain::Chain;
 use control_plane::hosting::{ALERT_AMOUNT, ScanStatus};
 use control_plane::payments::PaymentProvider;
@@ -49,10 +50,12 @@ const EXPIRY_WARNING_SECONDS: u64 = 14 * units::DAY;
 /// An older safe block, or an older last block of the scan, is a warning.
 const CHAIN_LAG_WARNING_SECONDS: u64 = 60 * 60;
 
-/// The result of a check that did not fail.
+/// The result of a check that was completed.
 enum Finding {
     Ok(String),
     Warn(String),
+    /// A failure that does not keep the later checks from running.
+    Fail(String),
 }
 
 struct Report<'a> {
@@ -62,10 +65,11 @@ struct Report<'a> {
 
 impl Report<'_> {
     fn line(&mut self, name: &str, result: Result<Finding>) -> io::Result<()> {
-        self.has_failure |= result.is_err();
+        self.has_failure |= matches!(result, Err(_) | Ok(Finding::Fail(_)));
         let (status, text) = match result {
             Ok(Finding::Ok(text)) => ("ok", text),
             Ok(Finding::Warn(text)) => ("warn", text),
+            Ok(Finding::Fail(text)) => ("fail", text),
             Err(error) => ("fail", format_error(&error)),
         };
         writeln!(
@@ -467,11 +471,15 @@ async fn check_bucket(config: Arc<Config>) -> Result<(Finding, Option<CommandBuc
         return Err(error.into());
     }
     let text = "put, get, list, multipart upload and delete work";
-    let finding = match config.remote_bucket()? {
-        Some(remote) if let Some(warning) = remote.versioning_warning().await => {
-            Finding::Warn(warning)
-        }
-        _ => Finding::Ok(text.to_owned()),
+    let lifecycle = match config.remote_bucket()? {
+        Some(remote) => remote.lifecycle().await,
+        None => Lifecycle::Safe,
+    };
+    let finding = match lifecycle {
+        Lifecycle::Safe => Finding::Ok(text.to_owned()),
+        Lifecycle::Unknown(advice) => Finding::Ok(format!("{text}; {advice}")),
+        Lifecycle::KeepsVersions(warning) => Finding::Warn(warning),
+        Lifecycle::Harmful(harm) => Finding::Fail(harm),
     };
     Ok((finding, Some(opened)))
 }

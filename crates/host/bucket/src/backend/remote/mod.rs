@@ -3,12 +3,13 @@
 mod address;
 mod content_md5;
 mod http_client;
+mod lifecycle;
 mod listing;
 mod open;
 mod secret;
-mod versioning;
 
 pub use address::{AddressError, BucketAddress, CloudProvider, Endpoint, EndpointError};
+pub use lifecycle::Lifecycle;
 pub use secret::Secret;
 
 use crate::error::BucketError;

@@ -3,6 +3,7 @@
 use std::io::{self, Write};
 
 use anyhow::{Context, Result};
+use bucket::remote::Lifecycle;
 use bucket::{Check, CheckError};
 use serde_json::json;
 
@@ -31,23 +32,31 @@ pub async fn run(config: &Config, as_json: bool, out: &mut impl Write) -> Result
         })
         .await;
     opened.close().await;
-    if let Some(remote) = config.remote_bucket()?
-        && let Some(warning) = remote.versioning_warning().await
-    {
-        write_result = write_result.and_then(|()| {
-            if as_json {
-                writeln!(
-                    out,
-                    "{}",
-                    json!({ "check": "versioning", "passed": true, "warning": warning })
-                )
-            } else {
-                writeln!(out, "warning {warning}")
-            }
-        });
+    if let Some(remote) = config.remote_bucket()? {
+        let lifecycle = remote.lifecycle().await;
+        all_passed &= !matches!(lifecycle, Lifecycle::Harmful(_));
+        write_result = write_result.and_then(|()| print_lifecycle(&lifecycle, as_json, out));
     }
     write_result.context("cannot write to standard output")?;
     Ok(all_passed)
+}
+
+fn print_lifecycle(lifecycle: &Lifecycle, as_json: bool, out: &mut impl Write) -> io::Result<()> {
+    match (lifecycle, as_json) {
+        (Lifecycle::Safe | Lifecycle::Unknown(_), _) => Ok(()),
+        (Lifecycle::KeepsVersions(warning), true) => writeln!(
+            out,
+            "{}",
+            json!({ "check": "versioning", "passed": true, "warning": warning })
+        ),
+        (Lifecycle::KeepsVersions(warning), false) => writeln!(out, "warning {warning}"),
+        (Lifecycle::Harmful(harm), true) => writeln!(
+            out,
+            "{}",
+            json!({ "check": "lifecycle", "passed": false, "error": harm })
+        ),
+        (Lifecycle::Harmful(harm), false) => writeln!(out, "FAILED  {harm}"),
+    }
 }
 
 fn print_outcome(
