@@ -119,10 +119,11 @@ pub async fn run(matches: &ArgMatches, out: &mut dyn Write) -> io::Result<bool> 
             report.line("host", check_host(&loaded.config, &host).await)?;
             report.line("ports", check_ports(&loaded.config, &host))?;
             if let Ok(Some(source)) = loaded.config.certificate_source() {
-                report.line(
-                    "certificate",
-                    check_certificate(&source, &loaded.config, &host),
-                )?;
+                let url = loaded.config.hosting.url.as_deref();
+                report.line("certificate", check_certificate(&source, url, &host))?;
+            }
+            if let Some(source) = loaded.config.link.certificate_source() {
+                report.line("link TLS", check_certificate(&source, None, &host))?;
             }
             check_storage(&mut report, Arc::new(loaded.config.clone())).await?;
             if let Ok(Some(smtp)) = loaded.config.smtp() {
@@ -278,7 +279,7 @@ async fn check_remote_host(config: &Config) -> Result<Finding> {
 
 fn check_certificate(
     source: &CertificateSource,
-    config: &Config,
+    url: Option<&str>,
     host: &LocalHost,
 ) -> Result<Finding> {
     let remedy = match source {
@@ -306,7 +307,7 @@ fn check_certificate(
         start <= now,
         "it is not valid yet: check this machine's clock"
     );
-    let url = config.hosting.url.as_deref().map(reqwest::Url::parse);
+    let url = url.map(reqwest::Url::parse);
     if let Some(name) = url.iter().flatten().find_map(reqwest::Url::domain)
         && !certificate.is_for(name)
     {

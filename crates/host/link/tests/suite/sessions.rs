@@ -56,7 +56,7 @@ impl Worker {
         let server = grpc::serve(
             listener,
             b"id",
-            &credentials(),
+            credentials,
             multiplexer.clone(),
             shutdown.clone(),
         );

@@ -1,6 +1,7 @@
-//! Keeps the public port's certificate current, from files or by ACME.
+//! Keeps certificates current: the public port's, from files or by ACME, and the link's.
 
 mod acme;
+mod link;
 mod order;
 
 use std::path::PathBuf;
@@ -15,6 +16,7 @@ use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 
 pub use acme::Acme;
+pub(crate) use link::LinkCredentials;
 
 /// Files are polled, because Kubernetes and certbot replace them by swapping symbolic links. The
 /// renewal date is polled too, because a timer does not count the time that a machine is suspended.

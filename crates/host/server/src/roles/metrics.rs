@@ -28,7 +28,7 @@ pub(super) struct Metrics {
     /// `None` without a front-end.
     pub(super) mailbox_bytes: Option<IntGauge>,
     /// `None` without a front-end.
-    pub(super) certificate_expiry: Option<IntGaugeVec>,
+    pub(super) certificate_expiry: IntGaugeVec,
     pub(super) worker: Option<(WorkerMetrics, TotalsMetrics)>,
 }
 
@@ -68,14 +68,12 @@ impl Metrics {
                 "Shards whose owner this front-end is not connected to. Aggregate with min or max.",
             )
         });
-        let certificate_expiry = role.has_front().then(|| {
-            registry.gauges(
-                "minca_host_tls_certificate_expiry_timestamp_seconds",
-                "When the public port's certificate expires, or 0 until one is obtained. The source \
-                 is acme or files. Absent without TLS.",
-                &[("source", &[])],
-            )
-        });
+        let certificate_expiry = registry.gauges(
+            "minca_host_tls_certificate_expiry_timestamp_seconds",
+            "When a certificate expires, or 0 until one is obtained. The source is acme or files for the public \
+             port, and link for the operator's own link certificate. Absent without such a certificate.",
+            &[("source", &[])],
+        )?;
         let worker = if role.has_worker() {
             Some((
                 WorkerMetrics::register(registry)?,
@@ -102,7 +100,7 @@ impl Metrics {
                 "Hosting and billing settings in which another process differs from this one.",
             )?,
             unreachable_shards: unreachable_shards.transpose()?,
-            certificate_expiry: certificate_expiry.transpose()?,
+            certificate_expiry,
             front: front.transpose()?,
             mailbox_bytes: mailbox_bytes.transpose()?,
             worker,

@@ -33,7 +33,7 @@ use tokio::net::{TcpListener, TcpSocket};
 use worker::Worker;
 
 use crate::admin_access::{self, AdminFiles};
-use crate::certificate::{CertificateSource, CertificateUpdater};
+use crate::certificate::{CertificateSource, CertificateUpdater, LinkCredentials};
 use crate::config::{Config, TlsConfigError};
 use crate::status::{Serving, StatusMonitor};
 use crate::storage::StorageError;
@@ -167,7 +167,8 @@ impl Host {
             operator.admin_address(),
             operator.metrics_address(),
         )?;
-        let credentials = link_credentials(config)?;
+        let expiry = metrics.certificate_expiry.clone();
+        let credentials = LinkCredentials::start(link_credentials(config)?, &config.link, &expiry);
         let front = FrontConfig {
             tls: tls.as_ref().map(|(_, tls)| tls.clone()),
             mailbox: FrontRole::mailbox(config, &services)?,
@@ -201,9 +202,7 @@ impl Host {
             None => None,
         };
         let served_tls = tls.as_ref().map(|(_, tls)| tls.clone());
-        let certificate = tls.zip(metrics.certificate_expiry);
-        let certificate = certificate
-            .map(|((source, tls), expiry)| CertificateUpdater::start(source, tls, &expiry));
+        let certificate = tls.map(|(source, tls)| CertificateUpdater::start(source, tls, &expiry));
         let checks = [
             worker
                 .as_ref()

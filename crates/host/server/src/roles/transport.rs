@@ -10,6 +10,7 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::{HostError, listen};
+use crate::certificate::LinkCredentials;
 use crate::config::{ClusterConfigError, Config};
 use crate::storage::{StorageError, host_key};
 
@@ -58,14 +59,14 @@ impl LinkPort {
     pub(super) fn serve(
         self,
         id: Holder,
-        credentials: &Credentials,
+        credentials: LinkCredentials,
         multiplexer: Multiplexer,
     ) -> LinkServer {
         let shutdown = CancellationToken::new();
         let server = link::grpc::serve(
             self.listener,
             &id.0,
-            credentials,
+            move || credentials.current(),
             multiplexer,
             shutdown.clone(),
         );
@@ -127,7 +128,7 @@ pub(super) enum LocalLink {
 
 /// Opens a front-end's sessions.
 pub(crate) struct Connector {
-    credentials: Credentials,
+    credentials: LinkCredentials,
     local_id: Holder,
     local: Option<LocalLink>,
 }
@@ -139,7 +140,7 @@ impl Connector {
     }
 
     pub(super) fn new(
-        credentials: Credentials,
+        credentials: LinkCredentials,
         local_id: Holder,
         local: Option<LocalLink>,
     ) -> Connector {
@@ -158,9 +159,9 @@ impl Connector {
         match self.local.as_ref().filter(|_| worker.id == self.local_id) {
             Some(LocalLink::Channel(multiplexer)) => Ok(multiplexer.connect_local()),
             Some(LocalLink::Grpc(address)) => {
-                Ok(link::grpc::connect(address, &worker.id.0, &self.credentials).await?)
+                Ok(link::grpc::connect(address, &worker.id.0, &self.credentials.current()).await?)
             }
-            None => connect_to_worker(worker, &self.credentials).await,
+            None => connect_to_worker(worker, &self.credentials.current()).await,
         }
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use control_plane::hosting::{LeaderJobs, SubscriptionService};
 use instrumentation::gauge_value;
-use link::{Credentials, Multiplexer};
+use link::Multiplexer;
 use store::Holder;
 use tokio_util::task::AbortOnDropHandle;
 use worker::{Stores, Worker, WorkerConfig, WorkerMetrics};
@@ -15,6 +15,7 @@ use super::services::Services;
 use super::totals::{TotalsJob, TotalsMetrics};
 use super::transport::{LinkKind, LinkPort, LinkServer, LocalLink};
 use crate::admin_access::local_address;
+use crate::certificate::LinkCredentials;
 use crate::config::Config;
 use crate::telemetry::host_name;
 use crate::telemetry::metrics_server::{NotReady, ReadyCheck};
@@ -35,7 +36,7 @@ impl WorkerRole {
         id: Holder,
         services: &Services,
         port: Option<LinkPort>,
-        credentials: &Credentials,
+        credentials: &LinkCredentials,
         (metrics, totals): (WorkerMetrics, TotalsMetrics),
     ) -> Result<WorkerRole, HostError> {
         let limits = config.link_limits();
@@ -43,9 +44,9 @@ impl WorkerRole {
             .connections_limit
             .set(gauge_value(limits.connections));
         let (multiplexer, end) = Multiplexer::with_limits(limits);
-        let link = port.map(|port| port.serve(id, credentials, multiplexer.clone()));
+        let link = port.map(|port| port.serve(id, credentials.clone(), multiplexer.clone()));
         if let Some(link) = &link {
-            link.check_address(id, credentials).await?;
+            link.check_address(id, &credentials.current()).await?;
         }
         let config = WorkerConfig {
             name: host_name(),

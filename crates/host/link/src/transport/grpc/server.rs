@@ -34,16 +34,15 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Serves front-ends until `shutdown`, then waits up to 5 s for them to receive all queued
 /// messages. Dropping the future disconnects them immediately. Sessions meant for a worker other
-/// than `worker_id` are rejected.
+/// than `worker_id` are rejected. Each new connection calls `credentials`.
 pub fn serve(
     listener: TcpListener,
     worker_id: &[u8],
-    credentials: &Credentials,
+    credentials: impl Fn() -> Credentials + Send + 'static,
     multiplexer: Multiplexer,
     shutdown: CancellationToken,
 ) -> BoxFuture<'static, ()> {
     let worker_id = worker_id.to_vec();
-    let credentials = credentials.clone();
     Box::pin(async move {
         let mut handshakes = JoinSet::new();
         let mut sessions = JoinSet::new();
@@ -67,7 +66,7 @@ pub fn serve(
                     if pending.len() >= MAX_HANDSHAKES && let Some(oldest) = pending.pop_front() {
                         oldest.abort();
                     }
-                    let handshake = timeout(CONNECT_TIMEOUT, credentials.clone().accept(stream));
+                    let handshake = timeout(CONNECT_TIMEOUT, credentials().accept(stream));
                     pending.push_back(handshakes.spawn(async { handshake.await? }));
                 }
             }

@@ -27,10 +27,11 @@ async fn start(credentials: &Credentials) -> (String, WorkerEnd) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let (multiplexer, worker) = Multiplexer::new();
+    let credentials = credentials.clone();
     tokio::spawn(serve(
         listener,
         WORKER,
-        credentials,
+        move || credentials.clone(),
         multiplexer,
         Default::default(),
     ));

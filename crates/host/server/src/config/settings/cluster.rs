@@ -8,6 +8,8 @@ use serde::Serialize;
 
 use super::{Config, DEFAULT_DATA};
 
+use crate::certificate::CertificateSource;
+
 /// The default admin port without a data folder. It is fixed, because a stateless process has
 /// nowhere to record a random port.
 const STATELESS_ADMIN_PORT: u16 = 4442;
@@ -108,6 +110,14 @@ impl LinkConfig {
             ip => ip,
         };
         Ok(SocketAddr::new(ip, bound.port()).to_string())
+    }
+
+    /// The files of the operator's own link certificate, if they are set.
+    pub fn certificate_source(&self) -> Option<CertificateSource> {
+        Some(CertificateSource::Files {
+            chain: self.certificate_file.as_ref()?.into(),
+            key: self.key_file.as_ref()?.into(),
+        })
     }
 
     /// The credentials in the certificate files, if those are set.
