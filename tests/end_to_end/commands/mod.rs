@@ -10,5 +10,6 @@ mod load;
 mod member_crashes;
 mod member_watch;
 mod operator;
+mod power_cuts;
 mod support;
 mod verify;
