@@ -1,4 +1,4 @@
-//! hub 0.2.0 and the current hub share a folder through a current host.
+//! hub 0.3.0 and the current hub share a folder through a current host.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use super::previous_release;
-use crate::support::{BINARY, RunningHost, expect_failure};
+use crate::support::{BINARY, RunningHost};
 
 /// A device with its own account and one working directory.
 struct Device {
@@ -86,7 +86,7 @@ fn sides<'a>(files: &'a BTreeMap<String, String>, stem: &str) -> Vec<&'a str> {
 }
 
 #[test]
-fn hub_0_2_0_shares_a_folder_with_this_release() {
+fn hub_0_3_0_shares_a_folder_with_this_release_and_is_upgraded() {
     let root = tempfile::tempdir().unwrap();
     let host = RunningHost::start(&root.path().join("host"), &[]);
     let old_hub = previous_release().with_file_name("hub");
@@ -117,23 +117,21 @@ fn hub_0_2_0_shares_a_folder_with_this_release() {
     assert_eq!(sides(&files, "added"), ["new", "old"]);
     assert!(sides(&files, "deleted").is_empty(), "{files:?}");
 
-    // hub 0.2.0 sees this conflict first.
+    // hub 0.3.0 sees this conflict first.
     old.write("second.txt", "old\n");
     new.write("second.txt", "new\n");
     let mut expected = exchange(&new, &old);
     assert_eq!(sides(&expected, "second"), ["new\n", "old\n"]);
 
-    // This release refuses a folder of 0.2.0. That folder has a change that it has not sent, and one that it has not recorded.
+    // The upgraded device has a change that it has not sent, and one that it has not recorded.
     old.write("unsent.txt", "unsent\n");
     old.run("record");
     old.write("unrecorded.txt", "unrecorded\n");
     let upgraded = Device::new(new.program.clone(), old.home.clone());
-    let refusal = expect_failure(&mut upgraded.command("sync"));
-    assert!(refusal.contains("release 0.3.0"), "{refusal}");
     for stem in ["unsent", "unrecorded"] {
         expected.insert(format!("{stem}.txt"), format!("{stem}\n"));
     }
-    assert_eq!(exchange(&old, &new), expected);
+    assert_eq!(exchange(&upgraded, &new), expected);
 
     assert!(host.stop());
 }

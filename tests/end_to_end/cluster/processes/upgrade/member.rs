@@ -1,4 +1,4 @@
-//! `holdfast member` of this release refuses a state directory of 0.2.0, and recovers its account from a host.
+//! `holdfast member` of this release takes over a device of 0.3.0, and shares its account with another such device.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -26,7 +26,7 @@ fn word_after(output: &str, label: &str) -> String {
 }
 
 #[test]
-fn a_refused_state_directory_keeps_its_unsent_records_and_files() {
+fn an_upgraded_device_keeps_its_unsent_records_and_files() {
     let root = tempfile::tempdir().unwrap();
     let host = RunningHost::start(&root.path().join("host"), &[]);
     let url = format!("http://{}", host.address);
@@ -60,20 +60,21 @@ fn a_refused_state_directory_keeps_its_unsent_records_and_files() {
             fs::remove_file(home.join("fetched")).unwrap();
         }
     };
-    for turn in 0..2 {
-        run(&old, &format!("write app.note \"note-{turn}\""));
+    for (turn, program) in [&old, &old, &new].into_iter().enumerate() {
+        assert_complete(program, &home, &file_keys);
+        run(program, &format!("write app.note \"note-{turn}\""));
         fs::write(home.join("attachment"), format!("file-{turn}")).unwrap();
-        file_keys.push(word_after(&run(&old, "file put attachment"), "Wrote"));
-        let refusal = expect_failure(&mut member(&new, &home, "sync"));
-        assert!(refusal.contains("release 0.3.0"), "{refusal}");
-        assert_complete(&old, &home, &file_keys);
+        file_keys.push(word_after(&run(program, "file put attachment"), "Wrote"));
     }
-    run(&old, "sync");
+    // The old release cannot open the converted database, and must leave its unsent writes alone.
+    expect_failure(&mut member(&old, &home, "sync"));
+    run(&new, "sync");
+    assert_complete(&new, &home, &file_keys);
 
     let laptop = root.path().join("laptop");
     expect_success(
-        member(&new, &laptop, &format!("recover {url}")).stdin(fs::File::open(code).unwrap()),
+        member(&old, &laptop, &format!("recover {url}")).stdin(fs::File::open(code).unwrap()),
     );
-    assert_complete(&new, &laptop, &file_keys);
+    assert_complete(&old, &laptop, &file_keys);
     assert!(host.stop());
 }

@@ -1,4 +1,4 @@
-//! Release 0.2.0 serves and restores a host that has taken wallet payments.
+//! Release 0.3.0 serves and restores a host that has taken wallet payments.
 
 use std::path::Path;
 use std::process::Command;
@@ -12,7 +12,7 @@ use super::previous_release;
 use crate::support::{BINARY, Process, expect_success};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_rollback_and_a_restore_by_0_2_0_neither_lose_nor_repeat_a_wallet_payment() {
+async fn a_rollback_and_a_restore_by_0_3_0_neither_lose_nor_repeat_a_wallet_payment() {
     let node = EvmNode::start(clock::unix_seconds).await;
     let root = tempfile::tempdir().unwrap();
     let data = root.path().join("host");
@@ -64,8 +64,12 @@ async fn a_rollback_and_a_restore_by_0_2_0_neither_lose_nor_repeat_a_wallet_paym
     assert!(host.stop());
 
     run(old, "verify");
-    let host = serve(old, &[]);
-    assert_eq!(balance(old), units);
+    let host = serve(old, &wallet);
+    // Each release's commands call the other's admin API.
+    assert_eq!(balance(new), units);
+    node.send(units).await;
+    node.settle().await;
+    eventually_eq!(balance(old), 2 * units);
     assert!(host.stop());
     node.send(units).await;
     node.settle().await;
@@ -75,9 +79,9 @@ async fn a_rollback_and_a_restore_by_0_2_0_neither_lose_nor_repeat_a_wallet_paym
     let host = serve(new, &wallet);
     eventually_eq!(
         run(new, "admin transfers --state=credited").lines().count(),
-        2
+        3
     );
-    assert_eq!(balance(new), 2 * units);
+    assert_eq!(balance(old), 3 * units);
     assert!(host.stop());
     run(new, "verify");
 }
