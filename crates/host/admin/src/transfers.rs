@@ -64,6 +64,9 @@ pub struct AssignRequest {
 pub struct RescanRequest {
     /// How far to go back: 1 to 30 days.
     pub days: u64,
+    /// Whether the host stops retrying the earlier blocks that the node has refused. Payments in them are never credited.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub give_up_skipped: bool,
 }
 
 #[derive(Deserialize, IntoParams)]
@@ -156,8 +159,17 @@ pub(super) async fn rescan(
         )));
     }
     let since = (admin.clock)().saturating_sub(request.days * units::DAY);
-    let event = AuditEvent::new("rescan").detail(request.days.counted("day"));
-    let rescan = async move { Ok(ScanProgress::new(&service).rescan(receiver, since).await?) };
+    let suffix = if request.give_up_skipped {
+        ", giving up skipped blocks"
+    } else {
+        ""
+    };
+    let event = AuditEvent::new("rescan").detail(request.days.counted("day") + suffix);
+    let rescan = async move {
+        Ok(ScanProgress::new(&service)
+            .rescan(receiver, since, request.give_up_skipped)
+            .await?)
+    };
     admin.audited(event, rescan).await?;
     Ok(Json(request))
 }

@@ -107,6 +107,9 @@ pub enum ChainError {
         "the node at `wallet.rpc-url` keeps limiting the rate of requests ({0}): use a larger plan or another node"
     )]
     RateLimited(String),
+    /// The node or its proxy answered this method with HTTP 502, 503 or 504, which may be a rate limit too.
+    #[error("the node at `wallet.rpc-url` is overloaded, and failed to answer {0}: {1}")]
+    Overloaded(&'static str, String),
     /// The node did not complete this method. A request for fewer blocks may succeed.
     #[error("the node at `wallet.rpc-url` failed to answer {0}: {1}")]
     Failed(&'static str, String),
@@ -342,17 +345,29 @@ impl Chain {
     ) -> Result<T, ChainError> {
         let request = json!({ "jsonrpc": "2.0", "id": 1, "method": method, "params": params });
         let send = || self.send(method, &request);
-        let is_limited = |error: &ChainError| matches!(error, ChainError::RateLimited(_));
-        let result = send.retry(RATE_LIMIT_BACKOFF).when(is_limited).await?;
+        let is_temporary = |error: &ChainError| {
+            matches!(
+                error,
+                ChainError::RateLimited(_) | ChainError::Overloaded(..)
+            )
+        };
+        let result = match send.retry(RATE_LIMIT_BACKOFF).when(is_temporary).await {
+            // A proxy also answers like this if a request is too much for the node.
+            Err(ChainError::Overloaded(method, cause)) => {
+                return Err(ChainError::Failed(method, cause));
+            }
+            result => result?,
+        };
         T::deserialize(result).map_err(|_| ChainError::Invalid(method))
     }
 
     /// Sends `request` once, and returns its `result`.
     async fn send(&self, method: &'static str, request: &Value) -> Result<Value, ChainError> {
         let transport_error = |error: reqwest::Error| {
-            let is_timeout = error.is_timeout();
+            let has_connected = !error.is_connect();
             let cause = outbound::describe(&error.without_url());
-            if is_timeout {
+            // A node may close the connection in a response that is too large for it.
+            if has_connected {
                 ChainError::Failed(method, cause)
             } else {
                 ChainError::Unavailable(cause)
@@ -367,6 +382,11 @@ impl Chain {
             }
             StatusCode::TOO_MANY_REQUESTS => {
                 return Err(ChainError::RateLimited(format!("HTTP {status}")));
+            }
+            StatusCode::BAD_GATEWAY
+            | StatusCode::SERVICE_UNAVAILABLE
+            | StatusCode::GATEWAY_TIMEOUT => {
+                return Err(ChainError::Overloaded(method, format!("HTTP {status}")));
             }
             _ => {}
         }
@@ -389,10 +409,13 @@ impl Chain {
         if !status.is_success() {
             return Err(ChainError::Failed(method, format!("HTTP {status}")));
         }
-        Ok(answer
-            .get_mut("result")
-            .map(Value::take)
-            .unwrap_or_default())
+        let result = answer.get_mut("result").map(Value::take);
+        result.ok_or_else(|| {
+            ChainError::Failed(
+                method,
+                "the response is incomplete, or is not JSON-RPC".to_owned(),
+            )
+        })
     }
 }
 

@@ -37,8 +37,10 @@ pub enum NodeFault {
     MaxBlocks(u64),
     /// Refuses to return more than this many logs.
     MaxLogs(usize),
-    /// Answers HTTP 429 after this many requests, until a tenth of a second has passed.
-    RateLimit(u32),
+    /// Answers with this HTTP status after this many requests, until a tenth of a second has passed.
+    RateLimit(u16, u32),
+    /// Returns an incomplete answer instead of more than one log.
+    CutsLogs,
     /// Has discarded the logs of the earlier blocks, and their headers unless it `keeps_headers`.
     History {
         first_block: u64,
@@ -294,9 +296,9 @@ async fn forward(
     let from = quantity(&parameter["fromBlock"]);
     let distance = (quantity(&parameter["toBlock"]).zip(from)).map(|(to, from)| to - from);
     match fault {
-        Some(NodeFault::Unavailable) => return Err(StatusCode::SERVICE_UNAVAILABLE),
-        Some(NodeFault::RateLimit(limit)) if proxy.count_request() > limit => {
-            return Err(StatusCode::TOO_MANY_REQUESTS);
+        Some(NodeFault::Unavailable) => return Err(StatusCode::INTERNAL_SERVER_ERROR),
+        Some(NodeFault::RateLimit(status, limit)) if proxy.count_request() > limit => {
+            return Err(StatusCode::from_u16(status).unwrap());
         }
         Some(NodeFault::MaxBlocks(limit)) if distance >= Some(limit) => {
             return refusal(&format!("too many blocks for {API_KEY}"));
@@ -323,10 +325,11 @@ async fn forward(
     }
     let answer = proxy.ask_node(&request).await;
     let answer = answer.map_err(|_| StatusCode::BAD_GATEWAY)?;
-    match (fault, answer["result"].as_array()) {
+    match (fault, answer["result"].as_array().map(Vec::as_slice)) {
         (Some(NodeFault::MaxLogs(limit)), Some(logs)) if logs.len() > limit => {
             refusal(&format!("query returned more than {limit} results"))
         }
+        (Some(NodeFault::CutsLogs), Some([_, _, ..])) => Ok(Json(json!({}))),
         _ => Ok(Json(answer)),
     }
 }

@@ -655,8 +655,9 @@ impl Storage {
         Ok(
             if let Some(skipped) = status.and_then(|status| status.skipped) {
                 Finding::Warn(format!(
-                    "{works}, but it refused the transfers of blocks from {} to {}, which are too old or too crowded for \
-                 it: set another node, and run `holdfast admin rescan`",
+                    "{works}, but it has refused the transfers of blocks from {} to {}, for a cause that the leader has logged. \
+                 The host retries them: set another node if this persists. If they have no payment, run `holdfast admin rescan 1 \
+                 --give-up-skipped`",
                     units::format_time(skipped.since),
                     units::format_time(skipped.until)
                 ))

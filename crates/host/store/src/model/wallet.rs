@@ -106,6 +106,8 @@ pub struct Rescan {
     pub revision: u64,
     /// A block time, in seconds since 1970.
     pub since: u64,
+    /// The skipped blocks that the second read still has to retry.
+    pub skipped: Option<SkippedBlocks>,
 }
 
 /// The error with which a read has ended, if it has made no progress since.

@@ -106,11 +106,20 @@ impl Position {
         self.rescan.is_some_and(|rescan| read_until <= rescan.since)
     }
 
+    /// The blocks that `read` has skipped. A rescan inherits them.
+    pub(super) fn skipped_by(&self, read: ChainRead) -> Option<SkippedBlocks> {
+        match (self.cursor(read), read) {
+            (Some(cursor), _) => cursor.skipped,
+            (None, ChainRead::First) => None,
+            (None, ChainRead::Second) => self.rescan?.skipped,
+        }
+    }
+
     /// The blocks that the first read has skipped and the second has not reached, and those that the second has skipped.
     fn skipped(&self) -> Option<SkippedBlocks> {
-        let skipped_by = |read| self.cursor(read).and_then(|cursor| cursor.skipped);
-        let first = skipped_by(ChainRead::First).filter(|blocks| self.awaits_second_read(blocks));
-        SkippedBlocks::union(first, skipped_by(ChainRead::Second))
+        let first =
+            (self.skipped_by(ChainRead::First)).filter(|blocks| self.awaits_second_read(blocks));
+        SkippedBlocks::union(first, self.skipped_by(ChainRead::Second))
     }
 
     fn awaits_second_read(&self, blocks: &SkippedBlocks) -> bool {
@@ -172,17 +181,24 @@ impl ScanProgress<'_> {
     }
 
     /// Makes the second read of the transfers to `receiver` start again at `since`, in seconds since 1970. This replaces
-    /// an unfinished rescan, and gives up the skipped blocks before that time. No transfer counts twice.
+    /// an unfinished rescan. If it `gives_up_skipped`, the host forgets the skipped blocks before that time. No transfer
+    /// counts twice.
     ///
     /// # Errors
     /// The database or the bucket failed.
-    pub async fn rescan(&self, receiver: Receiver, since: u64) -> Result<(), WalletError> {
+    pub async fn rescan(
+        &self,
+        receiver: Receiver,
+        since: u64,
+        gives_up_skipped: bool,
+    ) -> Result<(), WalletError> {
         let checkpoint = Box::pin(self.ensure_checkpoint(receiver)).await?;
         let position = Position::load(self.store, checkpoint).await?;
         let position = position.ok_or(WalletError::Conflict)?;
         let rescan = Rescan {
             revision: position.revision(ChainRead::Second) + 1,
             since: since.min(position.read_until(ChainRead::First)),
+            skipped: position.skipped().filter(|_| !gives_up_skipped),
         };
         Ok(self.store.set_rescan(&receiver, &rescan).await?)
     }

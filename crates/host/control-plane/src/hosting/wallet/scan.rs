@@ -117,7 +117,12 @@ impl ChainScan<'_> {
         // An operator may be looking for a recent payment. The cursor then returns, so the delay still holds.
         let end = if position.is_rescanning() { safe } else { last };
         if let Some(cursor) = Box::pin(self.advance(position, read, end, safe)).await? {
+            let mut skipped = cursor.skipped;
+            if let Some(period) = skipped {
+                skipped = Box::pin(self.retry(position.receiver(), period, safe)).await?;
+            }
             let cursor = ScanCursor {
+                skipped,
                 block: last.number,
                 hash: last.hash,
                 read_until: until,
@@ -126,6 +131,40 @@ impl ChainScan<'_> {
             self.progress.finish_second(position, cursor).await?;
         }
         Ok(())
+    }
+
+    /// Reads a skipped `period` up to the first block that the node still refuses, and returns the rest.
+    async fn retry(
+        &self,
+        receiver: Receiver,
+        period: SkippedBlocks,
+        safe: Block,
+    ) -> Result<Option<SkippedBlocks>, WalletError> {
+        let (mut reached, is_complete) = self.chain.last_block_before(period.since, safe).await?;
+        if !is_complete {
+            return Ok(Some(period));
+        }
+        let mut blocks = 1;
+        while reached.timestamp <= period.until && reached.number < safe.number {
+            let last = self
+                .chain
+                .block((reached.number + blocks).min(safe.number))
+                .await?;
+            let range = reached.number + 1..=last.number;
+            match self.chain.transfers(receiver, range, usize::MAX).await {
+                Err(ChainError::Failed(..)) if blocks > 1 => blocks /= 2,
+                Err(ChainError::Failed(..)) => {
+                    let since = last.timestamp.max(period.since);
+                    return Ok((since <= period.until).then_some(SkippedBlocks { since, ..period }));
+                }
+                found => {
+                    Box::pin(self.transfers.record(&found?)).await?;
+                    reached = last;
+                    blocks = (blocks + blocks.div_ceil(2)).min(MAX_BLOCKS_PER_REQUEST);
+                }
+            }
+        }
+        Ok(None)
     }
 
     /// Moves the cursor of `read` to the block `end`. Returns `None` if the node is behind the cursor, or if a rescan
@@ -139,7 +178,10 @@ impl ChainScan<'_> {
     ) -> Result<Option<ScanCursor>, WalletError> {
         let receiver = position.receiver();
         self.check_settings(receiver).await?;
-        if (position.cursor(read)).is_some_and(|cursor| cursor.block > safe.number) {
+        // A lower block with a later time shows that the cursor is from another chain, such as a test fork.
+        let is_ahead =
+            |cursor: ScanCursor| cursor.block > safe.number && cursor.read_until >= safe.timestamp;
+        if position.cursor(read).is_some_and(is_ahead) {
             return Ok(None);
         }
         let mut cursor = self.start(position, read, safe).await?;
@@ -233,8 +275,7 @@ impl ChainScan<'_> {
         read: ChainRead,
         safe: Block,
     ) -> Result<ScanCursor, ChainError> {
-        let stored = position.cursor(read);
-        if let Some(cursor) = stored {
+        if let Some(cursor) = position.cursor(read) {
             match self.chain.retained_block(cursor.block).await? {
                 Some(block) if block.hash == cursor.hash => return Ok(cursor),
                 Some(_) => tracing::error!(
@@ -255,7 +296,7 @@ impl ChainScan<'_> {
             block: block.number,
             hash: block.hash,
             read_until: block.timestamp.min(since),
-            skipped: SkippedBlocks::union(stored.and_then(|cursor| cursor.skipped), discarded),
+            skipped: SkippedBlocks::union(position.skipped_by(read), discarded),
         })
     }
 }

@@ -43,6 +43,9 @@ pub(super) enum TransferCommand {
         /// How far to go back, up to 30
         #[arg(value_parser = units::days(1..=30))]
         days: u32,
+        /// Stop retrying the earlier blocks that the node has refused. Payments in them are never credited
+        #[arg(long)]
+        give_up_skipped: bool,
         #[command(flatten)]
         config: ConfigArgs,
     },
@@ -71,9 +74,14 @@ pub(super) async fn run(runner: &CommandRunner, command: &TransferCommand) -> Re
             let path = format!("transfers/{}/dismissal", url_encode(transfer));
             runner.call::<TransferView>(Method::PUT, &path).await
         }
-        TransferCommand::Rescan { days, .. } => {
+        TransferCommand::Rescan {
+            days,
+            give_up_skipped,
+            ..
+        } => {
             let body = serde_json::to_vec(&RescanRequest {
                 days: u64::from(*days),
+                give_up_skipped: *give_up_skipped,
             })?;
             let accepted: RescanRequest = runner
                 .client

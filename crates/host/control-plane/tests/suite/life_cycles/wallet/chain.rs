@@ -48,7 +48,7 @@ async fn one_scan_reads_a_long_backlog_and_matches_by_block_time() {
     let (mut world, node) = wallet_host().await;
     node.set_fault(Some(NodeFault::Unavailable));
     let error = scan(&world).await.unwrap_err().to_string();
-    assert!(error.contains("503") && !error.contains(API_KEY), "{error}");
+    assert!(error.contains("500") && !error.contains(API_KEY), "{error}");
     world.advance(HOUR).await;
     node.send(7_000_000).await;
     world.advance(HOUR).await;

@@ -16,11 +16,12 @@ async fn a_rate_limit_only_slows_the_first_scan_and_a_restore() {
     let (mut world, node) = wallet_host().await;
     let user = User::new(1);
     let units = invoice(&world, &user, 10).await;
-    node.set_fault(Some(NodeFault::RateLimit(3)));
+    node.set_fault(Some(NodeFault::RateLimit(429, 3)));
     node.send(units).await;
     settle_and_scan(&world, &node).await;
     assert_eq!(payments(&world, user.id()).await, [units]);
     node.send(units).await;
+    node.set_fault(Some(NodeFault::RateLimit(503, 3)));
     world.stop_for(DAY).await;
     node.settle().await;
     world.restore().await;
@@ -32,7 +33,7 @@ async fn a_rate_limit_only_slows_the_first_scan_and_a_restore() {
 async fn a_failing_read_keeps_its_cause_until_it_makes_progress() {
     let (world, node) = wallet_host().await;
     for (fault, cause, text) in [
-        (NodeFault::RateLimit(0), "rate_limit", "429"),
+        (NodeFault::RateLimit(429, 0), "rate_limit", "429"),
         (NodeFault::NoSafeBlock, "node_error", "the block tag `safe`"),
         (NodeFault::MaxBlocks(0), "node_error", "too many blocks"),
     ] {
@@ -55,19 +56,18 @@ async fn crowded_blocks_hold_up_no_later_payment_and_stay_reported_until_they_ar
     let (mut world, node) = wallet_host().await;
     let user = User::new(1);
     let units = invoice(&world, &user, 10).await;
-    node.set_fault(Some(NodeFault::MaxLogs(1)));
     for amounts in [[0, 0], [0, units], [0, 0]] {
         node.send_twice(amounts).await;
     }
     node.send(units).await;
-    for _ in 0..2 {
+    for fault in [NodeFault::CutsLogs, NodeFault::MaxLogs(1)] {
+        node.set_fault(Some(fault));
         settle_and_scan(&world, &node).await;
         assert_eq!(payments(&world, user.id()).await, [units]);
         assert!(status(&world, &node).await.skipped.is_some());
         world.advance(4 * HOUR).await;
     }
     node.set_fault(None);
-    rescan(&world, 1).await;
     settle_and_scan(&world, &node).await;
     assert_eq!(payments(&world, user.id()).await, [units, units]);
     assert_eq!(status(&world, &node).await.skipped, None);
@@ -116,9 +116,12 @@ async fn a_rescan_beyond_the_nodes_history_holds_up_no_payment() {
 
         scan(&world).await.unwrap();
         assert!(status(&world, &node).await.skipped.is_some());
-        rescan(&world, 1).await;
-        scan(&world).await.unwrap();
-        assert_eq!(status(&world, &node).await.skipped, None);
+        for gives_up in [false, true] {
+            let body = json!({ "days": 1, "give_up_skipped": gives_up });
+            world.admin("POST", "transfers/rescan", body).await;
+            scan(&world).await.unwrap();
+            assert_eq!(status(&world, &node).await.skipped.is_none(), gives_up);
+        }
     }
 }
 
@@ -134,5 +137,21 @@ async fn a_rescan_finds_a_recent_payment_at_once() {
     node.set_fault(None);
     rescan(&world, 1).await;
     scan(&world).await.unwrap();
+    assert_eq!(payments(&world, user.id()).await, [units]);
+}
+
+#[tokio::test]
+#[ignore = "needs Anvil"]
+async fn a_cursor_from_a_longer_chain_is_discarded() {
+    let (mut world, node) = wallet_host().await;
+    let user = User::new(1);
+    let units = invoice(&world, &user, 10).await;
+    let mark = node.mark().await;
+    node.mine(50).await;
+    scan(&world).await.unwrap();
+    node.fork_at(mark).await;
+    world.advance(HOUR).await;
+    node.send(units).await;
+    settle_and_scan(&world, &node).await;
     assert_eq!(payments(&world, user.id()).await, [units]);
 }
