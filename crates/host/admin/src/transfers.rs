@@ -46,6 +46,8 @@ pub struct LikelyPayer {
     pub subscription: String,
     /// The invoice's amount, in millionths of a dollar.
     pub amount: i64,
+    /// Whether another transfer has already paid the invoice.
+    pub is_paid: bool,
     /// When the invoice was opened, in seconds since 1970.
     pub at: u64,
 }
@@ -253,6 +255,7 @@ impl Admin {
         let likely_payers = invoices.iter().map(|invoice| LikelyPayer {
             subscription: invoice.subscription.to_string(),
             amount: invoice.amount,
+            is_paid: invoice.is_paid,
             at: invoice.created_at,
         });
         Ok(TransferView {

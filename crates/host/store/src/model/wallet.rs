@@ -128,6 +128,8 @@ pub struct CloseInvoice {
     pub amount: i64,
     /// In seconds since 1970.
     pub created_at: u64,
+    /// Whether the payee already has a transfer of this amount.
+    pub is_paid: bool,
 }
 
 impl ChainRead {

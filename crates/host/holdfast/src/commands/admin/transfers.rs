@@ -106,8 +106,9 @@ impl Render for TransferView {
         }
         let payers = self.likely_payers.iter().map(|payer| {
             format!(
-                "\n  likely payer {}, with an invoice for ${} from {}",
+                "\n  likely payer {}, with {} invoice for ${} from {}",
                 payer.subscription,
+                if payer.is_paid { "a paid" } else { "an unpaid" },
                 Money::from_micros(payer.amount),
                 format_time(payer.at)
             )

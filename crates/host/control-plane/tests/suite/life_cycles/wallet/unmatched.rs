@@ -67,3 +67,23 @@ async fn wrong_and_late_transfers_wait_for_an_operator() {
         2
     );
 }
+
+#[tokio::test]
+#[ignore = "needs Anvil"]
+async fn an_unpaid_invoice_is_likelier_than_a_nearer_one_that_is_paid() {
+    let (world, node) = wallet_host().await;
+    let [ada, bob] = [1, 2].map(User::new);
+    invoice(&world, &ada, 11).await;
+    node.send(invoice(&world, &bob, 10).await).await;
+    node.send(10_000_000).await;
+    settle_and_scan(&world, &node).await;
+    let payers = unmatched(&world).await.remove(0).likely_payers;
+    let payers: Vec<_> = payers
+        .into_iter()
+        .map(|payer| (payer.subscription, payer.is_paid))
+        .collect();
+    assert_eq!(
+        payers,
+        [(ada.id().to_string(), false), (bob.id().to_string(), true)]
+    );
+}

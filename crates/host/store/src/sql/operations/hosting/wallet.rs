@@ -39,9 +39,13 @@ const INVOICED_SUBSCRIPTIONS: &str = "SELECT DISTINCT subscription FROM wallet_r
     WHERE receiver = $1 AND invoiced_at >= $2";
 
 /// A difference of whole cents comes first, because the other decimals of an invoice are random.
-const CLOSE_INVOICES: &str = "SELECT subscription, amount, invoiced_at FROM wallet_records
+const CLOSE_INVOICES: &str = "SELECT subscription, amount, invoiced_at, (
+        SELECT true FROM wallet_records paid
+        WHERE paid.subscription = i.subscription AND paid.amount = i.amount AND paid.invoiced_at IS NULL LIMIT 1
+    ) IS NOT NULL AS is_paid
+    FROM wallet_records i
     WHERE receiver = $1 AND invoiced_at <= $2 AND amount >= $3 AND amount <= $4
-    ORDER BY (amount - $5) % 10000 <> 0, abs(amount - $5), invoiced_at DESC LIMIT $6";
+    ORDER BY (amount - $5) % 10000 <> 0, is_paid, abs(amount - $5), invoiced_at DESC LIMIT $6";
 
 const OLDEST_INVOICES: &str = "SELECT id, invoiced_at FROM wallet_records
     WHERE receiver = $1 AND invoiced_at < $2 ORDER BY invoiced_at LIMIT $3";
@@ -384,6 +388,7 @@ impl FromRow for CloseInvoice {
             subscription: row.get(0)?,
             amount: row.get(1)?,
             created_at: row.get(2)?,
+            is_paid: row.get(3)?,
         })
     }
 }
