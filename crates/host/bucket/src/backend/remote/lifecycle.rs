@@ -8,7 +8,6 @@ use object_store::client::{HttpConnector, HttpRequest, HttpRequestBody};
 use object_store::path::Path;
 use object_store::signer::{SignedUrlOptions, Signer};
 use serde::Deserialize;
-use serde::de::IgnoredAny;
 
 use super::http_client::{Connector, client_options};
 use super::{ProviderConfig, RemoteBucket};
@@ -49,7 +48,7 @@ struct Rule {
     filter: Filter,
     expiration: Expiration,
     transition: Vec<Transition>,
-    noncurrent_version_expiration: Option<IgnoredAny>,
+    noncurrent_version_expiration: Option<NoncurrentExpiration>,
 }
 
 #[derive(Default, Deserialize)]
@@ -57,7 +56,16 @@ struct Rule {
 struct Filter {
     prefix: String,
     tag: Vec<Tag>,
+    object_size_greater_than: Option<String>,
+    object_size_less_than: Option<String>,
     and: Option<Box<Filter>>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct NoncurrentExpiration {
+    /// The number of old versions that stay.
+    newer_noncurrent_versions: u64,
 }
 
 #[derive(Default, Deserialize)]
@@ -81,9 +89,13 @@ struct Transition {
 }
 
 impl Rule {
+    fn filter(&self) -> &Filter {
+        self.filter.and.as_deref().unwrap_or(&self.filter)
+    }
+
     /// The prefix of the keys to which the rule applies. `None` if it is disabled, or needs a tag, which the host never sets.
     fn scope(&self) -> Option<&str> {
-        let filter = self.filter.and.as_deref().unwrap_or(&self.filter);
+        let filter = self.filter();
         let applies = self.status == "Enabled" && filter.tag.iter().all(|tag| tag.key.is_empty());
         let prefix = if filter.prefix.is_empty() {
             &self.prefix
@@ -115,7 +127,14 @@ impl Rule {
     }
 
     fn expires_old_versions(&self, root: &str) -> bool {
-        self.noncurrent_version_expiration.is_some()
+        let filter = self.filter();
+        let sizes = [
+            &filter.object_size_greater_than,
+            &filter.object_size_less_than,
+        ];
+        let expiration = self.noncurrent_version_expiration.as_ref();
+        expiration.is_some_and(|expiration| expiration.newer_noncurrent_versions == 0)
+            && sizes.into_iter().flatten().all(|size| size == "0")
             && self.scope().is_some_and(|scope| root.starts_with(scope))
     }
 }
@@ -301,7 +320,21 @@ mod tests {
     #[test]
     fn old_versions_must_expire_in_the_whole_prefix() {
         assert_eq!(judge_rule(&[OLD_VERSIONS], true), Lifecycle::Safe);
-        let partial = judge_rule(&["<Prefix>data/a/files/</Prefix>", OLD_VERSIONS], true);
-        assert!(matches!(partial, Lifecycle::KeepsVersions(_)));
+        for parts in [
+            ["<Prefix>data/a/files/</Prefix>", OLD_VERSIONS],
+            [
+                "<Filter><ObjectSizeGreaterThan>9</ObjectSizeGreaterThan></Filter>",
+                OLD_VERSIONS,
+            ],
+            [
+                "",
+                &OLD_VERSIONS.replace("NoncurrentDays", "NewerNoncurrentVersions"),
+            ],
+        ] {
+            assert!(
+                matches!(judge_rule(&parts, true), Lifecycle::KeepsVersions(_)),
+                "{parts:?}"
+            );
+        }
     }
 }
