@@ -10,13 +10,17 @@ use tokio::time::{Duration, Instant, sleep};
 use crate::client::TIMEOUT;
 use crate::cpu_limit::CpuLimit;
 use crate::deployment::Deployment;
-use crate::fleet::{Arrival, Fleet, until};
+use crate::fleet::{Arrival, Fleet, Pair, until, until_delivered, warm_up};
 use crate::report::Report;
 use crate::report::Target::{AtLeast, AtMost};
 use crate::tenant::Tenant;
 use crate::{Run, host, scaled};
 
 const CROWD: usize = 2_700;
+/// The spaces that have two connected devices before the crowd arrives, and how many of them are written.
+const RESIDENT_SPACES: usize = 150;
+const WRITERS: usize = 5;
+const WRITE_INTERVAL: Duration = Duration::from_secs(5);
 const SLOW_WORKER_CORES: f64 = 0.02;
 /// Long enough for a waiting handshake to reach the front-end's deadline of 60 s twice.
 const SLOW_PERIOD: Duration = Duration::from_secs(130);
@@ -34,18 +38,30 @@ const MIN_SERVED_READERS: usize = 1_000;
 const BACKOFF_PERIOD: Duration = Duration::from_secs(35);
 const READERS_PERIOD: Duration = Duration::from_secs(30);
 
-/// 2,700 devices, each with its own space, dial a slow worker at once.
+/// 2,700 devices, each with its own space, dial a slow worker at once. That worker already has 300 devices.
 pub(crate) async fn crowd(run: Run, report: &mut Report) {
-    let tenants: Vec<_> = (0..scaled(CROWD, run.scale)).map(Tenant::new).collect();
+    let crowd_size = scaled(CROWD, run.scale);
+    let size = crowd_size + scaled(RESIDENT_SPACES, run.scale).max(WRITERS);
+    let mut tenants: Vec<_> = (0..size).map(Tenant::new).collect();
     let mut deployment = Deployment::new(run, 1, &tenants);
     deployment.start().await;
+    let mut residents = Fleet::new(Arrival::Paced);
+    let add_pair = |tenant| residents.add_pair(tenant, deployment.addresses());
+    let mut pairs: Vec<_> = tenants.drain(crowd_size..).map(add_pair).collect();
+    warm_up(&residents, &mut pairs).await;
     let pid = deployment.cluster[deployment.workers[0]].pid();
     let Some(limit) = CpuLimit::apply_or_skip(pid, SLOW_WORKER_CORES, report) else {
         return;
     };
     let started = Instant::now();
     let mut fleet = dial_at_once(tenants, &deployment);
-    fleet.until_connected(SLOW_PERIOD).await;
+    let mut deliveries = Vec::new();
+    loop {
+        deliveries.extend(pairs[..WRITERS].iter_mut().map(Pair::write));
+        if fleet.until_connected(WRITE_INTERVAL).await || started.elapsed() >= SLOW_PERIOD {
+            break;
+        }
+    }
     let admitted = fleet.connected() as f64;
     let slow_seconds = started.elapsed().as_secs_f64();
     // The remaining devices connect at full speed, so that all of their dials are counted.
@@ -54,9 +70,32 @@ pub(crate) async fn crowd(run: Run, report: &mut Report) {
 
     let dials = fleet.dials() as f64 / fleet.size() as f64;
     report.add("dials per device", dials, AtMost(1.1));
+    report.add(
+        "disconnects of the earlier devices",
+        residents.disconnects() as f64,
+        AtMost(0.0),
+    );
+    report.add("disconnects in the crowd", fleet.disconnects() as f64, None);
+    let missing = until_delivered(&deliveries).await;
+    report.add("writes that did not arrive", missing as f64, AtMost(0.0));
+    let delays = deliveries
+        .iter()
+        .filter_map(|delivery| delivery.time_to_arrive());
+    report.add(
+        "longest delay of a write, s",
+        delays.max().unwrap_or_default().as_secs_f64(),
+        None,
+    );
+    let log = deployment.cluster[deployment.workers[0]].log();
+    report.add(
+        "links that the worker lost",
+        log.matches("lost the link").count() as f64,
+        AtMost(0.0),
+    );
     report.add("time with a slow worker, s", slow_seconds, None);
     report.add("devices admitted in that time", admitted, None);
     report_connected(&fleet, report);
+    residents.assert_healthy();
     fleet.assert_healthy();
     deployment.cluster.assert_healthy();
 }
