@@ -3,9 +3,6 @@
 //!
 //! A worker that receives a whole crowd's requests at once finishes each of them late. Here a request
 //! waits for one of a few *places* instead. Urgent requests go first, and addresses take turns.
-//!
-//! A place that times out is closed, and each timely answer reopens one. A starved worker thus gets new requests only as fast
-//! as it answers them, and keeps the time to answer pings and renew its leases.
 
 use crate::metrics::FrontMetrics;
 use link::Urgency;
@@ -21,8 +18,8 @@ use tokio::time::Instant;
 /// Enough requests for the worker to share its statements between them, even with a distant database.
 const PLACES: usize = 128;
 
-/// This many places are never closed.
-const MIN_PLACES: usize = 4;
+/// The most places that one address may hold. The remaining places are always free for other addresses.
+const PLACES_PER_ADDRESS: usize = 96;
 
 /// An unanswered request loses its place after this long, so that slow spaces cannot block the queue.
 const PLACE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -49,7 +46,6 @@ struct State {
     ordinary: RoundRobin,
     sent: HashMap<u64, Sent>,
     used_places: usize,
-    closed_places: usize,
     places_by_address: Counts<u64>,
     /// The unanswered requests that open each space.
     opening: Counts<ContentId>,
@@ -125,7 +121,6 @@ impl AdmissionQueue {
                     && let Some(address) = sent.address
                 {
                     state.used_places -= 1;
-                    state.closed_places = (state.closed_places + 1).min(PLACES - MIN_PLACES);
                     state.places_by_address.decrement(&address);
                 }
             }
@@ -138,7 +133,7 @@ impl AdmissionQueue {
         let queued = state.queued.len() as i64;
         let sent = state.sent.len() as i64;
         let result = change(&mut state);
-        while state.used_places < state.open_places() && state.send_next().is_some() {}
+        while state.used_places < PLACES && state.send_next().is_some() {}
         if queued > 0 && state.queued.is_empty() {
             state.queued.shrink_to(PLACES);
         }
@@ -149,15 +144,9 @@ impl AdmissionQueue {
 }
 
 impl State {
-    fn open_places(&self) -> usize {
-        PLACES - self.closed_places
-    }
-
     fn send_next(&mut self) -> Option<()> {
         self.clock += 1;
-        // A quarter of the places is always free for other addresses.
-        let share = self.open_places() * 3 / 4;
-        let has_room = |address| self.places_by_address.get(&address) < share;
+        let has_room = |address| self.places_by_address.get(&address) < PLACES_PER_ADDRESS;
         let urgent = self.urgent.pop(has_room, self.clock);
         let id = urgent.or_else(|| self.ordinary.pop(has_room, self.clock))?;
         let Queued {
@@ -239,16 +228,12 @@ impl Entry<'_> {
         let Some(Sent {
             order,
             address: Some(_),
-            place_until,
             ..
         }) = state.sent.get(&self.id)
         else {
             return;
         };
         let order = *order;
-        if place_until.is_some() {
-            state.closed_places = state.closed_places.saturating_sub(1);
-        }
         for behind in state.sent.values_mut().filter(|sent| sent.order > order) {
             behind.progressed_at = now;
         }
@@ -338,8 +323,6 @@ mod tests {
     use super::*;
     use tokio::time::advance;
 
-    const PLACES_PER_ADDRESS: usize = 96;
-
     struct Waiter<'a>(Entry<'a>, oneshot::Receiver<()>);
 
     impl Waiter<'_> {
@@ -399,9 +382,9 @@ mod tests {
     async fn one_address_never_takes_all_places() {
         let queue = queue();
         let flood: Vec<_> = (0..1_000).map(|space| open(&queue, 1, space)).collect();
-        for expected in [96, 96 + 24, 96 + 24 + 6] {
+        for round in 1..=3 {
             let sent = flood.iter().filter(|waiter| waiter.is_sent()).count();
-            assert_eq!(sent, expected);
+            assert_eq!(sent, round * PLACES_PER_ADDRESS);
             assert!(enter(&queue, 2, Urgency::Ordinary).is_sent());
             advance(PLACE_TIMEOUT).await;
             queue.free_overdue_places();
@@ -431,21 +414,6 @@ mod tests {
         advance(PLACE_TIMEOUT).await;
         queue.free_overdue_places();
         assert!(others[PLACES - 1].is_sent());
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_slow_worker_gets_few_requests_until_it_answers_in_time() {
-        let queue = queue();
-        let _overdue = fill(&queue);
-        let enter_one = |address| enter(&queue, address, Urgency::Ordinary);
-        let mut crowd: Vec<_> = (0..1_000).map(enter_one).collect();
-        advance(PLACE_TIMEOUT).await;
-        queue.free_overdue_places();
-        for expected in [MIN_PLACES, 8, 16, 32, 64, PLACES, PLACES] {
-            let sent: Vec<_> = crowd.extract_if(.., |waiter| waiter.is_sent()).collect();
-            assert_eq!(sent.len(), expected);
-            sent.into_iter().for_each(|waiter| waiter.0.finish());
-        }
     }
 
     #[tokio::test(start_paused = true)]
