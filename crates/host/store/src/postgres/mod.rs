@@ -28,18 +28,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use minca_record::content_id::ContentId;
-use minca_sync::item::Item;
-use minca_sync::run::{Run, Span};
-use minca_sync::shallow::Depth;
-use rows::StoredVersion;
 use sqlx::PgConnection;
 use tokio::time::timeout;
 
 use crate::error::{StoreResult, unavailable};
 use crate::middleware::{Next, Operation};
 use crate::model::RollbackDetector;
-use crate::sql::backend::{Access, Backend, BackendTransaction, Fence, TransactionKind};
+use crate::sql::backend::{Access, Backend, BackendTransaction, BulkReads, Fence, TransactionKind};
 use crate::sql::dialect::Sql;
 use crate::sql::list::ListStatement;
 use crate::sql::param::Params;
@@ -136,40 +131,8 @@ impl Backend for PostgresBackend {
         self.pool.with_connection(Traffic::Read, fetch).await
     }
 
-    async fn runs(
-        &self,
-        space: &ContentId,
-        collections: &[String],
-        depth: Depth,
-    ) -> StoreResult<Vec<Vec<Run>>> {
-        read::runs(&self.pool, space, collections, depth).await
-    }
-
-    async fn items(
-        &self,
-        space: &ContentId,
-        collection: &str,
-        depth: Depth,
-        spans: &[Span],
-    ) -> StoreResult<Vec<Vec<Item>>> {
-        read::items(&self.pool, space, collection, depth, spans).await
-    }
-
-    async fn versions(
-        &self,
-        space: &ContentId,
-        ids: &[ContentId],
-        max_bytes: usize,
-    ) -> StoreResult<Vec<StoredVersion>> {
-        read::versions(&self.pool, space, ids, max_bytes).await
-    }
-
-    async fn unflushed_versions(
-        &self,
-        space: &ContentId,
-        max_bytes: usize,
-    ) -> StoreResult<Vec<(i64, StoredVersion)>> {
-        read::unflushed_versions(&self.pool, space, max_bytes).await
+    fn bulk_reads(&self) -> &dyn BulkReads {
+        &*self.pool
     }
 
     async fn probe(&self) -> StoreResult<()> {

@@ -3,6 +3,7 @@
 //! Postgres sends a whole result even if the client stops reading. The statements that read versions
 //! therefore apply the caller's byte limit in SQL, before they load any envelope or body.
 
+use async_trait::async_trait;
 use minca_record::content_id::ContentId;
 use minca_sync::item::Item;
 use minca_sync::run::{Run, Span};
@@ -13,6 +14,7 @@ use super::pool::{Pool, Traffic};
 use super::query;
 use crate::codec::{decode_item_key, item, span_bounds, to_limit};
 use crate::error::StoreResult;
+use crate::sql::backend::BulkReads;
 use crate::sql::collection_name::escape;
 use crate::sql::dialect::{Sql, postgres_span_items};
 use crate::sql::param::{Params, column};
@@ -93,85 +95,88 @@ async fn fetch(pool: &Pool, sql: Sql, params: Params<'_>) -> StoreResult<Vec<Row
     query::fetch_pooled(pool, Traffic::Read, sql, params).await
 }
 
-pub(super) async fn runs(
-    pool: &Pool,
-    space: &ContentId,
-    collections: &[String],
-    depth: Depth,
-) -> StoreResult<Vec<Vec<Run>>> {
-    let names = column(collections, |name| escape(name));
-    let rows = fetch(pool, RUNS.into(), &[space, &names]).await?;
-    let runs = rows.iter().map(|row| {
-        let run = Run {
-            first: decode_item_key(row.get(1)?)?,
-            sum: row.sums(2)?.at(depth),
+#[async_trait]
+impl BulkReads for Pool {
+    async fn runs(
+        &self,
+        space: &ContentId,
+        collections: &[String],
+        depth: Depth,
+    ) -> StoreResult<Vec<Vec<Run>>> {
+        let names = column(collections, |name| escape(name));
+        let rows = fetch(self, RUNS.into(), &[space, &names]).await?;
+        let runs = rows.iter().map(|row| {
+            let run = Run {
+                first: decode_item_key(row.get(1)?)?,
+                sum: row.sums(2)?.at(depth),
+            };
+            Ok((row.get(0)?, run))
+        });
+        group_by_position(runs, collections.len(), |run| run.first)
+    }
+
+    async fn items(
+        &self,
+        space: &ContentId,
+        collection: &str,
+        depth: Depth,
+        spans: &[Span],
+    ) -> StoreResult<Vec<Vec<Item>>> {
+        let filter = match depth {
+            Depth::Full => "",
+            Depth::Shallow => "WHERE v.is_shallow",
         };
-        Ok((row.get(0)?, run))
-    });
-    group_by_position(runs, collections.len(), |run| run.first)
-}
+        let sql = Sql::generated(format!("{ITEMS} {} {filter}", postgres_span_items!()));
+        let bounds = column(spans, span_bounds);
+        let params: Params = &[
+            space,
+            &escape(collection),
+            &column(&bounds, |((time, _), _)| time),
+            &column(&bounds, |((_, id), _)| id),
+            &column(&bounds, |(_, (time, _))| time),
+            &column(&bounds, |(_, (_, id))| id),
+        ];
+        let rows = fetch(self, sql, params).await?;
+        let decode = |row: &Row| Ok((row.get(0)?, item(row.get(1)?, row.get(2)?)?));
+        // An item that cannot be decoded counts as a missing row.
+        let items = rows.iter().map(decode).filter(Result::is_ok);
+        group_by_position(items, spans.len(), |item| *item)
+    }
 
-pub(super) async fn items(
-    pool: &Pool,
-    space: &ContentId,
-    collection: &str,
-    depth: Depth,
-    spans: &[Span],
-) -> StoreResult<Vec<Vec<Item>>> {
-    let filter = match depth {
-        Depth::Full => "",
-        Depth::Shallow => "WHERE v.is_shallow",
-    };
-    let sql = Sql::generated(format!("{ITEMS} {} {filter}", postgres_span_items!()));
-    let bounds = column(spans, span_bounds);
-    let params: Params = &[
-        space,
-        &escape(collection),
-        &column(&bounds, |((time, _), _)| time),
-        &column(&bounds, |((_, id), _)| id),
-        &column(&bounds, |(_, (time, _))| time),
-        &column(&bounds, |(_, (_, id))| id),
-    ];
-    let rows = fetch(pool, sql, params).await?;
-    let decode = |row: &Row| Ok((row.get(0)?, item(row.get(1)?, row.get(2)?)?));
-    // An item that cannot be decoded counts as a missing row.
-    let items = rows.iter().map(decode).filter(Result::is_ok);
-    group_by_position(items, spans.len(), |item| *item)
-}
+    async fn versions(
+        &self,
+        space: &ContentId,
+        ids: &[ContentId],
+        max_bytes: usize,
+    ) -> StoreResult<Vec<StoredVersion>> {
+        let rows = fetch(self, VERSIONS.into(), &[space, &ids, &max_bytes]).await?;
+        Ok(column(&rows, |row| decode_version(space, row, 0)))
+    }
 
-pub(super) async fn versions(
-    pool: &Pool,
-    space: &ContentId,
-    ids: &[ContentId],
-    max_bytes: usize,
-) -> StoreResult<Vec<StoredVersion>> {
-    let rows = fetch(pool, VERSIONS.into(), &[space, &ids, &max_bytes]).await?;
-    Ok(column(&rows, |row| decode_version(space, row, 0)))
-}
-
-pub(super) async fn unflushed_versions(
-    pool: &Pool,
-    space: &ContentId,
-    max_bytes: usize,
-) -> StoreResult<Vec<(i64, StoredVersion)>> {
-    let mut versions = Vec::new();
-    let mut after = 0_i64;
-    let mut remaining = to_limit(max_bytes);
-    loop {
-        // Every version has at least one byte, so no more than `remaining` versions can fit into
-        // `remaining` bytes.
-        let page = remaining.clamp(1, UNFLUSHED_PAGE);
-        let rows = fetch(pool, UNFLUSHED.into(), &[space, &after, &remaining, &page]).await?;
-        for row in &rows {
-            versions.push((row.get(7)?, decode_version(space, row, 0)));
-        }
-        let Some(last) = rows.last() else {
-            return Ok(versions);
-        };
-        after = last.get(7)?;
-        remaining -= last.get::<i64>(8)?;
-        if to_limit(rows.len()) < page || remaining <= 0 {
-            return Ok(versions);
+    async fn unflushed_versions(
+        &self,
+        space: &ContentId,
+        max_bytes: usize,
+    ) -> StoreResult<Vec<(i64, StoredVersion)>> {
+        let mut versions = Vec::new();
+        let mut after = 0_i64;
+        let mut remaining = to_limit(max_bytes);
+        loop {
+            // Every version has at least one byte, so no more than `remaining` versions can fit into
+            // `remaining` bytes.
+            let page = remaining.clamp(1, UNFLUSHED_PAGE);
+            let rows = fetch(self, UNFLUSHED.into(), &[space, &after, &remaining, &page]).await?;
+            for row in &rows {
+                versions.push((row.get(7)?, decode_version(space, row, 0)));
+            }
+            let Some(last) = rows.last() else {
+                return Ok(versions);
+            };
+            after = last.get(7)?;
+            remaining -= last.get::<i64>(8)?;
+            if to_limit(rows.len()) < page || remaining <= 0 {
+                return Ok(versions);
+            }
         }
     }
 }

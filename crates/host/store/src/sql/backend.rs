@@ -147,6 +147,7 @@ pub(crate) trait Backend: Coordinator + Send + Sync {
     /// See [`Store::confirm_durable`](crate::Store::confirm_durable).
     async fn confirm_durable(&self) -> StoreResult<()>;
 
+    fn bulk_reads(&self) -> &dyn BulkReads;
     async fn fetch(&self, access: Access, sql: Sql, params: Params<'_>) -> StoreResult<Vec<Row>>;
     async fn execute(&self, sql: Sql, params: Params<'_>) -> StoreResult<u64>;
     async fn fetch_list(&self, statement: &ListStatement<'_>) -> StoreResult<Vec<Row>>;
@@ -173,6 +174,14 @@ pub(crate) trait Backend: Coordinator + Send + Sync {
         Ok(true)
     }
 
+    async fn probe(&self) -> StoreResult<()>;
+    async fn close(&self);
+}
+
+/// A database's reads of many runs, items or versions. See the [`Store`](crate::Store) methods of the same
+/// names for the contract.
+#[async_trait]
+pub(crate) trait BulkReads: Sync {
     async fn runs(
         &self,
         space: &ContentId,
@@ -197,8 +206,6 @@ pub(crate) trait Backend: Coordinator + Send + Sync {
         space: &ContentId,
         max_bytes: usize,
     ) -> StoreResult<Vec<(i64, StoredVersion)>>;
-    async fn probe(&self) -> StoreResult<()>;
-    async fn close(&self);
 }
 
 /// Whether the next owner of a released shard may continue with the previous owner's store writers.

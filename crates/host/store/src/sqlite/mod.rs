@@ -21,17 +21,12 @@ mod transaction;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use minca_record::content_id::ContentId;
-use minca_sync::item::Item;
-use minca_sync::run::{Run, Span};
-use minca_sync::shallow::Depth;
-use rows::StoredVersion;
 use sqlx::SqlitePool;
 
 use crate::error::{StoreError, StoreResult};
 use crate::middleware::{Next, Operation};
 use crate::model::{IntegrityCheck, Notifier, RollbackDetector};
-use crate::sql::backend::{Access, Backend, BackendTransaction, Fence, TransactionKind};
+use crate::sql::backend::{Access, Backend, BackendTransaction, BulkReads, Fence, TransactionKind};
 use crate::sql::dialect::Sql;
 use crate::sql::list::ListStatement;
 use crate::sql::param::Params;
@@ -145,40 +140,8 @@ impl Backend for SqliteBackend {
         list::fetch(&self.readers, statement).await
     }
 
-    async fn runs(
-        &self,
-        space: &ContentId,
-        collections: &[String],
-        depth: Depth,
-    ) -> StoreResult<Vec<Vec<Run>>> {
-        read::runs(&self.readers, space, collections, depth).await
-    }
-
-    async fn items(
-        &self,
-        space: &ContentId,
-        collection: &str,
-        depth: Depth,
-        spans: &[Span],
-    ) -> StoreResult<Vec<Vec<Item>>> {
-        read::items(&self.readers, space, collection, depth, spans).await
-    }
-
-    async fn versions(
-        &self,
-        space: &ContentId,
-        ids: &[ContentId],
-        max_bytes: usize,
-    ) -> StoreResult<Vec<StoredVersion>> {
-        read::versions(&self.readers, space, ids, max_bytes).await
-    }
-
-    async fn unflushed_versions(
-        &self,
-        space: &ContentId,
-        max_bytes: usize,
-    ) -> StoreResult<Vec<(i64, StoredVersion)>> {
-        read::unflushed_versions(&self.readers, space, max_bytes).await
+    fn bulk_reads(&self) -> &dyn BulkReads {
+        &self.readers
     }
 
     async fn probe(&self) -> StoreResult<()> {

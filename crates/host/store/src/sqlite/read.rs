@@ -4,6 +4,7 @@
 //! items and requested versions are concatenated into one row per request. Unflushed versions are
 //! streamed until the size limit is reached.
 
+use async_trait::async_trait;
 use data_encoding::HEXUPPER;
 use futures::TryStreamExt;
 use minca_record::content_id::ContentId;
@@ -17,6 +18,7 @@ use super::error::store_error;
 use super::json::{ids_json, spans_json, texts_json};
 use crate::codec::{decode_item_key, item, sums, to_limit};
 use crate::error::{StoreError, StoreResult, corrupt};
+use crate::sql::backend::BulkReads;
 use crate::sql::collection_name::{escape, unescape};
 use crate::sql::row::{Row, group_by_position};
 use crate::version_codec::{VersionColumns, VersionDecoder, decode_version};
@@ -118,50 +120,132 @@ pub(super) const UNFLUSHED: &str =
     WHERE s.id = ?1 AND (s.restore_priority IS NULL OR NOT q.in_bucket)
     ORDER BY q.version";
 
-pub(super) async fn runs(
-    readers: &SqlitePool,
-    space: &ContentId,
-    collections: &[String],
-    depth: Depth,
-) -> StoreResult<Vec<Vec<Run>>> {
-    let rows: Vec<ListRow> = sqlx::query_as(RUNS)
-        .bind(space.digest().as_slice())
-        .bind(texts_json(collections.iter().map(|name| escape(name))))
-        .fetch_all(readers)
-        .await
-        .map_err(store_error)?;
-    let runs = parse_lists(&rows, |text| {
-        let (first, text) = parse_hex::<40>(text)?;
-        let (sum, text) = parse_hex::<32>(text)?;
-        let (shallow, items) = parse_hex::<40>(text)?;
-        Ok(Run {
-            first: decode_item_key(&first)?,
-            sum: sums(parse_integer(items)?, &sum, &shallow)?.at(depth),
-        })
-    });
-    group_by_position(runs, collections.len(), |run| run.first)
-}
+#[async_trait]
+impl BulkReads for SqlitePool {
+    async fn runs(
+        &self,
+        space: &ContentId,
+        collections: &[String],
+        depth: Depth,
+    ) -> StoreResult<Vec<Vec<Run>>> {
+        let rows: Vec<ListRow> = sqlx::query_as(RUNS)
+            .bind(space.digest().as_slice())
+            .bind(texts_json(collections.iter().map(|name| escape(name))))
+            .fetch_all(self)
+            .await
+            .map_err(store_error)?;
+        let runs = parse_lists(&rows, |text| {
+            let (first, text) = parse_hex::<40>(text)?;
+            let (sum, text) = parse_hex::<32>(text)?;
+            let (shallow, items) = parse_hex::<40>(text)?;
+            Ok(Run {
+                first: decode_item_key(&first)?,
+                sum: sums(parse_integer(items)?, &sum, &shallow)?.at(depth),
+            })
+        });
+        group_by_position(runs, collections.len(), |run| run.first)
+    }
 
-pub(super) async fn items(
-    readers: &SqlitePool,
-    space: &ContentId,
-    collection: &str,
-    depth: Depth,
-    spans: &[Span],
-) -> StoreResult<Vec<Vec<Item>>> {
-    let rows: Vec<ListRow> = sqlx::query_as(ITEMS)
-        .bind(space.digest().as_slice())
-        .bind(escape(collection))
-        .bind(spans_json(spans))
-        .bind(depth == Depth::Full)
-        .fetch_all(readers)
-        .await
-        .map_err(store_error)?;
-    let items = parse_lists(&rows, |text| {
-        let (id, timestamp) = parse_hex::<32>(text)?;
-        item(parse_integer(timestamp)?, &id)
-    });
-    group_by_position(items, spans.len(), |item| *item)
+    async fn items(
+        &self,
+        space: &ContentId,
+        collection: &str,
+        depth: Depth,
+        spans: &[Span],
+    ) -> StoreResult<Vec<Vec<Item>>> {
+        let rows: Vec<ListRow> = sqlx::query_as(ITEMS)
+            .bind(space.digest().as_slice())
+            .bind(escape(collection))
+            .bind(spans_json(spans))
+            .bind(depth == Depth::Full)
+            .fetch_all(self)
+            .await
+            .map_err(store_error)?;
+        let items = parse_lists(&rows, |text| {
+            let (id, timestamp) = parse_hex::<32>(text)?;
+            item(parse_integer(timestamp)?, &id)
+        });
+        group_by_position(items, spans.len(), |item| *item)
+    }
+
+    async fn versions(
+        &self,
+        space: &ContentId,
+        ids: &[ContentId],
+        max_bytes: usize,
+    ) -> StoreResult<Vec<StoredVersion>> {
+        let query = |sql: &'static str| {
+            sqlx::query(sql)
+                .bind(space.digest().as_slice())
+                .bind(ids_json(ids))
+                .bind(to_limit(max_bytes))
+        };
+        let all = query(ALL_VERSIONS_IF_SMALL).fetch_one(self).await;
+        let mut row = Row::Sqlite(all.map_err(store_error)?);
+        if row.is_null(0)? {
+            let prefix = query(VERSIONS).fetch_one(self).await;
+            row = Row::Sqlite(prefix.map_err(store_error)?);
+        }
+        let layout = row.get::<Option<&str>>(0)?.into_iter();
+        let layout = layout.flat_map(|list| list.split(',').map(parse_integer));
+        let layout = layout.collect::<StoreResult<Vec<_>>>()?;
+        let mut columns = [&[][..]; 5];
+        for (column, index) in columns.iter_mut().zip(1..) {
+            *column = row.get::<Option<&[u8]>>(index)?.unwrap_or_default();
+        }
+        let mut versions = Vec::with_capacity(layout.len() / LAYOUT_FIELDS);
+        let mut decoder = VersionDecoder::new(space);
+        for &[position, body_bytes, ref lengths @ ..] in layout.as_chunks::<LAYOUT_FIELDS>().0 {
+            let id = usize::try_from(position)
+                .ok()
+                .and_then(|index| ids.get(index));
+            let id = *id.ok_or_else(malformed_list)?;
+            let [name, key, envelope, note, body] = std::array::from_fn(|index| {
+                columns[index].split_off(..usize::try_from(lengths[index]).ok()?)
+            });
+            let mut decode = || {
+                let columns = VersionColumns {
+                    id,
+                    collection: unescape(&String::from_utf8_lossy(name?)),
+                    key: key?,
+                    envelope: envelope?,
+                    note,
+                    body,
+                    body_bytes: body_bytes.try_into().ok()?,
+                };
+                decoder.decode(columns)
+            };
+            versions.push((
+                position,
+                decode().unwrap_or_else(|| StoredVersion::damaged(id)),
+            ));
+        }
+        versions.sort_by_key(|(position, _)| *position);
+        Ok(versions.into_iter().map(|(_, version)| version).collect())
+    }
+
+    /// Returns a space's unflushed versions in commit order, each with its row number. The result has as many
+    /// versions as fit into `max_bytes`, but always includes the first version.
+    async fn unflushed_versions(
+        &self,
+        space: &ContentId,
+        max_bytes: usize,
+    ) -> StoreResult<Vec<(i64, StoredVersion)>> {
+        let query = sqlx::query(UNFLUSHED).bind(space.digest().as_slice());
+        let mut rows = query.fetch(self);
+        let mut versions = Vec::new();
+        let mut bytes = 0;
+        while let Some(row) = rows.try_next().await.map_err(store_error)? {
+            let row = Row::Sqlite(row);
+            let version = decode_version(space, &row, 0);
+            bytes += version.stored_bytes();
+            if bytes > max_bytes && !versions.is_empty() {
+                break;
+            }
+            versions.push((row.get(7)?, version));
+        }
+        Ok(versions)
+    }
 }
 
 /// One result row: the index of the request that it answers, and the results as a comma-separated list. The
@@ -197,83 +281,4 @@ fn parse_integer(text: &str) -> StoreResult<i64> {
 
 fn malformed_list() -> StoreError {
     corrupt("a query returned a malformed list")
-}
-
-pub(super) async fn versions(
-    readers: &SqlitePool,
-    space: &ContentId,
-    ids: &[ContentId],
-    max_bytes: usize,
-) -> StoreResult<Vec<StoredVersion>> {
-    let query = |sql: &'static str| {
-        sqlx::query(sql)
-            .bind(space.digest().as_slice())
-            .bind(ids_json(ids))
-            .bind(to_limit(max_bytes))
-    };
-    let all = query(ALL_VERSIONS_IF_SMALL).fetch_one(readers).await;
-    let mut row = Row::Sqlite(all.map_err(store_error)?);
-    if row.is_null(0)? {
-        let prefix = query(VERSIONS).fetch_one(readers).await;
-        row = Row::Sqlite(prefix.map_err(store_error)?);
-    }
-    let layout = row.get::<Option<&str>>(0)?.into_iter();
-    let layout = layout.flat_map(|list| list.split(',').map(parse_integer));
-    let layout = layout.collect::<StoreResult<Vec<_>>>()?;
-    let mut columns = [&[][..]; 5];
-    for (column, index) in columns.iter_mut().zip(1..) {
-        *column = row.get::<Option<&[u8]>>(index)?.unwrap_or_default();
-    }
-    let mut versions = Vec::with_capacity(layout.len() / LAYOUT_FIELDS);
-    let mut decoder = VersionDecoder::new(space);
-    for &[position, body_bytes, ref lengths @ ..] in layout.as_chunks::<LAYOUT_FIELDS>().0 {
-        let id = usize::try_from(position)
-            .ok()
-            .and_then(|index| ids.get(index));
-        let id = *id.ok_or_else(malformed_list)?;
-        let [name, key, envelope, note, body] = std::array::from_fn(|index| {
-            columns[index].split_off(..usize::try_from(lengths[index]).ok()?)
-        });
-        let mut decode = || {
-            let columns = VersionColumns {
-                id,
-                collection: unescape(&String::from_utf8_lossy(name?)),
-                key: key?,
-                envelope: envelope?,
-                note,
-                body,
-                body_bytes: body_bytes.try_into().ok()?,
-            };
-            decoder.decode(columns)
-        };
-        versions.push((
-            position,
-            decode().unwrap_or_else(|| StoredVersion::damaged(id)),
-        ));
-    }
-    versions.sort_by_key(|(position, _)| *position);
-    Ok(versions.into_iter().map(|(_, version)| version).collect())
-}
-
-/// Returns a space's unflushed versions in commit order, each with its row number. The result has as many
-/// versions as fit into `max_bytes`, but always includes the first version.
-pub(super) async fn unflushed_versions(
-    readers: &SqlitePool,
-    space: &ContentId,
-    max_bytes: usize,
-) -> StoreResult<Vec<(i64, StoredVersion)>> {
-    let query = sqlx::query(UNFLUSHED).bind(space.digest().as_slice());
-    let mut rows = query.fetch(readers);
-    let mut versions = Vec::new();
-    let mut bytes = 0;
-    while let Some(row) = rows.try_next().await.map_err(store_error)? {
-        let row = Row::Sqlite(row);
-        let version = decode_version(space, &row, 0);
-        bytes += version.stored_bytes();
-        if bytes > max_bytes && !versions.is_empty() {
-            break;
-        }
-        versions.push((row.get(7)?, version));
-    }
-    Ok(versions)
 }

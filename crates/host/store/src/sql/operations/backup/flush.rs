@@ -254,7 +254,11 @@ impl Store {
     ) -> StoreFuture<'a, Vec<StoredVersion>> {
         let op = Operation::new("unflushed_versions", "backup").with_kind(Read);
         self.run(op, async move {
-            let numbered = self.backend.unflushed_versions(space, max_bytes).await?;
+            let numbered = self
+                .backend
+                .bulk_reads()
+                .unflushed_versions(space, max_bytes)
+                .await?;
             Ok(numbered.into_iter().map(|(_, version)| version).collect())
         })
     }
@@ -271,7 +275,11 @@ impl Store {
         let op = Operation::new("unflushed_versions", "backup").with_kind(Read);
         self.run(op, async move {
             loop {
-                let numbered = self.backend.unflushed_versions(space, max_bytes).await?;
+                let numbered = self
+                    .backend
+                    .bulk_reads()
+                    .unflushed_versions(space, max_bytes)
+                    .await?;
                 // Identify the damaged versions by row number and not by id, because the damage may be in
                 // the id.
                 let damaged = numbered.iter().filter(|(_, version)| version.is_damaged());

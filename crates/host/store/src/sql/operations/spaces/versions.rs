@@ -563,7 +563,11 @@ impl Store {
                 let mut checked = query.checked.clone();
                 checked.retain(|id| found.versions.contains_key(id));
                 if !checked.is_empty() {
-                    let versions = self.backend.versions(space, &checked, usize::MAX).await?;
+                    let versions = self
+                        .backend
+                        .bulk_reads()
+                        .versions(space, &checked, usize::MAX)
+                        .await?;
                     let damaged = versions.iter().filter(|version| version.is_damaged());
                     found.damaged.extend(damaged.map(|version| version.id));
                 }
@@ -594,7 +598,10 @@ impl Store {
         depth: Depth,
     ) -> StoreFuture<'a, Vec<Vec<Run>>> {
         let op = Operation::new("runs", "read").with_kind(Read);
-        self.run(op, self.backend.runs(space, collections, depth))
+        self.run(
+            op,
+            self.backend.bulk_reads().runs(space, collections, depth),
+        )
     }
 
     /// Returns one list for each of `spans`, with the collection's items in that range. The items are
@@ -607,7 +614,12 @@ impl Store {
         spans: &'a [Span],
     ) -> StoreFuture<'a, Vec<Vec<Item>>> {
         let op = Operation::new("items", "read").with_kind(Read);
-        self.run(op, self.backend.items(space, collection, depth, spans))
+        self.run(
+            op,
+            self.backend
+                .bulk_reads()
+                .items(space, collection, depth, spans),
+        )
     }
 
     /// Returns the stored versions among `ids`, in the order requested. The result ends before its total
@@ -620,7 +632,10 @@ impl Store {
         max_bytes: usize,
     ) -> StoreFuture<'a, Vec<StoredVersion>> {
         let op = Operation::new("versions", "read").with_kind(Read);
-        self.run(op, self.backend.versions(space, ids, max_bytes))
+        self.run(
+            op,
+            self.backend.bulk_reads().versions(space, ids, max_bytes),
+        )
     }
 
     /// Returns the size of a space's stored and waiting versions, which counts toward its size limit. If
