@@ -40,7 +40,7 @@ impl Admin {
         };
         Ok(if !judge.is_member(account) {
             Membership::NotAMember
-        } else if judge.accounts().len() == 1 {
+        } else if judge.roster().accounts.len() == 1 {
             Membership::OnlyMember
         } else {
             Membership::Member

@@ -90,7 +90,7 @@ mod reconcile;
 mod ticket;
 mod validator;
 
-pub use crate::access::{CorruptAccessError, Judge, PeerRank};
+pub use crate::access::{CorruptAccessError, Judge, PeerRank, Roster};
 pub use crate::config::{EngineConfig, SpaceOptions};
 pub use crate::costs::CpuCosts;
 pub use crate::engine::Engine;

@@ -64,6 +64,17 @@ pub(crate) enum Decision {
 #[error("a stored access version is corrupt")]
 pub struct CorruptAccessError;
 
+/// The accounts and read keys that a space's access history names.
+#[derive(Debug)]
+pub struct Roster {
+    /// Every named account, and whether it is currently a member.
+    pub accounts: Vec<(Text, bool)>,
+    /// The members, the former members and the replaced read keys, each with whether it has lost its access.
+    pub readers: BTreeMap<Did, bool>,
+    /// Whether a key change has replaced a read key.
+    pub has_replaced_keys: bool,
+}
+
 /// Evaluates permissions against the known access history of a space.
 ///
 /// Judging runs ahead of the commit, so events count as soon as they are placed. When a commit
@@ -175,7 +186,7 @@ impl Judge {
     }
 
     /// The number of access changes in the history, whether or not they count.
-    pub fn change_count(&self) -> usize {
+    pub(crate) fn change_count(&self) -> usize {
         self.history.len()
     }
 
@@ -219,22 +230,33 @@ impl Judge {
         }
     }
 
-    /// Every account that the history names, and whether it is currently a member.
-    pub fn accounts(&mut self) -> Vec<(Text, bool)> {
-        self.history.accounts()
-    }
-
-    /// The read keys that a key change has replaced.
-    pub fn replaced_read_keys(&mut self) -> Vec<Did> {
+    /// Lists the accounts and read keys as of the replayed changes.
+    pub fn roster(&mut self) -> Roster {
+        let parse = |text: &Text| Did::parse(text.as_str()?).ok();
         let mut keys = self.history.read_keys();
         let current = keys.pop();
         keys.retain(|key| Some(key) != current.as_ref());
-        let parse = |key: &Text| Did::parse(key.as_str()?).ok();
-        keys.iter().filter_map(parse).collect()
+        let replaced = keys.iter().filter_map(parse);
+        let mut readers: BTreeMap<Did, bool> = replaced.map(|key| (key, true)).collect();
+        let has_replaced_keys = !readers.is_empty();
+        let accounts = self.history.accounts();
+        for (account, is_member) in &accounts {
+            if let Some(did) = parse(account)
+                && (*is_member || self.is_former_member(&did))
+            {
+                // A key change can name a member's DID as the replaced read key. The account's entry prevails.
+                readers.insert(did, !is_member);
+            }
+        }
+        Roster {
+            accounts,
+            readers,
+            has_replaced_keys,
+        }
     }
 
     /// Whether an account was a reader and no longer is (03 §9.2, 04 §6.3).
-    pub fn is_former_member(&mut self, account: &Did) -> bool {
+    pub(crate) fn is_former_member(&mut self, account: &Did) -> bool {
         self.history.is_former_member(account)
     }
 

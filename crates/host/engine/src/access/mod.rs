@@ -24,7 +24,7 @@ use limits::Cache;
 use minca_record::did::Did;
 use minca_sync::peer_state::{Membership, Peer, PeerState, peer_state};
 
-pub use judge::{CorruptAccessError, Judge};
+pub use judge::{CorruptAccessError, Judge, Roster};
 pub(crate) use judge::{Decision, JudgeInput, decode_stored};
 pub(crate) use presence::Presence;
 

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 
-use crate::access::{Judge, PeerRank, ReadAccess};
+use crate::access::{Judge, PeerRank, ReadAccess, Roster};
 use crate::config::{EngineConfig, SpaceOptions};
 use crate::event::{Effect, Event, Millis, PeerId, Principal};
 use crate::files::Fetcher;
@@ -362,10 +362,22 @@ impl Engine {
             .joining_rank(session, read_key, &mut self.judge, now)
     }
 
-    /// The judge, for membership queries. `None` while access changes are uncommitted or still
-    /// being replayed.
-    pub fn committed_access(&mut self) -> Option<&mut Judge> {
-        (self.judge.is_settled() && !self.judge.has_uncommitted()).then_some(&mut self.judge)
+    /// The number of access changes in the history. `None` while any of them is uncommitted or still being replayed.
+    pub fn committed_access_changes(&self) -> Option<usize> {
+        let is_committed = self.judge.is_settled() && !self.judge.has_uncommitted();
+        is_committed.then(|| self.judge.change_count())
+    }
+
+    /// Whether `account` is a member. `None` under the same condition as [`Engine::committed_access_changes`].
+    pub fn is_committed_member(&mut self, account: &Did) -> Option<bool> {
+        self.committed_access_changes()?;
+        Some(self.judge.is_member(account))
+    }
+
+    /// The space's present and former readers. `None` under the same condition as [`Engine::committed_access_changes`].
+    pub fn committed_roster(&mut self) -> Option<Roster> {
+        self.committed_access_changes()?;
+        Some(self.judge.roster())
     }
 
     /// Whether the refusal cache contains a version restored from the bucket.

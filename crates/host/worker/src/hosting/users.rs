@@ -378,30 +378,20 @@ impl UserTracker {
         if self.writers.is_empty() && !self.has_access_changes {
             return;
         }
-        let Some(judge) = engine.committed_access() else {
+        if engine.committed_access_changes().is_none() {
             return;
-        };
-        if std::mem::take(&mut self.has_access_changes) {
-            let accounts = judge.accounts();
-            self.is_shared = accounts.len() > 1;
-            let replaced = judge.replaced_read_keys();
-            let mut readers: Readers = replaced.iter().map(|key| (*key, true)).collect();
-            for (account, is_member) in &accounts {
-                let account = account.to_string_lossy();
+        }
+        if std::mem::take(&mut self.has_access_changes)
+            && let Some(roster) = engine.committed_roster()
+        {
+            self.is_shared = roster.accounts.len() > 1;
+            for (account, is_member) in &roster.accounts {
                 if !is_member {
-                    self.push(&account, UserAction::Remove);
-                }
-                if let Ok(did) = Did::parse(&account)
-                    && (*is_member || judge.is_former_member(&did))
-                {
-                    // A key change can name any DID as the replaced read key, even a member's DID, and
-                    // `readers` would then list that member as removed. Replace any such entry with one
-                    // that shows whether the account is really a member.
-                    readers.remove(&(did, true));
-                    readers.insert((did, !is_member));
+                    self.push(&account.to_string_lossy(), UserAction::Remove);
                 }
             }
-            if self.is_shared || !replaced.is_empty() {
+            if self.is_shared || roster.has_replaced_keys {
+                let readers = roster.readers.into_iter().collect();
                 self.recorder.push_readers(self.space, readers);
             }
         }
@@ -411,7 +401,7 @@ impl UserTracker {
             } else {
                 UserAction::Write
             };
-            if judge.is_member(&account) {
+            if engine.is_committed_member(&account) == Some(true) {
                 self.push(&account.to_string(), action);
             }
         }

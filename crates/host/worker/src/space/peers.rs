@@ -215,7 +215,7 @@ impl Peers {
 
     /// Updates the shares of all connections if access changes have been committed since the last call.
     pub(super) async fn follow_access_changes(&mut self, engine: &mut Engine) {
-        let changes = engine.committed_access().map(|judge| judge.change_count());
+        let changes = engine.committed_access_changes();
         if changes.is_none() || changes == self.checked_changes {
             return;
         }
