@@ -134,7 +134,7 @@ impl StoredSpace<'_> {
         let state = store.hosting_states(&[*space]).await?.pop().flatten();
         let files = SpaceFiles {
             to_fetch: store.files_to_fetch(space, None, limit).await?,
-            withheld: store.withheld_versions(space, None, limit).await?,
+            embargoed: store.embargoed_versions(space, None, limit).await?,
             ingest_mode: state.ok_or(ExplainError::NotHosted)?.policy.mode,
             remaining_quota: match self.policy {
                 Some(policy) => remaining_quota(store, policy, space, now).await?,

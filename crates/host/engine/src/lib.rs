@@ -36,7 +36,7 @@
 //!    - **Judge** validated versions. After a few milliseconds of work the engine yields, and
 //!      [`Engine::next_wake`] asks for an immediate tick.
 //!    - **Start a commit** of the accepted versions, if none is in flight.
-//! 4. **Start background work**: item reads, file fetches and the scan of withheld versions.
+//! 4. **Start background work**: item reads, file fetches and the scan of embargoed versions.
 //! 5. **Update the tickets** with which the peers' sockets can move to another engine.
 //!
 //! A single write takes four events:

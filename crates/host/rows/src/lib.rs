@@ -292,9 +292,9 @@ pub struct Batch {
     pub files: Vec<VersionFiles>,
     /// Versions that become whole and name files, but do not stand. The store lists them for
     /// judging again as long as they have their bodies.
-    pub withheld: Vec<ContentId>,
-    /// The files to fetch for previously `withheld` versions that now stand. Versions that are no
-    /// longer withheld are ignored.
+    pub embargoed: Vec<ContentId>,
+    /// The files to fetch for previously `embargoed` versions that now stand. Versions that are no
+    /// longer embargoed are ignored.
     pub released: Vec<VersionFiles>,
     /// The new read key of a private space, if the batch's access changes replace it (04 §6.3).
     pub read_key: Option<Did>,
@@ -360,7 +360,7 @@ impl Batch {
             && self.drop_bodies.is_empty()
             && self.records.is_empty()
             && self.files.is_empty()
-            && self.withheld.is_empty()
+            && self.embargoed.is_empty()
             && self.released.is_empty()
             && self.read_key.is_none()
     }

@@ -14,7 +14,7 @@ pub enum DeletionKind {
     /// A whole space.
     Space,
     /// The records outside `sys.*` of one carry space.
-    PrunedSpace,
+    StrippedSpace,
     /// A space's metadata backup.
     SpaceMetadata,
     /// A segment.
@@ -32,7 +32,7 @@ const LABELS: [&str; 9] = [
     "subscription",
     "subscription_backup",
     "space",
-    "pruned_space",
+    "stripped_space",
     "space_metadata",
     "segment",
     "file",

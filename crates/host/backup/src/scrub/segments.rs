@@ -31,7 +31,7 @@ pub(super) struct SegmentComparison {
     pub(super) fault: Option<SegmentFault>,
     /// The versions listed for the segment whose database rows are intact.
     pub(super) intact: HashSet<ContentId>,
-    /// The versions listed for the segment that have no database row, although they were not pruned.
+    /// The versions listed for the segment that have no database row, although they were not stripped.
     pub(super) absent: HashSet<ContentId>,
     /// The versions listed for the segment whose database rows are damaged.
     pub(super) damaged: HashSet<ContentId>,
@@ -240,8 +240,8 @@ impl Scrubber<'_> {
         let check = move || compare(space, &compared, &stored, segment);
         let mut found = join_check(tokio::task::spawn_blocking(check)).await?;
         if !found.absent.is_empty() {
-            for pruned in self.store.removed_versions(self.space).await? {
-                found.absent.remove(&pruned);
+            for stripped in self.store.removed_versions(self.space).await? {
+                found.absent.remove(&stripped);
             }
         }
         self.pace(2 * row.bytes).await;

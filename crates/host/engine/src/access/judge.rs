@@ -53,10 +53,10 @@ pub(crate) enum Decision {
     AwaitReplay,
     /// Judge it again with the body of its record's first version.
     NeedsFirstBody,
-    /// Fetch its previously withheld files.
+    /// Fetch its previously embargoed files.
     Released,
-    /// Keep withholding its files.
-    Withheld,
+    /// Keep embargoing its files.
+    Embargoed,
 }
 
 /// A stored access version cannot be decoded.

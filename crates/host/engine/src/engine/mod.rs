@@ -100,7 +100,7 @@ impl Engine {
 
     fn rescan_files(&mut self) {
         self.fetcher.rescan();
-        self.ingest.rescan_withheld();
+        self.ingest.rescan_embargoed();
     }
 
     /// Handles one event and appends the resulting effects to `effects`, in order.
@@ -214,7 +214,7 @@ impl Engine {
             self.fetcher
                 .poll(self.ingest.filter(), reads, &mut self.peers, now, out);
         }
-        self.ingest.poll_withheld(&self.judge, reads, now, out);
+        self.ingest.poll_embargoed(&self.judge, reads, now, out);
     }
 
     /// The next peer to poll. Woken peers come first, then peers whose CPU budget has refilled,

@@ -187,9 +187,9 @@ impl Engine {
             } => {
                 fetcher.on_page(job, reads.check(files, now, out), remaining_quota);
             }
-            FileEvent::WithheldRead { job, versions } => {
-                self.ingest.on_withheld_read(job, versions, reads, now, out)
-            }
+            FileEvent::EmbargoedRead { job, versions } => self
+                .ingest
+                .on_embargoed_read(job, versions, reads, now, out),
             FileEvent::ChunkListRead { job, list } => fetcher.on_chunk_list(job, list),
             FileEvent::BudgetReserved { job } => fetcher.on_budget_reserved(job, now, out),
             FileEvent::BudgetContended => fetcher.on_budget_contended(now, out),

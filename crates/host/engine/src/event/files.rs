@@ -19,9 +19,9 @@ pub enum FileEffect {
         after: Option<PendingFile>,
         max: usize,
     },
-    /// Read up to `max` withheld versions (`Batch::withheld`) following `after`, in write order.
+    /// Read up to `max` embargoed versions (`Batch::embargoed`) following `after`, in write order.
     /// Stop at `max_bytes`, but return at least one.
-    ReadWithheld {
+    ReadEmbargoed {
         job: JobId,
         after: Option<ContentId>,
         max: usize,
@@ -72,8 +72,8 @@ pub enum FileEvent {
         /// Bytes of quota that the space had left at that time, if it has a quota.
         remaining_quota: Option<u64>,
     },
-    /// The result of [`FileEffect::ReadWithheld`]; empty at the end.
-    WithheldRead {
+    /// The result of [`FileEffect::ReadEmbargoed`]; empty at the end.
+    EmbargoedRead {
         job: JobId,
         versions: Result<Vec<StoredVersion>, StoreFailure>,
     },

@@ -160,7 +160,7 @@ pub enum Event {
         /// The current value of [`SpaceOptions::ceiling`](crate::SpaceOptions::ceiling).
         ceiling: Option<u64>,
     },
-    /// The store may have new pending files or withheld versions.
+    /// The store may have new pending files or embargoed versions.
     RescanFiles,
     /// There is more room than when something last did not fit.
     RoomFreed,

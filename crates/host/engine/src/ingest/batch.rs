@@ -19,7 +19,7 @@ pub(super) struct BatchBuilder {
     records: HashMap<String, RecordRow>,
     waiting: WaitingWrites,
     files: HashMap<ContentId, Vec<FileRef>>,
-    withheld: BTreeSet<ContentId>,
+    embargoed: BTreeSet<ContentId>,
     released: HashMap<ContentId, Vec<FileRef>>,
     read_key: Option<Did>,
     listed_read_keys: Vec<Did>,
@@ -34,7 +34,7 @@ impl BatchBuilder {
             && self.drop_bodies.is_empty()
             && self.records.is_empty()
             && self.files.is_empty()
-            && self.withheld.is_empty()
+            && self.embargoed.is_empty()
             && self.released.is_empty()
             && self.read_key.is_none()
     }
@@ -78,11 +78,11 @@ impl BatchBuilder {
     }
 
     /// Marks a version whose files are not fetched because it does not stand.
-    pub(super) fn withhold(&mut self, id: ContentId) {
-        self.withheld.insert(id);
+    pub(super) fn embargo(&mut self, id: ContentId) {
+        self.embargoed.insert(id);
     }
 
-    /// Schedules the files of a previously withheld version.
+    /// Schedules the files of a previously embargoed version.
     pub(super) fn release(&mut self, id: ContentId, files: Vec<FileRef>) {
         self.released.insert(id, files);
     }
@@ -90,7 +90,7 @@ impl BatchBuilder {
     /// Demotes a version to a stub, which also drops its file references.
     pub(super) fn drop_body(&mut self, id: ContentId) {
         self.files.remove(&id);
-        self.withheld.remove(&id);
+        self.embargoed.remove(&id);
         self.released.remove(&id);
         match self.insert_index.get(&id) {
             Some(index) => self.inserts[*index].body = None,
@@ -122,7 +122,7 @@ impl BatchBuilder {
             records,
             waiting: builder.waiting,
             files: by_version(builder.files),
-            withheld: builder.withheld.into_iter().collect(),
+            embargoed: builder.embargoed.into_iter().collect(),
             released: by_version(builder.released),
             read_key: builder.read_key,
             listed_read_keys: builder.listed_read_keys,

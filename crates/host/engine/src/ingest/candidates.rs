@@ -53,7 +53,7 @@ impl Sender {
 pub(crate) struct Candidate {
     pub(super) validated: Arc<ValidatedVersion>,
     pub(crate) sender: Sender,
-    /// `None` for a withheld version, which is judged again only to release its files.
+    /// `None` for an embargoed version, which is judged again only to release its files.
     pub(crate) batch: Option<BatchId>,
     pub(crate) received_at: Millis,
     /// Approximate canonical size, for the limits of the waiting set.
@@ -91,7 +91,7 @@ impl Candidate {
         &self.validated.checked.version
     }
 
-    pub(super) fn is_withheld(&self) -> bool {
+    pub(super) fn is_embargoed(&self) -> bool {
         self.batch.is_none()
     }
 

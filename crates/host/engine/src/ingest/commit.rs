@@ -175,7 +175,7 @@ impl Ingest {
                 |row| judge.names_author(row),
                 |row| judge.was_found_removed(&row.root),
             );
-            self.withheld.access_changed(now);
+            self.embargoed.access_changed(now);
         }
         let follow_up = commit.into_follow_up();
         for batch in follow_up.deferred {
@@ -211,8 +211,8 @@ impl Ingest {
         }
         self.pipeline.roll_back();
         if judge.has_uncommitted() {
-            // Files may have been withheld because of changes that are never committed.
-            self.withheld.access_changed(now);
+            // Files may have been embargoed because of changes that are never committed.
+            self.embargoed.access_changed(now);
         }
         judge.roll_back();
         self.outsiders.roll_back();

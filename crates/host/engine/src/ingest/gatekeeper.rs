@@ -20,17 +20,17 @@ pub(super) fn decide(
     judge: &mut Judge,
 ) -> Decision {
     let decision = decide_as_new(candidate, view, round, judge);
-    if !candidate.is_withheld() {
+    if !candidate.is_embargoed() {
         return decision;
     }
     match decision {
         Decision::AwaitReplay | Decision::NeedsFirstBody => decision,
         Decision::Store(Some(Verdict::Stands | Verdict::Unsettled)) => Decision::Released,
-        _ => Decision::Withheld,
+        _ => Decision::Embargoed,
     }
 }
 
-/// Decides as for a new arrival. A withheld version is treated as new while it is stored whole.
+/// Decides as for a new arrival. An embargoed version is treated as new while it is stored whole.
 fn decide_as_new(
     candidate: &Candidate,
     view: &View<'_>,
@@ -40,7 +40,7 @@ fn decide_as_new(
     let checked = &candidate.validated.checked;
     let version = candidate.version();
     let is_duplicate = |stored: &VersionMeta| {
-        if candidate.is_withheld() {
+        if candidate.is_embargoed() {
             !stored.whole
         } else {
             !would_complete(version, stored, view)

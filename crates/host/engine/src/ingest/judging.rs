@@ -172,9 +172,9 @@ impl Ingest {
             Decision::Released => {
                 let files = file_refs(candidate.version());
                 self.pipeline.batch().release(candidate.id(), files);
-                self.withheld.judged();
+                self.embargoed.judged();
             }
-            Decision::Withheld => return self.withheld.judged(),
+            Decision::Embargoed => return self.embargoed.judged(),
             Decision::Later(missing, reason) => {
                 out.record(Metric::Judged(Verdict::Later));
                 out.record(Metric::Later(reason));

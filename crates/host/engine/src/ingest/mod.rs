@@ -29,6 +29,7 @@
 mod batch;
 mod candidates;
 mod commit;
+mod embargoed;
 mod filter;
 mod gatekeeper;
 mod inbound;
@@ -40,7 +41,6 @@ mod pipeline;
 mod restore;
 mod round;
 mod waiting;
-mod withheld;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -54,6 +54,7 @@ use minca_sync::message::{Holds, prepare_batch};
 
 pub(crate) use candidates::{BatchId, Candidate, Sender};
 use commit::CommitControl;
+use embargoed::EmbargoedScan;
 pub(crate) use filter::IngestFilter;
 use inbound::InboundBatches;
 pub(crate) use judging::Progress;
@@ -61,7 +62,6 @@ use outsiders::{OVER_ALLOWANCE, Outsiders};
 pub(crate) use pipeline::{Commit, Pipeline};
 use restore::RestoreWait;
 pub(crate) use waiting::WaitingSet;
-use withheld::WithheldScan;
 
 use crate::access::Judge;
 use crate::claims;
@@ -93,7 +93,7 @@ pub(crate) struct Ingest {
     pipeline: Pipeline,
     commits: CommitControl,
     waiting: WaitingSet,
-    withheld: WithheldScan,
+    embargoed: EmbargoedScan,
     outsiders: Outsiders,
     /// The memory that the access history and the collections need once everything is committed.
     history_memory: usize,
@@ -126,7 +126,7 @@ impl Ingest {
             pipeline: Pipeline::default(),
             commits: CommitControl::new(&config),
             waiting: WaitingSet::new(config.waiting_bytes, is_private),
-            withheld: WithheldScan::default(),
+            embargoed: EmbargoedScan::default(),
             outsiders: Outsiders::default(),
             history_memory: 0,
             refusals: Cache::new(config.refusal_cache_size),
@@ -219,7 +219,7 @@ impl Ingest {
         !self.is_busy()
             && !self.restore_wait.is_running()
             && self.waiting.is_idle()
-            && self.withheld.is_idle()
+            && self.embargoed.is_idle()
     }
 
     pub(crate) fn restore_wait(&self) -> &RestoreWait {
@@ -250,7 +250,7 @@ impl Ingest {
 
     pub(crate) fn next_wake(&self, reads: &StoreReads) -> Option<Millis> {
         // During a read backoff, the backoff's own timer applies.
-        let scan = self.withheld.due().filter(|_| reads.is_ready());
+        let scan = self.embargoed.due().filter(|_| reads.is_ready());
         scan.into_iter().chain(self.commits.retry_at()).min()
     }
 
@@ -399,13 +399,13 @@ impl Ingest {
         self.submit(sender, versions, Lane::Bulk, bytes, now, out);
     }
 
-    /// Schedules all withheld versions to be judged again immediately.
-    pub(crate) fn rescan_withheld(&mut self) {
-        self.withheld.schedule(0);
+    /// Schedules all embargoed versions to be judged again immediately.
+    pub(crate) fn rescan_embargoed(&mut self) {
+        self.embargoed.schedule(0);
     }
 
-    /// Starts reading the next page of withheld versions, if it is due.
-    pub(crate) fn poll_withheld(
+    /// Starts reading the next page of embargoed versions, if it is due.
+    pub(crate) fn poll_embargoed(
         &mut self,
         judge: &Judge,
         reads: &StoreReads,
@@ -413,12 +413,12 @@ impl Ingest {
         out: &mut Outbox,
     ) {
         if reads.is_ready() && judge.is_settled() {
-            self.withheld.poll(self.config.offer_bytes, now, out);
+            self.embargoed.poll(self.config.offer_bytes, now, out);
         }
     }
 
-    /// Queues a page of withheld versions to be judged against the current rows.
-    pub(crate) fn on_withheld_read(
+    /// Queues a page of embargoed versions to be judged against the current rows.
+    pub(crate) fn on_embargoed_read(
         &mut self,
         job: JobId,
         versions: Result<Vec<StoredVersion>, StoreFailure>,
@@ -426,8 +426,8 @@ impl Ingest {
         now: Millis,
         out: &mut Outbox,
     ) {
-        if self.withheld.is_reading(job) {
-            let page = self.withheld.on_page(reads.check(versions, now, out), now);
+        if self.embargoed.is_reading(job) {
+            let page = self.embargoed.on_page(reads.check(versions, now, out), now);
             let sender = Sender::host(PeerId::BUCKET, self.host);
             let candidate = |version| Candidate::new(version, sender, None, now);
             self.pipeline.requeue(page.into_iter().map(candidate));

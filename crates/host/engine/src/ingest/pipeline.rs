@@ -278,7 +278,7 @@ impl Pipeline {
     }
 
     /// Places a version (05 §10.1), on the overlay and in the open group's batch. Its files are
-    /// withheld unless it `stands`.
+    /// embargoed unless it `stands`.
     pub(super) fn place(
         &mut self,
         candidate: &Candidate,
@@ -330,7 +330,7 @@ impl Pipeline {
             match file_refs(version) {
                 files if files.is_empty() => {}
                 files if stands => self.batch.add_files(id, files),
-                _ => self.batch.withhold(id),
+                _ => self.batch.embargo(id),
             }
         }
         if let Some(current) = current.filter(|current| Some(current.id) == placement.drop_body) {

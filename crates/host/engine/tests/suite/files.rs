@@ -1,9 +1,9 @@
 //! Fetching files from peers, verifying them and storing them (05 §16.6).
 
+mod embargoed;
 mod in_flight;
 mod quotas;
 mod scheduling;
-mod withheld;
 
 use std::cell::Cell;
 use std::collections::VecDeque;

@@ -67,8 +67,8 @@ fn files(facts: &FileFacts) -> Value {
         ("bytes", facts.bytes.into()),
         ("pending", list(&facts.pending, pending_file)),
         ("pendingTruncated", facts.is_pending_truncated.into()),
-        ("withheld", list(&facts.withheld, id)),
-        ("withheldTruncated", facts.is_withheld_truncated.into()),
+        ("withheld", list(&facts.embargoed, id)),
+        ("withheldTruncated", facts.is_embargoed_truncated.into()),
     ])
 }
 

@@ -100,16 +100,16 @@ fn file_lines(files: &FileFacts, out: &mut Lines) {
     if files.is_pending_truncated {
         out.line(1, "and more");
     }
-    if !files.withheld.is_empty() {
+    if !files.embargoed.is_empty() {
         out.heading(
             "Versions whose files are not fetched because they do not stand",
             false,
         );
     }
-    for version in &files.withheld {
+    for version in &files.embargoed {
         out.line(1, &version.to_string());
     }
-    if files.is_withheld_truncated {
+    if files.is_embargoed_truncated {
         out.line(1, "and more");
     }
 }

@@ -11,7 +11,7 @@ pub struct SpaceFiles {
     /// The pending files, most recently wanted first, and the bytes already stored.
     pub to_fetch: PendingFiles,
     /// Versions that do not stand, so their files are not fetched.
-    pub withheld: Vec<ContentId>,
+    pub embargoed: Vec<ContentId>,
     /// The space's ingest mode.
     pub ingest_mode: IngestMode,
     /// The remaining quota of the space's subscriptions in bytes. `None` if unlimited.
@@ -28,9 +28,9 @@ pub struct FileFacts {
     /// Whether `pending` was truncated.
     pub is_pending_truncated: bool,
     /// Versions that do not stand, so their files are not fetched.
-    pub withheld: Vec<ContentId>,
-    /// Whether `withheld` was truncated.
-    pub is_withheld_truncated: bool,
+    pub embargoed: Vec<ContentId>,
+    /// Whether `embargoed` was truncated.
+    pub is_embargoed_truncated: bool,
     /// The time of the report, in Unix seconds.
     pub now: u64,
 }
@@ -81,7 +81,7 @@ pub enum PendingReason {
 const BUCKET_HINT: &str = ", or for the bucket if the log shows failed uploads";
 
 impl FileFacts {
-    /// Builds the report, listing at most `max_listed` pending files and withheld versions each.
+    /// Builds the report, listing at most `max_listed` pending files and embargoed versions each.
     /// `max_bytes` is the per-space limit on file bytes.
     pub fn new(
         state: SpaceFiles,
@@ -91,11 +91,11 @@ impl FileFacts {
     ) -> FileFacts {
         let files = state.to_fetch;
         let mode = state.ingest_mode;
-        let mut withheld = state.withheld;
+        let mut embargoed = state.embargoed;
         let bytes = files.stored_bytes;
         let is_pending_truncated = files.files.len() > max_listed;
-        let is_withheld_truncated = withheld.len() > max_listed;
-        withheld.truncate(max_listed);
+        let is_embargoed_truncated = embargoed.len() > max_listed;
+        embargoed.truncate(max_listed);
         let pending = files.files.into_iter().take(max_listed).map(|file| {
             let parts = file.stored_parts.len() as u64;
             let total = file.file_ref.size.div_ceil(FILE_PART_BYTES);
@@ -125,8 +125,8 @@ impl FileFacts {
             bytes,
             pending: pending.collect(),
             is_pending_truncated,
-            withheld,
-            is_withheld_truncated,
+            embargoed,
+            is_embargoed_truncated,
             now,
         }
     }
@@ -214,7 +214,7 @@ mod tests {
         };
         SpaceFiles {
             to_fetch,
-            withheld: Vec::new(),
+            embargoed: Vec::new(),
             ingest_mode: mode,
             remaining_quota: None,
         }

@@ -123,6 +123,6 @@ pub struct SegmentReplacement {
     /// The replaced segments, which must be deleted from the bucket. Some may have no row in the database.
     pub old: Vec<SegmentKey>,
     /// The ids of the versions whose removal this compaction completes in the bucket. Each version was
-    /// either pruned or reduced to a stub, and no segment contains the removed data any more.
+    /// either stripped or reduced to a stub, and no segment contains the removed data any more.
     pub dropped: Vec<ContentId>,
 }

@@ -15,7 +15,7 @@ use crate::sql::operations::hosting::{
     references, reviews, shared_space_limit, subscription_row, subscriptions,
 };
 use crate::sql::operations::operators::{audit, decisions, erasure, search};
-use crate::sql::operations::spaces::{files, lifecycle, prune, summaries, tombstones, versions};
+use crate::sql::operations::spaces::{files, lifecycle, strip, summaries, tombstones, versions};
 
 /// The plan steps of every statement in `sql`.
 async fn plan(pool: &SqlitePool, sql: impl Into<Sql>) -> Vec<String> {
@@ -121,9 +121,9 @@ async fn statements_read_only_the_requested_rows() {
         passes::CHANGED_IN_CARRY_SPACE,
         passes::SPACE_BY_KEY,
         passes::VERSIONS_BY_KEYS,
-        prune::FIRST_RUN,
-        prune::FIRST_VERSIONS,
-        prune::TO_PRUNE,
+        strip::FIRST_RUN,
+        strip::FIRST_VERSIONS,
+        strip::TO_STRIP,
         quota::ADMIT_PASSES,
         quota::AFFECTED_SPACES,
         quota::CARRY_SPACE,
@@ -201,7 +201,7 @@ async fn statements_read_only_the_requested_rows() {
         files::FINISH_DELETING,
         files::STORED_FILES,
         files::TO_FETCH,
-        files::WITHHELD_VERSIONS,
+        files::EMBARGOED_VERSIONS,
         hosting_state::REFERENCES,
         hosting_state::WRITE_STATES,
         passes::CHANGED_IN_SHARD,
@@ -260,7 +260,7 @@ async fn statements_read_only_the_requested_rows() {
     let mut steps = unbounded_steps(&backend.writer, versions::SMALL_LOAD_SIZES).await;
     steps.retain(|step| !step.ends_with("(space=?)"));
     assert_eq!(steps, ["USE TEMP B-TREE FOR ORDER BY"]);
-    let steps = unbounded_steps(&backend.unchecked_writer, prune::REMOVE_VERSIONS).await;
+    let steps = unbounded_steps(&backend.unchecked_writer, strip::REMOVE_VERSIONS).await;
     assert_eq!(steps, [""; 0]);
 }
 

@@ -252,15 +252,15 @@ async fn a_reader_streams_a_consistent_snapshot() {
 }
 
 #[tokio::test]
-async fn deletion_and_pruning_leave_no_dangling_foreign_keys() {
-    use crate::conformance::{deletion, prune};
+async fn deletion_and_stripping_leave_no_dangling_foreign_keys() {
+    use crate::conformance::{deletion, strip};
     use sqlx::Connection;
 
     // Deletion runs without foreign key checks.
-    for is_pruned in [true, false] {
+    for is_stripped in [true, false] {
         let Fixture { store, folder } = setup().await;
-        if is_pruned {
-            prune::pruning_stops_when_the_space_is_referenced_again(&store).await
+        if is_stripped {
+            strip::stripping_stops_when_the_space_is_referenced_again(&store).await
         } else {
             deletion::an_unhosted_space_is_deleted_and_others_are_not(&store).await
         }

@@ -14,6 +14,6 @@ mod users;
 
 pub use context::Hosting;
 pub(crate) use context::HostingContext;
-pub(crate) use orphans::{expire_orphans, expire_waiting, prune, spaces_to_prune};
+pub(crate) use orphans::{expire_orphans, expire_waiting, spaces_to_strip, strip};
 pub(crate) use passes::{PassApplier, may_change_passes};
 pub(crate) use users::{UserRecorder, UserTracker};

@@ -1,4 +1,4 @@
-//! Expires orphaned spaces and waiting versions after their retention period, and prunes spaces (08 §16).
+//! Expires orphaned spaces and waiting versions after their retention period, and strips spaces (08 §16).
 
 use minca_record::content_id::ContentId;
 use store::{Lease, StoreError};
@@ -51,7 +51,7 @@ pub(crate) async fn expire_waiting(
 
 /// Returns at most `limit` spaces of a shard that are now hosted only for their `sys.*` collections,
 /// and still have application records whose retention period is over.
-pub(crate) async fn spaces_to_prune(
+pub(crate) async fn spaces_to_strip(
     hosting: &HostingContext,
     lease: &Lease,
     limit: usize,
@@ -60,13 +60,13 @@ pub(crate) async fn spaces_to_prune(
         return Ok(Vec::new());
     };
     let store = hosting.store();
-    let spaces = store.spaces_to_prune(lease.shard, now, limit);
+    let spaces = store.spaces_to_strip(lease.shard, now, limit);
     hosting.read(spaces).await
 }
 
 /// Removes one batch of the records outside `sys.*` from a space that is now hosted only as a carry space.
 /// Returns true if nothing more can be removed now, and false if the caller should call again.
-pub(crate) async fn prune(
+pub(crate) async fn strip(
     hosting: &HostingContext,
     lease: &Lease,
     space: &ContentId,
@@ -75,5 +75,5 @@ pub(crate) async fn prune(
         return Ok(true);
     };
     let store = hosting.store();
-    hosting.write(store.prune(lease, space, now)).await
+    hosting.write(store.strip(lease, space, now)).await
 }

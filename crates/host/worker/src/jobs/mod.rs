@@ -186,7 +186,7 @@ fn start_hosting(runners: &Runners, common: &CommonHandles, hosting: Option<Host
         space_deletions: queues.delete_space.clone(),
         log: common.metrics.deletions.clone(),
     };
-    orphans.spawn(runner, &queues.expire, &queues.prune);
+    orphans.spawn(runner, &queues.expire, &queues.strip);
     if let Some(hosting) = hosting {
         queues.passes.spawn(runner, &common.leases, hosting.passes);
         hosting.users.spawn(&runners.backup);

@@ -1,4 +1,4 @@
-//! Expires orphaned spaces, and prunes spaces that are hosted only for `sys.*` (08 §16).
+//! Expires orphaned spaces, and strips spaces that are hosted only for `sys.*` (08 §16).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,14 +11,14 @@ use store::{Lease, Shard};
 use super::gc::{BLOCKED_INTERVAL, deletion_job};
 use super::pause::Pause;
 use super::scan::{ScanQueue, ScanResult, SpaceJob};
-use crate::hosting::{HostingContext, expire_orphans, expire_waiting, prune, spaces_to_prune};
+use crate::hosting::{HostingContext, expire_orphans, expire_waiting, spaces_to_strip, strip};
 use crate::scheduling::SpaceLocks;
 use crate::shards::LeaseWatch;
 
 /// The most orphaned spaces that one run marks for deletion.
 const EXPIRE_BATCH: usize = 64;
 
-/// Holds the state of two jobs. One marks orphaned spaces for deletion, and the other prunes spaces.
+/// Holds the state of two jobs. One marks orphaned spaces for deletion, and the other strips spaces.
 pub(super) struct OrphanCollector {
     /// `None` if the host does not offer subscriptions, which leaves the jobs without work.
     pub(super) hosting: Option<Arc<HostingContext>>,
@@ -31,10 +31,10 @@ pub(super) struct OrphanCollector {
 }
 
 impl OrphanCollector {
-    pub(super) fn spawn(self, runner: &Runner, expire: &Queue<Shard>, prune: &ScanQueue) {
+    pub(super) fn spawn(self, runner: &Runner, expire: &Queue<Shard>, strip: &ScanQueue) {
         let job = deletion_job("expire", self.interval);
         let collector = Arc::new(self);
-        prune.spawn(runner, &collector.leases, Arc::clone(&collector));
+        strip.spawn(runner, &collector.leases, Arc::clone(&collector));
         runner.spawn(job, expire, collector, Self::expire);
     }
 
@@ -57,12 +57,12 @@ impl OrphanCollector {
     }
 }
 
-/// The prune job. Each run removes one batch of a space's application records.
+/// The strip job. Each run removes one batch of a space's application records.
 impl SpaceJob for OrphanCollector {
-    const SCAN_NAME: &'static str = "prune_scan";
+    const SCAN_NAME: &'static str = "strip_scan";
 
     fn settings(&self) -> Job {
-        deletion_job("prune", self.interval)
+        deletion_job("strip", self.interval)
     }
 
     fn scan_interval(&self) -> Duration {
@@ -75,7 +75,7 @@ impl SpaceJob for OrphanCollector {
 
     async fn find(&self, lease: &Lease, limit: usize) -> ScanResult {
         match &self.hosting {
-            Some(hosting) => spaces_to_prune(hosting, lease, limit).await,
+            Some(hosting) => spaces_to_strip(hosting, lease, limit).await,
             None => Ok(Vec::new()),
         }
     }
@@ -86,11 +86,11 @@ impl SpaceJob for OrphanCollector {
             return Ok(Next::Continue);
         };
         if let Some(hosting) = &self.hosting
-            && !prune(hosting, lease, &space).await?
+            && !strip(hosting, lease, &space).await?
         {
             return Ok(Next::Continue);
         }
-        self.log.record(DeletionKind::PrunedSpace, 1);
+        self.log.record(DeletionKind::StrippedSpace, 1);
         Ok(Next::Done)
     }
 }

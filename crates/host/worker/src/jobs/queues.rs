@@ -23,7 +23,7 @@ pub(crate) struct Queues {
     pub(super) delete_files: ScanQueue,
     pub(super) copy_files: ScanQueue,
     pub(super) copy_cursors: ScanCursors,
-    pub(super) prune: ScanQueue,
+    pub(super) strip: ScanQueue,
     pub(super) compact: ScanQueue,
     pub(super) scrub: ScanQueue,
     pub(super) scrub_requests: Queue,
@@ -46,7 +46,7 @@ impl Queues {
             delete_files: ScanQueue::default(),
             copy_files: ScanQueue::default(),
             copy_cursors: ScanCursors::default(),
-            prune: ScanQueue::default(),
+            strip: ScanQueue::default(),
             compact: ScanQueue::default(),
             scrub: ScanQueue::default(),
             scrub_requests: Queue::default(),
@@ -101,7 +101,7 @@ impl Queues {
         self.delete_files.scan(shard);
         self.copy_cursors.rewind(shard);
         self.copy_files.scan(shard);
-        self.prune.scan(shard);
+        self.strip.scan(shard);
         self.expire.trigger(shard);
         self.compact.scan(shard);
         self.scrub.scan(shard);

@@ -86,16 +86,16 @@ impl FileEffects {
                     remaining_quota,
                 }
             }),
-            FileEffect::ReadWithheld {
+            FileEffect::ReadEmbargoed {
                 job,
                 after,
                 max,
                 max_bytes,
             } => Box::pin(async move {
                 let versions = storage
-                    .withheld_versions(space, after, max, max_bytes)
+                    .embargoed_versions(space, after, max, max_bytes)
                     .await;
-                FileEvent::WithheldRead { job, versions }
+                FileEvent::EmbargoedRead { job, versions }
             }),
             FileEffect::ReadChunkList { job, file } => {
                 let list = self.uploads.chunk_list(file);

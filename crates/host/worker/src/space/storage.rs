@@ -373,7 +373,7 @@ impl SpaceStorage {
 
     /// Reads the next page of versions whose files are not fetched because the versions did not
     /// stand.
-    pub(super) async fn withheld_versions(
+    pub(super) async fn embargoed_versions(
         &self,
         space: ContentId,
         after: Option<ContentId>,
@@ -382,7 +382,7 @@ impl SpaceStorage {
     ) -> Result<Vec<StoredVersion>, StoreFailure> {
         let ids = self
             .store
-            .withheld_versions(&space, after.as_ref(), max)
+            .embargoed_versions(&space, after.as_ref(), max)
             .await;
         let ids = ids.map_err(to_store_failure)?;
         if ids.is_empty() {

@@ -9,6 +9,7 @@
 mod bucket_faults;
 mod damaged_rows;
 mod dense_messages;
+mod embargoed;
 mod files;
 mod full_spaces;
 mod hosting;
@@ -27,4 +28,3 @@ mod scrub;
 mod shards;
 mod spaces;
 mod support;
-mod withheld;

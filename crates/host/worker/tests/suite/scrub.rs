@@ -232,12 +232,12 @@ async fn a_quarantined_copy_is_deleted_after_restore_and_scrub() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_rebuild_does_not_revive_a_pruned_version_that_a_segment_still_has() {
+async fn a_rebuild_does_not_revive_a_stripped_version_that_a_segment_still_has() {
     use sqlx::ConnectOptions;
 
     let (folder, space, _) = populate().await;
     let store = open(&folder, "db").await;
-    let pruned = store.segments(&space.id()).await.unwrap()[0].versions[1];
+    let stripped = store.segments(&space.id()).await.unwrap()[0].versions[1];
     store.close().await;
     // The sums still count it, which is what makes the scrub rebuild the space.
     let file = folder.path().join("db").join(store::DATABASE_FILE);
@@ -249,7 +249,7 @@ async fn a_rebuild_does_not_revive_a_pruned_version_that_a_segment_still_has() {
         "INSERT INTO removed_versions (space, since, id) SELECT space, 0, id FROM versions WHERE id = $1",
         "DELETE FROM versions WHERE id = $1",
     ] {
-        let query = sqlx::query(sql).bind(&pruned.digest()[..]);
+        let query = sqlx::query(sql).bind(&stripped.digest()[..]);
         assert_eq!(
             query
                 .execute(&mut connection)
@@ -280,7 +280,7 @@ async fn a_rebuild_does_not_revive_a_pruned_version_that_a_segment_still_has() {
     eventually!(host.store.removed_versions(&id).await.unwrap().is_empty());
     for segment in files(host.folder.path().join("bucket")) {
         let text = std::fs::read_to_string(segment).unwrap_or_default();
-        assert!(!text.contains(&format!(r#""id":"{pruned}""#)));
+        assert!(!text.contains(&format!(r#""id":"{stripped}""#)));
     }
 }
 

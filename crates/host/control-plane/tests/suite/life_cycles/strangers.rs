@@ -157,7 +157,11 @@ async fn an_ordinary_space_stays_offline_whatever_a_former_viewer_attaches() {
     assert_eq!(view["is_hosted"], false);
     assert_eq!(view["delete_at"].as_u64().map(day), Some(91));
     let references = world.store().references(&space.id()).await.unwrap();
-    assert_eq!(references.unwrap().delete_at, None, "nothing may be pruned");
+    assert_eq!(
+        references.unwrap().delete_at,
+        None,
+        "nothing may be stripped"
+    );
     let paid = pay_for(&world, space.id(), &[&founder, &viewer]).await;
     assert_eq!(paid, Ok(vec![4_000, 0]));
     let view = world.admin("GET", &path, Value::Null).await;

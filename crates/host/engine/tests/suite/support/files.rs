@@ -41,10 +41,10 @@ pub struct FakeFileStore {
     pub remaining_quota: Option<u64>,
     /// Number of upcoming part uploads that fail.
     pub failing_uploads: usize,
-    /// Versions whose files are currently withheld.
-    withheld: BTreeSet<ContentId>,
-    /// Every version that was ever withheld, in commit order.
-    withheld_log: Vec<ContentId>,
+    /// Versions whose files are currently embargoed.
+    embargoed: BTreeSet<ContentId>,
+    /// Every version that was ever embargoed, in commit order.
+    embargoed_log: Vec<ContentId>,
 }
 
 impl FakeFileStore {
@@ -72,18 +72,18 @@ impl FakeFileStore {
 
     pub fn commit(&mut self, batch: &Batch) {
         self.commits += 1;
-        self.withheld.extend(&batch.withheld);
-        self.withheld_log.extend(&batch.withheld);
+        self.embargoed.extend(&batch.embargoed);
+        self.embargoed_log.extend(&batch.embargoed);
         for dropped in &batch.drop_bodies {
-            self.withheld.remove(dropped);
+            self.embargoed.remove(dropped);
             self.named.retain(|_, versions| {
                 versions.remove(dropped);
                 !versions.is_empty()
             });
         }
-        let withheld = &mut self.withheld;
+        let embargoed = &mut self.embargoed;
         let released = batch.released.iter();
-        let released = released.filter(|entry| withheld.remove(&entry.version));
+        let released = released.filter(|entry| embargoed.remove(&entry.version));
         for entry in batch.files.iter().chain(released) {
             for file in &entry.files {
                 let versions = self.named.entry(*file).or_default();
@@ -98,13 +98,13 @@ impl FakeFileStore {
             .retain(|id, _| named.keys().any(|file| file.id == *id));
     }
 
-    /// Returns a page of the versions whose files are withheld.
-    pub fn withheld(&self, after: Option<ContentId>, max: usize) -> Vec<ContentId> {
-        let mut all = self.withheld_log.iter().copied();
+    /// Returns a page of the versions whose files are embargoed.
+    pub fn embargoed(&self, after: Option<ContentId>, max: usize) -> Vec<ContentId> {
+        let mut all = self.embargoed_log.iter().copied();
         if let Some(after) = after {
             all.find(|id| *id == after);
         }
-        all.filter(|id| self.withheld.contains(id))
+        all.filter(|id| self.embargoed.contains(id))
             .take(max)
             .collect()
     }
@@ -196,7 +196,7 @@ impl FakeFileStore {
                 let read = self.read_next(node, job);
                 FileEvent::Read { peer, job, read }
             }
-            FileEffect::ReadWithheld { .. } => panic!("handled by `Host`"),
+            FileEffect::ReadEmbargoed { .. } => panic!("handled by `Host`"),
             FileEffect::ReleaseBudget { .. }
             | FileEffect::Close { .. }
             | FileEffect::WatchBudget => {

@@ -349,15 +349,15 @@ impl Host {
                 Event::WhoChecked { peer, note }
             }
             Effect::Commit { job, batch } => self.commit(job, &batch),
-            Effect::File(FileEffect::ReadWithheld {
+            Effect::File(FileEffect::ReadEmbargoed {
                 job,
                 after,
                 max,
                 max_bytes,
             }) => {
-                let ids = self.files.withheld(after, max);
+                let ids = self.files.embargoed(after, max);
                 let versions = Ok(self.rows.versions(&ids, max_bytes));
-                Event::File(FileEvent::WithheldRead { job, versions })
+                Event::File(FileEvent::EmbargoedRead { job, versions })
             }
             Effect::File(effect) => Event::File(self.files.execute(&self.node, effect)),
             read => {

@@ -73,7 +73,7 @@ pub(super) fn validate(batch: &Batch) -> Result<(), BatchError> {
 }
 
 fn validate_files(batch: &Batch) -> Result<(), BatchError> {
-    if batch.files.is_empty() && batch.withheld.is_empty() && batch.released.is_empty() {
+    if batch.files.is_empty() && batch.embargoed.is_empty() && batch.released.is_empty() {
         return Ok(());
     }
     let inserted = batch.inserts.iter().filter(|row| row.body.is_some());
@@ -81,7 +81,7 @@ fn validate_files(batch: &Batch) -> Result<(), BatchError> {
     let mut whole: HashSet<_> = inserted.map(|row| &row.id).chain(filled).collect();
     let with_files = batch.files.iter().map(|refs| &refs.version);
     if !with_files
-        .chain(&batch.withheld)
+        .chain(&batch.embargoed)
         .all(|version| whole.remove(version))
     {
         return Err(conflict(FILES_WITHOUT_BODY));

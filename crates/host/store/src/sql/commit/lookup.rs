@@ -66,7 +66,7 @@ pub(super) struct VersionState {
     /// its body. `None` if the version is in the shallow set with or without its body, because no sum then
     /// needs an update.
     pub(super) location: Option<(String, Item)>,
-    pub(super) is_withheld: bool,
+    pub(super) is_embargoed: bool,
 }
 
 /// For each row of [`Keys`], selects the account, the note, the collection with its last run, and the
@@ -179,18 +179,18 @@ impl StoredState {
                 deleted: row.get(13)?,
                 body: row.get(14)?,
                 location: item.transpose()?.map(|item| (name, item)),
-                is_withheld: row.get(16)?,
+                is_embargoed: row.get(16)?,
             };
             self.versions.insert((space, id), state);
         }
         Ok(())
     }
 
-    /// Returns the row number of the version `id` if the version is stored and its files are withheld, and
+    /// Returns the row number of the version `id` if the version is stored and its files are embargoed, and
     /// `None` otherwise.
-    pub(super) fn withheld(&self, space: i64, id: ContentId) -> Option<i64> {
+    pub(super) fn embargoed(&self, space: i64, id: ContentId) -> Option<i64> {
         let version = self.versions.get(&(space, id))?;
-        version.is_withheld.then_some(version.no)
+        version.is_embargoed.then_some(version.no)
     }
 
     /// The versions of a batch whose file references take effect in this commit.
@@ -200,7 +200,7 @@ impl StoredState {
         batch: &'batch Batch,
     ) -> impl Iterator<Item = &'batch VersionFiles> {
         let released = batch.released.iter();
-        let released = released.filter(move |refs| self.withheld(space, refs.version).is_some());
+        let released = released.filter(move |refs| self.embargoed(space, refs.version).is_some());
         batch.files.iter().chain(released)
     }
 }

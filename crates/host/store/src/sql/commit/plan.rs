@@ -44,7 +44,7 @@ pub(super) struct Writes<'a> {
     pub(super) fills: Vec<(i64, i64)>,
     pub(super) drops: Vec<(i64, i64)>,
     pub(super) heads: Vec<HeadWrite<'a>>,
-    pub(super) withheld: Vec<(i64, i64)>,
+    pub(super) embargoed: Vec<(i64, i64)>,
     pub(super) released: Vec<(i64, i64)>,
     pub(super) read_keys: Vec<(i64, Did)>,
     pub(super) files: FileWrites,
@@ -133,7 +133,7 @@ pub(super) fn add<'a>(
         changes.bytes_added += row.stored_bytes();
         changes.versions += 1;
     }
-    add_withheld_changes(writes, number, batch, stored, &inserted);
+    add_embargoed_changes(writes, number, batch, stored, &inserted);
     add_file_changes(writes, space, batch, stored, &inserted, &drops);
     add_waiting_changes(writes, number, batch);
     if space.is_carry_space {
@@ -260,21 +260,21 @@ fn version_number(
 }
 
 /// Adds the batch's changes to `withheld_versions`, the table of versions whose files are not fetched. A
-/// version enters the table if the batch withholds its files. It leaves the table if the batch releases its
+/// version enters the table if the batch embargoes its files. It leaves the table if the batch releases its
 /// files for fetching or drops its body.
-fn add_withheld_changes(
+fn add_embargoed_changes(
     writes: &mut Writes<'_>,
     space: i64,
     batch: &Batch,
     stored: &StoredState,
     inserted: &InsertedVersions<'_>,
 ) {
-    let withheld = batch.withheld.iter();
-    let withheld = withheld.filter_map(|id| version_number(space, *id, stored, inserted));
-    writes.withheld.extend(withheld.map(|no| (space, no)));
+    let embargoed = batch.embargoed.iter();
+    let embargoed = embargoed.filter_map(|id| version_number(space, *id, stored, inserted));
+    writes.embargoed.extend(embargoed.map(|no| (space, no)));
     let released = batch.released.iter().map(|refs| &refs.version);
     let released = released.chain(&batch.drop_bodies);
-    let released = released.filter_map(|id| stored.withheld(space, *id));
+    let released = released.filter_map(|id| stored.embargoed(space, *id));
     writes.released.extend(released.map(|no| (space, no)));
 }
 

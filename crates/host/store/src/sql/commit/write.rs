@@ -191,7 +191,7 @@ impl Writes<'_> {
             version_list(&self.fills).statement(REQUEUE_FLUSH),
             version_list(&self.fills).delete_from("dropped_bodies"),
             version_list(&self.drops).statement(RECORD_DROPS),
-            version_list(&self.withheld).insert_into("withheld_versions"),
+            version_list(&self.embargoed).insert_into("withheld_versions"),
             version_list(&self.released).delete_from("withheld_versions"),
             List::of(&self.heads)
                 .with("space", |head| head.space)

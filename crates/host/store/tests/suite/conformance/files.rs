@@ -41,15 +41,15 @@ fn fill_batch(number: u64, files: &[FileRef]) -> Batch {
     }
 }
 
-/// A batch that inserts a version whose files are withheld.
-pub(crate) fn withhold_batch(number: u64) -> Batch {
+/// A batch that inserts a version whose files are embargoed.
+pub(crate) fn embargo_batch(number: u64) -> Batch {
     Batch {
-        withheld: vec![version(number).id],
+        embargoed: vec![version(number).id],
         ..insert_batch(vec![version(number)])
     }
 }
 
-/// A batch that releases a version's withheld files.
+/// A batch that releases a version's embargoed files.
 pub(crate) fn release_batch(number: u64, files: &[FileRef]) -> Batch {
     Batch {
         released: vec![version_files(version(number).id, files)],
@@ -217,21 +217,21 @@ pub(crate) async fn a_file_is_stored_while_a_version_references_it(store: &Store
     subject.check().await;
 }
 
-pub(crate) async fn files_are_withheld_until_they_are_released(store: &Store) {
+pub(crate) async fn files_are_embargoed_until_they_are_released(store: &Store) {
     let mut subject = ModeledSpace::host(store, 1).await;
     for number in 1..9 {
-        subject.commit(withhold_batch(number)).await;
+        subject.commit(embargo_batch(number)).await;
     }
     subject.check().await;
     let first = store
-        .withheld_versions(&subject.space, None, 2)
+        .embargoed_versions(&subject.space, None, 2)
         .await
         .unwrap();
     assert_eq!(first, [version(1).id, version(2).id], "in insertion order");
     subject.commit(release_batch(3, &[file(1), file(2)])).await;
     subject.check().await;
     assert_eq!(subject.model.files.to_fetch().len(), 2);
-    // Releasing has no effect on a version that is no longer withheld or never was.
+    // Releasing has no effect on a version that is no longer embargoed or never was.
     subject.commit(release_batch(3, &[file(3)])).await;
     subject.commit(batch_with_files(9, &[file(1)])).await;
     subject.commit(release_batch(9, &[file(4)])).await;
@@ -472,7 +472,7 @@ fn random_batch(rng: &mut StdRng, model: &Model, next: &mut u64) -> Batch {
         } else if row.body.is_none() && rng.random_bool(0.1) {
             batch.add_bodies.push((row.id, b"back".to_vec()));
             if rng.random_bool(0.3) {
-                batch.withheld.push(row.id)
+                batch.embargoed.push(row.id)
             } else {
                 batch.files.push(version_files(row.id, &random_files(rng)))
             }
@@ -486,7 +486,7 @@ fn random_batch(rng: &mut StdRng, model: &Model, next: &mut u64) -> Batch {
         let row = version(*next);
         *next += 1;
         if rng.random_bool(0.3) {
-            batch.withheld.push(row.id)
+            batch.embargoed.push(row.id)
         } else {
             batch.files.push(version_files(row.id, &random_files(rng)))
         }

@@ -43,7 +43,7 @@ struct UploadState {
 #[derive(Clone, Default)]
 pub(crate) struct FilesModel {
     references: BTreeMap<ContentId, Vec<FileRef>>,
-    withheld: BTreeSet<ContentId>,
+    embargoed: BTreeSet<ContentId>,
     uploads: BTreeMap<FileRef, UploadState>,
     /// Files being deleted, and whether each was uploaded again since its deletion started.
     deleting: BTreeMap<FileRef, bool>,
@@ -103,9 +103,9 @@ impl FilesModel {
         let before = self.referenced();
         let stored = self.stored();
         let is_new = |file: &FileRef| !before.contains(file) && !self.uploads.contains_key(file);
-        let withheld = &mut self.withheld;
+        let embargoed = &mut self.embargoed;
         let released = batch.released.iter();
-        let released = released.filter(|entry| withheld.remove(&entry.version));
+        let released = released.filter(|entry| embargoed.remove(&entry.version));
         let added: Vec<&VersionFiles> = batch.files.iter().chain(released).collect();
         for file in added.iter().flat_map(|entry| &entry.files) {
             let is_other =
@@ -114,13 +114,13 @@ impl FilesModel {
                 self.wrong_size.insert(*file);
             }
         }
-        self.withheld.extend(&batch.withheld);
+        self.embargoed.extend(&batch.embargoed);
         for entry in added {
             self.references.insert(entry.version, entry.files.clone());
         }
         for version in &batch.drop_bodies {
             self.references.remove(version);
-            self.withheld.remove(version);
+            self.embargoed.remove(version);
         }
         let referenced = self.referenced();
         self.wrong_size.retain(|file| referenced.contains(file));
@@ -224,7 +224,7 @@ impl FilesModel {
     pub(crate) async fn check(&self, store: &Store, space: ContentId) {
         self.check_wanted(store, space).await;
         self.check_stored(store, space).await;
-        self.check_withheld(store, space).await;
+        self.check_embargoed(store, space).await;
         let shard = store.shard_of(&space);
         let dropped = store
             .spaces_with_dropped_files(shard, u64::MAX, usize::MAX)
@@ -236,7 +236,7 @@ impl FilesModel {
     async fn check_wanted(&self, store: &Store, space: ContentId) {
         let wanted = self.to_fetch();
         let opened = store.open_space(&space).await.unwrap().unwrap();
-        let wants_files = !wanted.is_empty() || !self.withheld.is_empty();
+        let wants_files = !wanted.is_empty() || !self.embargoed.is_empty();
         assert_eq!(opened.has_pending_files, wants_files);
         let mut found = Vec::new();
         loop {
@@ -289,11 +289,11 @@ impl FilesModel {
         }
     }
 
-    async fn check_withheld(&self, store: &Store, space: ContentId) {
+    async fn check_embargoed(&self, store: &Store, space: ContentId) {
         let mut found: Vec<ContentId> = Vec::new();
         loop {
             let page = store
-                .withheld_versions(&space, found.last(), 3)
+                .embargoed_versions(&space, found.last(), 3)
                 .await
                 .unwrap();
             if page.is_empty() {
@@ -303,7 +303,7 @@ impl FilesModel {
         }
         let count = found.len();
         let found: BTreeSet<ContentId> = found.into_iter().collect();
-        assert_eq!((&found, count), (&self.withheld, self.withheld.len()));
+        assert_eq!((&found, count), (&self.embargoed, self.embargoed.len()));
     }
 
     fn bytes(&self) -> u64 {

@@ -20,7 +20,6 @@ pub(crate) mod maintenance;
 pub(crate) mod metadata_backup;
 pub(crate) mod model;
 pub(crate) mod passes;
-pub(crate) mod prune;
 pub(crate) mod quota;
 pub(crate) mod random;
 pub(crate) mod reads;
@@ -38,6 +37,7 @@ pub(crate) mod shared_space_limit;
 pub(crate) mod snapshot_reader;
 pub(crate) mod space_subscriptions;
 pub(crate) mod spaces;
+pub(crate) mod strip;
 pub(crate) mod subscriptions;
 pub(crate) mod suspensions;
 pub(crate) mod wallet;
@@ -121,7 +121,7 @@ macro_rules! conformance_tests {
             control::a_flush_does_not_answer_a_later_request,
             deletion::an_unhosted_space_is_deleted_and_others_are_not,
             files::a_file_is_stored_while_a_version_references_it,
-            files::files_are_withheld_until_they_are_released,
+            files::files_are_embargoed_until_they_are_released,
             files::a_multipart_upload_is_resumable,
             files::only_one_size_of_a_file_id_is_stored,
             files::a_lost_file_is_fetched_again_and_not_deleted,
@@ -163,9 +163,9 @@ macro_rules! conformance_tests {
             references::a_pass_never_changes_the_read_key,
             references::a_space_is_found_by_the_record_key_of_its_pass,
             ledger_listing::ledgers_without_a_subscription_are_listed_with_their_state,
-            prune::unreferenced_collections_are_pruned_after_their_retention,
-            prune::pruning_stops_when_the_space_is_referenced_again,
-            prune::data_referenced_by_a_suspended_account_or_the_operator_is_not_pruned,
+            strip::unreferenced_collections_are_stripped_after_their_retention,
+            strip::stripping_stops_when_the_space_is_referenced_again,
+            strip::data_referenced_by_a_suspended_account_or_the_operator_is_not_stripped,
             space_subscriptions::a_space_subscription_coexists_with_other_references,
             space_subscriptions::a_space_subscription_requires_the_constitution,
             space_subscriptions::a_space_subscriptions_usage_is_measured_like_a_carry_spaces,

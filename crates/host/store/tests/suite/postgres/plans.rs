@@ -233,7 +233,7 @@ async fn exercise_files(store: &Store, space_id: ContentId, lease: &Lease, from:
                 .is_some()
         );
     }
-    withhold_and_release(store, space_id, lease, from + 1_000_000, count).await;
+    embargo_and_release(store, space_id, lease, from + 1_000_000, count).await;
     let stored = store.stored_files(&space_id, None, 5).await.unwrap();
     let after = stored.last().map(|stored| stored.file_ref.id);
     store.stored_files(&space_id, after, 5).await.unwrap();
@@ -264,8 +264,8 @@ async fn exercise_files(store: &Store, space_id: ContentId, lease: &Lease, from:
     finished.unwrap();
 }
 
-/// Runs every statement on versions with withheld files.
-async fn withhold_and_release(
+/// Runs every statement on versions with embargoed files.
+async fn embargo_and_release(
     store: &Store,
     space_id: ContentId,
     lease: &Lease,
@@ -274,12 +274,12 @@ async fn withhold_and_release(
 ) {
     let numbers = from..from + count;
     let ids: Vec<ContentId> = numbers.clone().map(|number| version(number).id).collect();
-    let withheld = Batch {
-        withheld: ids.clone(),
+    let embargoed = Batch {
+        embargoed: ids.clone(),
         waiting: waiting_writes(from / count, count),
         ..insert_batch(numbers.clone().map(version).collect())
     };
-    commit(store, lease, space_id, withheld).await;
+    commit(store, lease, space_id, embargoed).await;
     let wanted = RowQuery {
         waiting: ids.clone(),
         ..RowQuery::default()
@@ -292,10 +292,10 @@ async fn withhold_and_release(
             .waiting
             .is_empty()
     );
-    let page = store.withheld_versions(&space_id, None, 5).await.unwrap();
+    let page = store.embargoed_versions(&space_id, None, 5).await.unwrap();
     assert_eq!(page, ids[..5]);
     let page = store
-        .withheld_versions(&space_id, page.last(), 5)
+        .embargoed_versions(&space_id, page.last(), 5)
         .await
         .unwrap();
     assert_eq!(page, ids[5..10]);
@@ -496,7 +496,7 @@ async fn exercise_hosting(store: &Store, from: u32, count: u32) {
         assert_eq!(store.changed_passes(lease.shard, 3).await.unwrap(), []);
         assert!(store.references(&space(number)).await.unwrap().is_some());
     }
-    exercise_pruning(store, &lease, from, count).await;
+    exercise_stripping(store, &lease, from, count).await;
     let subscriptions = store.subscriptions_for(&carry_space).await.unwrap();
     assert_eq!(subscriptions.len(), 1);
     let usage = store.usage(&carry_space).await.unwrap();
@@ -621,8 +621,8 @@ async fn exercise_payers(store: &Store, lease: &Lease, from: u32, passed: Conten
     store.recent_usage(&payer.id).await.unwrap();
 }
 
-/// Adds and removes a pass for a carry space, and then prunes its non-system collections.
-async fn exercise_pruning(store: &Store, lease: &Lease, from: u32, count: u32) {
+/// Adds and removes a pass for a carry space, and then strips its non-system collections.
+async fn exercise_stripping(store: &Store, lease: &Lease, from: u32, count: u32) {
     let space_id = space(from);
     let other = from + count + 2;
     attach_and_lease(store, other, other).await;
@@ -632,10 +632,10 @@ async fn exercise_pruning(store: &Store, lease: &Lease, from: u32, count: u32) {
     commit(store, lease, space_id, insert_batch(others.collect())).await;
     store.bytes_used(&space_id).await.unwrap();
     remove_pass(store, lease, other, from, 0).await;
-    let found = store.spaces_to_prune(lease.shard, 0, 9).await;
+    let found = store.spaces_to_strip(lease.shard, 0, 9).await;
     assert_eq!(found.unwrap(), [space_id]);
     store.bytes_used(&space_id).await.unwrap();
-    while !store.prune(lease, &space_id, 0).await.unwrap() {}
+    while !store.strip(lease, &space_id, 0).await.unwrap() {}
     assert_eq!(store.removed_versions(&space_id).await.unwrap().len(), 5);
 }
 
@@ -753,7 +753,7 @@ async fn plans_made_for_empty_tables_stay_efficient_when_they_fill() {
     .await;
     let numbers = 100_000..102_000;
     let rarely_used_tables = Batch {
-        withheld: numbers.clone().map(|number| version(number).id).collect(),
+        embargoed: numbers.clone().map(|number| version(number).id).collect(),
         waiting: waiting_writes(50, 2_000),
         ..insert_batch(numbers.map(version).collect())
     };

@@ -165,7 +165,7 @@ struct Segments<'a> {
     /// The segments that the database records but the bucket does not list, for example because they
     /// were compacted after the database was backed up.
     unlisted: HashSet<SegmentKey>,
-    /// The ids of the versions that were pruned from the space. The restore must skip these versions, which
+    /// The ids of the versions that were stripped from the space. The restore must skip these versions, which
     /// stay in the bucket's segments until compaction rewrites those segments.
     removed: HashSet<ContentId>,
     /// The names of the segments that were read, but whose versions could not all be stored.
@@ -263,7 +263,7 @@ impl<'a> Segments<'a> {
                 let skipped = self.take_removed(&mut versions);
                 let ingested = feed.ingest(versions).await?;
                 let mut ingested = ingested.ok_or(RestoreError::Cancelled)?;
-                // Record in the database that the segment contains the pruned versions, although they were
+                // Record in the database that the segment contains the stripped versions, although they were
                 // not stored. Compaction then knows that the segment has data to drop, and rewrites it
                 // without them.
                 ingested.stored.extend(skipped);
@@ -323,7 +323,7 @@ impl<'a> Segments<'a> {
         Ok(has_stored)
     }
 
-    /// Takes the pruned versions out of `versions`, and returns their ids.
+    /// Takes the stripped versions out of `versions`, and returns their ids.
     fn take_removed(&self, versions: &mut Vec<Value>) -> Vec<ContentId> {
         let mut skipped = Vec::new();
         if !self.removed.is_empty() {

@@ -6,6 +6,6 @@ pub(crate) mod fixture;
 mod isolation;
 mod limits;
 mod passes;
-mod prune;
 mod state;
+mod strip;
 mod users;

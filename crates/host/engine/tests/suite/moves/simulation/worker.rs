@@ -496,10 +496,10 @@ impl Worker {
                 let note = fixture.check_who(&payload, &session, context.now());
                 self.feed(Event::WhoChecked { peer, note }, context);
             }
-            Effect::File(FileEffect::ReadWithheld { job, .. }) => {
+            Effect::File(FileEffect::ReadEmbargoed { job, .. }) => {
                 let versions = Ok(Vec::new());
                 self.feed(
-                    Event::File(FileEvent::WithheldRead { job, versions }),
+                    Event::File(FileEvent::EmbargoedRead { job, versions }),
                     context,
                 );
             }

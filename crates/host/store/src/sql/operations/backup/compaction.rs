@@ -96,7 +96,7 @@ impl Store {
         )
     }
 
-    /// Returns pruned versions ([`Store::prune`](crate::Store::prune)) that a segment may still contain.
+    /// Returns stripped versions ([`Store::strip`](crate::Store::strip)) that a segment may still contain.
     pub fn removed_versions<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, Vec<ContentId>> {
         let op = Operation::new("removed_versions", "maintenance").with_kind(Read);
         self.run(op, async move {
@@ -131,7 +131,7 @@ impl Store {
     }
 
     /// Records that compaction has deleted the space's replaced segments from the bucket. The space stays
-    /// queued for compaction if more bodies were dropped or versions pruned while the compaction ran.
+    /// queued for compaction if more bodies were dropped or versions stripped while the compaction ran.
     pub fn mark_compacted<'a>(
         &'a self,
         lease: &'a Lease,

@@ -38,7 +38,7 @@ const MOVE_TO_QUARANTINE: &str = "UPDATE spaces
         unflushed_since = NULL
     WHERE space = $1";
 
-/// Moves the list of pruned versions from the quarantined copy with the number `$1` to the rebuilt space
+/// Moves the list of stripped versions from the quarantined copy with the number `$1` to the rebuilt space
 /// with the id `$2`. The restore needs the list to skip those versions, because segments that have yet to
 /// be compacted still contain them.
 const KEEP_REMOVED: &str = "UPDATE removed_versions SET space = (SELECT space FROM spaces WHERE id = $2)
@@ -99,7 +99,7 @@ const NEXT_COPY: &str = "SELECT space FROM spaces
     WHERE quarantine_of = $1 AND deleting_since IS NULL AND space > $2 ORDER BY space LIMIT 1";
 
 /// Selects true if a quarantined copy of the space `$1` had more versions than the rebuilt space has stored
-/// or pruned. The copy's number of versions is recorded twice: in `spaces.versions`, and in the item counts
+/// or stripped. The copy's number of versions is recorded twice: in `spaces.versions`, and in the item counts
 /// of its collections. The statement uses the lower number, because damage may have raised the other.
 const HAS_FEWER_VERSIONS: &str = "SELECT true FROM spaces s INNER JOIN spaces q ON q.quarantine_of = s.id
     WHERE s.id = $1 AND q.deleting_since IS NULL
@@ -218,10 +218,10 @@ impl Store {
         })
     }
 
-    /// Returns the pruned versions that the restore after [`Store::quarantine`] must skip. The result is
+    /// Returns the stripped versions that the restore after [`Store::quarantine`] must skip. The result is
     /// empty if the space has no quarantined copy, as in a restore after a database rollback. Such a
-    /// restore must not skip pruned versions, because a device may have sent them again after they were
-    /// pruned.
+    /// restore must not skip stripped versions, because a device may have sent them again after they were
+    /// stripped.
     pub fn removed_before_rebuild<'a>(
         &'a self,
         space: &'a ContentId,
@@ -298,7 +298,7 @@ impl Store {
     }
 
     /// Whether a rebuilt space has fewer versions than it had before the rebuild, according to the counters
-    /// of its quarantined copies. Pruned versions do not count as missing.
+    /// of its quarantined copies. Stripped versions do not count as missing.
     pub fn has_fewer_versions_than_before<'a>(
         &'a self,
         space: &'a ContentId,

@@ -135,7 +135,7 @@ struct DerivedState {
     /// Whether the space is hosted only because it was restored, and no subscription has referenced it
     /// since.
     is_unclaimed: bool,
-    /// When the space may be deleted or, if it is hosted just as a carry space, pruned. In seconds
+    /// When the space may be deleted or, if it is hosted just as a carry space, stripped. In seconds
     /// since 1970. `None` while the data is referenced, or if no retention period was ever set.
     delete_at: Option<i64>,
     /// When the space stopped being hosted, in seconds since 1970. `None` while the space is hosted,
@@ -187,7 +187,7 @@ impl References {
         // and hosts nothing. Those references last until the sweep ends them.
         let is_retained = by_subscription || is_unclaimed || self.by_operator || self.is_suspended;
         let may_delete = !is_retained && !self.is_being_deleted;
-        let may_prune = is_hosted && ingest_mode == Some(SYSTEM_ONLY) && !self.has_pass;
+        let may_strip = is_hosted && ingest_mode == Some(SYSTEM_ONLY) && !self.has_pass;
         let is_offline = !is_hosted && !self.is_suspended && !self.is_being_deleted;
         DerivedState {
             offline_since: is_offline.then(|| self.previous.offline_since.unwrap_or(now)),
@@ -195,7 +195,7 @@ impl References {
             is_carry_space,
             ingest_mode: ingest_mode.unwrap_or(ALL),
             is_unclaimed,
-            delete_at: self.retain_until.filter(|_| may_delete || may_prune),
+            delete_at: self.retain_until.filter(|_| may_delete || may_strip),
         }
     }
 }

@@ -23,7 +23,7 @@ use crate::error::{StoreFuture, StoreResult};
 use crate::middleware::Operation;
 use crate::model::{HostingState, Lease, Shard, SpaceReferences};
 use crate::sql::Store;
-use crate::sql::operations::spaces::prune;
+use crate::sql::operations::spaces::strip;
 use crate::sql::param::column;
 use crate::sql::row::Row;
 
@@ -205,31 +205,31 @@ impl Store {
 
     /// Returns at most `limit` spaces that are hosted only as carry spaces and have collections outside
     /// `sys.*` whose retention has ended at `now`, oldest first.
-    pub fn spaces_to_prune(
+    pub fn spaces_to_strip(
         &self,
         shard: Shard,
         now: u64,
         limit: usize,
     ) -> StoreFuture<'_, Vec<ContentId>> {
-        let op = Operation::new("spaces_to_prune", "maintenance");
+        let op = Operation::new("spaces_to_strip", "maintenance");
         self.run(op, async move {
-            self.read_all(prune::TO_PRUNE, &[&shard, &now, &limit])
+            self.read_all(strip::TO_STRIP, &[&shard, &now, &limit])
                 .await
         })
     }
 
-    /// Removes one run of versions outside `sys.*` from a space that [`Self::spaces_to_prune`] has
+    /// Removes one run of versions outside `sys.*` from a space that [`Self::spaces_to_strip`] has
     /// returned (05 §10.1). Returns true once no such version is left, or if the versions must be kept
     /// after all.
-    pub fn prune<'a>(
+    pub fn strip<'a>(
         &'a self,
         lease: &'a Lease,
         space: &'a ContentId,
         now: u64,
     ) -> StoreFuture<'a, bool> {
-        let op = Operation::new("prune", "maintenance");
+        let op = Operation::new("strip", "maintenance");
         self.run(op, async move {
-            prune::prune_one_run(self, lease, space, now).await
+            strip::strip_one_run(self, lease, space, now).await
         })
     }
 }

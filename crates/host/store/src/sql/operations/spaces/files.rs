@@ -52,9 +52,9 @@ pub(crate) const SPACES_WITH_FILES_TO_FETCH: &str = "SELECT id, files_to_fetch_s
         AND restore_priority IS NULL AND (files_to_fetch_since, space) > ($2, $3)
     ORDER BY files_to_fetch_since, space LIMIT $4";
 
-/// Selects up to `$3` withheld versions of the space `$1` after the version `$2`. Looks up the number of
+/// Selects up to `$3` embargoed versions of the space `$1` after the version `$2`. Looks up the number of
 /// `$2` once, and then reads one page from the index.
-pub(crate) const WITHHELD_VERSIONS: Sql = Sql::PerDatabase {
+pub(crate) const EMBARGOED_VERSIONS: Sql = Sql::PerDatabase {
     postgres: "WITH target AS MATERIALIZED (
             SELECT s.space, coalesce(
                 (SELECT a.no FROM versions a WHERE a.space = s.space AND a.id = $2), 0
@@ -324,15 +324,15 @@ impl Store {
 
     /// Returns at most `limit` versions after `after`, in commit order, whose files are not fetched
     /// because the version did not stand when it was committed.
-    pub fn withheld_versions<'a>(
+    pub fn embargoed_versions<'a>(
         &'a self,
         space: &'a ContentId,
         after: Option<&'a ContentId>,
         limit: usize,
     ) -> StoreFuture<'a, Vec<ContentId>> {
-        let op = Operation::new("withheld_versions", "files").with_kind(Read);
+        let op = Operation::new("embargoed_versions", "files").with_kind(Read);
         self.run(op, async move {
-            self.read_all(WITHHELD_VERSIONS, &[space, &after, &limit])
+            self.read_all(EMBARGOED_VERSIONS, &[space, &after, &limit])
                 .await
         })
     }

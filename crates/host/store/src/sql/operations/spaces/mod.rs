@@ -2,7 +2,7 @@
 
 pub(crate) mod files;
 pub(crate) mod lifecycle;
-pub(crate) mod prune;
+pub(crate) mod strip;
 pub(crate) mod summaries;
 pub(crate) mod tombstones;
 pub(crate) mod versions;

@@ -1,4 +1,4 @@
-//! Pruning: removing the non-system collections of a space that is now hosted only as a carry
+//! Stripping: removing the non-system collections of a space that is now hosted only as a carry
 //! space.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,8 +15,8 @@ use super::hosting_helpers::{account_of, add_pass, attach_and_lease, pass_target
 use super::model::{Model, as_edit, commit, insert_batch, version};
 use super::{new_space, space};
 
-/// The number of records in `notes`: enough to need several pruning steps.
-const PRUNABLE_RECORDS: u64 = 2_500;
+/// The number of records in `notes`: enough to need several stripping steps.
+const STRIPPABLE_RECORDS: u64 = 2_500;
 
 type Versions = BTreeMap<ContentId, VersionRow>;
 
@@ -31,7 +31,7 @@ fn system_version(number: u64) -> VersionRow {
 
 /// Sets up a carry space that holds versions of all kinds and was the target of a pass that has
 /// since been removed.
-async fn prunable_carry_space(store: &Store, retain_until: u64) -> (Lease, Model) {
+async fn strippable_carry_space(store: &Store, retain_until: u64) -> (Lease, Model) {
     let lease = attach_and_lease(store, 1, 1).await;
     attach_and_lease(store, 2, 2).await;
     add_pass(store, &lease, 2, &pass_target(1)).await;
@@ -42,20 +42,20 @@ async fn prunable_carry_space(store: &Store, retain_until: u64) -> (Lease, Model
         genesis: Some(edited.id),
         key: edited.key.clone(),
         proof: Some(b"another note".to_vec()),
-        timestamp: edited.timestamp + PRUNABLE_RECORDS,
-        ..version(PRUNABLE_RECORDS + 1)
+        timestamp: edited.timestamp + STRIPPABLE_RECORDS,
+        ..version(STRIPPABLE_RECORDS + 1)
     };
     let mut edits = insert_batch(vec![edit]);
     edits.records[0].first = Some(edited.id);
     edits.drop_bodies = vec![edited.id];
     for batch in [
-        insert_batch((0..PRUNABLE_RECORDS).map(version).collect()),
+        insert_batch((0..STRIPPABLE_RECORDS).map(version).collect()),
         edits,
         insert_batch(vec![VersionRow {
             timestamp: 0,
-            ..as_edit(version(PRUNABLE_RECORDS + 3))
+            ..as_edit(version(STRIPPABLE_RECORDS + 3))
         }]),
-        batch_with_files(PRUNABLE_RECORDS + 2, &[file(1)]),
+        batch_with_files(STRIPPABLE_RECORDS + 2, &[file(1)]),
         insert_batch((10_000..10_003).map(system_version).collect()),
     ] {
         model.apply(&batch);
@@ -65,8 +65,8 @@ async fn prunable_carry_space(store: &Store, retain_until: u64) -> (Lease, Model
     (lease, model)
 }
 
-pub(crate) async fn unreferenced_collections_are_pruned_after_their_retention(store: &Store) {
-    let (lease, mut model) = prunable_carry_space(store, 300).await;
+pub(crate) async fn unreferenced_collections_are_stripped_after_their_retention(store: &Store) {
+    let (lease, mut model) = strippable_carry_space(store, 300).await;
     let space_id = space(1);
     let system_bytes: u64 = (10_000..10_003)
         .map(|number| system_version(number).stored_bytes())
@@ -78,11 +78,11 @@ pub(crate) async fn unreferenced_collections_are_pruned_after_their_retention(st
         "only system collections count towards the quota"
     );
 
-    let to_prune = async |now| store.spaces_to_prune(lease.shard, now, 9).await.unwrap();
-    assert_eq!(to_prune(299).await, []);
-    assert!(store.prune(&lease, &space_id, 299).await.unwrap());
+    let to_strip = async |now| store.spaces_to_strip(lease.shard, now, 9).await.unwrap();
+    assert_eq!(to_strip(299).await, []);
+    assert!(store.strip(&lease, &space_id, 299).await.unwrap());
     model.check(store, space_id).await;
-    assert_eq!(to_prune(300).await, [space_id]);
+    assert_eq!(to_strip(300).await, [space_id]);
     // The space is still hosted, so it is not deleted as a whole.
     let orphaned = store.orphaned_spaces(lease.shard, 300, 9).await;
     assert_eq!(orphaned.unwrap(), []);
@@ -99,7 +99,7 @@ pub(crate) async fn unreferenced_collections_are_pruned_after_their_retention(st
     );
 
     let mut steps = 1;
-    while !store.prune(&lease, &space_id, 300).await.unwrap() {
+    while !store.strip(&lease, &space_id, 300).await.unwrap() {
         steps += 1;
         let sums = store
             .open_space(&space_id)
@@ -115,11 +115,11 @@ pub(crate) async fn unreferenced_collections_are_pruned_after_their_retention(st
             "no remaining edit is a stub"
         );
     }
-    assert!(steps > 1, "pruning must proceed in small steps");
-    let (kept, pruned): (Versions, Versions) = std::mem::take(&mut model.versions)
+    assert!(steps > 1, "stripping must proceed in small steps");
+    let (kept, stripped): (Versions, Versions) = std::mem::take(&mut model.versions)
         .into_iter()
         .partition(|(_, row)| row.collection == "sys.profile");
-    let dropped = pruned.iter().filter(|(_, row)| row.body.is_some());
+    let dropped = stripped.iter().filter(|(_, row)| row.body.is_some());
     model.files.apply(&Batch {
         drop_bodies: dropped.map(|(id, _)| *id).collect(),
         ..Batch::default()
@@ -130,10 +130,10 @@ pub(crate) async fn unreferenced_collections_are_pruned_after_their_retention(st
         .records
         .retain(|_, head| versions.contains_key(&head.current));
     model.check(store, space_id).await;
-    assert_eq!(to_prune(300).await, []);
+    assert_eq!(to_strip(300).await, []);
     assert_eq!(bytes_used().await, system_bytes);
 
-    // Pruned versions are never flushed, and compaction removes those already in the bucket.
+    // Stripped versions are never flushed, and compaction removes those already in the bucket.
     let unflushed = store
         .unflushed_versions(&space_id, usize::MAX)
         .await
@@ -141,7 +141,7 @@ pub(crate) async fn unreferenced_collections_are_pruned_after_their_retention(st
     assert_eq!(unflushed.len(), 3);
     let removed = store.removed_versions(&space_id).await.unwrap();
     let all: BTreeSet<&ContentId> = removed.iter().collect();
-    assert!(all.into_iter().eq(pruned.keys()));
+    assert!(all.into_iter().eq(stripped.keys()));
     let to_compact = async || {
         let min_age = Duration::ZERO;
         let spaces = store.spaces_to_compact(lease.shard, min_age, 9).await;
@@ -161,11 +161,11 @@ pub(crate) async fn unreferenced_collections_are_pruned_after_their_retention(st
     assert_eq!(to_compact().await, []);
 }
 
-pub(crate) async fn pruning_stops_when_the_space_is_referenced_again(store: &Store) {
-    let (lease, model) = prunable_carry_space(store, 300).await;
+pub(crate) async fn stripping_stops_when_the_space_is_referenced_again(store: &Store) {
+    let (lease, model) = strippable_carry_space(store, 300).await;
     let space_id = space(1);
     let all = model.versions.len() as u64;
-    assert!(!store.prune(&lease, &space_id, 300).await.unwrap());
+    assert!(!store.strip(&lease, &space_id, 300).await.unwrap());
     let version_count = async || {
         let rows = store.hosted_spaces(None, 9).await.unwrap();
         let row = rows.into_iter().find(|row| row.space == space_id);
@@ -174,35 +174,35 @@ pub(crate) async fn pruning_stops_when_the_space_is_referenced_again(store: &Sto
     let remaining = version_count().await;
     assert!(remaining < all, "{remaining} of {all}");
     add_pass(store, &lease, 2, &pass_target(1)).await;
-    assert!(store.prune(&lease, &space_id, 300).await.unwrap());
+    assert!(store.strip(&lease, &space_id, 300).await.unwrap());
     assert_eq!(version_count().await, remaining);
 
-    // A pruned version can be inserted again like any other.
+    // A stripped version can be inserted again like any other.
     let removed = store.removed_versions(&space_id).await.unwrap();
-    let reinserted = (0..PRUNABLE_RECORDS).map(version);
+    let reinserted = (0..STRIPPABLE_RECORDS).map(version);
     let reinserted = reinserted.filter(|row| removed.contains(&row.id)).take(5);
     commit(store, &lease, space_id, insert_batch(reinserted.collect())).await;
     assert_eq!(version_count().await, remaining + 5);
 }
 
-pub(crate) async fn data_referenced_by_a_suspended_account_or_the_operator_is_not_pruned(
+pub(crate) async fn data_referenced_by_a_suspended_account_or_the_operator_is_not_stripped(
     store: &Store,
 ) {
-    let (lease, _) = prunable_carry_space(store, 300).await;
+    let (lease, _) = strippable_carry_space(store, 300).await;
     let space_id = space(1);
-    let to_prune = async || store.spaces_to_prune(lease.shard, 400, 9).await.unwrap();
-    assert_eq!(to_prune().await, [space_id]);
+    let to_strip = async || store.spaces_to_strip(lease.shard, 400, 9).await.unwrap();
+    assert_eq!(to_strip().await, [space_id]);
     add_pass(store, &lease, 2, &pass_target(1)).await;
     let account = SuspensionTarget::Account(account_of(&space(2)));
     store.set_suspended(&account, true).await.unwrap();
-    assert_eq!(to_prune().await, [], "the suspension may be lifted");
+    assert_eq!(to_strip().await, [], "the suspension may be lifted");
     store.set_suspended(&account, false).await.unwrap();
 
     store.host_space(&lease, &new_space(1)).await.unwrap();
     remove_pass(store, &lease, 2, 1, 300).await;
     assert!(store.unhost_space(&lease, &space_id).await.unwrap());
     assert_eq!(
-        to_prune().await,
+        to_strip().await,
         [],
         "data hosted by the operator is retained"
     );

@@ -78,11 +78,11 @@ impl Scenario {
         // The device resends its unacknowledged version.
         host.front.push(1, &self.step_down).await;
         self.wait_until_stored(&mut host).await;
-        let withheld = host
+        let embargoed = host
             .store
-            .withheld_versions(&self.space.id(), None, 1)
+            .embargoed_versions(&self.space.id(), None, 1)
             .await;
-        assert!(withheld.unwrap().is_empty());
+        assert!(embargoed.unwrap().is_empty());
     }
 
     async fn wait_until_stored(&self, host: &mut TestWorker) {

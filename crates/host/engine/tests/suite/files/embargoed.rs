@@ -61,7 +61,7 @@ impl Scenario {
 }
 
 #[test]
-fn withheld_files_are_fetched_once_their_version_stands() {
+fn embargoed_files_are_fetched_once_their_version_stands() {
     let file = file_content(300_000, 11);
     for restarts in [false, true] {
         let mut scenario = Scenario::new(&[named_file(&file)]);
@@ -72,7 +72,7 @@ fn withheld_files_are_fetched_once_their_version_stands() {
         assert_eq!(scenario.fixture.host.rows.versions.len(), 2, "withdrawn");
         assert_eq!(scenario.fixture.serve(7, &[&file], intact), 0);
         if restarts {
-            // Crash after the change is committed but before withheld versions are judged again.
+            // Crash after the change is committed but before embargoed versions are judged again.
             let host = &mut scenario.fixture.host;
             host.receive_versions(7, &[stepdown]);
             while host.rows.versions.len() < 3 {
@@ -87,12 +87,12 @@ fn withheld_files_are_fetched_once_their_version_stands() {
         }
         assert!(scenario.fixture.serve(7, &[&file], intact) > 0);
         assert!(scenario.fixture.has_file(&file));
-        assert_eq!(scenario.fixture.host.files.withheld(None, 1), []);
+        assert_eq!(scenario.fixture.host.files.embargoed(None, 1), []);
     }
 }
 
 #[test]
-fn files_of_a_version_superseded_while_withheld_are_never_fetched() {
+fn files_of_a_version_superseded_while_embargoed_are_never_fetched() {
     let file = file_content(300_000, 11);
     let mut scenario = Scenario::new(&[named_file(&file)]);
     let written = scenario.written.clone();
@@ -110,7 +110,7 @@ fn files_of_a_version_superseded_while_withheld_are_never_fetched() {
 }
 
 #[test]
-fn withheld_files_are_fetched_after_a_failed_release_commit() {
+fn embargoed_files_are_fetched_after_a_failed_release_commit() {
     let file = file_content(300_000, 11);
     let mut scenario = Scenario::new(&[named_file(&file)]);
     let written = scenario.written.clone();
@@ -129,7 +129,7 @@ fn withheld_files_are_fetched_after_a_failed_release_commit() {
 }
 
 #[test]
-fn the_withheld_scan_completes_despite_repeated_access_changes() {
+fn the_embargoed_scan_completes_despite_repeated_access_changes() {
     let files = [
         named_file(&file_content(300_000, 11)),
         named_file(&file_content(300_000, 12)),
@@ -154,22 +154,22 @@ fn the_withheld_scan_completes_despite_repeated_access_changes() {
     scenario.receive(&[&written]);
     scenario.fixture.host.receive_versions(7, &[stepdown]);
     scenario.fixture.run();
-    assert_eq!(scenario.fixture.host.files.withheld(None, 200).len(), 151);
-    let is_withheld_read =
-        |effect: &Effect| matches!(effect, Effect::File(FileEffect::ReadWithheld { .. }));
+    assert_eq!(scenario.fixture.host.files.embargoed(None, 200).len(), 151);
+    let is_embargoed_read =
+        |effect: &Effect| matches!(effect, Effect::File(FileEffect::ReadEmbargoed { .. }));
     for number in 0..4 {
         let newcomer = key(100 + number).did();
         let change = scenario.founder.assign(&newcomer, "guest", true, &[]);
         let host = &mut scenario.fixture.host;
         host.receive_versions(7, &[change]);
-        host.run_except(is_withheld_read);
+        host.run_except(is_embargoed_read);
         host.now += 1_000;
         host.event(Event::Tick);
-        host.run_except(is_withheld_read);
+        host.run_except(is_embargoed_read);
         host.step();
-        host.run_except(is_withheld_read);
+        host.run_except(is_embargoed_read);
     }
-    assert_eq!(scenario.fixture.host.files.withheld(None, 200).len(), 150);
+    assert_eq!(scenario.fixture.host.files.embargoed(None, 200).len(), 150);
 }
 
 #[test]

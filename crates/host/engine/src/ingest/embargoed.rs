@@ -1,4 +1,4 @@
-//! Re-judges versions whose files were withheld because they did not stand (05 §16.6).
+//! Re-judges versions whose files were embargoed because they did not stand (05 §16.6).
 //!
 //! After each access change they are judged again, and the files of those that now stand are
 //! fetched. The reverse never happens: the change that withdraws a version may itself be struck
@@ -19,9 +19,9 @@ const DEBOUNCE: Millis = 1_000;
 /// Versions per read.
 const PAGE_SIZE: usize = 64;
 
-/// A paged scan over the withheld versions.
+/// A paged scan over the embargoed versions.
 #[derive(Debug, Default)]
-pub(super) struct WithheldScan {
+pub(super) struct EmbargoedScan {
     state: ScanState,
     /// Access changed during this scan, so another must follow. A scan is never restarted, so it
     /// ends however often access changes.
@@ -40,8 +40,8 @@ enum ScanState {
     Judging(usize, ContentId),
 }
 
-impl WithheldScan {
-    /// Schedules a scan, since any withheld version may now stand.
+impl EmbargoedScan {
+    /// Schedules a scan, since any embargoed version may now stand.
     pub(super) fn access_changed(&mut self, now: Millis) {
         self.schedule(now + DEBOUNCE);
     }
@@ -87,7 +87,7 @@ impl WithheldScan {
         {
             let job = out.next_job();
             self.state = ScanState::Reading(job, after);
-            out.push_file(FileEffect::ReadWithheld {
+            out.push_file(FileEffect::ReadEmbargoed {
                 job,
                 after,
                 max: PAGE_SIZE,

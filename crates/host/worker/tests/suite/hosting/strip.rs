@@ -1,4 +1,4 @@
-//! Pruning of a carry space once another account's pass no longer references it.
+//! Stripping of a carry space once another account's pass no longer references it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -39,7 +39,7 @@ async fn listed_segments(bucket: &HostBucket, space: &ContentId) -> Option<Strin
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn unreferenced_collections_are_pruned_from_the_database_and_the_bucket() {
+async fn unreferenced_collections_are_stripped_from_the_database_and_the_bucket() {
     let mut fixture = Fixture::start().await;
     let mut owner = Account::new(1);
     let mut other = Account::new(2);
@@ -70,7 +70,7 @@ async fn unreferenced_collections_are_pruned_from_the_database_and_the_bucket() 
     assert_eq!(store.removed_versions(&hosted).await.unwrap(), []);
     assert!(
         segments(&bucket, &hosted).await.contains("app.notes"),
-        "pruned before the retention period ended"
+        "stripped before the retention period ended"
     );
 
     // The sweep does this once the notice has come due.

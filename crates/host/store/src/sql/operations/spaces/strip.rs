@@ -1,4 +1,4 @@
-//! Prunes a space that is now hosted only as a carry space: removes every collection outside `sys.*`
+//! Strips a space that is now hosted only as a carry space: removes every collection outside `sys.*`
 //! (05 §10.1 "Removing"). Each transaction removes the versions of one run, which has up to 128 items.
 
 use minca_record::content_id::ContentId;
@@ -16,7 +16,7 @@ use crate::sql::row::{FromRow, Row, impl_from_row};
 use crate::sql::transaction::Transaction;
 use crate::sql::{Store, commit};
 
-pub(crate) const TO_PRUNE: &str = "SELECT s.id FROM spaces s
+pub(crate) const TO_STRIP: &str = "SELECT s.id FROM spaces s
     WHERE s.shard = $1 AND s.delete_at <= $2 AND s.is_hosted AND s.restore_priority IS NULL AND (
         SELECT true FROM collections c
         WHERE c.space = s.space
@@ -25,7 +25,7 @@ pub(crate) const TO_PRUNE: &str = "SELECT s.id FROM spaces s
     ORDER BY s.delete_at, s.space LIMIT $3";
 
 /// Selects the [`FirstRun`] of the space with the number `$1`. Selects no row unless the space is due for
-/// pruning at the time `$2`.
+/// stripping at the time `$2`.
 pub(crate) const FIRST_RUN: &str = "SELECT c.collection, c.items, c.sum, c.shallow,
         r.first, r.items, r.sum, r.shallow
     FROM spaces s
@@ -44,36 +44,36 @@ pub(crate) const FIRST_VERSIONS: &str = "SELECT v.no, v.id, v.key, v.body IS NOT
 
 /// Deletes versions and the rows that refer to them. A record is deleted with its current version.
 pub(crate) const REMOVE_VERSIONS: Sql = Sql::PerDatabase {
-    postgres: "WITH pruned AS MATERIALIZED (
+    postgres: "WITH stripped AS MATERIALIZED (
             SELECT * FROM unnest($1::bigint[], $2::bigint[], $3::bytea[], $4::bytea[])
-                AS pruned (space, no, id, key)
+                AS stripped (space, no, id, key)
         ), recorded AS (
             INSERT INTO removed_versions (space, id, since)
-            SELECT space, id, clock_timestamp() FROM pruned ON CONFLICT DO NOTHING
+            SELECT space, id, clock_timestamp() FROM stripped ON CONFLICT DO NOTHING
         ), dequeued AS (
-            DELETE FROM flush_queue q USING pruned WHERE q.space = pruned.space AND q.version = pruned.no
+            DELETE FROM flush_queue q USING stripped WHERE q.space = stripped.space AND q.version = stripped.no
         ), dropped AS (
-            DELETE FROM dropped_bodies d USING pruned
-            WHERE d.space = pruned.space AND d.version = pruned.no
+            DELETE FROM dropped_bodies d USING stripped
+            WHERE d.space = stripped.space AND d.version = stripped.no
         ), heads AS (
-            DELETE FROM records r USING pruned
-            WHERE r.space = pruned.space AND r.key = pruned.key AND r.current = pruned.no
+            DELETE FROM records r USING stripped
+            WHERE r.space = stripped.space AND r.key = stripped.key AND r.current = stripped.no
         ), firsts AS (
-            UPDATE records r SET first = NULL FROM pruned
-            WHERE r.space = pruned.space AND r.key = pruned.key AND r.first = pruned.no
+            UPDATE records r SET first = NULL FROM stripped
+            WHERE r.space = stripped.space AND r.key = stripped.key AND r.first = stripped.no
                 AND r.current <> ALL ($2::bigint[])
         )
-        DELETE FROM versions v USING pruned WHERE v.space = pruned.space AND v.no = pruned.no",
+        DELETE FROM versions v USING stripped WHERE v.space = stripped.space AND v.no = stripped.no",
     sqlite: "INSERT INTO removed_versions (space, id, since)
         SELECT $1, unhex(value), CAST(unixepoch('subsec') * 1000 AS INTEGER) FROM json_each($3)
         WHERE true ON CONFLICT DO NOTHING;
         DELETE FROM flush_queue WHERE space = $1 AND version IN (SELECT value FROM json_each($2));
         DELETE FROM dropped_bodies WHERE space = $1 AND version IN (SELECT value FROM json_each($2));
         DELETE FROM records WHERE space = $1 AND (key, current) IN (
-            SELECT v.key, v.no FROM json_each($2) AS pruned CROSS JOIN versions v ON v.no = pruned.value
+            SELECT v.key, v.no FROM json_each($2) AS stripped CROSS JOIN versions v ON v.no = stripped.value
         );
         UPDATE records SET first = NULL WHERE space = $1 AND (key, first) IN (
-            SELECT v.key, v.no FROM json_each($2) AS pruned CROSS JOIN versions v ON v.no = pruned.value
+            SELECT v.key, v.no FROM json_each($2) AS stripped CROSS JOIN versions v ON v.no = stripped.value
         );
         DELETE FROM versions WHERE space = $1 AND id IN (SELECT unhex(value) FROM json_each($3))",
 };
@@ -107,7 +107,7 @@ const DELETE_UNUSED: [Sql; 2] = [
     },
 ];
 
-/// The first run of a collection that must be pruned.
+/// The first run of a collection that must be stripped.
 struct FirstRun {
     collection: i64,
     collection_sums: Sums,
@@ -128,7 +128,7 @@ impl FromRow for FirstRun {
     }
 }
 
-struct PrunedVersion {
+struct StrippedVersion {
     no: i64,
     id: ContentId,
     /// The record's key, in its packed form.
@@ -137,7 +137,7 @@ struct PrunedVersion {
     bytes_without_body: i64,
 }
 
-impl_from_row!(PrunedVersion {
+impl_from_row!(StrippedVersion {
     no,
     id,
     key,
@@ -146,8 +146,8 @@ impl_from_row!(PrunedVersion {
 });
 
 /// Removes the versions of one run outside `sys.*`, in one transaction. Returns true if nothing is left
-/// to prune.
-pub(in crate::sql) async fn prune_one_run(
+/// to strip.
+pub(in crate::sql) async fn strip_one_run(
     store: &Store,
     lease: &Lease,
     space: &ContentId,
@@ -164,7 +164,7 @@ pub(in crate::sql) async fn prune_one_run(
         return Ok(true);
     };
     let params: Params = &[&number, &run.collection, &run.items];
-    let versions: Vec<PrunedVersion> = tx.fetch_all(FIRST_VERSIONS, params).await?;
+    let versions: Vec<StrippedVersion> = tx.fetch_all(FIRST_VERSIONS, params).await?;
     // Drop the bodies through the regular commit code, because that code also releases the files that the
     // bodies reference.
     let with_body = versions.iter().filter(|version| version.has_body);
@@ -191,7 +191,7 @@ pub(in crate::sql) async fn prune_one_run(
 async fn remove_versions(
     tx: &mut Transaction<'_>,
     space: i64,
-    versions: &[PrunedVersion],
+    versions: &[StrippedVersion],
 ) -> StoreResult<()> {
     let params: Params = &[
         &Repeated::new(space, versions),
