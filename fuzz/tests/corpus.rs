@@ -1,6 +1,7 @@
 //! Runs the committed corpus through every target as an ordinary test, without a fuzzer.
 
 use std::path::Path;
+use std::process::Command;
 
 type Run = fn(&[u8]);
 
@@ -32,7 +33,15 @@ const TARGETS: [(&str, Run); 21] = [
 fn corpus_passes_all_targets() {
     let corpus = Path::new(env!("CARGO_MANIFEST_DIR")).join("corpus");
     for (name, run) in TARGETS {
-        let inputs = std::fs::read_dir(corpus.join(name)).expect("a folder per target");
+        let unpacked = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
+        let _ = std::fs::remove_dir_all(&unpacked);
+        let status = Command::new("tar")
+            .arg("-xzf")
+            .arg(corpus.join(format!("{name}.tar.gz")))
+            .current_dir(env!("CARGO_TARGET_TMPDIR"))
+            .status();
+        assert!(status.expect("tar").success(), "{name} has no archive");
+        let inputs = std::fs::read_dir(unpacked).expect("a folder per archive");
         let mut count = 0;
         for input in inputs {
             run(&std::fs::read(input.expect("a file").path()).expect("an input"));
