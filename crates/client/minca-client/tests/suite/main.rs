@@ -1,11 +1,9 @@
-//! Integration tests of the client library and its commands.
+//! Integration tests of the client library.
 
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 mod client;
 mod collection;
-mod commands;
-mod demo;
 mod folder;
 mod guide;
 mod host_vectors;
@@ -17,7 +15,5 @@ mod members;
 mod memory;
 mod replica;
 mod responsiveness;
-mod restore;
 mod support;
 mod tutorial;
-mod verification;

@@ -6,7 +6,6 @@ use minca_client::{OpenedBody, Space, SystemRandomness, Visibility};
 use minca_record::json::{MAX_MESSAGE_DEPTH, from_slice};
 use minca_record::version::Version;
 
-use crate::support::cli::run_ok;
 use crate::support::folders::SharedFolder;
 use crate::support::replicas::{NOTES, at, connect_and_sync, deliver, founder_and_editor};
 
@@ -58,17 +57,4 @@ fn a_mirror_keeps_the_writers_order() {
     shared.open("a").add_space(&shared.entry).unwrap();
     write_body(&mut shared.replica("a"));
     assert_eq!(bodies(&shared.replica("b")), [BODY]);
-}
-
-#[tokio::test]
-async fn list_prints_a_body_as_it_was_written() {
-    let temp_dir = tempfile::tempdir().unwrap();
-    let folder = temp_dir.path().join("folder");
-    run_ok(&folder, &["init"]).await;
-    run_ok(&folder, &["found", "Events", "--public"]).await;
-    run_ok(&folder, &["write", "app.event", BODY]).await;
-    for command in [&["list"][..], &["list", "--json"]] {
-        let output = run_ok(&folder, command).await;
-        assert!(output.contains(BODY), "{output}");
-    }
 }

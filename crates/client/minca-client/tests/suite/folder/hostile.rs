@@ -12,7 +12,6 @@ use minca_record::version::Version;
 use rustix::fs::{CWD, FileType, Mode, mknodat};
 use serde_json::json;
 
-use crate::support::cli::{device_with_notes, open_folder, run_err, run_ok, stores_dir};
 use crate::support::folders::{
     SharedFolder, film, new_space, notes, plant, plant_segment, read_file, snapshot, write_film,
     write_note,
@@ -180,28 +179,4 @@ fn account_rows_with_unsafe_paths_are_skipped() {
         json!({"version": 1, "accounts": rows}).to_string(),
     );
     assert_eq!(shared.data("a").select(None).unwrap().name(), "Ada");
-}
-
-#[tokio::test]
-async fn writes_and_removals_do_not_follow_links() {
-    let (temp_dir, folder) = device_with_notes().await;
-    let id = open_folder(&folder).spaces().unwrap()[0].space.id();
-    let space = stores_dir(&folder).join(format!("spaces/{id}"));
-    let outside = temp_dir.path().join("outside");
-    fs::rename(&space, &outside).unwrap();
-    symlink(&outside, &space).unwrap();
-    let before = snapshot(&outside);
-    let error = run_err(&folder, &["write", "app.note", "\"delayed\""]).await;
-    assert!(
-        error.contains("saved on this device") && error.contains("is a link"),
-        "{error}"
-    );
-    assert!(run_ok(&folder, &["list"]).await.contains("delayed"));
-
-    fs::remove_file(&space).unwrap();
-    run_ok(&folder, &["list"]).await;
-    assert_eq!(snapshot(&space).len(), 1);
-    symlink(&outside, space.join("link")).unwrap();
-    open_folder(&folder).remove_space(id).unwrap();
-    assert!(snapshot(&outside) == before && snapshot(&space).is_empty());
 }

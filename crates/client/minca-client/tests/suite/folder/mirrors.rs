@@ -4,7 +4,6 @@ use std::fs;
 
 use clock::UnixTime;
 
-use crate::support::cli::{device_with_notes, json_lines, run_err, run_ok, str_field};
 use crate::support::folders::{
     SharedFolder, film, notes, plant, plant_segment, read_file, snapshot, write_film, write_note,
 };
@@ -173,38 +172,4 @@ fn unplugged_mirror_warns_and_catches_up() {
     let mut new = shared.replica("new");
     assert_eq!(notes(&new), ["offline"]);
     assert_eq!(read_file(&mut new, &file).unwrap(), film());
-}
-
-#[tokio::test]
-async fn two_folders_sync_through_a_mirror() {
-    let (temp_dir, first) = device_with_notes().await;
-    let path = |name: &str| temp_dir.path().join(name).display().to_string();
-    let [mirror, card, original, copy] = ["mirror", "card", "film", "copy"].map(path);
-    let second = temp_dir.path().join("second");
-    fs::write(&original, film()).unwrap();
-    run_ok(&first, &["card", &card, "--with-account"]).await;
-    run_ok(&second, &["join", &card]).await;
-    for folder in [&first, &first, &second] {
-        run_ok(folder, &["mirror", "add", &mirror]).await;
-    }
-    assert_eq!(run_ok(&first, &["mirror", "list"]).await.lines().count(), 1);
-    assert!(run_ok(&second, &["list"]).await.contains("from the first"));
-    let put = json_lines(&run_ok(&second, &["file", "put", &original, "--json"]).await);
-    run_ok(&first, &["file", "get", str_field(&put[0], "key"), &copy]).await;
-    assert_eq!(fs::read(&copy).unwrap(), film());
-
-    run_ok(&first, &["mirror", "remove", &mirror]).await;
-    run_ok(&first, &["write", "app.note", "\"not mirrored\""]).await;
-    assert!(!run_ok(&second, &["list"]).await.contains("not mirrored"));
-    assert!(
-        run_err(&first, &["mirror", "remove", &mirror])
-            .await
-            .contains("not a mirror")
-    );
-    let inside = path("first/mirror");
-    assert!(
-        run_err(&first, &["mirror", "add", &inside])
-            .await
-            .contains("outside the data folder")
-    );
 }

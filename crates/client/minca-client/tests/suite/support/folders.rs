@@ -21,8 +21,6 @@ use minca_record::version::Version;
 use parking_lot::Mutex;
 use tempfile::TempDir;
 
-use super::cli::stores_dir;
-
 /// A data folder with one account and one private space.
 pub(crate) struct SharedFolder {
     temp_dir: TempDir,
@@ -221,4 +219,10 @@ pub(crate) fn force_rebuild(shared: &SharedFolder, client: &str, damage: &str) {
     let database = rusqlite::Connection::open(directory.join("store.sqlite")).unwrap();
     database.execute_batch(damage).unwrap();
     plant(&directory.join("damaged"), "");
+}
+
+/// Returns the directory with the only account's registry and spaces.
+pub(crate) fn stores_dir(folder: &Path) -> PathBuf {
+    let account = fs::read_dir(folder.join("accounts")).unwrap().next();
+    account.unwrap().unwrap().path().join("stores")
 }

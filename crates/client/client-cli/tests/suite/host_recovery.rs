@@ -12,9 +12,10 @@ use minca_hosting::constants::{CARRY_CLOSED, PASSES};
 use minca_record::content_id::ContentId;
 
 use crate::support::cli::{
-    copy_folder, device_with_notes, json_lines, open_folder, run_err, run_ok, stores_dir, str_field,
+    copy_folder, device_with_notes, json_lines, open_folder, run_err, run_ok, str_field,
 };
 use crate::support::folders;
+use crate::support::folders::stores_dir;
 use crate::support::subscription_host::{Fault, SubscriptionHost};
 
 /// Asserts that there is exactly one subscription and that no pass was written twice.

@@ -120,3 +120,17 @@ async fn exported_constitution_contains_no_key() {
     let key = minca_record::base64url::encode(key.space.current_key().unwrap().bytes());
     assert!(!space.contains(&key) && !space.contains("spaceKey"));
 }
+
+#[tokio::test]
+async fn list_prints_a_body_as_it_was_written() {
+    const BODY: &str = r#"{"title":"a","fields":[{"start":1,"end":2}]}"#;
+    let temp_dir = tempfile::tempdir().unwrap();
+    let folder = temp_dir.path().join("folder");
+    run_ok(&folder, &["init"]).await;
+    run_ok(&folder, &["found", "Events", "--public"]).await;
+    run_ok(&folder, &["write", "app.event", BODY]).await;
+    for command in [&["list"][..], &["list", "--json"]] {
+        let output = run_ok(&folder, command).await;
+        assert!(output.contains(BODY), "{output}");
+    }
+}

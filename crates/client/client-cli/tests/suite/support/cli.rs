@@ -122,12 +122,6 @@ pub(crate) fn copy_tree(from: &Path, to: &Path) {
     }
 }
 
-/// Returns the directory with the only account's registry and spaces.
-pub(crate) fn stores_dir(folder: &Path) -> PathBuf {
-    let account = fs::read_dir(folder.join("accounts")).unwrap().next();
-    account.unwrap().unwrap().path().join("stores")
-}
-
 #[test]
 fn clap_definition_is_valid() {
     <Cli as clap::CommandFactory>::command().debug_assert();

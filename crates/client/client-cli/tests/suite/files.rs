@@ -6,8 +6,9 @@ use std::path::{Path, PathBuf};
 use minca_record::json::Value;
 use tempfile::TempDir;
 
-use crate::support::cli::{json_lines, open_folder, run_err, run_ok, stores_dir, str_field};
+use crate::support::cli::{json_lines, open_folder, run_err, run_ok, str_field};
 use crate::support::fake_host::{Behavior, FakeHost};
+use crate::support::folders::stores_dir;
 
 /// Two devices of one account in a hosted space, and a file to upload.
 struct Devices {
