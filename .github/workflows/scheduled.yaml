@@ -32,7 +32,8 @@ jobs:
       matrix:
         group: ${{ fromJSON(needs.list-groups.outputs.groups) }}
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
+    # The longest test, in `billing`, may take five hours with all its seeds.
+    timeout-minutes: 350
     container:
       image: docker.io/library/rust:1.95.0-bookworm
       # Some tests create namespaces and overlay mounts. An overlay cannot be stored on the container's own overlay.
@@ -40,6 +41,7 @@ jobs:
     env:
       GROUP: ${{ matrix.group }}
       CARGO_INCREMENTAL: "0"
+      HOLDFAST_EXHAUSTIVE_TESTS: "1"
     steps:
       - uses: actions/checkout@v5
         with:

@@ -21,6 +21,8 @@ ROOT = Path(__file__).resolve().parents[2]
 CONFIG = tomllib.loads((ROOT / "tests/groups.toml").read_text())
 GROUPS, PROGRAMS, PROGRAM_SETS = CONFIG["groups"], CONFIG["programs"], CONFIG["program-sets"]
 ENVIRONMENT = programs.environment(PROGRAMS)
+if "HOLDFAST_EXHAUSTIVE_TESTS" in ENVIRONMENT:
+    ENVIRONMENT.setdefault("NEXTEST_PROFILE", "slow")
 
 # Unlike --tests, the pattern also selects the end-to-end tests, which `cargo test` leaves out.
 TARGETS = ["--locked", "--lib", "--bins", "--test=*"]

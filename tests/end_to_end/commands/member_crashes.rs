@@ -278,11 +278,7 @@ async fn assert_resumes(
 
 /// Returns `quick`, or no limit with `HOLDFAST_EXHAUSTIVE_TESTS`.
 fn kill_limit(quick: usize) -> usize {
-    if testkit::is_exhaustive() {
-        usize::MAX
-    } else {
-        quick
-    }
+    testkit::sample_or_all(quick, usize::MAX)
 }
 
 /// Describes each space, including the account's own: its hosts, and the collections of the versions

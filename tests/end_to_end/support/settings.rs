@@ -10,7 +10,7 @@ pub const WAIT: Duration = Duration::from_secs(20);
 
 /// The number of kills per test.
 pub fn kill_count() -> usize {
-    if testkit::is_exhaustive() { 200 } else { 12 }
+    testkit::sample_or_all(12, 200)
 }
 
 /// Flags for a host on which every subscription counts as paid.

@@ -50,6 +50,11 @@ pub fn is_exhaustive() -> bool {
     std::env::var_os("HOLDFAST_EXHAUSTIVE_TESTS").is_some()
 }
 
+/// Returns `all` in an [exhaustive](is_exhaustive) run, and otherwise `sample`.
+pub fn sample_or_all<T>(sample: T, all: T) -> T {
+    if is_exhaustive() { all } else { sample }
+}
+
 /// All files below `folder`, sorted. Empty if the folder does not exist.
 pub fn files_below(folder: &Path) -> Vec<PathBuf> {
     let entries = match std::fs::read_dir(folder) {

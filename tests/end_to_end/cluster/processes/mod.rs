@@ -88,11 +88,7 @@ async fn random_partitions_break_no_invariant() {
 async fn check_invariants_during(campaign: Campaign) {
     let seed = variable("CHAOS_SEED", 1);
     let min_faults = campaign.min_faults();
-    let default_faults = if testkit::is_exhaustive() {
-        2 * min_faults
-    } else {
-        min_faults
-    };
+    let default_faults = testkit::sample_or_all(min_faults, 2 * min_faults);
     let faults = variable("CHAOS_FAULTS", default_faults).max(min_faults);
     log(format_args!("CHAOS_SEED={seed} CHAOS_FAULTS={faults}"));
     let mut cluster = Cluster::on_patroni(BINARY, &["--bucket-flush-interval=20s"]).await;

@@ -15,11 +15,7 @@ use super::fixture::{Device, Host, hub_binary, noise, output, packs, text};
 #[allow(clippy::print_stdout, reason = "shown when a test fails")]
 fn kill_repeatedly(kills: usize, mut round: impl FnMut(usize, Option<&str>) -> Trace) {
     let limit = 3 * kills;
-    let kills = if testkit::is_exhaustive() {
-        kills
-    } else {
-        kills / 5
-    };
+    let kills = testkit::sample_or_all(kills / 5, kills);
     let mut points = round(1, None).kill_points();
     // The number of opens varies too much between runs, and a write follows each new file anyway.
     points.retain(|point| !point.starts_with("openat"));

@@ -517,11 +517,7 @@ fn only_a_version_that_the_founder_has_signed_shows_a_prune_on_a_mirror() {
 #[tokio::test]
 #[ignore = "slow"]
 async fn bytes_before_and_after_a_prune() {
-    let size: u64 = if testkit::is_exhaustive() {
-        100_000_000
-    } else {
-        1_000_000
-    };
+    let size: u64 = testkit::sample_or_all(1_000_000, 100_000_000);
     let host = Host::start(&["--hosting-review-interval=1s"]);
     let alice = host.init("alice");
     set_quota(&host, "10GB");

@@ -26,7 +26,7 @@ struct Source {
 impl Source {
     fn new(directory: PathBuf) -> Source {
         Source {
-            steps: if testkit::is_exhaustive() { 500 } else { 12 },
+            steps: testkit::sample_or_all(12, 500),
             directory,
             tree: Tree::default(),
         }

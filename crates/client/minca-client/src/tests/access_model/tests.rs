@@ -71,7 +71,7 @@ const AFTER_UNSEEN_JOIN: &[Step] = &[
 ];
 
 fn max_length() -> usize {
-    if testkit::is_exhaustive() { 3 } else { 2 }
+    testkit::sample_or_all(2, 3)
 }
 
 #[tokio::test(start_paused = true)]
@@ -149,7 +149,7 @@ async fn all_short_sequences_after_an_unseen_join() {
 #[tokio::test(start_paused = true)]
 #[ignore = "slow"]
 async fn long_random_sequences() {
-    let count = if testkit::is_exhaustive() { 100 } else { 9 };
+    let count = testkit::sample_or_all(9, 100);
     let starts = [UNSENT_WRITES, DISPLACING_EDITS, UNSEEN_JOIN];
     for (seed, start) in (1..=count).zip(starts.iter().cycle()) {
         check_random_sequence(start, seed, 50).await;

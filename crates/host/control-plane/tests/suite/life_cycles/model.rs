@@ -660,11 +660,7 @@ fn setting(name: &str) -> Option<u64> {
 #[tokio::test]
 #[ignore = "slow"]
 async fn random_life_cycles_lose_neither_data_nor_money() {
-    let default = if testkit::is_exhaustive() {
-        10_000
-    } else {
-        150
-    };
+    let default = testkit::sample_or_all(150, 10_000);
     let hosts = setting("LIFE_CYCLES")
         .unwrap_or(default)
         .div_ceil(USERS_PER_HOST);

@@ -120,6 +120,6 @@ async fn committed_data_survives_a_killed_process() {
     let server = Server::start();
     let url = server.url();
     migrate(&options(&url), Some(1)).await.unwrap();
-    let kills = if testkit::is_exhaustive() { 50 } else { 6 };
+    let kills = testkit::sample_or_all(6, 50);
     kill_repeatedly(kills, &url, async || open(&url).await).await;
 }

@@ -15,7 +15,7 @@ async fn committed_data_survives_a_killed_process() {
         let store = Store::open_sqlite(folder.as_ref()).await.unwrap();
         return commit_until_killed(&store).await;
     }
-    let folders = if testkit::is_exhaustive() { 15 } else { 1 };
+    let folders = testkit::sample_or_all(1, 15);
     for _ in 0..folders {
         let folder = tempfile::tempdir().unwrap();
         let open = async || {

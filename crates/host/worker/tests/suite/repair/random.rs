@@ -382,5 +382,5 @@ async fn no_repair_reduces_what_can_be_recovered() {
 #[tokio::test]
 #[ignore = "slow"]
 async fn no_repair_reduces_what_can_be_recovered_with_many_seeds() {
-    run_seeds(4..84).await;
+    run_seeds(4..testkit::sample_or_all(24, 84)).await;
 }

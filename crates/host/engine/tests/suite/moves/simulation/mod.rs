@@ -75,8 +75,8 @@ fn random_moves_keep_every_guarantee() {
 
 #[test]
 #[ignore = "slow"]
-fn ten_thousand_seeds_keep_every_guarantee() {
-    check_seeds(0..10_000);
+fn many_seeds_keep_every_guarantee() {
+    check_seeds(0..testkit::sample_or_all(1_000, 10_000));
 }
 
 #[test]

@@ -133,5 +133,5 @@ async fn everything_that_a_device_counts_as_kept_can_be_read() {
 #[tokio::test]
 #[ignore = "slow"]
 async fn many_seeds_keep_everything_readable_that_a_device_counts_as_kept() {
-    run_all(2..22).await;
+    run_all(2..testkit::sample_or_all(6, 22)).await;
 }
