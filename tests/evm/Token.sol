@@ -18,6 +18,14 @@ contract Dollar is ERC20("USD Coin", "USDC") {
         transfer(to, first);
         transfer(to, second);
     }
+
+    /// Makes `count` transfers of `each`, and then one of `last`.
+    function transferBehindCrowd(address to, uint256 count, uint256 each, uint256 last) external {
+        for (uint256 index = 0; index < count; index++) {
+            transfer(to, each);
+        }
+        transfer(to, last);
+    }
 }
 
 contract Euro is Dollar {

@@ -37,6 +37,9 @@ const MIN_AMOUNT: Money = Money::from_cents(1);
 /// A transfer of less than this is *small*.
 pub(crate) const SMALL_AMOUNT: Money = Money::from_cents(100);
 
+/// A node may cut off a list of this many logs without an error.
+const CROWD_LOGS: usize = 1_000;
+
 /// The limit on the size of a response. The logs of a full block fit.
 const MAX_RESPONSE_BYTES: usize = 32 << 20;
 
@@ -91,6 +94,21 @@ struct Log {
     log_index: u64,
     #[serde(default)]
     removed: bool,
+}
+
+#[derive(Deserialize)]
+struct Receipt {
+    /// The logs of all contracts, so most are not shaped like a [`Log`].
+    logs: Vec<Value>,
+}
+
+impl Log {
+    fn is_transfer_to(&self, receiver: Receiver) -> bool {
+        let [event, _, to] = self.topics;
+        self.address == receiver.token
+            && event.to_string() == TRANSFER_TOPIC
+            && to == receiver.address.to_topic()
+    }
 }
 
 #[derive(Deserialize)]
@@ -270,23 +288,13 @@ impl Chain {
     ) -> Result<Vec<TokenTransfer>, ChainError> {
         let method = "eth_getLogs";
         let own_topic = receiver.address.to_topic();
-        let filter = json!({
-            "address": receiver.token,
-            "topics": [TRANSFER_TOPIC, null, own_topic],
-            "fromBlock": format!("{:#x}", blocks.start()),
-            "toBlock": format!("{:#x}", blocks.end()),
-        });
-        let logs: Vec<Log> = self.call(method, json!([filter])).await?;
+        let logs = self.logs(receiver, &blocks).await?;
         let mut transfers = Vec::new();
         let mut previous: Option<Block> = None;
         let mut small = 0;
         for log in logs {
-            let [event, from, to] = log.topics;
-            let is_requested = log.address == receiver.token
-                && event.to_string() == TRANSFER_TOPIC
-                && to == own_topic
-                && blocks.contains(&log.block_number);
-            if !is_requested {
+            let [_, from, _] = log.topics;
+            if !log.is_transfer_to(receiver) || !blocks.contains(&log.block_number) {
                 return Err(ChainError::Invalid(method));
             }
             let amount = Money::from_micros(saturating_integer(&log.data.0));
@@ -317,6 +325,43 @@ impl Chain {
             });
         }
         Ok(transfers)
+    }
+
+    /// Returns the logs of the transfers to `receiver`. A crowd of them is refused unless it is in a single block, whose
+    /// receipts then replace the node's answer: no limit on logs applies to receipts.
+    async fn logs(
+        &self,
+        receiver: Receiver,
+        blocks: &RangeInclusive<u64>,
+    ) -> Result<Vec<Log>, ChainError> {
+        let method = "eth_getLogs";
+        let first = format!("{:#x}", blocks.start());
+        let filter = json!({
+            "address": receiver.token,
+            "topics": [TRANSFER_TOPIC, null, receiver.address.to_topic()],
+            "fromBlock": first,
+            "toBlock": format!("{:#x}", blocks.end()),
+        });
+        let answer: Result<Vec<Log>, _> = self.call(method, json!([filter])).await;
+        let known = match &answer {
+            Ok(logs) if logs.len() >= CROWD_LOGS => logs.len(),
+            Err(ChainError::Failed(..)) => CROWD_LOGS,
+            _ => return answer,
+        };
+        if blocks.start() != blocks.end() {
+            answer?;
+            let cause = "the list of logs may be incomplete".to_owned();
+            return Err(ChainError::Failed(method, cause));
+        }
+        let receipts: Vec<Receipt> = match self.call("eth_getBlockReceipts", json!([first])).await {
+            Err(ChainError::Failed(..) | ChainError::Invalid(_)) => return answer,
+            receipts => receipts?,
+        };
+        let logs = receipts.into_iter().flat_map(|receipt| receipt.logs);
+        let logs = logs.filter_map(|log| Log::deserialize(log).ok());
+        let logs: Vec<Log> = logs.filter(|log| log.is_transfer_to(receiver)).collect();
+        // Without the crowd the receipts prove nothing, because the node may have discarded them.
+        if logs.len() < known { answer } else { Ok(logs) }
     }
 
     /// Shortens a node's error message, and removes the parts of the URL that could be an API key.

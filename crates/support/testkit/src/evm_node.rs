@@ -37,6 +37,8 @@ pub enum NodeFault {
     MaxBlocks(u64),
     /// Refuses to return more than this many logs.
     MaxLogs(usize),
+    /// Returns only this many logs, and no error.
+    TruncatesLogs(usize),
     /// Answers with this HTTP status after this many requests, until a tenth of a second has passed.
     RateLimit(u16, u32),
     /// Returns an incomplete answer instead of more than one log.
@@ -154,6 +156,16 @@ impl EvmNode {
             .encode("transferTwice(address,uint256,uint256)", OPERATOR, &units)
             .await;
         self.transact(json!({ "from": PAYER, "to": self.token, "data": data }))
+            .await;
+    }
+
+    /// Sends `count` transfers of `crowd_units` to the operator, and then one of `units`, in one transaction.
+    pub async fn send_behind_crowd(&self, count: u64, crowd_units: u64, units: u64) {
+        let function = "transferBehindCrowd(address,uint256,uint256,uint256)";
+        let numbers = [count, crowd_units, units];
+        let data = self.encode(function, OPERATOR, &numbers).await;
+        let gas = "0x1c00000";
+        self.transact(json!({ "from": PAYER, "to": self.token, "data": data, "gas": gas }))
             .await;
     }
 
@@ -325,7 +337,11 @@ async fn forward(
     }
     let answer = proxy.ask_node(&request).await;
     let answer = answer.map_err(|_| StatusCode::BAD_GATEWAY)?;
-    match (fault, answer["result"].as_array().map(Vec::as_slice)) {
+    let logs = answer["result"].as_array().filter(|_| is_for_logs);
+    match (fault, logs.map(Vec::as_slice)) {
+        (Some(NodeFault::TruncatesLogs(limit)), Some(logs)) if logs.len() > limit => {
+            Ok(Json(json!({ "result": logs[..limit] })))
+        }
         (Some(NodeFault::MaxLogs(limit)), Some(logs)) if logs.len() > limit => {
             refusal(&format!("query returned more than {limit} results"))
         }

@@ -233,17 +233,25 @@ impl ScanProgress<'_> {
         }
         // A transfer is first unread, then unmatched or assigned, and then credited. Reading in the same
         // order misses none that advances meanwhile.
-        for record in self
-            .store
-            .wallet_records(WalletCategory::Unmatched, None, PAGE_SIZE)
-            .await?
-        {
-            if let Some((transfer, _)) = record.content.as_transfer()
-                && transfer.amount >= ALERT_AMOUNT
-            {
-                let invoices = self.store.close_invoices(&transfer, usize::MAX).await?;
+        let mut after = None;
+        loop {
+            let mut page = self
+                .store
+                .wallet_records(WalletCategory::Unmatched, after.as_ref(), PAGE_SIZE)
+                .await?;
+            let large: Vec<_> = page
+                .iter()
+                .filter_map(|record| record.content.as_transfer())
+                .filter(|(transfer, _)| transfer.amount >= ALERT_AMOUNT)
+                .collect();
+            for (transfer, _) in &large {
+                let invoices = self.store.close_invoices(transfer, usize::MAX).await?;
                 unread.extend(invoices.iter().map(|invoice| (invoice.subscription, 0)));
             }
+            if large.len() < PAGE_SIZE {
+                break;
+            }
+            after = page.pop();
         }
         for record in self
             .store

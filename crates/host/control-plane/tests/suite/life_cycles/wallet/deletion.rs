@@ -132,3 +132,16 @@ async fn a_transfer_from_which_a_fee_was_deducted_keeps_the_data_until_an_operat
     );
     assert!(world.deleted.is_empty() && world.is_hosted(user.space).await);
 }
+
+#[tokio::test]
+#[ignore = "needs Anvil"]
+async fn many_larger_unmatched_transfers_do_not_hide_a_close_one() {
+    let (mut world, user, node) = last_hour().await;
+    let units = invoice(&world, &user, 50).await;
+    node.send_behind_crowd(500, 5 * units, units - 250_000)
+        .await;
+    world.advance(2 * DAY).await;
+    settle_and_scan(&world, &node).await;
+    world.run_jobs().await;
+    assert_eq!(world.deleted_on(user.space), None);
+}

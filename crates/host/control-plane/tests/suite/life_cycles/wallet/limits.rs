@@ -75,6 +75,24 @@ async fn crowded_blocks_hold_up_no_later_payment_and_stay_reported_until_they_ar
 
 #[tokio::test]
 #[ignore = "needs Anvil"]
+async fn a_crowd_in_its_block_hides_no_payment() {
+    let (world, node) = wallet_host().await;
+    let user = User::new(1);
+    let units = invoice(&world, &user, 10).await;
+    let mut expected = Vec::new();
+    for fault in [NodeFault::TruncatesLogs(1_000), NodeFault::MaxLogs(1_000)] {
+        node.set_fault(Some(fault));
+        node.send_behind_crowd(1_000, 0, units).await;
+        node.send(units).await;
+        expected.extend([units, units]);
+        settle_and_scan(&world, &node).await;
+        assert_eq!(payments(&world, user.id()).await, expected, "{fault:?}");
+        assert_eq!(status(&world, &node).await.skipped, None);
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs Anvil"]
 async fn the_first_read_records_few_small_transfers_and_no_read_records_dust() {
     let (mut world, node) = wallet_host().await;
     let user = User::new(1);
