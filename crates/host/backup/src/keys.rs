@@ -56,8 +56,7 @@ pub(crate) const RECIPIENTS: &str = "host/recipients";
 /// Revisions of the operators' decisions, in a folder per decision.
 pub(crate) const DECISIONS: &str = "host/decisions";
 
-/// Revisions of wallet records, in a folder per record. Release 0.2.0 accepts any name below
-/// `host/wallet`, but would stop its sweeps and restores for a new folder directly below `host`.
+/// Revisions of wallet records, in a folder per record.
 pub(crate) const WALLET_RECORDS: &str = "host/wallet/records";
 
 /// Revisions of audit entries, in a folder per entry.

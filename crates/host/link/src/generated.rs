@@ -94,7 +94,7 @@ pub struct Admit {
     pub read_key: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(fixed64, tag = "4")]
     pub address: u64,
-    /// Required. The label makes a sender encode the id 0, which release 0.2.0 needs.
+    /// Required. The label makes a sender encode the id 0, which the receiver needs.
     #[prost(fixed64, optional, tag = "5")]
     pub socket: ::core::option::Option<u64>,
     #[prost(bytes = "bytes", optional, tag = "6")]

@@ -46,7 +46,7 @@ pub enum ToWorker {
         /// The socket's latest [ticket](ToFront::Ticket), or `None` in a handshake.
         ///
         /// The ticket is empty if the socket closed before it was issued one. Such a peer starts as after a
-        /// handshake, but replaces no other socket. Release 0.2.0 refuses it.
+        /// handshake, but replaces no other socket.
         ticket: Option<Bytes>,
     },
     /// Registers a parked socket without opening its space. Answered with `Wake` if the space no

@@ -18,7 +18,7 @@ pub struct SharedSettings {
     /// It may differ, because each machine can mount the folder at another path.
     bucket_folder: Option<String>,
     takes_payments: bool,
-    /// `None` without wallet payments, as in every process of release 0.2.0.
+    /// `None` without wallet payments.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     receiver: Option<Receiver>,
     sends_mail: bool,

@@ -1,7 +1,7 @@
 //! The *ledger* of a pruned folder. It lists which changes of the earlier spaces this space includes, and which
 //! of its files continue which earlier files. Each member's move compares its own history with the ledger.
 //!
-//! Every transfer of changes adds entries, in records that hub 0.1.0 ignores. A record's body is a base64url
+//! Every transfer of changes adds entries, in records of their own. A record's body is a base64url
 //! string: a format version, then a [`LedgerRecord`] in postcard. The records precede the transfer's batch and
 //! count only together with it, so an interrupted transfer leaves no trace in the ledger.
 

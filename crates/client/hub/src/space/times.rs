@@ -1,5 +1,5 @@
 //! The modification times of files. Batch format 1 has no field for them, so a batch's times are in separate
-//! records, which hub 0.1.0 ignores. A batch never depends on those records or waits for them.
+//! records. A batch never depends on those records or waits for them.
 //!
 //! A record's body is a base64url string: a format version, then a [`TimesRecord`] in postcard. The record
 //! has the same signing key and timestamp as its batch. A reader therefore decrypts only the records that it

@@ -281,7 +281,7 @@ impl AccountSync {
         if let Err(error) = self.host_status(&host).await {
             self.spaces.notify(Notice::Failed(error));
         }
-        // Upload the record now, because a 0.1.0 device that finds no address ends the subscription.
+        // Upload the record now, so that the account's other devices never find the subscription without an address.
         if let Err(error) = Box::pin(self.fetch_registry(node)).await {
             self.spaces.notify(Notice::Failed(error));
         }

@@ -44,8 +44,6 @@ impl RecordKind {
             Self::LedgerEntry => "ledger_entry",
             Self::Subscription => "subscription",
             Self::Recipient => "recipient",
-            // This name must sort last. Release 0.2.0 skips the pending backups of unknown kinds, and a page
-            // of them would hide the kinds that follow.
             Self::Wallet => "wallet_record",
         }
     }

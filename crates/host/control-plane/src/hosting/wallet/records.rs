@@ -20,8 +20,7 @@ impl DurableRecords<'_> {
         }
     }
 
-    /// Returns the later of a record's row and its backup. The database lacks all wallet records after
-    /// release 0.2.0 has restored it.
+    /// Returns the later of a record's row and its backup. A restored database may be older than the bucket.
     pub(super) async fn latest(&self, key: WalletKey) -> Result<Option<WalletRecord>, WalletError> {
         let id = key.id();
         self.backups

@@ -186,7 +186,7 @@ async fn a_newer_release_is_served_if_it_shares_a_version() {
 }
 
 #[tokio::test]
-async fn release_0_1_0_is_told_how_to_upgrade_and_release_0_2_0_is_served() {
+async fn an_older_release_is_told_how_to_upgrade_unless_it_shares_a_version() {
     let (address, mut worker) = start(&host()).await;
     let dial = async || client::dial(&address, &host()).await.unwrap();
     let error = call(dial().await, 1..=1).await.err().unwrap();
