@@ -410,7 +410,13 @@ fn word_after(output: &str, label: &str) -> String {
         .to_owned()
 }
 
-fn check_releases(database: &str, port: u16) {
+/// The gate checks only the recent releases.
+enum Releases {
+    LastTwo,
+    Earlier,
+}
+
+fn check_releases(releases: Releases, database: &str, port: u16) {
     let suffix = format!("-{database}.tar.gz");
     let current = Path::new(FIXTURES).join(format!("{}{suffix}", env!("CARGO_PKG_VERSION")));
     if std::env::var_os("WRITE_FIXTURES").is_some() && !current.exists() {
@@ -419,23 +425,39 @@ fn check_releases(database: &str, port: u16) {
     let files = std::fs::read_dir(FIXTURES)
         .unwrap()
         .map(|entry| entry.unwrap().path());
-    let archives: Vec<_> = files
+    let mut archives: Vec<_> = files
         .filter(|path| path.to_string_lossy().ends_with(&suffix))
         .collect();
-    assert!(!archives.is_empty());
-    for archive in archives {
+    archives.sort();
+    let (earlier, last_two) = archives.split_at(archives.len() - 2);
+    let selected = match releases {
+        Releases::LastTwo => last_two,
+        Releases::Earlier => earlier,
+    };
+    assert!(!selected.is_empty());
+    for archive in selected {
         for keeps_database in [true, false] {
-            Site::new(database, port).check(&archive, keeps_database);
+            Site::new(database, port).check(archive, keeps_database);
         }
     }
 }
 
 #[test]
-fn the_data_of_every_release_is_served_on_sqlite() {
-    check_releases("sqlite", 24_440);
+fn the_data_of_the_last_two_releases_is_served_on_sqlite() {
+    check_releases(Releases::LastTwo, "sqlite", 24_440);
 }
 
 #[test]
-fn the_data_of_every_release_is_served_on_postgres() {
-    check_releases("postgres", 24_441);
+fn the_data_of_the_last_two_releases_is_served_on_postgres() {
+    check_releases(Releases::LastTwo, "postgres", 24_441);
+}
+
+#[test]
+fn the_data_of_earlier_releases_is_served_on_sqlite() {
+    check_releases(Releases::Earlier, "sqlite", 24_440);
+}
+
+#[test]
+fn the_data_of_earlier_releases_is_served_on_postgres() {
+    check_releases(Releases::Earlier, "postgres", 24_441);
 }
