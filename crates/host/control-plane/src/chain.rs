@@ -78,6 +78,15 @@ pub struct Block {
     pub timestamp: u64,
 }
 
+/// What a node shows of some blocks.
+#[derive(Debug)]
+pub struct Listing<T> {
+    /// In the order of the chain.
+    pub items: Vec<T>,
+    /// `false` if the blocks may have further items.
+    pub is_complete: bool,
+}
+
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Log {
@@ -276,7 +285,7 @@ impl Chain {
     }
 
     /// Returns the transfers in `blocks` that brought at least a cent to `receiver` from another address. Only the first
-    /// `max_small` of those under a dollar are among them.
+    /// `max_small` of those under a dollar are among them. Only the listing of a single block can be incomplete.
     ///
     /// # Errors
     /// The node failed, or returned a log that was not asked for or is not on its chain.
@@ -285,14 +294,14 @@ impl Chain {
         receiver: Receiver,
         blocks: RangeInclusive<u64>,
         max_small: usize,
-    ) -> Result<Vec<TokenTransfer>, ChainError> {
+    ) -> Result<Listing<TokenTransfer>, ChainError> {
         let method = "eth_getLogs";
         let own_topic = receiver.address.to_topic();
         let logs = self.logs(receiver, &blocks).await?;
         let mut transfers = Vec::new();
         let mut previous: Option<Block> = None;
         let mut small = 0;
-        for log in logs {
+        for log in logs.items {
             let [_, from, _] = log.topics;
             if !log.is_transfer_to(receiver) || !blocks.contains(&log.block_number) {
                 return Err(ChainError::Invalid(method));
@@ -324,7 +333,10 @@ impl Chain {
                 amount,
             });
         }
-        Ok(transfers)
+        Ok(Listing {
+            items: transfers,
+            is_complete: logs.is_complete,
+        })
     }
 
     /// Returns the logs of the transfers to `receiver`. A crowd of them is refused unless it is in a single block, whose
@@ -333,35 +345,43 @@ impl Chain {
         &self,
         receiver: Receiver,
         blocks: &RangeInclusive<u64>,
-    ) -> Result<Vec<Log>, ChainError> {
+    ) -> Result<Listing<Log>, ChainError> {
         let method = "eth_getLogs";
-        let first = format!("{:#x}", blocks.start());
         let filter = json!({
             "address": receiver.token,
             "topics": [TRANSFER_TOPIC, null, receiver.address.to_topic()],
-            "fromBlock": first,
+            "fromBlock": format!("{:#x}", blocks.start()),
             "toBlock": format!("{:#x}", blocks.end()),
         });
         let answer: Result<Vec<Log>, _> = self.call(method, json!([filter])).await;
+        let listing = |items, is_complete| Listing { items, is_complete };
         let known = match &answer {
             Ok(logs) if logs.len() >= CROWD_LOGS => logs.len(),
             Err(ChainError::Failed(..)) => CROWD_LOGS,
-            _ => return answer,
+            _ => return Ok(listing(answer?, true)),
         };
         if blocks.start() != blocks.end() {
             answer?;
             let cause = "the list of logs may be incomplete".to_owned();
             return Err(ChainError::Failed(method, cause));
         }
-        let receipts: Vec<Receipt> = match self.call("eth_getBlockReceipts", json!([first])).await {
-            Err(ChainError::Failed(..) | ChainError::Invalid(_)) => return answer,
-            receipts => receipts?,
-        };
+        match self.receipt_logs(receiver, *blocks.start()).await {
+            Ok(logs) if logs.len() >= known => return Ok(listing(logs, true)),
+            // Without the crowd the receipts prove nothing, because the node may have discarded them.
+            Ok(_) => {}
+            // A provider may deny or limit only this method, so its failure must not stop the scan.
+            Err(error) => tracing::warn!(%error, "cannot read the receipts of a block"),
+        }
+        Ok(listing(answer?, false))
+    }
+
+    /// Returns the logs of the transfers to `receiver` from the receipts of the block `number`.
+    async fn receipt_logs(&self, receiver: Receiver, number: u64) -> Result<Vec<Log>, ChainError> {
+        let params = json!([format!("{number:#x}")]);
+        let receipts: Vec<Receipt> = self.call("eth_getBlockReceipts", params).await?;
         let logs = receipts.into_iter().flat_map(|receipt| receipt.logs);
         let logs = logs.filter_map(|log| Log::deserialize(log).ok());
-        let logs: Vec<Log> = logs.filter(|log| log.is_transfer_to(receiver)).collect();
-        // Without the crowd the receipts prove nothing, because the node may have discarded them.
-        if logs.len() < known { answer } else { Ok(logs) }
+        Ok(logs.filter(|log| log.is_transfer_to(receiver)).collect())
     }
 
     /// Shortens a node's error message, and removes the parts of the URL that could be an API key.

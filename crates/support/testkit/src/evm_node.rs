@@ -61,6 +61,8 @@ struct Proxy {
     client: reqwest::Client,
     node_url: String,
     fault: Arc<Mutex<Option<NodeFault>>>,
+    /// The HTTP status with which the node refuses a block's receipts.
+    receipts_refusal: Arc<Mutex<Option<StatusCode>>>,
     /// When the present period of the rate limit began, and the requests since then.
     requests: Arc<Mutex<(Instant, u32)>>,
 }
@@ -93,6 +95,7 @@ impl EvmNode {
             client: reqwest::Client::builder().no_proxy().build().unwrap(),
             node_url: format!("http://{address}"),
             fault: Arc::default(),
+            receipts_refusal: Arc::default(),
             requests: Arc::new(Mutex::new((Instant::now(), 0))),
         };
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -126,6 +129,12 @@ impl EvmNode {
     /// The test's own calls are not affected.
     pub fn set_fault(&self, fault: Option<NodeFault>) {
         *self.proxy.fault.lock().unwrap() = fault;
+    }
+
+    /// Answers `eth_getBlockReceipts` with the HTTP `status`, whatever the fault is. `None` serves the method again.
+    pub fn refuse_receipts(&self, status: Option<u16>) {
+        let status = status.map(|status| StatusCode::from_u16(status).unwrap());
+        *self.proxy.receipts_refusal.lock().unwrap() = status;
     }
 
     /// Deploys a contract of `Token.sol`, and returns its address.
@@ -296,6 +305,11 @@ async fn forward(
     State(proxy): State<Proxy>,
     Json(mut request): Json<Value>,
 ) -> Result<Json<Value>, StatusCode> {
+    if request["method"] == "eth_getBlockReceipts"
+        && let Some(status) = *proxy.receipts_refusal.lock().unwrap()
+    {
+        return Err(status);
+    }
     let fault = *proxy.fault.lock().unwrap();
     let refusal = |message: &str| {
         Ok(Json(

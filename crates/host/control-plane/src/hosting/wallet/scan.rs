@@ -3,13 +3,15 @@
 //! The first read follows the safe block. The second read follows it at a distance of some hours, because a provider's
 //! server that lags behind its others reports no logs for the blocks that it lacks, and no error.
 
+use std::ops::RangeInclusive;
+
 use minca_hosting::wallet::{Receiver, TokenTransfer};
 use store::{ChainRead, ScanCursor, SkippedBlocks, Store};
 
 use super::WalletError;
 use super::progress::{Position, ScanProgress};
 use super::transfers::Transfers;
-use crate::chain::{Block, Chain, ChainError};
+use crate::chain::{Block, Chain, ChainError, Listing};
 use crate::hosting::service::SubscriptionService;
 
 /// The most blocks in one request for logs. A read halves the number until its node accepts it.
@@ -133,7 +135,7 @@ impl ChainScan<'_> {
         Ok(())
     }
 
-    /// Reads a skipped `period` up to the first block that the node still refuses, and returns the rest.
+    /// Reads a skipped `period` up to the first block that is still unreadable, and returns the rest.
     async fn retry(
         &self,
         receiver: Receiver,
@@ -151,17 +153,15 @@ impl ChainScan<'_> {
                 .block((reached.number + blocks).min(safe.number))
                 .await?;
             let range = reached.number + 1..=last.number;
-            match self.chain.transfers(receiver, range, usize::MAX).await {
-                Err(ChainError::Failed(..)) if blocks > 1 => blocks /= 2,
-                Err(ChainError::Failed(..)) => {
-                    let since = last.timestamp.max(period.since);
-                    return Ok((since <= period.until).then_some(SkippedBlocks { since, ..period }));
-                }
-                found => {
-                    Box::pin(self.transfers.record(&found?)).await?;
-                    reached = last;
-                    blocks = (blocks + blocks.div_ceil(2)).min(MAX_BLOCKS_PER_REQUEST);
-                }
+            let found = self.chain.transfers(receiver, range, usize::MAX).await;
+            if Box::pin(self.record(found)).await? {
+                reached = last;
+                blocks = (blocks + blocks.div_ceil(2)).min(MAX_BLOCKS_PER_REQUEST);
+            } else if blocks > 1 {
+                blocks /= 2;
+            } else {
+                let since = last.timestamp.max(period.since);
+                return Ok((since <= period.until).then_some(SkippedBlocks { since, ..period }));
             }
         }
         Ok(None)
@@ -193,25 +193,21 @@ impl ChainScan<'_> {
             let blocks = max_blocks.min(remaining);
             // Read the hash before the logs, so that the next scan detects a reorganisation in between.
             let mut last = self.chain.block(cursor.block + blocks).await?;
-            match self.find(receiver, read, first, last.number, safe).await? {
-                Some(found) => {
-                    Box::pin(self.transfers.record(&found)).await?;
-                    consecutive_skipped = 0;
-                    // The failure that shortened the requests may have been temporary.
-                    max_blocks = (max_blocks + max_blocks.div_ceil(8)).min(MAX_BLOCKS_PER_REQUEST);
-                }
-                None if blocks > 1 => {
-                    max_blocks = blocks / 2;
-                    continue;
-                }
-                None => {
-                    let since = last.timestamp;
-                    let most = remaining.min(MAX_BLOCKS_PER_REQUEST);
-                    let skipped = (consecutive_skipped / SKIP_GROWTH).clamp(1, most);
-                    last = self.chain.block(cursor.block + skipped).await?;
-                    consecutive_skipped += skipped;
-                    cursor.skip(since, last.timestamp);
-                }
+            let range = first..=last.number;
+            if Box::pin(self.read_blocks(receiver, read, range, safe)).await? {
+                consecutive_skipped = 0;
+                // The failure that shortened the requests may have been temporary.
+                max_blocks = (max_blocks + max_blocks.div_ceil(8)).min(MAX_BLOCKS_PER_REQUEST);
+            } else if blocks > 1 {
+                max_blocks = blocks / 2;
+                continue;
+            } else {
+                let since = last.timestamp;
+                let most = remaining.min(MAX_BLOCKS_PER_REQUEST);
+                let skipped = (consecutive_skipped / SKIP_GROWTH).clamp(1, most);
+                last = self.chain.block(cursor.block + skipped).await?;
+                consecutive_skipped += skipped;
+                cursor.skip(since, last.timestamp);
             }
             cursor.block = last.number;
             cursor.hash = last.hash;
@@ -222,23 +218,22 @@ impl ChainScan<'_> {
         Ok(Some(cursor))
     }
 
-    /// Returns the transfers from the block `first` to `last`, or `None` if the node refuses those blocks. It refuses a
+    /// Records the transfers in `blocks`, and returns `false` if the node may have withheld some. The node refuses a
     /// single block only if it does so twice, and answers for the `safe` block in between.
-    async fn find(
+    async fn read_blocks(
         &self,
         receiver: Receiver,
         read: ChainRead,
-        first: u64,
-        last: u64,
+        blocks: RangeInclusive<u64>,
         safe: Block,
-    ) -> Result<Option<Vec<TokenTransfer>>, ChainError> {
+    ) -> Result<bool, WalletError> {
         let max_small = match read {
             ChainRead::First => MAX_SMALL_TRANSFERS,
             ChainRead::Second => usize::MAX,
         };
-        let request = || self.chain.transfers(receiver, first..=last, max_small);
+        let request = || self.chain.transfers(receiver, blocks.clone(), max_small);
         let mut found = request().await;
-        if first == last && matches!(found, Err(ChainError::Failed(..))) {
+        if blocks.start() == blocks.end() && matches!(found, Err(ChainError::Failed(..))) {
             let control = safe.number..=safe.number;
             self.chain.transfers(receiver, control, 0).await?;
             found = request().await;
@@ -246,10 +241,20 @@ impl ChainScan<'_> {
                 tracing::warn!(%error, "skipping a block whose wallet transfers cannot be read");
             }
         }
-        match found {
-            Err(ChainError::Failed(..)) => Ok(None),
-            found => found.map(Some),
-        }
+        Box::pin(self.record(found)).await
+    }
+
+    /// Records the transfers that the node has shown, and returns `false` if it refused the request or may have more.
+    async fn record(
+        &self,
+        found: Result<Listing<TokenTransfer>, ChainError>,
+    ) -> Result<bool, WalletError> {
+        let listing = match found {
+            Err(ChainError::Failed(..)) => return Ok(false),
+            found => found?,
+        };
+        Box::pin(self.transfers.record(&listing.items)).await?;
+        Ok(listing.is_complete)
     }
 
     /// Checks the chain id and the token, and tells the front-ends whether the node contradicts them.

@@ -91,6 +91,46 @@ async fn a_crowd_in_its_block_hides_no_payment() {
     }
 }
 
+/// Sends a payment behind a crowd and another in a later block, while the node refuses receipts with `http_status`.
+async fn check_crowd_without_receipts(fault: NodeFault, http_status: u16, credited: usize) {
+    let (mut world, node) = wallet_host().await;
+    let user = User::new(1);
+    let units = invoice(&world, &user, 10).await;
+    node.set_fault(Some(fault));
+    node.refuse_receipts(Some(http_status));
+    node.send_behind_crowd(1_000, 0, units).await;
+    node.send(units).await;
+    // The second round includes the second read, and its retry.
+    for _ in 0..2 {
+        settle_and_scan(&world, &node).await;
+        assert_eq!(payments(&world, user.id()).await, vec![units; credited]);
+        assert!(status(&world, &node).await.skipped.is_some());
+        world.advance(4 * HOUR).await;
+    }
+    node.refuse_receipts(None);
+    settle_and_scan(&world, &node).await;
+    assert_eq!(payments(&world, user.id()).await, [units, units]);
+    assert_eq!(status(&world, &node).await.skipped, None);
+}
+
+#[tokio::test]
+#[ignore = "needs Anvil"]
+async fn a_truncated_list_stays_reported_until_the_receipts_are_read() {
+    check_crowd_without_receipts(NodeFault::TruncatesLogs(1_000), 500, 1).await;
+}
+
+#[tokio::test]
+#[ignore = "needs Anvil"]
+async fn a_node_that_denies_access_to_receipts_holds_up_no_later_payment() {
+    check_crowd_without_receipts(NodeFault::MaxLogs(1_000), 401, 1).await;
+}
+
+#[tokio::test]
+#[ignore = "needs Anvil"]
+async fn a_payment_in_a_crowded_list_is_credited_without_the_receipts() {
+    check_crowd_without_receipts(NodeFault::MaxLogs(10_000), 401, 2).await;
+}
+
 #[tokio::test]
 #[ignore = "needs Anvil"]
 async fn the_first_read_records_few_small_transfers_and_no_read_records_dust() {
