@@ -52,6 +52,9 @@ const MIN_KEY_LENGTH: usize = 8;
 /// The first topic of the ERC-20 event `Transfer(address,address,uint256)`.
 const TRANSFER_TOPIC: &str = "0xddf252ad1be2c89b69c2b068fc378daa952ba7f163c4a11628f55a4df523b3ef";
 
+/// No transfer has this receiver, because the topic of an address starts with zeros.
+const UNUSED_TOPIC: Hash = Hash([0xff; 32]);
+
 /// The selectors of the ERC-20 functions `decimals()` and `symbol()`.
 const DECIMALS_SELECTOR: &str = "0x313ce567";
 const SYMBOL_SELECTOR: &str = "0x95d89b41";
@@ -339,6 +342,38 @@ impl Chain {
         })
     }
 
+    /// Whether the node answers a request for the logs of the block `number` that no transfer matches. If so, the node
+    /// has the block, and can have refused the transfers to `receiver` only because of their number.
+    pub(crate) async fn retains_logs(
+        &self,
+        receiver: Receiver,
+        number: u64,
+    ) -> Result<bool, ChainError> {
+        let block = number..=number;
+        let answer = self.request_logs(receiver.token, UNUSED_TOPIC, &block);
+        match answer.await {
+            Ok(_) => Ok(true),
+            Err(ChainError::Failed(..) | ChainError::Invalid(_)) => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Returns the node's list of the transfers of `token` whose receiver has the topic `to`.
+    async fn request_logs(
+        &self,
+        token: Address,
+        to: Hash,
+        blocks: &RangeInclusive<u64>,
+    ) -> Result<Vec<Log>, ChainError> {
+        let filter = json!({
+            "address": token,
+            "topics": [TRANSFER_TOPIC, null, to],
+            "fromBlock": format!("{:#x}", blocks.start()),
+            "toBlock": format!("{:#x}", blocks.end()),
+        });
+        self.call("eth_getLogs", json!([filter])).await
+    }
+
     /// Returns the logs of the transfers to `receiver`. A crowd of them is refused unless it is in a single block, whose
     /// receipts then replace the node's answer: no limit on logs applies to receipts.
     async fn logs(
@@ -347,13 +382,8 @@ impl Chain {
         blocks: &RangeInclusive<u64>,
     ) -> Result<Listing<Log>, ChainError> {
         let method = "eth_getLogs";
-        let filter = json!({
-            "address": receiver.token,
-            "topics": [TRANSFER_TOPIC, null, receiver.address.to_topic()],
-            "fromBlock": format!("{:#x}", blocks.start()),
-            "toBlock": format!("{:#x}", blocks.end()),
-        });
-        let answer: Result<Vec<Log>, _> = self.call(method, json!([filter])).await;
+        let to = receiver.address.to_topic();
+        let answer = self.request_logs(receiver.token, to, blocks).await;
         let listing = |items, is_complete| Listing { items, is_complete };
         let known = match &answer {
             Ok(logs) if logs.len() >= CROWD_LOGS => logs.len(),

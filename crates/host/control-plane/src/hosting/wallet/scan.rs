@@ -27,8 +27,8 @@ const SECOND_READ_STEP_SECONDS: u64 = 15 * 60;
 /// send many of them, and each takes several requests to the bucket.
 const MAX_SMALL_TRANSFERS: usize = 20;
 
-/// A read that has skipped `n` consecutive blocks skips `n / SKIP_GROWTH` more at once. It thus passes days of history
-/// that the node has discarded, but skips no readable block after a few crowded ones.
+/// A read that has skipped `n` consecutive discarded blocks skips `n / SKIP_GROWTH` more at once. It thus passes days
+/// of history, and overtakes a node that keeps discarding. A crowded block never counts, because anyone can make one.
 const SKIP_GROWTH: u64 = 8;
 
 /// Finds and credits wallet payments. Several scans may run at once, and a scan may stop at any point.
@@ -186,7 +186,7 @@ impl ChainScan<'_> {
         }
         let mut cursor = self.start(position, read, safe).await?;
         let mut max_blocks = MAX_BLOCKS_PER_REQUEST;
-        let mut consecutive_skipped = 0;
+        let mut consecutive_discarded = 0;
         while cursor.block < end.number {
             let first = cursor.block + 1;
             let remaining = end.number - cursor.block;
@@ -195,7 +195,7 @@ impl ChainScan<'_> {
             let mut last = self.chain.block(cursor.block + blocks).await?;
             let range = first..=last.number;
             if Box::pin(self.read_blocks(receiver, read, range, safe)).await? {
-                consecutive_skipped = 0;
+                consecutive_discarded = 0;
                 // The failure that shortened the requests may have been temporary.
                 max_blocks = (max_blocks + max_blocks.div_ceil(8)).min(MAX_BLOCKS_PER_REQUEST);
             } else if blocks > 1 {
@@ -203,10 +203,14 @@ impl ChainScan<'_> {
                 continue;
             } else {
                 let since = last.timestamp;
-                let most = remaining.min(MAX_BLOCKS_PER_REQUEST);
-                let skipped = (consecutive_skipped / SKIP_GROWTH).clamp(1, most);
-                last = self.chain.block(cursor.block + skipped).await?;
-                consecutive_skipped += skipped;
+                if self.chain.retains_logs(receiver, first).await? {
+                    consecutive_discarded = 0;
+                } else {
+                    let most = remaining.min(MAX_BLOCKS_PER_REQUEST);
+                    let skipped = (consecutive_discarded / SKIP_GROWTH).clamp(1, most);
+                    last = self.chain.block(cursor.block + skipped).await?;
+                    consecutive_discarded += skipped;
+                }
                 cursor.skip(since, last.timestamp);
             }
             cursor.block = last.number;

@@ -75,6 +75,24 @@ async fn crowded_blocks_hold_up_no_later_payment_and_stay_reported_until_they_ar
 
 #[tokio::test]
 #[ignore = "needs Anvil"]
+async fn a_run_of_crowded_blocks_hides_no_payment_in_another_block() {
+    let (world, node) = wallet_host().await;
+    let user = User::new(1);
+    let units = invoice(&world, &user, 10).await;
+    node.set_fault(Some(NodeFault::MaxLogs(1)));
+    for crowded_blocks in [17, 1, 2, 40] {
+        for _ in 0..crowded_blocks {
+            node.send_twice([0, 0]).await;
+        }
+        node.send(units).await;
+    }
+    settle_and_scan(&world, &node).await;
+    assert_eq!(payments(&world, user.id()).await, [units; 4]);
+    assert!(status(&world, &node).await.skipped.is_some());
+}
+
+#[tokio::test]
+#[ignore = "needs Anvil"]
 async fn a_crowd_in_its_block_hides_no_payment() {
     let (world, node) = wallet_host().await;
     let user = User::new(1);
