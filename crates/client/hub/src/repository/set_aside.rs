@@ -65,6 +65,9 @@ pub(crate) fn keep_contents(repository: &mut Repository, files: &[(String, BlobI
 /// Moves the new files out of the working directory that equal a file which the folder has deleted or moved. They
 /// come from an old copy of the folder, and recording them would undo those changes for every member. Returns
 /// whether there were any. `tree` is the version that is checked out.
+///
+/// A new file that equals an earlier version of its path stays until a sync updates it. It may be a deliberate
+/// revert, so this function keeps a copy.
 pub(super) fn set_leftovers_aside(
     login: &Login,
     index: &Index,
@@ -85,30 +88,33 @@ pub(super) fn set_leftovers_aside(
             && (tree.node(node).is_some_and(|node| !node.live)
                 || tree.ancestors(node).any(|id| moved.contains(&id)))
     };
-    let mut departed: HashMap<BlobId, Vec<NodeId>> = HashMap::new();
+    let mut past_nodes: HashMap<BlobId, Vec<NodeId>> = HashMap::new();
     for op in ops {
         if let Payload::SetContent { node, blob, .. } = op.payload
             && blob != BlobId::EMPTY
-            && has_left(node)
         {
-            departed.entry(blob).or_default().push(node);
+            past_nodes.entry(blob).or_default().push(node);
         }
     }
-    if departed.is_empty() {
-        return Ok(false);
-    }
-    let sizes = departed.keys().filter_map(|blob| store.blob_size(blob));
+    let sizes = past_nodes.keys().filter_map(|blob| store.blob_size(blob));
     let sizes: HashSet<u64> = sizes.collect();
     let worktree = login.location().worktree();
     let scan = worktree.scan(index)?;
-    let mut leftovers = scan.hash_new_files(|size| sizes.contains(&size));
-    leftovers.retain(|(path, blob)| {
-        // An earlier version of the file at the same path is simply updated.
-        let current = projection.get(path).map(|entry| entry.node);
-        let nodes = departed.get(blob);
-        nodes.is_some_and(|nodes| current.is_none_or(|current| !nodes.contains(&current)))
-    });
-    leftovers.sort();
+    let mut files = scan.hash_new_files(|size| sizes.contains(&size));
+    files.sort();
+    let mut outdated = Vec::new();
+    let mut leftovers = Vec::new();
+    for (path, blob) in files {
+        let Some(nodes) = past_nodes.get(&blob) else {
+            continue;
+        };
+        let current = projection.get(path);
+        if let Some(current) = current.filter(|current| nodes.contains(&current.node)) {
+            outdated.extend((current.blob != blob).then_some((path, blob)));
+        } else if nodes.iter().copied().any(has_left) {
+            leftovers.push((path, blob));
+        }
+    }
     let removed = worktree.move_aside(index, &label("clone"), &leftovers)?;
     if !removed.is_empty() {
         login.console.warn(format!(
@@ -116,6 +122,16 @@ pub(super) fn set_leftovers_aside(
             plural(removed.len(), "file"),
             worktree.set_aside_directory(),
             list_files(&removed)
+        ));
+    }
+    let kept = worktree.keep_copies(index, &label("clone"), &outdated)?;
+    if !kept.is_empty() {
+        login.console.warn(format!(
+            "kept {} that the folder's later version replaces, in {:?}: {}. Copy a file back if you had \
+             reverted it on purpose",
+            plural(kept.len(), "file"),
+            worktree.set_aside_directory(),
+            list_files(&kept)
         ));
     }
     Ok(!removed.is_empty())

@@ -61,6 +61,24 @@ fn files_of_an_unknown_version_undo_no_changes() {
 }
 
 #[test]
+fn a_revert_in_files_of_an_unknown_version_is_named_and_kept() {
+    let (first, second) = Directory::pair(&["reverted", "unchanged"]);
+    first.write("reverted", "mistake");
+    assert_eq!(first.sync(), second.sync());
+    first.write("reverted", "reverted");
+    first.shell("rm .hub/index .hub/base");
+    let report = first.error(&["checkout"]);
+    assert_contains(&report, "kept 1 file");
+    assert_contains(&report, ": reverted. Copy a file back");
+    assert_eq!(first.sync(), second.sync());
+    assert_eq!(first.files(), ["reverted=mistake", "unchanged=unchanged"]);
+
+    first.shell("cp .hub/set-aside/*/* .");
+    assert_eq!(first.sync(), second.sync());
+    assert_eq!(second.files(), ["reverted=reverted", "unchanged=unchanged"]);
+}
+
+#[test]
 fn clone_rewrites_the_configuration() {
     let (first, second) = with_damaged("config");
     assert_contains(&first.error(&["init"]), "damaged");
