@@ -1,7 +1,7 @@
 //! Translates Postgres, pooler, TLS and network errors into a cause and a remedy.
 //!
-//! The server's own message is used to classify an error, but is never included in the result, because it
-//! can quote a row or login details.
+//! The server's own message is used to classify an error, but is left out of the result, because it can
+//! quote a row or login details. The only exception is [`login_failed`].
 
 use std::io::{self, ErrorKind};
 
@@ -24,6 +24,9 @@ pub(super) const CANCELLED_WAIT: &str = "a commit's wait for the synchronous sta
 const WRAPAROUND: &str = "wraparound";
 const BAD_LOGIN: &str = "Postgres refused the login; check the user name and password";
 const NO_DATABASE: &str = "the Postgres database does not exist; create it or correct its name";
+/// The SQLSTATEs with which Postgres rejects a session setting.
+const REJECTED_SETTING: [&str; 4] = ["22023", "42601", "42704", "55P02"];
+const MAX_QUOTED_CHARS: usize = 300;
 
 #[derive(Clone, Copy)]
 enum Kind {
@@ -97,10 +100,32 @@ pub(super) fn store_error(error: Error) -> StoreError {
     }
 }
 
-/// Translates a failure to log in or to set up the session.
+/// Translates a failure to log in. If no rule matches, the result quotes the server's message, which cannot
+/// contain a row before the first statement.
+pub(super) fn login_failed(error: Error) -> OpenError {
+    let quoted = error
+        .as_database_error()
+        .and_then(|error| quote_unknown(&error.code().unwrap_or_default(), error.message()));
+    quoted.map_or_else(|| connect_failed(error), OpenError::NotReady)
+}
+
+/// Describes a refused login on one line. Returns `None` if the error has a translation.
+fn quote_unknown(state: &str, message: &str) -> Option<String> {
+    if REJECTED_SETTING.contains(&state) || find_rule(state, message).is_some() {
+        return None;
+    }
+    let message: String = message.chars().take(MAX_QUOTED_CHARS).collect();
+    Some(format!(
+        "Postgres or its proxy refused the login: {message:?} (SQLSTATE {state})"
+    ))
+}
+
+/// Translates a failure to connect or to set up the session.
 pub(super) fn connect_failed(error: Error) -> OpenError {
     let state = error.as_database_error().and_then(|error| error.code());
-    if let Some(state @ ("22023" | "42601" | "42704" | "55P02")) = state.as_deref() {
+    if let Some(state) = state.as_deref()
+        && REJECTED_SETTING.contains(&state)
+    {
         return OpenError::Rejected(format!(
             "Postgres rejected a session setting; check `options`, PGOPTIONS, PGTZ, PGDATESTYLE \
              and PGGEQO (SQLSTATE {state})"
@@ -158,11 +183,15 @@ fn diagnose(error: &Error) -> Option<(Kind, String)> {
 fn diagnose_state(state: &str, message: &str) -> (Kind, String) {
     const OTHER: &str =
         "Postgres or its proxy reported an unexpected error; its log has the details";
-    let (kind, text) = STATES
+    let (kind, text) = find_rule(state, message).unwrap_or((Operation, OTHER));
+    (kind, format!("{text} (SQLSTATE {state})"))
+}
+
+fn find_rule(state: &str, message: &str) -> Option<(Kind, &'static str)> {
+    STATES
         .iter()
         .find(|(prefix, fragment, ..)| state.starts_with(prefix) && message.contains(fragment))
-        .map_or((Operation, OTHER), |&(_, _, kind, text)| (kind, text));
-    (kind, format!("{text} (SQLSTATE {state})"))
+        .map(|&(_, _, kind, text)| (kind, text))
 }
 
 #[rustfmt::skip]
@@ -213,6 +242,18 @@ mod tests {
             matches!(kind, Transient) && text.contains("VACUUM"),
             "{text}"
         );
+    }
+
+    #[test]
+    fn only_an_unknown_login_error_quotes_the_servers_message() {
+        let message = "max clients reached in session mode";
+        assert!(quote_unknown("XX000", message).unwrap().contains(message));
+        assert!(!diagnose_state("XX000", message).1.contains(message));
+        assert_eq!(quote_unknown("28P01", message), None);
+        assert_eq!(quote_unknown("55P02", message), None);
+
+        let long = quote_unknown("XX000", &"line\n".repeat(1_000)).unwrap();
+        assert!(long.len() < 500 && !long.contains('\n'), "{long}");
     }
 
     #[test]

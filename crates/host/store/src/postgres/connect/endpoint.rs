@@ -14,7 +14,7 @@ use super::conninfo::{ConnInfo, invalid};
 use super::files::{find_password, locate, read_secret};
 use super::{combine, relay, tls};
 use crate::postgres::OpenError;
-use crate::postgres::error::connect_failed;
+use crate::postgres::error::login_failed;
 
 /// The number of statements that each connection keeps prepared. The cache must hold the store's roughly
 /// 150 fixed statements. It also needs room for the statements that recent commits have built by combining
@@ -116,7 +116,7 @@ impl Endpoint {
     ) -> Result<C, OpenError> {
         let Some(address) = address else {
             let driver = self.driver.clone().socket(&self.address);
-            return C::login(&driver).await.map_err(connect_failed);
+            return C::login(&driver).await.map_err(login_failed);
         };
         let mut failures = Vec::new();
         for transport in &self.transports {
@@ -133,7 +133,7 @@ impl Endpoint {
                     Err(error) => ("with TLS", Err(error)),
                 },
             };
-            match result.map_err(connect_failed) {
+            match result.map_err(login_failed) {
                 Err(error) if !error.is_transient() => failures.push((label.to_owned(), error)),
                 result => return result,
             }
