@@ -7,9 +7,9 @@ use futures::future::ready;
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};
 use object_store::path::{Path, PathPart};
-use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt, PutPayload};
+use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt, PutOptions, PutPayload};
 
-use crate::backend::remote::{OpenError, RemoteBucket};
+use crate::backend::remote::{HedgedPut, OpenError, RemoteBucket};
 use crate::backend::{
     BucketMetrics, FolderStore, GuardedBackend, InstrumentedBackend, ObjectBackend, WriteGuard,
 };
@@ -170,9 +170,27 @@ impl Bucket {
 
     /// Creates or replaces an object.
     pub async fn put(&self, key: &str, bytes: impl Into<Bytes>) -> Result<(), BucketError> {
+        self.put_with(key, bytes.into(), PutOptions::default())
+            .await
+    }
+
+    /// Like [`Bucket::put`], but sends a duplicate of a small request that gets no answer for a few seconds.
+    ///
+    /// One of the two requests may take effect after this call has returned. Use this method only if that
+    /// is harmless, even after a later write or deletion of `key`.
+    pub async fn put_hedged(&self, key: &str, bytes: impl Into<Bytes>) -> Result<(), BucketError> {
+        self.put_with(key, bytes.into(), HedgedPut.into()).await
+    }
+
+    async fn put_with(
+        &self,
+        key: &str,
+        bytes: Bytes,
+        options: PutOptions,
+    ) -> Result<(), BucketError> {
         let path = self.path(key);
-        let payload = PutPayload::from_bytes(bytes.into());
-        let put = self.store.put(&path, payload).await;
+        let payload = PutPayload::from_bytes(bytes);
+        let put = self.store.put_opts(&path, payload, options).await;
         put.map_err(|error| match error {
             // On a write, `NotFound` means that the bucket itself is missing.
             object_store::Error::NotFound { .. } => {

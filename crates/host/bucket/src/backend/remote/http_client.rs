@@ -11,13 +11,14 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 
 use super::content_md5::ContentMd5;
+use super::hedging::HedgingClient;
 use super::secret::Reloader;
 use super::{OpenError, Secret, listing};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for sending the request and receiving the headers, and then for each read of the body.
 /// There is no total timeout, because files can be large. Uploading a 64 MiB segment in this time
-/// needs 0.6 MB/s.
+/// needs 0.6 MB/s. [`HedgingClient`] shortens the wait for most small requests.
 const READ_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The retry policy for one request. It is short, because callers retry on their own and other
@@ -87,7 +88,7 @@ impl HttpConnector for Connector {
                 .map_err(|error| OpenError::InvalidConfig(outbound::describe(&error)))
         });
         client
-            .map(|client| HttpClient::new(ContentMd5::new(client)))
+            .map(|client| HttpClient::new(HedgingClient(ContentMd5::new(client))))
             .map_err(|error| object_store::Error::Generic {
                 store: "HTTP client",
                 source: error.into(),

@@ -2,6 +2,7 @@
 
 mod address;
 mod content_md5;
+mod hedging;
 mod http_client;
 mod lifecycle;
 mod listing;
@@ -9,6 +10,7 @@ mod open;
 mod secret;
 
 pub use address::{AddressError, BucketAddress, CloudProvider, Endpoint, EndpointError};
+pub use hedging::{HEDGE_DELAY, HedgedPut};
 pub use lifecycle::Lifecycle;
 pub use secret::Secret;
 
