@@ -2,7 +2,7 @@
 //! signatures, pagination and multipart uploads.
 
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use hyper::body::Incoming;
@@ -40,9 +40,12 @@ struct ServerState {
     /// Number of upcoming requests to reject with `SlowDown`.
     throttled: AtomicUsize,
     requests: AtomicU64,
-    is_archived: std::sync::atomic::AtomicBool,
+    is_archived: AtomicBool,
     /// The lifecycle rules, if the bucket claims to be versioned.
     versioning: OnceLock<&'static str>,
+    /// The method and a part of the URL of the one request that gets no answer.
+    stall: OnceLock<(&'static str, &'static str)>,
+    has_stalled: AtomicBool,
 }
 
 impl S3Server {
@@ -79,6 +82,8 @@ impl S3Server {
             throttled: AtomicUsize::new(0),
             requests: AtomicU64::new(0),
             versioning: OnceLock::new(),
+            stall: OnceLock::new(),
+            has_stalled: AtomicBool::new(false),
         });
         tokio::spawn(accept(listener, s3, Arc::clone(&state)));
         S3Server {
@@ -99,6 +104,16 @@ impl S3Server {
     /// Rejects the next `requests` requests with `SlowDown`.
     pub fn throttle(&self, requests: usize) {
         self.state.throttled.store(requests, Ordering::SeqCst);
+    }
+
+    /// Never answers the next `method` request whose URL contains `pattern`.
+    pub fn stall_once(&self, method: &'static str, pattern: &'static str) {
+        self.state.stall.set((method, pattern)).unwrap();
+    }
+
+    /// Whether a request has matched [`S3Server::stall_once`].
+    pub fn has_stalled(&self) -> bool {
+        self.state.has_stalled.load(Ordering::SeqCst)
     }
 
     /// From now on, answers like a versioned bucket with these lifecycle `rules` in XML. It keeps no
@@ -180,7 +195,14 @@ async fn serve(stream: TcpStream, s3: S3Service, state: Arc<ServerState>) {
         let is_archived = state.is_archived.load(Ordering::SeqCst)
             && request.method() == hyper::Method::GET
             && (path.ends_with(".seg") || path.contains("/files/"));
+        let is_match = state.stall.get().is_some_and(|&(method, pattern)| {
+            request.method() == method && request.uri().to_string().contains(pattern)
+        });
+        let is_stalled = is_match && !state.has_stalled.swap(true, Ordering::SeqCst);
         async move {
+            if is_stalled {
+                std::future::pending::<()>().await;
+            }
             if is_archived {
                 let body = "<Error><Code>InvalidObjectState</Code></Error>";
                 let mut response = Response::new(Body::from(body.to_owned()));

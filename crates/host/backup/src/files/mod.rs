@@ -11,6 +11,7 @@ mod upload;
 
 use std::collections::BTreeMap;
 
+use bucket::remote::HedgedPut;
 use bytes::Bytes;
 use futures::TryStreamExt;
 use minca_record::content_id::ContentId;
@@ -63,7 +64,7 @@ impl HostBucket {
         let put = self
             .objects()
             .store()
-            .put_opts(&path, payload, Default::default());
+            .put_opts(&path, payload, HedgedPut.into());
         put.await
             .map(drop)
             .map_err(|error| BucketError::from_request(error, &path))
@@ -76,7 +77,7 @@ impl HostBucket {
         list: &ChunkList,
     ) -> Result<(), BucketError> {
         let bytes = Bytes::copy_from_slice(list.as_bytes());
-        self.put(&keys::chunk_list(location), bytes).await
+        self.put_hedged(&keys::chunk_list(location), bytes).await
     }
 
     /// Lists a space's files, sorted by store writer and id.

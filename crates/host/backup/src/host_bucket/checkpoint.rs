@@ -121,7 +121,10 @@ impl Checkpointer {
             }
             return Ok(self.store.check_counters().await?);
         }
-        bucket.write_slot(slot, checkpoint).await?;
+        // A late arrival can replace a newer checkpoint only after a whole rotation of the slots.
+        bucket
+            .put_hedged(&keys::checkpoint(slot), encode(checkpoint))
+            .await?;
         if let Some(guard) = &bucket.guard {
             guard.record_checkpoint(checkpoint);
         }
@@ -302,6 +305,8 @@ impl HostBucket {
         })
     }
 
+    /// Writes a slot outside the rotation. The write is not hedged, because the very next checkpoint may use
+    /// the same slot.
     async fn write_slot(&self, slot: u64, checkpoint: u64) -> Result<(), BucketError> {
         self.put(&keys::checkpoint(slot), encode(checkpoint)).await
     }

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bucket::WriteGuard;
+use bucket::remote::HEDGE_DELAY;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use prometheus::IntCounter;
@@ -17,6 +18,7 @@ use tokio::time::{Duration, Instant, sleep, timeout};
 
 use super::installation::{DatabaseState, Installation, ProcessPhase, StorageLocation};
 use super::owner::OwnerRecord;
+use super::small_objects::CONFIRMATION_TIME;
 use super::{HostBucket, ReadOutcome};
 use crate::error::{BackupError, BucketError};
 
@@ -24,8 +26,10 @@ use crate::error::{BackupError, BucketError};
 const OWNER_PROPERTY: &str = "bucket-owner";
 
 /// The time limit of one ownership check, after which the bucket counts as unavailable. It leaves room
-/// for the 5 s that it takes to confirm that an object is damaged.
+/// to hedge a stalled read, and to confirm that an object is damaged.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(15);
+const _: () =
+    assert!(HEDGE_DELAY.as_secs() + CONFIRMATION_TIME.as_secs() < CHECK_TIMEOUT.as_secs());
 
 /// The longest interval between two checks that this installation owns the bucket, in a process that writes
 /// nothing to the bucket. The interval is a multiple of `BucketGuard::period`, which is the time for which

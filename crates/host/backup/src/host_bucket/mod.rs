@@ -130,6 +130,16 @@ impl HostBucket {
         self.objects.put(key, bytes).await
     }
 
+    /// Writes an object whose late arrival is harmless. `docs/design/backup.md` gives the reason for each
+    /// kind of key.
+    pub(crate) async fn put_hedged(
+        &self,
+        key: &str,
+        bytes: impl Into<Bytes>,
+    ) -> Result<(), BucketError> {
+        self.objects.put_hedged(key, bytes).await
+    }
+
     /// Deletes an object. Succeeds if it does not exist.
     pub(crate) async fn delete(&self, key: &str) -> Result<(), BucketError> {
         self.checkpoint().await?;

@@ -13,7 +13,7 @@ use super::{HostBucket, ReadOutcome};
 use crate::error::BucketError;
 
 /// How long an object must stay unreadable to count as damaged.
-const CONFIRMATION_TIME: Duration = Duration::from_secs(5);
+pub(super) const CONFIRMATION_TIME: Duration = Duration::from_secs(5);
 
 const RETRY_DELAY: Duration = Duration::from_millis(250);
 

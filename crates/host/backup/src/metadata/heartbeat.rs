@@ -49,7 +49,7 @@ impl HostBucket {
         let sealed = secret.encrypt(&key, &[], nonce);
         let sealed =
             sealed.map_err(|_| BucketError::InvalidDocument("the heartbeat is too large"))?;
-        self.put(&key, sealed).await?;
+        self.put_hedged(&key, sealed).await?;
         for at in self
             .heartbeat_times()
             .await?

@@ -153,11 +153,14 @@ impl HostBucket {
         timestamp: u64,
         revision: Option<u64>,
     ) -> Result<(), BucketError> {
-        self.put(
-            &keys::writer_marker(space, writer),
-            encode_writer_marker(timestamp, revision),
-        )
-        .await
+        let key = keys::writer_marker(space, writer);
+        let marker = encode_writer_marker(timestamp, revision);
+        // If a marker arrives after the space's deletion, only its revision identifies it as deleted data.
+        if revision.is_some() {
+            self.put_hedged(&key, marker).await
+        } else {
+            self.put(&key, marker).await
+        }
     }
 
     /// The modification time of each space's newest writer marker, in Unix seconds.

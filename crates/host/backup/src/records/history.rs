@@ -178,13 +178,15 @@ impl<'a, K: Kind> History<'a, K> {
         let sealed = self
             .secret
             .encrypt(&key, &K::encode(value, self.secret)?, random()?);
+        let sealed = sealed.map_err(|_| TOO_LARGE)?;
         self.bucket.checkpoint().await?;
-        if existing == ExistingObject::Quarantine {
-            self.quarantine(&key).await?;
+        match existing {
+            ExistingObject::Overwrite => self.bucket.put_hedged(&key, sealed).await?,
+            ExistingObject::Quarantine => {
+                self.quarantine(&key).await?;
+                self.bucket.put(&key, sealed).await?;
+            }
         }
-        self.bucket
-            .put(&key, sealed.map_err(|_| TOO_LARGE)?)
-            .await?;
         self.complete(entry.revision).await
     }
 
@@ -204,7 +206,7 @@ impl<'a, K: Kind> History<'a, K> {
             is_tombstone: true,
         };
         self.bucket.checkpoint().await?;
-        self.bucket.put(&self.key(tombstone), "{}").await?;
+        self.bucket.put_hedged(&self.key(tombstone), "{}").await?;
         self.supersede(tombstone).await
     }
 

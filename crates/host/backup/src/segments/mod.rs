@@ -71,7 +71,7 @@ impl HostBucket {
         let bytes = bytes.into();
         let name = SegmentName::new(counter, &bytes);
         self.checkpoint().await?;
-        self.put(&keys::segment(space, writer, &name.to_string()), bytes)
+        self.put_hedged(&keys::segment(space, writer, &name.to_string()), bytes)
             .await?;
         Ok(name)
     }

@@ -17,5 +17,6 @@ mod remote;
 mod requests;
 mod small_objects;
 mod spaces;
+mod stalls;
 mod subscriptions;
 mod support;
