@@ -6,7 +6,7 @@ use axum::extract::Path;
 use axum::http::StatusCode;
 use axum::{Extension, Json};
 use serde::{Deserialize, Serialize};
-use store::{ClusterSnapshot, Rank, WorkerStatus};
+use store::{BucketHealth, ClusterSnapshot, Rank, WorkerStatus};
 use utoipa::ToSchema;
 
 use super::Admin;
@@ -41,9 +41,9 @@ pub struct ClusterView {
     pub fronts: Vec<FrontView>,
     /// The hosting and billing settings on which the processes disagree.
     pub differing_settings: Vec<String>,
-    /// One sentence for each reason why some devices cannot sync. Empty in a healthy cluster.
+    /// One sentence for each reason why some devices cannot sync records or files. Empty in a healthy cluster.
     pub outages: Vec<String>,
-    /// One sentence for each fault that needs attention but stops no sync.
+    /// One sentence for each other fault that needs attention.
     pub warnings: Vec<String>,
 }
 
@@ -135,6 +135,16 @@ impl From<&ClusterSnapshot> for ClusterView {
     }
 }
 
+/// Counts the shards whose owner reports that it cannot use the bucket.
+pub(super) fn shards_without_bucket(snapshot: &ClusterSnapshot) -> usize {
+    snapshot
+        .processes
+        .iter()
+        .filter(|(_, report)| matches!(report.bucket, BucketHealth::Failing(_)))
+        .map(|(id, _)| snapshot.shards_of(*id).count())
+        .sum()
+}
+
 /// Describes the cluster's faults. Returns the `outages` and the `warnings` of a [`ClusterView`].
 fn problems(snapshot: &ClusterSnapshot) -> (Vec<String>, Vec<String>) {
     let mut outages = Vec::new();
@@ -148,6 +158,13 @@ fn problems(snapshot: &ClusterSnapshot) -> (Vec<String>, Vec<String>) {
     }
     if fronts == 0 && !snapshot.processes.is_empty() {
         outages.push("No front-end is running.".to_owned());
+    }
+    let without_bucket = shards_without_bucket(snapshot);
+    if without_bucket > 0 {
+        outages.push(format!(
+            "The bucket is unavailable for {without_bucket} of {shards} shards, so their file \
+             transfers and backups fail."
+        ));
     }
     for worker in &snapshot.workers {
         let id = worker.info.id;

@@ -2,9 +2,7 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
-use axum::{Extension, Json};
 use control_plane::explanation::ExplainError;
 use control_plane::web::FormatNumber;
 use minca_hosting::retention::{Cause, Ending};
@@ -17,7 +15,9 @@ use utoipa::ToSchema;
 use super::error::AdminError;
 use super::space_state::describe_state;
 use super::spaces::parse_space;
-use super::{Admin, QuotaState, SpaceUsageView, SubscriptionDetails, SuspendedView, cluster};
+use super::{
+    Admin, ClusterView, HostStatus, QuotaState, SpaceUsageView, SubscriptionDetails, SuspendedView,
+};
 
 /// A subscription gets a warning if none of its spaces has had a connection or a write for this long.
 const INACTIVE_SECONDS: u64 = 7 * 24 * 60 * 60;
@@ -87,21 +87,19 @@ impl FindingView {
 impl Admin {
     /// Checks the host, the subscription and each of its spaces. `details` describes `subscription`.
     pub(super) async fn diagnose(
-        self: &Arc<Self>,
+        &self,
         subscription: &Subscription,
         details: &SubscriptionDetails,
     ) -> Result<DiagnosisView, AdminError> {
         let spaces = self.space_states(subscription, details).await?;
-        let Json(cluster) = cluster::get_cluster(Extension(Arc::clone(self))).await?;
-        let mut findings = self.suspension_findings(subscription).await?;
+        let status = (self.check_status)().await;
+        let cluster = ClusterView::from(&self.store.cluster_snapshot().await?);
+        let mut findings = host_findings(&status, &cluster);
+        findings.extend(self.suspension_findings(subscription).await?);
         findings.extend(service_finding(subscription, details));
         findings.extend(space_findings(&spaces));
         findings.extend(limit_findings(details));
         findings.extend(activity_finding(&spaces, (self.clock)()));
-        for outage in &cluster.outages {
-            let text = format!("The host has an outage. {outage}");
-            findings.push(FindingView::new(Severity::Blocking, text));
-        }
         if findings.is_empty() {
             let mut text =
                 "No problem was found: the subscription is in service, and the host serves its spaces."
@@ -225,6 +223,36 @@ impl Admin {
         }
         Ok(too_large)
     }
+}
+
+/// Returns the faults of this process and of the cluster, the most severe first. The console's overview and
+/// every subscription's diagnosis show this list.
+pub(super) fn host_findings(status: &HostStatus, cluster: &ClusterView) -> Vec<FindingView> {
+    let mut findings = Vec::new();
+    for text in describe_outages(cluster) {
+        findings.push(FindingView::new(Severity::Blocking, text));
+    }
+    for fault in &status.faults {
+        let text = format!(
+            "The host's process on {} is not ready: {fault}.",
+            status.machine
+        );
+        findings.push(FindingView::new(Severity::Blocking, text));
+    }
+    if let Some(warning) = &status.url_warning {
+        let text = format!("The check of the host's public address failed: {warning}.");
+        findings.push(FindingView::new(Severity::Warning, text));
+    }
+    for warning in &cluster.warnings {
+        findings.push(FindingView::new(Severity::Warning, warning));
+    }
+    findings
+}
+
+/// Describes each of the cluster's outages for support staff.
+pub(super) fn describe_outages(cluster: &ClusterView) -> Vec<String> {
+    let describe = |outage| format!("The host has an outage. {outage}");
+    cluster.outages.iter().map(describe).collect()
 }
 
 /// Combines the state of a space with the subscription's effect on it. `condition` is `None` if the host
@@ -431,4 +459,28 @@ fn activity_finding(spaces: &[SpaceStateView], now: u64) -> Option<FindingView> 
         "{observation} Check the host's address in the app, and that the user's IP address is not suspended."
     );
     Some(FindingView::new(Severity::Warning, text))
+}
+
+#[cfg(test)]
+mod tests {
+    use store::ClusterSnapshot;
+
+    use super::*;
+
+    #[test]
+    fn the_failed_checks_of_the_process_are_findings() {
+        let cluster = ClusterView::from(&ClusterSnapshot::default());
+        assert!(host_findings(&HostStatus::default(), &cluster).is_empty());
+
+        let status = HostStatus {
+            faults: vec!["the database is read-only".to_owned()],
+            url_warning: Some("the proxy refuses WebSockets".to_owned()),
+            ..HostStatus::default()
+        };
+        let findings = host_findings(&status, &cluster);
+        assert_eq!(findings[0].severity, Severity::Blocking);
+        assert!(findings[0].text.contains("the database is read-only"));
+        assert_eq!(findings[1].severity, Severity::Warning);
+        assert!(findings[1].text.contains("the proxy refuses WebSockets"));
+    }
 }

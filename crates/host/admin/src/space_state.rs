@@ -17,9 +17,10 @@ use store::{
 };
 use utoipa::ToSchema;
 
+use super::diagnosis::describe_outages;
 use super::error::AdminError;
 use super::spaces::parse_space;
-use super::{Admin, PAGE_SIZE, SuspendedView};
+use super::{Admin, ClusterView, PAGE_SIZE, SuspendedView};
 
 /// The maximum number of subscribers that a [`SpaceView`] lists. The list is limited because describing
 /// each subscriber takes several queries.
@@ -28,6 +29,9 @@ const LISTED_SUBSCRIBERS: usize = 50;
 /// The size, in bytes, of the largest access history that the API replays to explain a space. Replaying a
 /// larger history would take too much memory and time from a process that also serves clients.
 const MAX_EXPLAINED_BYTES: u64 = 2 << 20;
+
+/// The reason that a hosted space without any problem shows.
+const SYNCING: &str = "Devices can connect and sync.";
 
 /// A space's state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -38,7 +42,7 @@ pub struct SpaceView {
     pub state: String,
     /// The reason for that state, as a sentence.
     pub reason: String,
-    /// The limits and missing versions that keep the space from syncing, as sentences.
+    /// The outages, limits and missing versions that can keep the space from syncing, as sentences.
     pub warnings: Vec<String>,
     /// Whether the space is hosted.
     pub is_hosted: bool,
@@ -215,13 +219,20 @@ impl Admin {
         found.is_hosted &= !facts
             .as_ref()
             .is_some_and(|facts| facts.has_offline_records);
-        let (state, reason) = describe_state(&found, &facts.clone().unwrap_or_default());
+        let (state, mut reason) = describe_state(&found, &facts.clone().unwrap_or_default());
         let key = DecisionKey::suspension(&SuspensionTarget::Space(id));
-        let warnings = match self.warnings(id).await {
+        let mut warnings = match self.warnings(id).await {
             Err(ExplainError::NotHosted) => Vec::new(),
             Err(error) => vec![format!("The space cannot be read: {error}.")],
             Ok(warnings) => warnings,
         };
+        let cluster = ClusterView::from(&self.store.cluster_snapshot().await?);
+        if found.is_hosted && !cluster.outages.is_empty() {
+            warnings.extend(describe_outages(&cluster));
+            if reason == SYNCING {
+                reason = "The space is hosted, but an outage may keep devices from syncing.";
+            }
+        }
         Ok(SpaceView {
             space: id.to_string(),
             state: state.to_owned(),
@@ -380,7 +391,7 @@ pub(super) fn describe_state(
             "It is hosted only as a carry space, so only its `sys.*` collections sync.",
         )
     } else {
-        ("hosted", "Devices can connect and sync.")
+        ("hosted", SYNCING)
     }
 }
 
@@ -410,10 +421,7 @@ impl From<SpaceFacts> for SpaceDataView {
                 facts.is_backup_pending,
                 "recent versions are not in the bucket yet",
             ),
-            (
-                facts.lacks_files,
-                "some files have yet to be uploaded by a device",
-            ),
+            (facts.lacks_files, "some files are not uploaded yet"),
             (
                 facts.has_scrub_findings,
                 "the last scrub found a difference",

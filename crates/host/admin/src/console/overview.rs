@@ -15,7 +15,9 @@ use store::{BackupLag, RecordKey, RecordKind, Shard, Totals};
 use tokio::time::timeout;
 
 use super::{Admin, AdminError, Layout};
-use crate::{ClusterView, HostStatus};
+use crate::cluster::shards_without_bucket;
+use crate::diagnosis::host_findings;
+use crate::{ClusterView, FindingView, HostStatus};
 
 const TOTALS_TTL_SECONDS: u64 = 60;
 
@@ -35,7 +37,9 @@ struct OverviewPage {
     totals: Option<(Totals, u64)>,
     status: HostStatus,
     cluster: ClusterView,
+    findings: Vec<FindingView>,
     lag: BackupLag,
+    is_bucket_failing: bool,
     is_backup_late: bool,
     are_records_pending: bool,
     is_restoring: bool,
@@ -50,7 +54,9 @@ pub(super) async fn show(
     Extension(layout): Extension<Layout>,
 ) -> Result<Response, AdminError> {
     let store = &admin.store;
-    let cluster = ClusterView::from(&store.cluster_snapshot().await?);
+    let status = (admin.check_status)().await;
+    let snapshot = store.cluster_snapshot().await?;
+    let cluster = ClusterView::from(&snapshot);
     let shards: Vec<Shard> = (0..).map(Shard).take(cluster.shards).collect();
     let lag = store.backup_lag(&shards, MAX_FILES as usize).await?;
     // Look for host records that await their backup, but skip the audit entries, which sort first.
@@ -62,9 +68,11 @@ pub(super) async fn show(
     let overview = OverviewPage {
         layout,
         has_subscriptions: admin.service.is_some(),
-        status: (admin.check_status)().await,
+        findings: host_findings(&status, &cluster),
+        status,
         cluster,
         lag,
+        is_bucket_failing: shards_without_bucket(&snapshot) > 0,
         is_backup_late: lag.flush > admin.max_backup_lag,
         are_records_pending: !pending.is_empty(),
         is_restoring: !store.is_restore_complete().await?,

@@ -165,5 +165,7 @@ async fn an_ordinary_space_stays_offline_whatever_a_former_viewer_attaches() {
     let paid = pay_for(&world, space.id(), &[&founder, &viewer]).await;
     assert_eq!(paid, Ok(vec![4_000, 0]));
     let view = world.admin("GET", &path, Value::Null).await;
-    assert_eq!(view["reason"], "Devices can connect and sync.");
+    // The space is no longer only a carry space. This host has no worker, which is an outage.
+    let reason = "The space is hosted, but an outage may keep devices from syncing.";
+    assert_eq!(view["reason"], reason);
 }

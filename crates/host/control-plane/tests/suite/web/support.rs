@@ -1,6 +1,7 @@
 //! The console's answers to support requests: diagnoses, reminder addresses, limits and admissions.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use backup::Recipient;
 use minca_hosting::policy::Policy;
@@ -9,12 +10,17 @@ use minca_record::content_id::ContentId;
 use serde_json::json;
 use sqlx::Connection;
 use sqlx::sqlite::{SqliteConnectOptions, SqliteConnection};
-use store::{DecisionContent, RecipientLimits, SuspensionTarget};
+use store::{
+    BucketHealth, DecisionContent, Holder, ProcessReport, RecipientLimits, Shard, SuspensionTarget,
+    WorkerInfo, WorkerLoad,
+};
 
 use super::browser::add_spaces;
 use super::{AdminPort, HOSTILE, Reply, TOKEN, did, new_space, priced, with_free_tier};
 use crate::NOW;
 
+const HOUR: Duration = Duration::from_secs(3_600);
+const WORKER: Holder = Holder([8; 16]);
 const ESCAPED: &str = "&#60;script&#62;";
 
 impl AdminPort {
@@ -31,6 +37,40 @@ impl AdminPort {
         let query = sqlx::query(sql).bind(space.digest().to_vec());
         let result = query.execute(&mut database).await.unwrap();
         assert_eq!(result.rows_affected(), 1);
+    }
+
+    /// Registers [`WORKER`] as the leader and the healthy owner of all shards.
+    async fn add_worker(&self) {
+        let store = &self.host.store;
+        let worker = WorkerInfo {
+            id: WORKER,
+            name: "alpha".to_owned(),
+            address: None,
+            version: String::new(),
+        };
+        store
+            .heartbeat(&worker, WorkerLoad::default(), &[], HOUR)
+            .await
+            .unwrap();
+        let count = store.cluster_snapshot().await.unwrap().shards.len();
+        let mut shards: Vec<_> = (0..).map(Shard).take(count).collect();
+        shards.push(Shard::LEADER);
+        store.acquire_leases(WORKER, &shards, HOUR).await.unwrap();
+        self.report(WORKER, BucketHealth::Working).await;
+    }
+
+    /// Stores the report of a process whose front-end reaches [`WORKER`].
+    async fn report(&self, process: Holder, bucket: BucketHealth) {
+        let report = ProcessReport {
+            links: Some([WORKER.to_string()].into()),
+            bucket,
+            ..ProcessReport::default()
+        };
+        let store = &self.host.store;
+        store
+            .report_process(process, &report, "", HOUR)
+            .await
+            .unwrap();
     }
 
     /// Makes a member's version wait in `space`.
@@ -108,6 +148,62 @@ async fn a_subscriptions_page_and_its_search_result_say_why_spaces_do_not_sync()
     let reason = format!("Reason: {ESCAPED}");
     let page = session.get(&path).await;
     page.assert_page(200, &["The account was suspended by sam", &reason]);
+}
+
+#[tokio::test]
+async fn no_page_reports_health_during_an_outage() {
+    const CAUSE: &str = "requests to the bucket time out";
+    const OUTAGE: &str = "The host has an outage. The bucket is unavailable";
+    let port = AdminPort::start(with_free_tier(), || NOW).await;
+    let id = port.subscribe(1, NOW).await;
+    add_spaces(&port, &[1]).await;
+    let space = new_space("1").space;
+    let connect = "INSERT INTO last_connections (space, connected_at)
+        SELECT space, 4000000000 FROM spaces WHERE id = ?";
+    port.change_space(connect, &space).await;
+    let session = port.log_in_with(TOKEN).await;
+    let pages = [
+        ("/console".to_owned(), "Healthy"),
+        (format!("/console/subscriptions/{id}"), "No problem"),
+        (format!("/console/spaces/{space}"), "Devices can connect"),
+    ];
+    let assert_outage = async |outage: &str| {
+        for (path, healthy) in &pages {
+            let page = session.get(path).await;
+            page.assert_page(200, &[outage]);
+            assert!(!page.text.contains(healthy), "{}", page.text);
+        }
+    };
+    let verdict = async || {
+        let details = port.api(&format!("subscriptions/{id}")).await.json();
+        details["diagnosis"]["findings"][0].clone()
+    };
+    assert_outage("No worker owns").await;
+
+    port.add_worker().await;
+    for (path, healthy) in &pages {
+        session.get(path).await.assert_page(200, &[healthy]);
+    }
+    session
+        .get("/console")
+        .await
+        .assert_page(200, &["<dd>Running</dd>"]);
+
+    let failing = BucketHealth::Failing(CAUSE.to_owned());
+    port.report(WORKER, failing.clone()).await;
+    assert_outage(OUTAGE).await;
+    let overview = session.get("/console").await;
+    overview.assert_page(200, &["Bucket unavailable", CAUSE]);
+    assert_eq!(verdict().await["severity"], "blocking");
+
+    port.report(WORKER, BucketHealth::Working).await;
+    assert_eq!(verdict().await["severity"], "normal");
+
+    // A process without shards transfers no files, so its fault is only a warning.
+    port.report(Holder([9; 16]), failing).await;
+    let finding = verdict().await;
+    assert_eq!(finding["severity"], "warning");
+    assert!(finding["text"].as_str().unwrap().contains(CAUSE));
 }
 
 #[tokio::test]

@@ -88,9 +88,12 @@ impl Render for SubscriptionDetails {
         }
         let diagnosis = self.diagnosis.clone().unwrap_or_default();
         for finding in &diagnosis.findings {
-            if finding.severity == Severity::Blocking {
-                let _ = write!(out, "\nProblem:      {}", finding.text);
-            }
+            let label = match finding.severity {
+                Severity::Blocking => "Problem:",
+                Severity::Warning if !has_own_line(self, &finding.text) => "Warning:",
+                Severity::Warning | Severity::Normal => continue,
+            };
+            let _ = write!(out, "\n{label}      {}", finding.text);
         }
         for notice in &subscription.notices {
             let _ = write!(out, "\nNotice:       {}", notice.text);
@@ -122,6 +125,13 @@ impl Render for SubscriptionDetails {
         }
         out
     }
+}
+
+/// Whether `text` is a notice or a limit's warning, which are printed apart from the diagnosis.
+fn has_own_line(details: &SubscriptionDetails, text: &str) -> bool {
+    let mut notices = details.subscription.notices.iter();
+    let mut warnings = details.limits.iter().flat_map(|limits| &limits.warnings);
+    notices.any(|notice| notice.text == text) || warnings.any(|warning| warning == text)
 }
 
 /// Whether the subscription belongs to a space that pays for itself.
@@ -337,5 +347,37 @@ impl Render for AuditView {
             (None, None) => out += "  unfinished",
         }
         out
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_subscription_shows_each_problem_and_warning_once() {
+        let details = json!({
+            "subscription": {
+                "id": "id", "state": "active", "paid_until": 0, "created_at": 0,
+                "has_custom_quota": false, "renews": false,
+                "notices": [{"cause": "lapsed", "ends_at": 0, "delete_at": 0, "text": "Hosting ends."}],
+            },
+            "diagnosis": {"spaces": [], "findings": [
+                {"severity": "blocking", "text": "The host has an outage."},
+                {"severity": "warning", "text": "A worker has a fault."},
+                {"severity": "warning", "text": "Hosting ends."},
+            ]},
+        });
+        let details: SubscriptionDetails = serde_json::from_value(details).unwrap();
+        let text = details.render();
+        for line in [
+            "Problem:      The host has an outage.",
+            "Warning:      A worker has a fault.",
+            "Hosting ends.",
+        ] {
+            assert_eq!(text.matches(line).count(), 1, "{text}");
+        }
     }
 }
