@@ -16,8 +16,16 @@ use minca_client::Client;
 use minca_client::advanced::hosts::RegisteredHost;
 use minca_client::subscription::{Addresses, HostNotice};
 use minca_hosting::allowances::Traffic;
-use minca_hosting::limits_report::LimitsReport;
+use minca_hosting::limits_report::{LimitWarning, LimitsReport};
 use minca_hosting::retention::Cause;
+
+/// Which of a subscription's limits a status lists.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum ShownLimits {
+    All,
+    /// The limits that are reached or close.
+    NearlyUsedUp,
+}
 
 pub(super) async fn status(client: &Client, args: &StatusArgs, out: Output<'_>) -> Result<()> {
     let hosts = match &args.url {
@@ -52,7 +60,7 @@ pub(super) async fn status(client: &Client, args: &StatusArgs, out: Output<'_>) 
             }
         }
         match status {
-            Some(status) => print_status(host, &status, out)?,
+            Some(status) => print_status(host, &status, ShownLimits::All, out)?,
             None => writeln!(out, "  No earlier status is available.")?,
         }
         print_other_addresses(client, host, out)?;
@@ -91,8 +99,13 @@ pub(super) fn print_other_addresses(
 }
 
 /// Prints a subscription status, with a hint if no carry space is attached.
-pub(super) fn print_status(host: &RegisteredHost, status: &Status, out: Output<'_>) -> Result<()> {
-    for line in format_status(status, UnixTime::now().seconds()) {
+pub(super) fn print_status(
+    host: &RegisteredHost,
+    status: &Status,
+    shown: ShownLimits,
+    out: Output<'_>,
+) -> Result<()> {
+    for line in format_status(status, shown, UnixTime::now().seconds()) {
         writeln!(out, "  {line}")?;
     }
     for notice in HostNotice::all(&host.url, status) {
@@ -111,7 +124,7 @@ pub(super) fn print_status(host: &RegisteredHost, status: &Status, out: Output<'
 }
 
 /// Formats a status as one line per field.
-pub(super) fn format_status(status: &Status, now: u64) -> Vec<String> {
+pub(super) fn format_status(status: &Status, shown: ShownLimits, now: u64) -> Vec<String> {
     let has_notice = |cause| {
         status
             .notices
@@ -198,12 +211,42 @@ pub(super) fn format_status(status: &Status, now: u64) -> Vec<String> {
             None => format!("full     since {since}: no new spaces or files are accepted"),
         });
     }
-    lines.extend(status.allowances.iter().flat_map(format_limits));
+    if let Some(report) = &status.allowances {
+        lines.extend(match shown {
+            ShownLimits::All => format_limits(report),
+            ShownLimits::NearlyUsedUp if report.warnings().is_empty() => Vec::new(),
+            ShownLimits::NearlyUsedUp => format_limits(&limits_with_warnings(report)),
+        });
+    }
     lines.push(format!(
         "updated  {}",
         format_age(now.saturating_sub(status.at))
     ));
     lines
+}
+
+/// Returns the part of `report` that has a warning.
+fn limits_with_warnings(report: &LimitsReport) -> LimitsReport {
+    let mut selected = LimitsReport {
+        storage: None,
+        traffic: Vec::new(),
+        minimum_rate: report.minimum_rate,
+    };
+    for warning in report.warnings() {
+        match warning {
+            LimitWarning::Slowed(kind, scope) | LimitWarning::NearlySlowed(kind, scope) => {
+                let mut traffic = report.traffic.iter();
+                let found =
+                    traffic.find(|allowance| allowance.kind == kind && allowance.scope == scope);
+                selected.traffic.extend(found);
+            }
+            LimitWarning::Full
+            | LimitWarning::NearlyFull
+            | LimitWarning::FilesWaiting
+            | LimitWarning::Retained => selected.storage = report.storage,
+        }
+    }
+    selected
 }
 
 /// One line per limit. Traffic counts about the last 30 days.
@@ -314,6 +357,8 @@ fn format_age(seconds: u64) -> String {
 mod tests {
     use super::*;
     use minca_client::Account;
+    use minca_hosting::allowances::Scope;
+    use minca_hosting::limits_report::{Allowance, StorageReport};
     use minca_hosting::status::{Fund, QuotaNotice};
     use minca_hosting::subscription::{Plan, SubscriptionId};
 
@@ -363,7 +408,7 @@ mod tests {
             "full     since 2026-09-21: no new spaces or files are accepted",
             "updated  2 hours ago",
         ];
-        assert_eq!(format_status(&status(), NOW), expected);
+        assert_eq!(format_status(&status(), ShownLimits::All, NOW), expected);
     }
 
     #[test]
@@ -380,6 +425,7 @@ mod tests {
                     fund,
                     ..status()
                 },
+                ShownLimits::All,
                 NOW,
             )
             .join(
@@ -403,6 +449,50 @@ mod tests {
     }
 
     #[test]
+    fn a_new_subscriber_sees_only_the_limits_that_are_nearly_used_up() {
+        let text = |shown, stored, uploads| {
+            let allowance = |scope, used| Allowance {
+                kind: Traffic::BucketWrites,
+                scope,
+                used,
+                limit: 1_000,
+            };
+            let allowances = Some(LimitsReport {
+                storage: Some(StorageReport {
+                    limit: 1_000,
+                    used: stored,
+                    ..StorageReport::default()
+                }),
+                traffic: vec![
+                    allowance(Scope::Personal, uploads),
+                    allowance(Scope::Shared, 0),
+                ],
+                minimum_rate: 32_000,
+            });
+            format_status(
+                &Status {
+                    allowances,
+                    ..status()
+                },
+                shown,
+                NOW,
+            )
+            .join("\n")
+        };
+        for (shown, stored, uploads, expected) in [
+            (ShownLimits::All, 0, 0, "limits ceiling personal shared"),
+            (ShownLimits::NearlyUsedUp, 0, 0, ""),
+            (ShownLimits::NearlyUsedUp, 900, 0, "limits ceiling"),
+            (ShownLimits::NearlyUsedUp, 0, 900, "limits personal"),
+        ] {
+            let text = text(shown, stored, uploads);
+            for word in ["limits", "ceiling", "personal", "shared"] {
+                assert_eq!(text.contains(word), expected.contains(word), "{text}");
+            }
+        }
+    }
+
+    #[test]
     fn omits_unknown_fields() {
         let minimal = Status {
             state: State::Lapsed,
@@ -418,7 +508,7 @@ mod tests {
             "storage  at most 10.7 GB",
             "updated  just now",
         ];
-        assert_eq!(format_status(&minimal, NOW), expected);
+        assert_eq!(format_status(&minimal, ShownLimits::All, NOW), expected);
     }
 
     #[test]

@@ -7,7 +7,7 @@ use clock::UnixTime;
 use minca_hosting::subscription::SubscriptionId;
 use units::describe_size;
 
-use super::status::{format_status, print_other_addresses, print_status, to_json};
+use super::status::{ShownLimits, format_status, print_other_addresses, print_status, to_json};
 use super::{KeepSpaceArgs, LeaveArgs, MoveArgs, UseArgs};
 use crate::member::hints::print_notices;
 use crate::member::output::{Output, display_name, escape_control, print_json, print_line};
@@ -37,7 +37,7 @@ pub(super) async fn use_host(client: Client, args: &UseArgs, out: Output<'_>) ->
     if args.json {
         print_json(out, &to_json(&host, Some(&status), None))?
     } else {
-        print_status(&host, &status, out)?;
+        print_status(&host, &status, ShownLimits::NearlyUsedUp, out)?;
         print_other_addresses(&client, &host, out)?;
     }
     synced
@@ -115,7 +115,11 @@ pub(super) async fn keep_space(
     })?;
     let host = escape_control(&info.description.name);
     writeln!(out, "{host} now hosts {:?}", display_name(&entry))?;
-    for line in format_status(&status, UnixTime::now().seconds()) {
+    for line in format_status(
+        &status,
+        ShownLimits::NearlyUsedUp,
+        UnixTime::now().seconds(),
+    ) {
         writeln!(out, "  {line}")?;
     }
     Ok(writeln!(out, "Run `{MEMBER} sync` to upload it.")?)
