@@ -184,7 +184,7 @@ impl fmt::Display for RunReport {
         f.write_str(match (self.is_acknowledged(), self.is_success()) {
             (_, true) => "Every version sent was acknowledged and read back.\n",
             (true, _) => "FAILED: some acknowledged versions were not read back.\n",
-            _ => "FAILED: some versions were not acknowledged. Lower the rate, raise --grace, or check the account's quota.\n",
+            _ => "FAILED: some versions were not acknowledged. Lower the rate, raise --grace, or check the host's health and the account's quota.\n",
         })
     }
 }

@@ -34,9 +34,10 @@ impl UnsentReport {
         let mut problems = self.describe_unsendable();
         if !self.offered.is_empty() {
             problems.push(format!(
-                "the host has not stored {}: the subscription is over its quota, or its uploads are slowed. Other \
-                 changes are synced. Free the space that the history takes with `hub prune`, remove or shrink the \
-                 file, or see `hub member host status`. If deleted files still hold it back, run `hub sync --repair`",
+                "the host has not stored {}: the host may have a fault, or the subscription may be over its quota or \
+                 its upload allowance. Other changes are synced. If `hub member host status` shows a full quota, free \
+                 the space that the history takes with `hub prune`, or remove or shrink the file. Otherwise sync again \
+                 later. If deleted files still hold the upload back, run `hub sync --repair`",
                 list_some(&self.offered, 1)
             ));
         }

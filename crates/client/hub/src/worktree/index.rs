@@ -95,7 +95,7 @@ impl fmt::Display for Reason {
             Self::Missing => "missing when the index was rebuilt; the next checkout restores it",
             Self::Unrecorded => "not updated, because it has an unrecorded change",
             Self::NotDownloaded => {
-                "its content has not arrived; unless a download is running, the device that changed it may be offline or over its quota"
+                "its content has not arrived; unless a download is running, the device that changed it may be offline or over its quota, or the host may have a fault"
             }
             Self::InvalidContent => {
                 "its stored content is damaged or invalid; sync again, or `hub restore` an earlier version"

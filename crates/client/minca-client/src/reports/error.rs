@@ -116,7 +116,7 @@ pub enum ClientError {
     },
     /// The records are in sync, but the host stopped fetching files.
     #[error(
-        "the host did not fetch all files yet: it has no room for them, or it is slowing this subscription's uploads. The next sync continues"
+        "the host did not fetch all files yet: it may have a fault, or the subscription may be over its quota or its upload allowance. The next sync continues"
     )]
     FilesNotStored,
     /// The host lacks a file, and this device has no intact copy of it.

@@ -53,8 +53,8 @@ pub enum Event {
         /// The host.
         url: String,
     },
-    /// The sync has made no progress for 15 s, usually because the account is over its quota or is being
-    /// slowed. The writes are kept and retried. A `Notice` follows if the host states a cause.
+    /// The sync has made no progress for 15 s. The host may have a fault, or the account may be over its quota or
+    /// an allowance. The writes are kept and retried. A `Notice` follows if the host states a cause.
     #[non_exhaustive]
     Stalled {
         /// The space.

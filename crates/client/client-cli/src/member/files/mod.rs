@@ -215,8 +215,9 @@ fn describe_failure(node: &str, error: &ClientError) -> String {
                 format!("the host did not store the record within {seconds} s")
             }
             (_, seconds) => format!(
-                "the host fetched no data for {seconds} s; the subscription may be over its quota, \
-                 or the host may be slowing its uploads; see `holdfast member host status`"
+                "the host fetched no data for {seconds} s; the host may have a fault, or the \
+                 subscription may be over its quota or its upload allowance. If `holdfast member host \
+                 status` shows no such limit, try again later or contact the host's operator"
             ),
         },
         error => explain(error),
@@ -288,5 +289,26 @@ impl ByteRange {
         }
         let end = self.last.map_or(length, |last| last.saturating_add(1));
         Ok(self.first..end.min(length))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stalled_upload_does_not_blame_only_the_quota() {
+        let timeout = ClientError::Sync {
+            unacknowledged: 0,
+            source: ConnectionError::TimedOut {
+                elapsed: std::time::Duration::from_secs(60),
+                status: SyncStatus::Level,
+            },
+        };
+        for error in [timeout, ClientError::FilesNotStored] {
+            let text = describe_failure("wss://host.example", &error);
+            assert!(text.contains("may have a fault"), "{text}");
+            assert!(text.contains("quota"), "{text}");
+        }
     }
 }

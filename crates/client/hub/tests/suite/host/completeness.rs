@@ -179,6 +179,7 @@ fn only_a_repair_writes_a_new_pack_and_it_never_publishes_an_unrecorded_edit() {
     let bob = Device::new(host.path("bob"));
     let error = failure(&mut bob.command(&["clone", &alice.invite()]));
     assert!(error.contains("its content has not arrived"), "{error}");
+    assert!(error.contains("the host may have a fault"), "{error}");
     failed_sync(&bob, &["--repair"]);
 
     // Recording is paused while an earlier version is checked out, so the edit stays unrecorded.

@@ -35,6 +35,7 @@ fn a_file_over_the_quota_holds_back_nothing_else() {
     alice.write("photo", noise("photo", 50_000));
     let error = failure(&mut alice.command(&["sync"]));
     assert!(error.contains("has not stored video (6 MB)"), "{error}");
+    assert!(error.contains("the host may have a fault"), "{error}");
     assert_eq!(text(&alice.run(&["status"])["unsent"][0]["path"]), "video");
     let error = failure(&mut bob.command(&["sync"]));
     assert!(error.contains("\"video\" is not updated"), "{error}");
