@@ -82,6 +82,21 @@ async fn the_home_page_describes_each_kind_of_host() {
 }
 
 #[tokio::test]
+async fn every_plan_with_allowances_mentions_slowed_transfers() {
+    let with_quota = |quota, policy| Policy { quota, ..policy };
+    for (policy, plans) in [
+        (priced(), 1),
+        (with_free_tier(), 2),
+        (with_quota(Some(1 << 30), Policy::paid()), 1),
+        (with_quota(Some(1 << 30), Policy::free(None)), 1),
+        (with_quota(None, Policy::paid()), 0),
+    ] {
+        let home = Reply::to(browse(site(policy)).await).await;
+        assert_eq!(home.text.matches("are slowed").count(), plans);
+    }
+}
+
+#[tokio::test]
 async fn the_address_falls_back_to_the_requests_host_and_text_is_escaped() {
     for (host, address) in [
         ("sync.example", "<code>https://sync.example</code>"),
