@@ -21,8 +21,9 @@ table! {
         )]
         pub http_connections: u32,
 
-        /// Maximum open WebSockets. A further one evicts an unfinished handshake, or else
-        /// gets HTTP 503, or close code 1013 from a worker [default: derived from the memory limit]
+        /// Maximum open WebSockets. A further one evicts an unfinished handshake, or the oldest
+        /// socket of the heaviest payer. Otherwise it gets HTTP 503, or close code 1013 from a
+        /// worker [default: derived from the memory limit]
         #[arg(
             value_name = "COUNT",
             default_value = Limits::default().sockets.to_string(),
