@@ -83,6 +83,8 @@ settings:
     url: ""
   hosting:
     enabled: true
+    # The email address that the home page and refusals give to users.
+    contact: null
     # The public address, for Stripe and mail. Defaults to https://<ingress.host or httpRoute.host>.
     url: null
   billing:
@@ -176,6 +178,7 @@ worker:
     targetSocketUtilizationPercentage: 70
     behavior: *behavior
   settings: {}
+  # Do not set a CPU limit below 250m: a starved worker disconnects devices when many connect at once.
   resources:
     requests: {cpu: 250m, memory: 1Gi}
     limits: {memory: 1Gi}

@@ -3,13 +3,21 @@
 {{- $own := get $.Values $role }}
 {{- $name := printf "%s-%s" (include "holdfast.fullname" $) $role }}
 {{- $pause := max 5 (ternary (include "holdfast.frontDrainSeconds" $) 0 (eq $role "front")) }}
+{{- $replicas := toString $own.replicas }}
+{{- $annotations := dict }}
+{{- if $own.autoscaling.enabled }}
+  {{- $replicas = include "holdfast.keptReplicas" (dict "root" $ "name" $name "minimum" $own.autoscaling.minReplicas) }}
+  {{- if $replicas }}
+    {{- $annotations = dict (include "holdfast.keepsReplicasAnnotation" $) "true" }}
+  {{- end }}
+{{- end }}
 ---
 apiVersion: apps/v1
 kind: Deployment
-metadata: {{- include "holdfast.metadata" (dict "root" $ "name" $name "labels" (dict "app.kubernetes.io/component" $role)) | nindent 2 }}
+metadata: {{- include "holdfast.metadata" (dict "root" $ "name" $name "labels" (dict "app.kubernetes.io/component" $role) "annotations" $annotations) | nindent 2 }}
 spec:
-  {{- if not $own.autoscaling.enabled }}
-  replicas: {{ $own.replicas }}
+  {{- with $replicas }}
+  replicas: {{ . }}
   {{- end }}
   # One extra pod at a time, which the connection budget allows for. The pause lets shards and
   # devices settle, and lets one front-end finish its drain before the next one begins.
