@@ -284,6 +284,7 @@ prometheusRule:
   runbookUrl: ""
 
 # ConfigMaps for Grafana's dashboard sidecar. One release per Grafana is enough.
+# The health panels need each release's rules, which prometheusRule installs.
 dashboards:
   enabled: false
   labels:

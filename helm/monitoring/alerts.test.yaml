@@ -4,6 +4,7 @@
 # Samples are a minute apart: `5x10` is eleven samples of 5, and `0+2x10` counts from 0 to 20.
 rule_files: [../holdfast/rules/alerts.yaml]
 evaluation_interval: 1m
+group_eval_order: [holdfast-health, holdfast-slo, holdfast-cluster, holdfast-storage, holdfast-saturation, holdfast-billing]
 
 tests:
   - name: an idle host
@@ -207,7 +208,7 @@ tests:
       - {series: 'up{job="holdfast/other", instance="b"}', values: 0x20}
       - {series: 'up{job="unrelated", instance="c"}', values: 0x20}
     promql_expr_test:
-      - {expr: *firing, eval_time: 4m, exp_samples: []}
+      - {expr: *firing, eval_time: 3m, exp_samples: []}
       - expr: *firing
         eval_time: 15m
         exp_samples:
@@ -218,7 +219,7 @@ tests:
     input_series:
       - {series: 'up{job="holdfast", instance="a"}', values: 1 stale}
     promql_expr_test:
-      - {expr: *firing, eval_time: 5m, exp_samples: []}
+      - {expr: *firing, eval_time: 4m, exp_samples: []}
       - expr: *firing
         eval_time: 6m
         exp_samples:

@@ -1,12 +1,137 @@
-# Prometheus alerting rules. Runbooks: docs/operations/runbooks.md. Tests: tests/deploy/monitoring.
+# Prometheus recording and alerting rules. Runbooks: docs/operations/runbooks.md. Tests: tests/deploy/monitoring.
 #
 # All processes of an installation share one `job` label. The Helm chart scopes these rules by
 # replacing the job matcher as text, so spell it identically in every selector.
 groups:
+  # The Overview dashboard and the alerts share these series, so they blame the same part. A rule uses the
+  # results of those above it.
+  - name: holdfast-health
+    interval: 15s
+    rules:
+      # Exists from a minute after an installation's first scrape until a day after its last. Before that,
+      # a missing process may only be starting, or not scraped yet.
+      - record: holdfast:installed
+        expr: |
+          group by (job) (last_over_time(minca_host_build_info{job=~"holdfast.*"}[1d] offset 1m))
+
+      # One series per process and role, which is 1 if the process is scraped and 0 if it is down. A process
+      # with the role `all` has both. A process that is down keeps the role that it last reported.
+      - record: holdfast:process_up
+        labels: {role: front}
+        expr: |
+          max by (job, instance) (up{job=~"holdfast.*"})
+            and on (job, instance) last_over_time(minca_host_build_info{job=~"holdfast.*", role!="worker"}[1d])
+      - record: holdfast:process_up
+        labels: {role: worker}
+        expr: |
+          max by (job, instance) (up{job=~"holdfast.*"})
+            and on (job, instance) last_over_time(minca_host_build_info{job=~"holdfast.*", role!="front"}[1d])
+
+      - record: holdfast:process_ready
+        expr: |
+          holdfast:process_up{job=~"holdfast.*"}
+            unless on (job, instance) minca_host_ready{job=~"holdfast.*"} == 0
+          or 0 * holdfast:process_up{job=~"holdfast.*"}
+
+      # 1 if no front-end or no worker can use the database or the bucket. A majority of all processes would
+      # miss a full disk, which only the workers notice. A ready process of 0.4.0, which exports no checks,
+      # counts as passing them.
+      - record: holdfast:storage_outage
+        expr: |
+          group by (job, part) (
+            max by (job, part) (
+              minca_host_storage_healthy{job=~"holdfast.*"}
+                and on (job, instance) holdfast:process_up{job=~"holdfast.*", role="worker"}
+            ) == 0
+            or max by (job, part) (
+              minca_host_storage_healthy{job=~"holdfast.*"}
+                and on (job, instance) holdfast:process_up{job=~"holdfast.*", role="front"}
+            ) == 0
+          ) unless on (job) (
+            minca_host_ready{job=~"holdfast.*"} == 1
+              unless on (job, instance) minca_host_storage_healthy{job=~"holdfast.*"}
+          )
+          or 0 * group by (job, part) (minca_host_storage_healthy{job=~"holdfast.*"})
+
+      # The share of the shards that have an owner which the front-ends reach. It does not add up the
+      # workers' own shards, because scrapes at different times miscount a handover. A worker without the
+      # database has an outdated view, and an unready front-end gets no new devices.
+      - record: holdfast:shards_served:ratio
+        expr: |
+          clamp_min(
+            1 - (
+              (
+                max by (job) (
+                  minca_host_shards_unowned{job=~"holdfast.*"}
+                    unless on (job, instance) minca_host_storage_healthy{job=~"holdfast.*", part="database"} == 0
+                )
+                or 0 * group by (job) (up{job=~"holdfast.*"})
+              ) + (
+                avg by (job) (
+                  minca_host_shards_unreachable{job=~"holdfast.*"}
+                    unless on (job, instance) minca_host_ready{job=~"holdfast.*"} == 0
+                )
+                or min by (job) (minca_host_shards_unreachable{job=~"holdfast.*"})
+                or 0 * group by (job) (up{job=~"holdfast.*"})
+              )
+            ) / max by (job) (minca_host_shards{job=~"holdfast.*"} > 0),
+            0
+          ) and sum by (job) (minca_host_shards_owned{job=~"holdfast.*"}) > 0
+          or group by (job) (minca_host_shards_owned{job=~"holdfast.*"} > 0)
+          or 0 * holdfast:installed{job=~"holdfast.*"}
+
+      # The share of the spaces that can sync. No tenant's traffic or limit is an input. The series begins when
+      # the installation first serves, so a slow first start is no downtime.
+      - record: holdfast:serving:ratio
+        expr: |
+          holdfast:shards_served:ratio{job=~"holdfast.*"}
+            and holdfast:installed{job=~"holdfast.*"}
+            and on (job) holdfast:process_ready{job=~"holdfast.*", role="front"} == 1
+            unless on (job) holdfast:storage_outage{job=~"holdfast.*", part="database"} == 1
+          or 0 * holdfast:installed{job=~"holdfast.*"} and last_over_time(holdfast:serving:ratio{job=~"holdfast.*"}[1d])
+
+      # A part's health is 0 (failing), 1 (degraded), 2 (waiting for another part) or 3 (healthy). In each of
+      # the three rules, the first operand of `or` that has a value decides.
+      - record: holdfast:health
+        expr: |
+          0 * (holdfast:storage_outage{job=~"holdfast.*"} == 1)
+          or 1 * group by (job, part) (minca_host_storage_healthy{job=~"holdfast.*"} == 0)
+          or 3 * group by (job, part) (minca_host_storage_healthy{job=~"holdfast.*"})
+
+      # A role whose processes run is failing only after a minute. The check of the database needs some of
+      # that time to notice a hang, and the processes need it to recover afterwards.
+      - record: holdfast:health
+        labels: {part: workers}
+        expr: |
+          0 * holdfast:installed{job=~"holdfast.*"}
+            unless on (job) holdfast:process_up{job=~"holdfast.*", role="worker"} == 1
+          or 2 * group by (job) (holdfast:storage_outage{job=~"holdfast.*", part="database"} == 1)
+          or 0 * (max_over_time(holdfast:shards_served:ratio{job=~"holdfast.*"}[1m]) < 1)
+            and holdfast:installed{job=~"holdfast.*"}
+            unless on (job) max_over_time(holdfast:storage_outage{job=~"holdfast.*", part="database"}[1m]) == 1
+          or 1 * group by (job) (holdfast:shards_served:ratio{job=~"holdfast.*"} < 1)
+          or 1 * group by (job) (holdfast:process_ready{job=~"holdfast.*", role="worker"} == 0)
+          or 1 * group by (job) (minca_host_worker_withdrawn{job=~"holdfast.*"} == 1)
+          or 3 * group by (job) (holdfast:process_ready{job=~"holdfast.*", role="worker"})
+
+      - record: holdfast:health
+        labels: {part: front-ends}
+        expr: |
+          0 * holdfast:installed{job=~"holdfast.*"}
+            unless on (job) holdfast:process_up{job=~"holdfast.*", role="front"} == 1
+          or 3 * (min by (job) (holdfast:process_ready{job=~"holdfast.*", role="front"}) == 1)
+          or 2 * group by (job) (max_over_time(holdfast:storage_outage{job=~"holdfast.*", part="database"}[1m]) == 1)
+          or 2 * group by (job) (min_over_time(holdfast:shards_served:ratio{job=~"holdfast.*"}[1m]) == 0)
+          or max by (job) (max_over_time(holdfast:process_ready{job=~"holdfast.*", role="front"}[1m])) == 0
+            and holdfast:installed{job=~"holdfast.*"}
+          or 1 * group by (job) (holdfast:process_ready{job=~"holdfast.*", role="front"})
+
   - name: holdfast-slo
     rules:
       # Burn rate: the long window shows that the problem is significant, and the short one that it
       # continues. The minimum count keeps a few failures on a quiet host from alerting.
+      #
+      # A complete outage pages under the name of the failing part instead, and a brief one pages nobody.
       #
       # `or` combines the series of the two counters. Unlike `+`, it works if one counter is absent.
       - alert: HoldfastAvailabilityBudgetBurn
@@ -31,6 +156,8 @@ groups:
             increase(minca_host_handshakes_total{job=~"holdfast.*", fault="host"}[1h])
               or increase(minca_host_reattachments_total{job=~"holdfast.*", result="expired"}[1h])
           ) > 20
+          unless
+          min_over_time(holdfast:serving:ratio{job=~"holdfast.*"}[6m]) == 0
         for: 2m
         labels:
           severity: critical
@@ -69,17 +196,46 @@ groups:
           description: "{{ $value | humanizePercentage }} of handshakes and re-attachments on {{ $labels.job }} failed in the last 6h. The objective allows 0.1%."
           runbook_url: docs/operations/runbooks.md#holdfastavailabilitybudgetburn
 
+      # The same burn rate for the time without service. It detects outages that keep recurring, but end
+      # before their part's alert fires. The handovers of an upgrade stay below the short window's threshold.
+      # `resets` counts the times that service dropped.
+      - alert: HoldfastServiceInterrupted
+        expr: |
+          1 - avg_over_time(holdfast:serving:ratio{job=~"holdfast.*"}[1h]) > 14.4 * 0.001
+          and
+          1 - avg_over_time(holdfast:serving:ratio{job=~"holdfast.*"}[7m]) > 0.05
+          and
+          resets(holdfast:serving:ratio{job=~"holdfast.*"}[7m]) > 0
+        for: 15m
+        labels:
+          severity: critical
+        annotations:
+          summary: Sync keeps being interrupted
+          description: "Spaces on {{ $labels.job }} could not sync for {{ $value | humanizePercentage }} of the last 1h. The objective allows 0.1%."
+          runbook_url: docs/operations/runbooks.md#holdfastserviceinterrupted
+
+      # A bulk upload queues behind itself, and fair queueing keeps it from delaying others. The short window
+      # therefore leaves out a worker that throttles a tenant while its commits are fast. The warning does not.
+      #
       # Prometheus 3 stores le="1" as le="1.0".
       - alert: HoldfastWriteLatencyBudgetBurn
         expr: |
           1 - sum by (job) (rate(minca_host_write_ack_duration_seconds_bucket{job=~"holdfast.*", le=~"1(.0)?"}[1h]))
             / sum by (job) (rate(minca_host_write_ack_duration_seconds_count{job=~"holdfast.*"}[1h])) > 14.4 * 0.01
           and
-          1 - sum by (job) (rate(minca_host_write_ack_duration_seconds_bucket{job=~"holdfast.*", le=~"1(.0)?"}[5m]))
-            / sum by (job) (rate(minca_host_write_ack_duration_seconds_count{job=~"holdfast.*"}[5m])) > 14.4 * 0.01
+          sum by (job) (
+            rate(minca_host_write_ack_duration_seconds_count{job=~"holdfast.*"}[5m])
+              - ignoring (le) rate(minca_host_write_ack_duration_seconds_bucket{job=~"holdfast.*", le=~"1(.0)?"}[5m])
+            unless on (job, instance) (
+              rate(minca_host_sync_limit_hits_total{job=~"holdfast.*", limit="cpu"}[5m]) > 0
+                and on (job, instance) histogram_quantile(0.9, rate(minca_host_commit_duration_seconds_bucket{job=~"holdfast.*"}[5m])) < 0.5
+            )
+          ) / sum by (job) (rate(minca_host_write_ack_duration_seconds_count{job=~"holdfast.*"}[5m])) > 14.4 * 0.01
           and
           sum by (job) (increase(minca_host_write_ack_duration_seconds_count{job=~"holdfast.*"}[1h]))
             - sum by (job) (increase(minca_host_write_ack_duration_seconds_bucket{job=~"holdfast.*", le=~"1(.0)?"}[1h])) > 100
+          unless
+          min_over_time(holdfast:serving:ratio{job=~"holdfast.*"}[6m]) == 0
         for: 2m
         labels:
           severity: critical
@@ -125,7 +281,7 @@ groups:
           max by (job) (up{job=~"holdfast.*"}) == 0
           or
           absent(up{job=~"holdfast.*"})
-        for: 5m
+        for: 4m
         labels:
           severity: critical
         annotations:
@@ -157,6 +313,7 @@ groups:
           runbook_url: docs/operations/runbooks.md#holdfastrestarting
 
       # Failed handshakes are counted by front-ends, so the availability alert cannot detect this.
+      # Here and below, the last clause leaves the page to the part that causes the outage.
       - alert: HoldfastNoFrontEnd
         expr: |
           count by (job) (up{job=~"holdfast.*"} == 1)
@@ -165,6 +322,8 @@ groups:
             minca_host_build_info{job=~"holdfast.*", role!="worker"}
               unless on (job, instance) minca_host_ready{job=~"holdfast.*"} == 0
           )
+          unless on (job)
+          holdfast:health{job=~"holdfast.*", part="front-ends"} == 2
         for: 3m
         labels:
           severity: critical
@@ -179,17 +338,24 @@ groups:
           count by (job) (up{job=~"holdfast.*"} == 1)
           unless
           sum by (job) (minca_host_shards_owned{job=~"holdfast.*"}) > 0
+          unless on (job)
+          avg_over_time(holdfast:storage_outage{job=~"holdfast.*", part="database"}[1m]) >= 0.5
         for: 3m
         labels:
           severity: critical
         annotations:
-          summary: No worker owns a shard
+          summary: The workers are down, or own no shard
           description: "{{ $labels.job }} has no working worker and serves no space."
           runbook_url: docs/operations/runbooks.md#holdfastnoshardowner
 
       - alert: HoldfastShardsUnowned
         expr: |
-          max by (job) (minca_host_shards_unowned{job=~"holdfast.*"}) > 0
+          max by (job) (
+            minca_host_shards_unowned{job=~"holdfast.*"}
+              unless on (job, instance) minca_host_storage_healthy{job=~"holdfast.*", part="database"} == 0
+          ) > 0
+          unless on (job)
+          avg_over_time(holdfast:storage_outage{job=~"holdfast.*", part="database"}[1m]) >= 0.5
         for: 2m
         labels:
           severity: critical
@@ -201,6 +367,8 @@ groups:
       - alert: HoldfastWorkerUnreachable
         expr: |
           sum by (job, instance) (rate(minca_host_link_failures_total{job=~"holdfast.*", reason="connect"}[2m])) > 0
+          unless on (job)
+          avg_over_time(holdfast:storage_outage{job=~"holdfast.*", part="database"}[1m]) >= 0.5
         for: 5m
         labels:
           severity: warning
@@ -212,6 +380,8 @@ groups:
       - alert: HoldfastWorkerUnreachable
         expr: |
           min by (job) (minca_host_shards_unreachable{job=~"holdfast.*"}) > 0
+          unless on (job)
+          avg_over_time(holdfast:storage_outage{job=~"holdfast.*", part="database"}[1m]) >= 0.5
         for: 2m
         labels:
           severity: critical
@@ -233,6 +403,8 @@ groups:
           max by (job) (min_over_time(minca_host_shards_unowned{job=~"holdfast.*"}[2m])) > 0
           unless
           min by (job) (min_over_time(minca_host_shards_unreachable{job=~"holdfast.*"}[2m])) > 0
+          unless on (job)
+          avg_over_time(holdfast:storage_outage{job=~"holdfast.*", part="database"}[1m]) >= 0.5
         for: 5m
         labels:
           severity: critical
@@ -256,6 +428,8 @@ groups:
       - alert: HoldfastWorkerWithdrawn
         expr: |
           minca_host_worker_withdrawn{job=~"holdfast.*"} > 0
+          unless on (job)
+          avg_over_time(holdfast:storage_outage{job=~"holdfast.*", part="database"}[1m]) >= 0.5
         for: 5m
         labels:
           severity: warning
@@ -322,11 +496,40 @@ groups:
 
   - name: holdfast-storage
     rules:
+      # In this alert and the next, the averages keep a brief recovery from restarting the delay.
+      - alert: HoldfastDatabaseDown
+        expr: |
+          max by (job) (avg_over_time(holdfast:storage_outage{job=~"holdfast.*", part="database"}[1m])) >= 0.5
+          or
+          max by (job) (avg_over_time(holdfast:storage_outage{job=~"holdfast.*", part="database"}[3m])) > 0.6
+        for: 3m
+        labels:
+          severity: critical
+        annotations:
+          summary: The database is down
+          description: "{{ $labels.job }} cannot use its database, so no device can sync."
+          runbook_url: docs/operations/runbooks.md#holdfastdatabasedown
+
+      - alert: HoldfastBucketDown
+        expr: |
+          max by (job) (avg_over_time(holdfast:storage_outage{job=~"holdfast.*", part="bucket"}[1m])) >= 0.5
+          or
+          max by (job) (avg_over_time(holdfast:storage_outage{job=~"holdfast.*", part="bucket"}[3m])) > 0.6
+        for: 3m
+        labels:
+          severity: critical
+        annotations:
+          summary: The bucket is down
+          description: "{{ $labels.job }} cannot use its bucket. Records sync, but files, sign-ups, payments and backups fail."
+          runbook_url: docs/operations/runbooks.md#holdfastbucketdown
+
       # Includes cancelled operations, which is how timeouts are counted. Anonymous mailbox traffic would dilute the ratio.
       - alert: HoldfastDatabaseErrors
         expr: |
           sum by (job, instance) (rate(minca_host_database_operations_total{job=~"holdfast.*", operation!="mailbox", result!="ok"}[2m]))
             / sum by (job, instance) (rate(minca_host_database_operations_total{job=~"holdfast.*", operation!="mailbox"}[2m])) > 0.1
+          unless on (job)
+          avg_over_time(holdfast:storage_outage{job=~"holdfast.*", part="database"}[1m]) >= 0.5
         for: 5m
         labels:
           severity: critical
@@ -340,6 +543,8 @@ groups:
         expr: |
           sum by (job) (rate(minca_host_commits_total{job=~"holdfast.*", result="error"}[2m]))
             / sum by (job) (rate(minca_host_commits_total{job=~"holdfast.*"}[2m])) > 0.05
+          unless on (job)
+          avg_over_time(holdfast:storage_outage{job=~"holdfast.*", part="database"}[1m]) >= 0.5
         for: 5m
         labels:
           severity: critical

@@ -3,12 +3,16 @@
 import assert from "node:assert/strict";
 import { readdirSync, readFileSync } from "node:fs";
 import test from "node:test";
+import type { Panel } from "@grafana/grafana-foundation-sdk/dashboard";
 import { parse } from "yaml";
 import { dashboards } from "./dashboards.js";
 
 const RUNBOOKS = "docs/operations/runbooks.md";
 const GUIDE_FOLDERS = ["../../docs/operations", "../../docs/build"];
 const SCOPE = '{job=~"holdfast.*"';
+
+/** The grid rows of 38 px that fit below Grafana's toolbars in a window 1000 px high. */
+const FIRST_SCREEN_ROWS = 22;
 
 interface Alert {
   alert: string;
@@ -24,14 +28,42 @@ interface AlertTest {
 const read = (path: string) => readFileSync(path, "utf8");
 const captures = (text: string, pattern: RegExp) => [...text.matchAll(pattern)].map((match) => match[1]);
 
-const groups: { rules: Alert[] }[] = parse(read("../holdfast/rules/alerts.yaml")).groups;
-const alerts = groups.flatMap((group) => group.rules);
-const tests: AlertTest[] = parse(read("alerts.test.yaml"), { maxAliasCount: -1 }).tests;
+const groups: { rules: (Alert | { expr: string })[] }[] = parse(read("../holdfast/rules/alerts.yaml")).groups;
+const rules = groups.flatMap((group) => group.rules);
+const alerts = rules.filter((rule): rule is Alert => "alert" in rule);
+const tests: AlertTest[] = ["alerts.test.yaml", "outages.test.yaml"].flatMap((path) => parse(read(path), { maxAliasCount: -1 }).tests);
 const fired = tests.flatMap((it) => it.promql_expr_test).flatMap((it) => it.exp_samples.map((sample) => sample.labels));
 
 test("the committed dashboards are current", () => {
   for (const { path, json } of dashboards) {
     assert.ok(read(path) === json, `${path} is outdated: run \`npm run generate\` in helm/monitoring`);
+  }
+});
+
+/** Each dashboard's panels. `collapsed` has those inside collapsed rows. */
+const layouts = dashboards.map(({ dashboard }) => {
+  const items = dashboard.panels ?? [];
+  return {
+    name: dashboard.title?.replace("Holdfast / ", ""),
+    open: items.filter((item): item is Panel => item.type !== "row"),
+    collapsed: items.flatMap((item) => ("panels" in item ? item.panels : [])),
+  };
+});
+
+test("the open panels fit on the first screen", () => {
+  for (const { title, gridPos } of layouts.flatMap((layout) => layout.open)) {
+    assert.ok(gridPos && gridPos.y + gridPos.h <= FIRST_SCREEN_ROWS, `${title} ends below the first screen`);
+  }
+});
+
+test("a guide names every collapsed panel, and every panel that a guide names exists", () => {
+  const guides = read(`../../${RUNBOOKS}`) + read("../../docs/operations/monitoring.md");
+  for (const { name, open, collapsed } of layouts) {
+    const unused = collapsed.map((panel) => panel.title).filter((title) => !guides.includes(`*${title}*`) && !guides.includes(`*${name} → ${title}*`));
+    assert.deepEqual(unused, [], `no runbook or capacity decision needs these panels of ${name}`);
+    for (const title of captures(guides, new RegExp(`\\*${name} → ([^*]+)\\*`, "g"))) {
+      assert.ok([...open, ...collapsed].some((panel) => panel.title === title), `${name} has no panel ${title}`);
+    }
   }
 });
 
@@ -58,7 +90,7 @@ test("every metric appears in a dashboard, an alert or a guide", () => {
   const guides = GUIDE_FOLDERS.flatMap((folder) =>
     readdirSync(folder).filter((name) => name.endsWith(".md")).map((name) => read(`${folder}/${name}`)),
   );
-  const uses = [...dashboards.map((it) => it.json), ...alerts.map((it) => it.expr), ...guides].join("\n");
+  const uses = [...dashboards.map((it) => it.json), ...rules.map((rule) => rule.expr), ...guides].join("\n");
   const metrics = captures(read("../../docs/reference/metrics.md"), /^\| `(minca_host_\w+)`/gm);
   assert.ok(metrics.length > 0, "the reference lists no metrics");
   const unused = metrics.filter((name) => !new RegExp(`${name}(_bucket|_sum|_count)?\\b`).test(uses));
@@ -66,9 +98,9 @@ test("every metric appears in a dashboard, an alert or a guide", () => {
 });
 
 test("every selector has the job matcher that the chart replaces", () => {
-  for (const { alert, expr } of alerts) {
-    for (const rest of captures(expr, /\b(?:minca_host_\w+|process_\w+|up\b)(.*?(?:[,}]|$))/gm)) {
-      assert.ok(rest.startsWith(SCOPE), `${alert} has a selector without ${SCOPE}}`);
+  for (const { expr } of rules) {
+    for (const rest of captures(expr, /\b(?:minca_host_\w+|holdfast:[\w:]+|process_\w+|up\b)(.*?(?:[,}]|$))/gm)) {
+      assert.ok(rest.startsWith(SCOPE), `${expr} has a selector without ${SCOPE}}`);
     }
   }
 });

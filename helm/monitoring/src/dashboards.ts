@@ -6,5 +6,6 @@ import overview from "./overview.js";
 
 export const dashboards = Object.entries({ overview, cluster, billing }).map(([name, dashboard]) => ({
   path: `../holdfast/dashboards/${name}.json`,
+  dashboard,
   json: `${JSON.stringify(dashboard, null, 2)}\n`,
 }));

@@ -66,7 +66,7 @@ fn copy(from: &Path, to: &Path) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_idle_host_sends_no_requests_and_renews_its_leases_without_writing() {
+async fn an_idle_host_renews_its_leases_without_a_request_or_a_write() {
     let deployment = Deployment::new().await;
     let _host = deployment.start();
     let wal = deployment

@@ -4,7 +4,7 @@
 use futures::future::try_join_all;
 use minca_record::hex;
 
-use super::HostBucket;
+use super::{HostBucket, MAX_OBJECT_BYTES};
 use crate::error::BucketError;
 use crate::keys;
 
@@ -53,6 +53,17 @@ impl BucketProbe {
         });
         try_join_all(tests).await?;
         self.delete_leftovers().await
+    }
+
+    /// Reads the owner record, which every bucket in use has. Unlike [`BucketProbe::run`], this takes one
+    /// request, and does not need the database.
+    ///
+    /// # Errors
+    /// The request failed, or the record is missing.
+    pub async fn read(&self) -> Result<(), BucketError> {
+        let objects = self.bucket.objects();
+        let record = objects.get(keys::OWNER_KEY, MAX_OBJECT_BYTES).await?;
+        record.map(drop).ok_or(BucketError::NotFound)
     }
 
     async fn delete_leftovers(&mut self) -> Result<(), BucketError> {

@@ -1,7 +1,10 @@
 //! Metrics and spans for every request to the object store.
 
 use std::fmt;
+use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use async_trait::async_trait;
 use futures::stream::{self, BoxStream, StreamExt};
@@ -13,6 +16,7 @@ use object_store::{
     ObjectMeta, ObjectStore, PutMultipartOptions, PutOptions, PutPayload, PutResult, Result,
 };
 use prometheus::IntCounter;
+use tokio::time::timeout;
 
 use super::ObjectBackend;
 
@@ -22,7 +26,12 @@ pub struct BucketMetrics {
     operations: OperationMetrics,
     bytes_read: IntCounter,
     bytes_written: IntCounter,
+    stalled_writes: Arc<AtomicU64>,
 }
+
+/// A write of up to [`SMALL_WRITE_BYTES`] counts as stalled after this time. A larger one may only be slow.
+const STALL_TIME: Duration = Duration::from_secs(15);
+const SMALL_WRITE_BYTES: u64 = 1 << 20;
 
 const OPERATIONS: [&str; 7] = ["get", "head", "put", "list", "delete", "copy", "multipart"];
 
@@ -51,14 +60,17 @@ impl BucketMetrics {
             operations,
             bytes_read: bytes.with_label_values(&["read"]),
             bytes_written: bytes.with_label_values(&["write"]),
+            stalled_writes: Arc::default(),
         })
     }
 
-    /// The number of requests that have failed, or that their caller stopped waiting for.
+    /// The number of requests that have failed, or that their caller stopped waiting for. It includes the
+    /// small writes that have stalled, because those take minutes to fail.
     pub fn failures(&self) -> u64 {
         let count =
             |name| self.operations.count(name, "error") + self.operations.count(name, "cancelled");
-        OPERATIONS.into_iter().map(count).sum()
+        let ended: u64 = OPERATIONS.into_iter().map(count).sum();
+        ended + self.stalled_writes.load(Ordering::Relaxed)
     }
 }
 
@@ -126,8 +138,16 @@ impl fmt::Display for InstrumentedBackend {
 impl ObjectStore for InstrumentedBackend {
     async fn put_opts(&self, path: &Path, data: PutPayload, opts: PutOptions) -> Result<PutResult> {
         let bytes = data.content_length() as u64;
-        let result = self.observe("put", self.inner.put_opts(path, data, opts));
-        let result = result.await?;
+        let mut request = pin!(self.observe("put", self.inner.put_opts(path, data, opts)));
+        let result = match timeout(STALL_TIME, &mut request).await {
+            Ok(result) => result?,
+            Err(_) => {
+                if bytes <= SMALL_WRITE_BYTES {
+                    self.metrics.stalled_writes.fetch_add(1, Ordering::Relaxed);
+                }
+                request.await?
+            }
+        };
         self.metrics.bytes_written.inc_by(bytes);
         Ok(result)
     }
@@ -214,8 +234,28 @@ impl MultipartStore for InstrumentedBackend {
 mod tests {
     use object_store::ObjectStoreExt;
     use object_store::memory::InMemory;
+    use object_store::throttle::{ThrottleConfig, ThrottledStore};
 
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_small_write_counts_as_a_failure_while_it_stalls_and_still_finishes() {
+        let config = ThrottleConfig {
+            wait_put_per_call: 3 * STALL_TIME,
+            ..ThrottleConfig::default()
+        };
+        let objects = InstrumentedBackend {
+            inner: Arc::new(ThrottledStore::new(InMemory::new(), config)),
+            metrics: BucketMetrics::register(&Registry::new()).unwrap(),
+        };
+        let path = Path::from("a");
+        for (bytes, failures) in [(SMALL_WRITE_BYTES + 1, 0), (1, 1)] {
+            let mut put = pin!(objects.put(&path, vec![0_u8; bytes as usize].into()));
+            timeout(2 * STALL_TIME, &mut put).await.unwrap_err();
+            assert_eq!(objects.metrics.failures(), failures);
+            put.await.unwrap();
+        }
+    }
 
     #[tokio::test]
     async fn missing_objects_are_ok_and_late_listing_failures_are_errors() {

@@ -1,15 +1,15 @@
-//! A process's access to the bucket: the checks at start-up, and the test of the bucket after a failure.
+//! A process's access to the bucket: the checks at start-up, and the monitor of its health.
 
 use std::sync::Arc;
 
 use backup::{BucketGuard, BucketProbe, HostBucket};
 use bucket::{BucketError, BucketMetrics};
 use minca_record::signing::SigningKey;
-use store::{BucketHealth, Store};
+use store::{BucketHealth, ClusterSnapshot, Store};
 use tokio::sync::watch;
 use tokio::time::{Duration, Instant, sleep_until, timeout};
 
-use super::health::Health;
+use super::health::{Health, StorageGauges};
 use super::metrics::Metrics;
 use super::process::ProcessState;
 use crate::config::Config;
@@ -18,6 +18,9 @@ use crate::storage::bucket::open_bucket;
 use crate::storage::database::Database;
 use crate::storage::host_key::KeyOrigin;
 use crate::storage::ownership;
+
+/// The interval between the reads that show whether the bucket answers. Providers charge for each.
+const READ_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The bucket and the host key, which belong to the database.
 pub(super) struct BucketAccess {
@@ -83,12 +86,15 @@ pub(super) fn is_bucket_failure(error: &StorageError) -> bool {
     )
 }
 
-/// Keeps [`Health::bucket`] current. It sends no request while all real requests succeed.
+/// Keeps [`Health::bucket`] and the bucket's gauge current. While all requests succeed, it only reads one
+/// object per [`READ_INTERVAL`]. After a failure, it tests writes and deletions too.
 pub(super) struct BucketMonitor {
     store: Arc<Store>,
     guard: Arc<BucketGuard>,
     probe: BucketProbe,
     metrics: BucketMetrics,
+    gauges: StorageGauges,
+    read_at: Instant,
     /// The failures that had been counted at the last test. `None` before the first.
     failures: Option<u64>,
     failed_at: Option<Instant>,
@@ -101,7 +107,7 @@ impl BucketMonitor {
     pub(super) async fn start(
         store: Arc<Store>,
         access: &BucketAccess,
-        metrics: BucketMetrics,
+        metrics: &Metrics,
         period: Duration,
         health: watch::Sender<Health>,
     ) -> BucketMonitor {
@@ -111,7 +117,9 @@ impl BucketMonitor {
             store,
             guard,
             probe,
-            metrics,
+            metrics: metrics.bucket.clone(),
+            gauges: metrics.storage.clone(),
+            read_at: Instant::now(),
             failures: None,
             failed_at: None,
             period,
@@ -145,25 +153,38 @@ impl BucketMonitor {
     }
 
     async fn update(&mut self) {
+        // A write to the bucket queries the database first. Without the database, only a read can show
+        // whether the bucket works.
+        let Some(cluster) = self.read_cluster().await else {
+            return self.update_gauge_by_reading().await;
+        };
         let was_failing = matches!(self.health.borrow().bucket, BucketHealth::Failing(_));
         // One passed test does not show that a bucket with random errors works.
         let is_in_doubt = (self.failed_at).is_some_and(|at| at.elapsed() < 2 * self.period);
+        // A process that cannot use the bucket needs to know whether this one does better.
+        let is_compared = (cluster.processes.iter())
+            .any(|(_, report)| matches!(report.bucket, BucketHealth::Failing(_)));
         let mut next = BucketHealth::Unknown;
         if was_failing
             || is_in_doubt
+            || is_compared
             || self.failures != Some(self.metrics.failures())
-            || self.is_compared().await
+            || (self.read_at.elapsed() >= READ_INTERVAL && !self.can_read().await)
         {
             next = match timeout(self.period / 2, self.probe.run()).await {
                 Ok(Ok(())) if is_in_doubt => BucketHealth::Unknown,
                 Ok(Ok(())) => BucketHealth::Working,
-                // The database failed, which says nothing about the bucket.
-                Ok(Err(BucketError::Checkpoint(_))) => return,
+                Ok(Err(BucketError::Checkpoint(_))) => return self.update_gauge_by_reading().await,
                 Ok(Err(error)) => BucketHealth::Failing(error.to_string()),
+                Err(_) if self.read_cluster().await.is_none() => {
+                    return self.update_gauge_by_reading().await;
+                }
                 Err(_) => BucketHealth::Failing("requests to the bucket time out".to_owned()),
             };
             self.failures = Some(self.metrics.failures());
         }
+        self.gauges
+            .set_bucket(!matches!(next, BucketHealth::Failing(_)));
         if let BucketHealth::Failing(error) = &next {
             if !is_in_doubt {
                 tracing::warn!(error, "this process cannot use the bucket");
@@ -176,16 +197,20 @@ impl BucketMonitor {
             .send_if_modified(|health| std::mem::replace(&mut health.bucket, next.clone()) != next);
     }
 
-    /// Whether another process cannot use the bucket, and needs to know whether this one does better.
-    async fn is_compared(&self) -> bool {
+    async fn update_gauge_by_reading(&mut self) {
+        let can_read = self.can_read().await;
+        self.gauges.set_bucket(can_read);
+    }
+
+    async fn can_read(&mut self) -> bool {
+        self.read_at = Instant::now();
+        let read = timeout(self.period / 2, self.probe.read()).await;
+        matches!(read, Ok(Ok(())))
+    }
+
+    /// Returns `None` if the database fails or does not answer.
+    async fn read_cluster(&self) -> Option<ClusterSnapshot> {
         let snapshot = timeout(self.period / 3, self.store.cluster_snapshot()).await;
-        let reports = snapshot
-            .ok()
-            .and_then(Result::ok)
-            .unwrap_or_default()
-            .processes;
-        reports
-            .iter()
-            .any(|(_, report)| matches!(report.bucket, BucketHealth::Failing(_)))
+        snapshot.ok()?.ok()
     }
 }

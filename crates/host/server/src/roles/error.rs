@@ -71,11 +71,20 @@ pub enum HostError {
 impl HostError {
     /// Whether a retry may succeed with the same settings.
     pub(super) fn is_outage(&self) -> bool {
+        self.is_database_outage()
+            || self.is_bucket_outage()
+            || matches!(self, HostError::LinkUnreachable { .. })
+    }
+
+    pub(super) fn is_database_outage(&self) -> bool {
         match self {
-            HostError::Storage(error) => error.is_outage(),
+            HostError::Storage(error) => error.is_database_outage(),
             HostError::Worker(StartError::Store(error)) => is_store_outage(error),
-            HostError::LinkUnreachable { .. } => true,
             _ => false,
         }
+    }
+
+    pub(super) fn is_bucket_outage(&self) -> bool {
+        matches!(self, HostError::Storage(error) if error.is_outage() && !error.is_database_outage())
     }
 }

@@ -13,7 +13,7 @@ use tokio::time::{Duration, Instant, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::bucket_access::{BucketAccess, BucketMonitor};
-use super::health::Health;
+use super::health::{Health, StorageGauges};
 use super::metrics::Metrics;
 use crate::config::Config;
 use crate::shared_settings::SharedSettings;
@@ -40,10 +40,9 @@ impl Membership {
         metrics: &Metrics,
     ) -> Result<Membership, StoreError> {
         let (health, changes) = watch::channel(Health::default());
-        let requests = metrics.bucket.clone();
         let ttl = config.lease_ttl;
         let monitor =
-            BucketMonitor::start(Arc::clone(&store), access, requests, ttl, health.clone());
+            BucketMonitor::start(Arc::clone(&store), access, metrics, ttl, health.clone());
         let monitor = Box::pin(monitor).await;
         let own = SharedSettings::new(config);
         let policy = own.policy_with(std::iter::empty()).map(SharedPolicy::from);
@@ -61,6 +60,7 @@ impl Membership {
             could_write: true,
             interrupted_until: Instant::now(),
             differing: metrics.differing_settings.clone(),
+            gauges: metrics.storage.clone(),
         };
         store.remove_process(id).await?;
         reporter.report().await?;
@@ -118,6 +118,7 @@ struct Reporter {
     /// Until then, the report shows that earlier ones were late.
     interrupted_until: Instant,
     differing: IntGauge,
+    gauges: StorageGauges,
 }
 
 impl Reporter {
@@ -125,7 +126,10 @@ impl Reporter {
         loop {
             // The sender outlives this task.
             let _ = timeout(self.ttl / 3, self.health.changed()).await;
-            if let Ok(Err(error)) = timeout(self.ttl, self.report()).await {
+            let reported = timeout(self.ttl, self.report()).await;
+            let timed_out = |_| Err(StoreError::Unavailable("the report timed out".to_owned()));
+            if let Err(error) = reported.unwrap_or_else(timed_out) {
+                self.gauges.set_database(false);
                 tracing::debug!(%error, "cannot publish this process's report");
             }
         }
@@ -136,14 +140,15 @@ impl Reporter {
         self.apply_policy().await?;
         let health = self.health.borrow_and_update().clone();
         let database_fault = health.database_fault.and_then(|fault| fault());
-        let write_fault = self.write_fault().await;
+        let database_fault = database_fault.or(self.write_fault().await);
+        let is_database_healthy = database_fault.is_none();
         let is_drain_suspended = health
             .drain_suspension
             .is_some_and(|is_suspended| *is_suspended.borrow());
         let report = ProcessReport {
             name: host_name(),
             links: health.links,
-            fault: (database_fault.or(write_fault))
+            fault: database_fault
                 .or_else(|| self.hosting_fault())
                 .or_else(|| self.interruption()),
             bucket: health.bucket,
@@ -177,6 +182,7 @@ impl Reporter {
         }
         self.differing
             .set(gauge_value(report.differing_settings.len()));
+        self.gauges.set_database(is_database_healthy);
         self.last = (report, Instant::now());
         Ok(())
     }

@@ -9,6 +9,7 @@ use prometheus::{IntCounter, IntGauge, IntGaugeVec};
 use store::{PoolMetrics, StoreMetrics};
 use worker::WorkerMetrics;
 
+use super::health::StorageGauges;
 use super::process::ProcessState;
 use super::totals::TotalsMetrics;
 use crate::config::Role;
@@ -18,6 +19,7 @@ pub(super) struct Metrics {
     /// `None` on SQLite.
     pub(super) pool: Option<PoolMetrics>,
     pub(super) bucket: BucketMetrics,
+    pub(super) storage: StorageGauges,
     pub(super) billing: BillingMetrics,
     pub(super) jobs: JobMetrics,
     pub(super) outdated_bucket: IntCounter,
@@ -86,6 +88,7 @@ impl Metrics {
             store: StoreMetrics::register(registry)?,
             pool: pool.transpose()?,
             bucket: BucketMetrics::register(registry)?,
+            storage: process.storage_gauges().clone(),
             billing: BillingMetrics::register(registry)?,
             jobs: match &worker {
                 Some((worker, _)) => worker.jobs.clone(),

@@ -119,6 +119,11 @@ impl Host {
             .when(should_retry)
             .notify(|error, _| {
                 tracing::error!(%error, "start-up failed and will be retried");
+                if error.is_database_outage() {
+                    process.storage_gauges().set_database(false);
+                } else if error.is_bucket_outage() {
+                    process.storage_gauges().set_bucket(false);
+                }
                 port.status()
                     .set_retrying(&format!("retrying the start-up: {error}"));
             })

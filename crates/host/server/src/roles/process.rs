@@ -8,6 +8,7 @@ use prometheus::IntCounter;
 use store::Holder;
 
 use super::HostError;
+use super::health::StorageGauges;
 use super::transport::LinkKind;
 use crate::config::Config;
 use crate::random::random;
@@ -20,6 +21,7 @@ pub(super) struct ProcessState {
     holder: Holder,
     link: LinkKind,
     rollbacks: IntCounter,
+    storage: StorageGauges,
     last_run: LastRun,
     start: Start,
 }
@@ -33,6 +35,7 @@ impl ProcessState {
                 "minca_host_database_rollbacks_total",
                 "Times the database was found to have lost commits.",
             )?,
+            storage: StorageGauges::new()?,
             last_run: LastRun::default(),
             start: Start::First,
         })
@@ -69,7 +72,12 @@ impl ProcessState {
         self.link
     }
 
+    pub(super) fn storage_gauges(&self) -> &StorageGauges {
+        &self.storage
+    }
+
     pub(super) fn register(&self, registry: &Registry) -> prometheus::Result<()> {
+        self.storage.register(registry)?;
         registry.add(self.rollbacks.clone()).map(drop)
     }
 

@@ -59,6 +59,7 @@ pub(super) async fn open_database(
 ) -> Result<Database, StorageError> {
     let report = |cause: &str| {
         tracing::warn!(cause, "waiting for the database");
+        metrics.storage.set_database(false);
         operator
             .status()
             .set_retrying(&format!("waiting for the database: {cause}"));
@@ -70,6 +71,7 @@ pub(super) async fn open_database(
         ))
     };
     let database = wait_for(open, Duration::MAX, report).await?;
+    metrics.storage.set_database(true);
     Ok(database.with_metrics(&metrics.store))
 }
 

@@ -118,6 +118,19 @@ impl StorageError {
             _ => false,
         }
     }
+
+    /// Whether this is an outage of the database. Any other outage is the bucket's.
+    pub(crate) fn is_database_outage(&self) -> bool {
+        let is_from_database = match self {
+            StorageError::Store(_) | StorageError::Bucket(BucketError::Checkpoint(_)) => true,
+            StorageError::Recovery(error) => matches!(
+                error.downcast_ref(),
+                Some(RestoreError::Store(_) | RestoreError::Bucket(BucketError::Checkpoint(_)))
+            ),
+            _ => false,
+        };
+        is_from_database && self.is_outage()
+    }
 }
 
 pub(crate) fn is_store_outage(error: &StoreError) -> bool {
