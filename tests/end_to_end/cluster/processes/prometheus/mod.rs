@@ -1,27 +1,22 @@
 //! Runs the chart's dashboards and alerting rules on a real Prometheus that scrapes a cluster.
 
+mod dashboard;
+mod drill;
+mod server;
+
 use std::collections::BTreeSet;
-use std::fs::{self, File};
-use std::net::{Ipv4Addr, SocketAddr};
-use std::process::Stdio;
 use std::time::Instant;
 
-use reqwest::{Client, Url};
-use serde_json::{Value, json};
-use tempfile::TempDir;
+use serde_json::json;
 use testkit::cluster::{Cluster, Role};
-use tokio::net::TcpSocket;
-use tokio::process::{Child, Command};
 use tokio::sync::watch;
 
 use super::flush;
 use crate::cluster::team::Team;
 use crate::cluster::{POLL_INTERVAL, TIMEOUT, log, until};
 use crate::support::BINARY;
-
-const CHART: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../helm/holdfast");
-
-const JOB: &str = "holdfast/test";
+use dashboard::{Dashboard, items, number, query_of, text};
+use server::{JOB, Prometheus};
 
 /// Includes pending alerts, because the test is shorter than most `for` clauses. Omits the alerts
 /// that depend on the speed of the machine.
@@ -41,7 +36,7 @@ async fn dashboards_and_alerts_match_a_loaded_cluster() {
     let nodes = [Role::Front, Role::Worker, Role::Worker].map(|role| cluster.define(role));
     let [front, first, second] = nodes;
     let targets = nodes.map(|node| cluster[node].metrics_address());
-    let prometheus = Prometheus::start(&targets);
+    let prometheus = Prometheus::start(&targets, "2s");
     cluster.start_all(&[front, first]).await;
     // A rate needs a sample from before the load.
     let scraped = "minca_host_handshakes_total and on () minca_host_commits_total";
@@ -91,12 +86,8 @@ async fn dashboards_and_alerts_match_a_loaded_cluster() {
 async fn dashboard_problems(prometheus: &Prometheus) -> Vec<String> {
     let mut problems = Vec::new();
     let mut queries = 0;
-    for file in fs::read_dir(format!("{CHART}/dashboards")).unwrap() {
-        let dashboard: Value =
-            serde_json::from_slice(&fs::read(file.unwrap().path()).unwrap()).unwrap();
-        for variable in
-            items(&dashboard["templating"]["list"]).filter(|item| item["type"] == "query")
-        {
+    for dashboard in Dashboard::all() {
+        for variable in dashboard.query_variables() {
             let query = text(&variable["query"]);
             let (metric, label) = between(query, "label_values(", ")")
                 .next()
@@ -112,27 +103,22 @@ async fn dashboard_problems(prometheus: &Prometheus) -> Vec<String> {
                 problems.push(format!("{query} does not offer {JOB}"));
             }
         }
-        for target in items(&dashboard["panels"]).flat_map(|panel| items(&panel["targets"])) {
-            let query = text(&target["expr"])
-                .replace("$job", JOB)
-                .replace("$__rate_interval", "10m")
-                .replace("$__range", "10m");
-            // A healthy cluster has no alerts, and nothing but zeros for some labels.
-            let query = query.trim_end_matches(" > 0").to_owned();
-            if query.contains("ALERTS") {
-                assert_eq!(prometheus.query(&query).await, Vec::<Value>::new());
+        for target in dashboard.targets() {
+            let complete = query_of(target);
+            // This checks the syntax, which is all that can be checked for alerts and past faults.
+            prometheus.query(&complete).await;
+            let legend = target["legendFormat"].as_str().unwrap_or_default();
+            if complete.contains("ALERTS") || ["Failing", "Degraded", "Waiting"].contains(&legend) {
                 continue;
             }
+            // A graph's second line hides the series that stay at zero.
+            let query = complete.lines().next().unwrap();
             assert!(
                 !query.contains("vector("),
                 "a default hides missing data: {query}"
             );
-            let legend = target["legendFormat"].as_str().unwrap_or_default();
-            let has_data = prometheus.query(&query).await.iter().any(|series| {
-                text(&series["value"][1])
-                    .parse::<f64>()
-                    .unwrap()
-                    .is_finite()
+            let has_data = prometheus.query(query).await.iter().any(|series| {
+                number(series).is_finite()
                     && between(legend, "{{", "}}").all(|label| series["metric"][label].is_string())
             });
             if !has_data {
@@ -169,7 +155,8 @@ async fn rule_problems(prometheus: &Prometheus) -> Vec<String> {
                 }
             }
         }
-        for label in between(text(&rule["annotations"]["description"]), "$labels.", " ") {
+        let description = rule["annotations"]["description"].as_str();
+        for label in between(description.unwrap_or_default(), "$labels.", " ") {
             probes.insert(format!(r#"{}{{{label}!=""}}"#, selectors[0].0));
         }
     }
@@ -202,106 +189,4 @@ fn between<'a>(text: &'a str, start: &'a str, end: &'a str) -> impl Iterator<Ite
     text.split(start)
         .skip(1)
         .map(move |rest| rest.split_once(end).unwrap().0)
-}
-
-fn items(array: &Value) -> impl Iterator<Item = &Value> {
-    array.as_array().into_iter().flatten()
-}
-
-fn text(string: &Value) -> &str {
-    string.as_str().unwrap()
-}
-
-/// A Prometheus server with the chart's rules. Dropping it kills the process.
-struct Prometheus {
-    _process: Child,
-    /// Bound but not listening, which reserves the port for the server.
-    port: TcpSocket,
-    folder: TempDir,
-    client: Client,
-}
-
-impl Prometheus {
-    fn start(targets: &[SocketAddr]) -> Prometheus {
-        let folder = TempDir::with_prefix("holdfast-prometheus-").unwrap();
-        let config = json!({
-            "global": { "scrape_interval": "1s", "evaluation_interval": "2s" },
-            "rule_files": [format!("{CHART}/rules/alerts.yaml")],
-            "scrape_configs": [{ "job_name": JOB, "static_configs": [{ "targets": targets }] }],
-        });
-        fs::write(folder.path().join("config.yaml"), config.to_string()).unwrap();
-        let port = TcpSocket::new_v4().unwrap();
-        port.set_reuseaddr(true).unwrap();
-        port.bind((Ipv4Addr::LOCALHOST, 0).into()).unwrap();
-        testkit::services::require("prometheus");
-        let version = std::process::Command::new("prometheus")
-            .arg("--version")
-            .output();
-        version.expect("prometheus is on PATH");
-        let process = Command::new("setpriv")
-            .args([
-                "--pdeathsig",
-                "KILL",
-                "--",
-                "prometheus",
-                "--log.level=warn",
-            ])
-            .args(["--config.file=config.yaml", "--storage.tsdb.path=data"])
-            .arg(format!(
-                "--web.listen-address={}",
-                port.local_addr().unwrap()
-            ))
-            .current_dir(folder.path())
-            .stdin(Stdio::null())
-            .kill_on_drop(true)
-            .spawn();
-        Prometheus {
-            _process: process.unwrap(),
-            port,
-            folder,
-            client: outbound::client_builder(&[])
-                .unwrap()
-                .no_proxy()
-                .build()
-                .unwrap(),
-        }
-    }
-
-    /// The `data` of an API response. The error includes the query.
-    async fn get(&self, endpoint: &str, query: &str) -> reqwest::Result<Value> {
-        let base = format!(
-            "http://{}/api/v1/{endpoint}",
-            self.port.local_addr().unwrap()
-        );
-        let url = Url::parse_with_params(&base, [("query", query)]).unwrap();
-        let response = self.client.get(url).send().await?.error_for_status()?;
-        Ok(response.json::<Value>().await?["data"].take())
-    }
-
-    async fn query(&self, query: &str) -> Vec<Value> {
-        serde_json::from_value(self.get("query", query).await.unwrap()["result"].take()).unwrap()
-    }
-
-    /// Asserts that `promtool check metrics` accepts a target's output.
-    async fn lint(&self, target: SocketAddr) {
-        let response = self
-            .client
-            .get(format!("http://{target}/metrics"))
-            .send()
-            .await
-            .unwrap();
-        let path = self.folder.path().join("metrics.txt");
-        fs::write(
-            &path,
-            response.error_for_status().unwrap().bytes().await.unwrap(),
-        )
-        .unwrap();
-        let output = Command::new("promtool")
-            .args(["check", "metrics"])
-            .stdin(File::open(path).unwrap())
-            .output()
-            .await
-            .expect("promtool is on PATH");
-        assert!(output.status.success(), "{output:?}");
-    }
 }
