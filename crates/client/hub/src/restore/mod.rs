@@ -177,10 +177,10 @@ async fn undo_unrecorded_deletions(
     let worktree = repository.worktree();
     for path in scope.roots() {
         let parent = split(path).0;
-        if repository.index().node_at(parent).is_some() {
+        if repository.index().node_at(parent).is_some() && !worktree.root().join(parent).is_dir() {
             // Recreate the parent directory in case it was deleted too, without the other files that it
-            // had. Ignore a failure, because the checkout below then reports the path.
-            std::fs::create_dir_all(worktree.root().join(parent)).ok();
+            // had. If it is obstructed, the checkout below reports the path.
+            worktree.make_directories(repository.index(), parent)?;
         }
     }
     let index = worktree

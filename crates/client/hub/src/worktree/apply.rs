@@ -19,7 +19,9 @@ use rustix::fs::{
 };
 use rustix::io::Errno;
 
-use super::directory::{Cursor, MAX_FSYNCS, READ, flush_file_system, is_absent, rename_new};
+use super::directory::{
+    CREATE, Cursor, MAX_FSYNCS, READ, flush_file_system, is_absent, rename_new,
+};
 use super::ignore_rules::IgnoreRules;
 use super::index::Entry;
 use super::names::{COPY_NAME, MAX_NAME, ancestors, join, split};
@@ -32,10 +34,6 @@ use crate::file_time::FileTime;
 const STAGING: &str = "tmp/checkout";
 /// The name that a file gets when a checkout removes it by moving it into the staging directory.
 const REMOVED: &str = "removed";
-const CREATE: OFlags = OFlags::WRONLY
-    .union(OFlags::CREATE)
-    .union(OFlags::EXCL)
-    .union(OFlags::CLOEXEC);
 
 /// What a checkout is about to change.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -72,7 +70,7 @@ pub(super) fn apply(
         let staging = Staging::new(worktree).map_err(Error::io(".hub/tmp"))?;
         let times = blobs.modification_times(created_files(&steps, saved, &checkout.index));
         let mut applier = Applier {
-            cursor: Cursor::new(worktree.root()).map_err(Error::io("."))?,
+            cursor: Cursor::guarded(worktree).map_err(Error::io("."))?,
             staging: &staging.directory,
             checkout: &mut checkout,
             rules,
@@ -257,10 +255,18 @@ impl Applier<'_, '_> {
     }
 
     fn run(&mut self, step: &Step) -> Result<(), Reason> {
+        // Another directory may answer to the name of one that could not be created.
+        let parent = split(step.path(&self.checkout.index)).0;
+        if matches!(step, Step::MakeDirectory(_) | Step::Write { .. })
+            && let Some(&reason) = self.failed.get(parent)
+        {
+            return Err(reason);
+        }
         match step {
             Step::RemoveFile(old) => {
                 if let Some(stat) = self.verify(old)? {
                     self.remove_file(&old.path, stat)?;
+                    self.cursor.forget(&old.path);
                     self.checkout.removed += 1;
                 }
             }
@@ -268,13 +274,16 @@ impl Applier<'_, '_> {
                 Err(Errno::NOTEMPTY | Errno::EXIST | Errno::BUSY) => {
                     self.checkout.index.kept.push(path.clone())
                 }
-                result => result?,
+                result => {
+                    result?;
+                    self.cursor.forget(path);
+                }
             },
             Step::SetAside(path) => self.set_aside(path)?,
             Step::MakeDirectory(position) => {
                 let entry = &mut self.checkout.index.entries[*position];
                 let mode = self.modes.get(&entry.node).copied();
-                entry.stat = self.cursor.make_directory(&entry.path, mode)?;
+                entry.stat = self.cursor.make_directory(&entry.path, mode, self.rules)?;
             }
             Step::SetMode(position) => {
                 let entry = &mut self.checkout.index.entries[*position];
@@ -288,6 +297,7 @@ impl Applier<'_, '_> {
             }
             Step::Write { entry, replaces } => {
                 self.write(*entry, replaces.as_ref())?;
+                self.cursor.note_created(step.path(&self.checkout.index));
                 self.cache_stat(*entry);
                 self.checkout.written += 1;
             }
@@ -326,6 +336,9 @@ impl Applier<'_, '_> {
             self.checkout.index.entries[position].stat = Stat::of(&staged.metadata()?);
         }
         let replaced = replaces.map_or(Ok(None), |old| self.verify(old))?;
+        if replaced.is_none() {
+            self.cursor.check_new(&path)?;
+        }
         let (directory, final_name) = self.cursor.parent(&path)?;
         let renamed = match replaced {
             Some(_) => renameat_with(staging, &name, directory, final_name, RenameFlags::EXCHANGE),

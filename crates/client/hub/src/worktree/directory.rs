@@ -13,9 +13,11 @@ use rustix::fs::{
 use rustix::io::Errno;
 use rustix::process::{Flock, FlockType, fcntl_getlk};
 
-use super::Reason;
-use super::names::split;
+use super::aliases::AliasGuard;
+use super::ignore_rules::IgnoreRules;
+use super::names::{ancestors, split};
 use super::stat::{self, Stat};
+use super::{Reason, Worktree, probes};
 
 /// The maximum number of paths that are synced to disk with one `fsync` each. For more paths, one call
 /// syncs the whole file system. That call also waits for other programs' writes, so it is slower than
@@ -26,12 +28,17 @@ pub(super) const READ: OFlags = OFlags::RDONLY
     .union(OFlags::NOFOLLOW)
     .union(OFlags::NONBLOCK)
     .union(OFlags::CLOEXEC);
+pub(super) const CREATE: OFlags = OFlags::WRONLY
+    .union(OFlags::CREATE)
+    .union(OFlags::EXCL)
+    .union(OFlags::CLOEXEC);
 
 /// Resolves paths below a root one name at a time, and keeps the last directory open.
 pub(super) struct Cursor {
     root_path: PathBuf,
     root: Directory,
     current: Option<(String, Directory)>,
+    guard: Option<AliasGuard>,
 }
 
 impl Cursor {
@@ -40,6 +47,16 @@ impl Cursor {
             root_path: root.to_owned(),
             root: Directory::open(root)?,
             current: None,
+            guard: None,
+        })
+    }
+
+    /// Returns a cursor for changing the tree. For it, a path with an [alias](super::aliases) is absent and cannot
+    /// be created.
+    pub(super) fn guarded(worktree: &Worktree) -> io::Result<Self> {
+        Ok(Self {
+            guard: Some(AliasGuard::new(probes::folding(worktree))),
+            ..Self::new(worktree.root())?
         })
     }
 
@@ -49,17 +66,56 @@ impl Cursor {
         if self.current.as_ref().map_or("", |(path, _)| path) != parent {
             self.current = None;
             let mut directory: Option<Directory> = None;
-            for name in parent.split_terminator('/') {
+            for ancestor in ancestors(parent).collect::<Vec<_>>().into_iter().rev() {
                 let base = directory.as_ref().unwrap_or(&self.root);
-                directory = Some(base.open_child(name.as_bytes())?);
+                if let Some(guard) = &mut self.guard {
+                    guard.check(base, ancestor)?;
+                }
+                directory = Some(base.open_child(split(ancestor).1.as_bytes())?);
             }
             self.current = directory.map(|directory| (parent.to_owned(), directory));
         }
         let directory = self
             .current
             .as_ref()
-            .map_or(self.root.as_fd(), |(_, fd)| fd.as_fd());
-        Ok((directory, name))
+            .map_or(&self.root, |(_, directory)| directory);
+        if let Some(guard) = &mut self.guard {
+            guard.check(directory, path)?;
+        }
+        Ok((directory.as_fd(), name))
+    }
+
+    /// Fails unless the disk would store a new entry at `path` under that name.
+    pub(super) fn check_new(&mut self, path: &str) -> Result<(), Errno> {
+        let (_, name) = self.parent(path)?;
+        let directory = self
+            .current
+            .as_ref()
+            .map_or(&self.root, |(_, directory)| directory);
+        self.guard
+            .as_mut()
+            .map_or(Ok(()), |guard| guard.check_new(&self.root, directory, name))
+    }
+
+    /// Notes that the caller has created `path`, so that its directory need not be listed again.
+    pub(super) fn note_created(&mut self, path: &str) {
+        if let Some(guard) = &mut self.guard {
+            guard.note_created(path);
+        }
+    }
+
+    /// Notes that the caller has removed `path`, whose name can now become an alias.
+    pub(super) fn forget(&mut self, path: &str) {
+        if let Some(guard) = &mut self.guard {
+            guard.forget(path);
+        }
+    }
+
+    /// Whether the disk lists `path`, which this cursor has just found, in another case or Unicode form.
+    pub(super) fn is_respelled(&self, path: &str) -> bool {
+        self.guard
+            .as_ref()
+            .is_some_and(|guard| guard.is_respelled(path))
     }
 
     /// The type of the file at `path`, or `None` if it is missing or an ancestor is not a directory.
@@ -87,13 +143,24 @@ impl Cursor {
     }
 
     /// Creates a directory unless it exists, and returns its stat. Without a `mode`, the umask decides.
-    pub(super) fn make_directory(&mut self, path: &str, mode: Option<u32>) -> Result<Stat, Reason> {
+    /// An ignored directory with another spelling is an obstruction.
+    pub(super) fn make_directory(
+        &mut self,
+        path: &str,
+        mode: Option<u32>,
+        rules: &IgnoreRules<'_>,
+    ) -> Result<Stat, Reason> {
         let mode = Mode::from_raw_mode(mode.unwrap_or(0o777) as _);
         let made = self
-            .parent(path)
+            .check_new(path)
+            .and_then(|()| self.parent(path))
             .and_then(|(parent, name)| mkdirat(parent, name, mode));
+        if made.is_ok() {
+            self.note_created(path);
+        }
         let reason = made.map_or_else(Reason::from, |()| Reason::Obstructed);
         self.directory_stat(path)
+            .filter(|_| !(self.is_respelled(path) && rules.ignores(path, true)))
             .ok_or_else(|| self.explain(path, reason))
     }
 
@@ -101,10 +168,16 @@ impl Cursor {
     pub(super) fn rename(&mut self, from: &str, to: &str) -> Result<(), Errno> {
         let (source, from_name) = self.parent(from)?;
         let source = rustix::io::fcntl_dupfd_cloexec(source, 0)?;
+        self.check_new(to)?;
         let (destination, to_name) = self.parent(to)?;
         let result = rename_new(source.as_fd(), from_name, destination, to_name);
         // The rename may have moved the cached directory, so close it.
         self.current = None;
+        if result.is_ok() {
+            self.forget(from);
+            self.forget(to);
+            self.note_created(to);
+        }
         result
     }
 

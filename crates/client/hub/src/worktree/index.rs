@@ -21,7 +21,7 @@ pub(super) const MOUNT_CHANGED: &str = "a file system was mounted or unmounted h
 /// Why a path on disk does not match the version that is checked out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reason {
-    /// The path differs only in case from another path, and the file system is case-insensitive.
+    /// The path differs only in case or Unicode form from another path, and the file system folds the difference.
     CaseClash,
     /// A component of the path is reserved, such as `.hub`, or is not allowed by the file system.
     ReservedName,
@@ -87,7 +87,7 @@ impl fmt::Display for Reason {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str(match self {
             Self::CaseClash => {
-                "differs only in case from another path; rename it on a case-sensitive file system"
+                "differs only in case or Unicode form from another path; rename it on a device that has both"
             }
             Self::ReservedName => "the name is not allowed here",
             Self::TooLong => "the path is too long or too deep",

@@ -12,6 +12,7 @@
 //! - A symlink that replaces a directory during a scan can expose names outside the tree, but no contents.
 //! - Recording many changes at once syncs only the root's file system to disk, not those mounted below it.
 
+mod aliases;
 mod apply;
 mod directory;
 mod error;
@@ -35,6 +36,7 @@ mod walk;
 use std::collections::HashMap;
 use std::fs::File;
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 
 use hub_core::{BlobId, Frontier, NodeId, Projection};
 use serde::{Deserialize, Serialize};
@@ -132,12 +134,17 @@ pub struct Checkout {
 #[derive(Clone, Debug)]
 pub struct Worktree {
     root: PathBuf,
+    /// Cached, because the probe writes to the disk.
+    folds_unicode_form: OnceLock<bool>,
 }
 
 impl Worktree {
     /// Refers to the tree at `root`, without accessing it.
     pub fn new(root: impl Into<PathBuf>) -> Self {
-        Self { root: root.into() }
+        Self {
+            root: root.into(),
+            folds_unicode_form: OnceLock::new(),
+        }
     }
 
     /// The root directory.
@@ -151,7 +158,10 @@ impl Worktree {
         self.interrupted_checkout()?;
         match fs::read_state(&self.state_path(INDEX), INDEX_FORMAT) {
             Ok(None) | Err(StateError::Damaged { .. }) => Err(Error::DamagedIndex),
-            Ok(Some(index)) => Ok(index),
+            Ok(Some(mut index)) => {
+                aliases::drop_second_spellings(&self.root, &mut index);
+                Ok(index)
+            }
             Err(error) => Err(error.into()),
         }
     }
@@ -318,7 +328,7 @@ impl Worktree {
         local_changes: LocalChanges,
         blobs: &mut impl BlobSource,
     ) -> Result<Checkout, Error> {
-        let wanted = plan::wanted_index(&self.root, target, projection, probes::folds_case(self));
+        let wanted = plan::wanted_index(&self.root, target, projection, probes::folding(self));
         self.update(
             index,
             &wanted,

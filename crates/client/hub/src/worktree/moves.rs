@@ -58,7 +58,7 @@ impl RenamedTree {
         is_resumed: bool,
         before_change: &mut dyn FnMut() -> Result<(), Error>,
     ) -> Result<RenamedTree, Error> {
-        let mut cursor = Cursor::new(worktree.root()).map_err(Error::io("."))?;
+        let mut cursor = Cursor::guarded(worktree).map_err(Error::io("."))?;
         let mut changed_paths = HashSet::new();
         let mut arriving = HashSet::new();
         for (entry, same) in wanted.paired_with(&self.index) {
@@ -113,7 +113,7 @@ fn nested_ignore_files(cursor: &mut Cursor, changed: &HashSet<&str>) -> Vec<(Str
     let nested = changed.iter().filter(|path| {
         let (parent, name) = split(path);
         !parent.is_empty()
-            && name.starts_with(IGNORE_FILE)
+            && fold_case(name).starts_with(IGNORE_FILE)
             && cursor.metadata(&join(parent, STATE_DIRECTORY)).is_ok()
     });
     nested
@@ -217,6 +217,9 @@ impl Mover<'_, '_> {
         for path in ancestors(path).collect::<Vec<_>>().into_iter().rev() {
             let is_tracked = self.entries.get(path).is_some_and(Entry::is_directory);
             if is_tracked && self.cursor.directory_stat(path).is_some() {
+                if self.cursor.is_respelled(path) && self.rules.ignores(path, true) {
+                    return Ok(Err(Reason::Obstructed));
+                }
                 continue;
             }
             if !is_tracked && let Err(reason) = self.vacate(path)? {
@@ -228,7 +231,7 @@ impl Mover<'_, '_> {
             };
             (self.before_change)()?;
             let mode = self.moved.modes.get(&wanted.node).copied();
-            let entry = match self.cursor.make_directory(path, mode) {
+            let entry = match self.cursor.make_directory(path, mode, self.rules) {
                 Ok(stat) => Entry {
                     stat,
                     ..wanted.clone()
@@ -245,8 +248,11 @@ impl Mover<'_, '_> {
     /// `target.path`.
     fn arrive(&mut self, target: &Entry) -> Result<Result<(), Reason>, Error> {
         let mut from = self.paths[&target.node].clone();
-        // On a case-insensitive disk, the destination of such a rename would already exist.
+        // On a disk that folds names, the destination of such a rename would already exist.
         if fold_case(&from) == fold_case(&target.path) {
+            if self.cursor.check_new(&target.path) == Err(Errno::ILSEQ) {
+                return Ok(Err(Reason::ReservedName));
+            }
             if let Err(reason) = self.vacate(&from)? {
                 return Ok(Err(reason));
             }

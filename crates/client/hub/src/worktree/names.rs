@@ -2,10 +2,15 @@
 
 use std::path::Path;
 
+use unicode_normalization::UnicodeNormalization;
+
 use super::{Reason, STATE_DIRECTORY};
 
-/// The temporary name of a file being copied to another file system.
+/// The temporary name of a file being copied to another file system, and of the directory in which names are tried.
 pub(super) const COPY_NAME: &str = ".hub.copy";
+/// `.git` is reserved so that it is never synced. Otherwise another member could sync a git hook or
+/// configuration file into it, and git would run that member's code on this device.
+pub(super) const RESERVED: [&str; 3] = [STATE_DIRECTORY, COPY_NAME, ".git"];
 /// The maximum length of a file name in bytes (POSIX `NAME_MAX`).
 pub(super) const MAX_NAME: usize = 255;
 const PATH_MAX: usize = if cfg!(target_os = "linux") {
@@ -26,14 +31,6 @@ pub(crate) fn join(parent: &str, name: &str) -> String {
     } else {
         [parent, "/", name].concat()
     }
-}
-
-/// Returns `path` relative to `directory`, which is empty for the root, or `None` unless the path is below it.
-pub(super) fn strip_directory<'a>(path: &'a str, directory: &str) -> Option<&'a str> {
-    if directory.is_empty() {
-        return Some(path);
-    }
-    path.strip_prefix(directory)?.strip_prefix('/')
 }
 
 /// The path and its ancestors, innermost first, without the root.
@@ -60,21 +57,57 @@ pub(super) fn unusable(root: &Path, path: &str) -> Option<Reason> {
 }
 
 fn is_reserved(name: &str) -> bool {
-    // HFS+ ignores these code points when it compares names (CVE-2014-9390).
-    let significant = |c: &char| !matches!(c, '\u{200c}'..='\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{206a}'..='\u{206f}' | '\u{feff}');
     let folded = || {
         name.chars()
-            .filter(significant)
+            .filter(|&character| is_significant(character))
             .map(|c| c.to_ascii_lowercase())
     };
-    // `.git` is reserved so that it is never synced. Otherwise another member could sync a git hook or
-    // configuration file into it, and git would run that member's code on this device.
-    [STATE_DIRECTORY, COPY_NAME, ".git"]
+    RESERVED
         .iter()
         .any(|reserved| folded().eq(reserved.chars()))
 }
 
-/// Folds case as a case-insensitive file system does (hub §1.5).
+/// HFS+ ignores some code points when it compares names (CVE-2014-9390).
+fn is_significant(character: char) -> bool {
+    !matches!(character, '\u{200c}'..='\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{206a}'..='\u{206f}' | '\u{feff}')
+}
+
+/// Folds case and Unicode form as broadly as case-insensitive file systems do (hub §1.5). One disk may still
+/// distinguish two paths with equal results, such as `Maße` and `Masse`.
 pub(crate) fn fold_case(path: &str) -> String {
-    path.chars().flat_map(char::to_lowercase).collect()
+    if path.is_ascii() {
+        return path.to_ascii_lowercase();
+    }
+    let significant = path.nfd().filter(|&character| is_significant(character));
+    let upper = significant
+        .flat_map(char::to_lowercase)
+        .flat_map(char::to_uppercase);
+    upper.flat_map(char::to_lowercase).nfc().collect()
+}
+
+/// The differences between names that a disk is known to disregard. It may have further [aliases](super::aliases).
+#[derive(Clone, Copy)]
+pub(super) struct Folding {
+    pub(super) case: bool,
+    pub(super) unicode_form: bool,
+}
+
+impl Folding {
+    pub(super) fn is_active(self) -> bool {
+        self.case || self.unicode_form
+    }
+
+    /// Returns a form of `path` that is equal for all its spellings.
+    pub(super) fn key(self, path: &str) -> String {
+        let key: String = if self.case {
+            path.chars().flat_map(char::to_lowercase).collect()
+        } else {
+            path.to_owned()
+        };
+        if self.unicode_form {
+            key.nfc().collect()
+        } else {
+            key
+        }
+    }
 }

@@ -16,11 +16,11 @@ use super::directory::Cursor;
 use super::ignore_rules::IgnoreRules;
 use super::index::Entry;
 use super::moves::RenamedTree;
-use super::names::{self, ancestors, fold_case, split};
+use super::names::{self, Folding, ancestors, split};
 use super::scan::{self, Content};
 use super::stat::{self, Stat};
 use super::walk::walk;
-use super::{Error, Index, LocalChanges, Reason, Target, Worktree, probes};
+use super::{Error, IGNORE_FILE, Index, LocalChanges, Reason, Target, Worktree, probes};
 
 /// One change to the working tree. Each `usize` is the position of an entry in the new index.
 pub(super) enum Step {
@@ -76,14 +76,13 @@ impl Plan {
         local_changes: LocalChanges,
         resumed: bool,
     ) -> Result<Self, Error> {
-        let root = worktree.root();
         let index = &moved.index;
         let force = local_changes == LocalChanges::Discard;
         let forced = force.then(|| index_of_disk(worktree, index)).transpose()?;
         let is_obstructed = |(_, reason): &(&str, Reason)| *reason == Reason::Obstructed;
         let mut planner = Planner {
             old: forced.as_ref().unwrap_or(index),
-            cursor: Cursor::new(root).map_err(Error::io("."))?,
+            cursor: Cursor::guarded(worktree).map_err(Error::io("."))?,
             rules,
             obstructed: index
                 .unmaterialized()
@@ -92,7 +91,7 @@ impl Plan {
                 .collect(),
             blocked: &moved.blocked,
             removed: HashSet::new(),
-            folds_case: probes::folds_case(worktree),
+            folding: probes::folding(worktree),
             local_changes,
             plan: Self {
                 index: Index {
@@ -132,16 +131,16 @@ impl Plan {
 
 /// Returns the index that a complete checkout of `projection`, the file tree of `target`, would produce.
 /// The entries have no stats yet. Paths that this file system cannot hold get no entry, and are listed as
-/// unmaterialized. `folds_case` is true if the file system is case-insensitive.
+/// unmaterialized.
 pub(super) fn wanted_index(
     root: &Path,
     target: &Target,
     projection: &Projection,
-    folds_case: bool,
+    folding: Folding,
 ) -> Index {
     let mut spellings: HashMap<String, usize> = HashMap::new();
-    for (path, _) in projection.iter().filter(|_| folds_case) {
-        *spellings.entry(fold_case(path)).or_default() += 1;
+    for (path, _) in projection.iter().filter(|_| folding.is_active()) {
+        *spellings.entry(folding.key(path)).or_default() += 1;
     }
     let mut index = Index {
         target: target.clone(),
@@ -149,7 +148,10 @@ pub(super) fn wanted_index(
     };
     let mut reasons = HashMap::new();
     for (path, projected) in projection.iter() {
-        let clashes = folds_case && spellings.get(&fold_case(path)) > Some(&1);
+        // Another spelling must not displace the ignore rules.
+        let clashes = folding.is_active()
+            && path != IGNORE_FILE
+            && spellings.get(&folding.key(path)) > Some(&1);
         let reason = reasons
             .get(split(path).0)
             .copied()
@@ -211,7 +213,7 @@ pub(super) fn rebuild_index(
         worktree.root(),
         target,
         projection,
-        probes::folds_case(worktree),
+        probes::folding(worktree),
     );
     let mut rules = IgnoreRules::load(worktree, &index)?;
     // The caller removes the marker of an interrupted checkout, which may have changed `.hubignore`.
@@ -293,9 +295,9 @@ struct Planner<'a> {
     /// way.
     obstructed: HashSet<&'a str>,
     blocked: &'a HashMap<String, Reason>,
-    /// The paths of the files and directories that the plan removes, in the form of [`Planner::on_disk`].
+    /// The paths of the files and directories that the plan removes, in the form of [`Folding::key`].
     removed: HashSet<String>,
-    folds_case: bool,
+    folding: Folding,
     local_changes: LocalChanges,
     plan: Plan,
 }
@@ -320,11 +322,11 @@ impl Planner<'_> {
             }
             match (Occupant::of(&mut self.cursor, path, file), file) {
                 (Ok(Occupant::Directory(_)), None) => {
-                    self.removed.insert(self.on_disk(path));
+                    self.removed.insert(self.folding.key(path));
                     self.plan.steps.push(Step::RemoveDirectory(path.clone()));
                 }
                 (Ok(Occupant::File { stat, blob }), Some(entry)) => {
-                    self.removed.insert(self.on_disk(path));
+                    self.removed.insert(self.folding.key(path));
                     if entry.blob == Some(blob) {
                         let entry = entry.clone();
                         self.plan
@@ -411,15 +413,6 @@ impl Planner<'_> {
         }
     }
 
-    /// Returns a form of `path` that is equal for all paths that lead to the same file.
-    fn on_disk(&self, path: &str) -> String {
-        if self.folds_case {
-            fold_case(path)
-        } else {
-            path.to_owned()
-        }
-    }
-
     fn blocked(&self, path: &str) -> Option<Reason> {
         let mut paths = ancestors(path).take_while(|_| !self.blocked.is_empty());
         paths.find_map(|path| self.blocked.get(path).copied())
@@ -467,7 +460,10 @@ impl Planner<'_> {
             Err(error) => return Action::Skip(error.into()),
         };
         match old.filter(|old| old.is_directory() == blob.is_none()) {
-            None if self.removed.contains(&self.on_disk(path)) => Action::Create,
+            None if self.removed.contains(&self.folding.key(path)) => Action::Create,
+            _ if self.cursor.is_respelled(path) && self.rules.ignores(path, blob.is_none()) => {
+                obstructed
+            }
             _ if blob == entry.blob => Action::Keep(stat),
             Some(old) if blob == old.blob => Action::Replace(Entry {
                 stat,

@@ -5,7 +5,30 @@ use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
+use super::names::Folding;
 use super::{INDEX, STATE_DIRECTORY, Worktree};
+
+/// Returns the differences between names that the disk disregards. The caller must hold the repository's lock.
+pub(super) fn folding(worktree: &Worktree) -> Folding {
+    Folding {
+        case: folds_case(worktree),
+        unicode_form: folds_unicode_form(worktree),
+    }
+}
+
+/// Returns `false` if no file can be created. A checkout then treats a second form as an alias, which is safe.
+fn folds_unicode_form(worktree: &Worktree) -> bool {
+    if let Some(&known) = worktree.folds_unicode_form.get() {
+        return known;
+    }
+    let composed = worktree.state_path("probe-\u{e9}");
+    if File::create(&composed).is_err() {
+        return false;
+    }
+    let is_folded = worktree.state_path("probe-e\u{301}").exists();
+    fs::remove_file(composed).ok();
+    *worktree.folds_unicode_form.get_or_init(|| is_folded)
+}
 
 /// Returns whether names that differ only in case refer to the same file.
 pub(super) fn folds_case(worktree: &Worktree) -> bool {

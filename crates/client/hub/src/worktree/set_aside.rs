@@ -55,7 +55,7 @@ impl Worktree {
         label: &str,
         files: &[(&'a str, BlobId)],
     ) -> Result<Vec<&'a str>, Error> {
-        let mut cursor = Cursor::new(self.root()).map_err(Error::io("."))?;
+        let mut cursor = Cursor::guarded(self).map_err(Error::io("."))?;
         let mut kept = Vec::new();
         for &(path, blob) in files {
             let keep_error = |source| Error::SetAside {
@@ -87,7 +87,7 @@ impl Worktree {
         files: &[(&'a str, BlobId)],
     ) -> Result<Vec<&'a str>, Error> {
         self.keep_copies(index, label, files)?;
-        let mut cursor = Cursor::new(self.root()).map_err(Error::io("."))?;
+        let mut cursor = Cursor::guarded(self).map_err(Error::io("."))?;
         let mut removed = Vec::new();
         for &(path, blob) in files {
             if !has_content(&mut cursor, index, path, blob).map_err(Error::io(path))? {

@@ -63,7 +63,7 @@ impl Worktree {
         if times.values().all(|time| time.is_estimate()) {
             return;
         }
-        let Ok(mut cursor) = Cursor::new(&self.root) else {
+        let Ok(mut cursor) = Cursor::guarded(self) else {
             return;
         };
         for entry in &index.entries {

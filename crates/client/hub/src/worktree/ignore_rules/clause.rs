@@ -5,11 +5,12 @@
 
 use std::collections::BTreeSet;
 
-use ignore::gitignore::GitignoreBuilder;
 use serde::{Deserialize, Serialize};
+use unicode_normalization::UnicodeNormalization;
 
+use super::patterns::{Patterns, normalize, strip_directory};
 use super::{DEFAULTS, EDITOR_NAMES};
-use crate::worktree::names::{join, strip_directory};
+use crate::worktree::names::{fold_case, join};
 
 /// One ignore pattern, and the negations that override it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -97,20 +98,26 @@ impl Clause {
                 .negations_beyond(other)
                 .is_some_and(|negations| negations.is_empty())
         };
+        let covers_below = |folds_case| {
+            self.below(&other.base, folds_case)
+                .iter()
+                .any(covers_exactly)
+        };
+        // The result must hold on either kind of disk.
         covers_exactly(self)
-            || (!other.base.is_empty() && self.below(&other.base).iter().any(covers_exactly))
+            || (!other.base.is_empty() && covers_below(false) && covers_below(true))
     }
 
     /// Returns clauses that ignore below `to` what this clause ignores below `from`.
-    pub(super) fn moved(&self, from: &str, to: &str) -> Vec<Clause> {
-        if let Some(rest) = strip_directory(&self.base, from) {
+    pub(super) fn moved(&self, from: &str, to: &str, folds_case: bool) -> Vec<Clause> {
+        if let Some(rest) = strip_directory(&self.base, from, folds_case) {
             let base = join(to, rest);
             return vec![Clause {
                 base,
                 ..self.clone()
             }];
         }
-        let mut clauses = self.below(from);
+        let mut clauses = self.below(from, folds_case);
         for clause in &mut clauses {
             to.clone_into(&mut clause.base);
         }
@@ -118,21 +125,23 @@ impl Clause {
     }
 
     /// Returns clauses with the base `directory` that ignore below it what this clause does.
-    fn below(&self, directory: &str) -> Vec<Clause> {
-        if self.base == directory {
+    fn below(&self, directory: &str, folds_case: bool) -> Vec<Clause> {
+        if normalize(&self.base, folds_case) == normalize(directory, folds_case) {
             return vec![self.clone()];
         }
-        let Some(relative) = strip_directory(directory, &self.base) else {
+        let Some(relative) = strip_directory(directory, &self.base, folds_case) else {
             return Vec::new();
         };
         let patterns: Vec<Option<String>> = match &self.pattern {
-            Some(pattern) => remainders(pattern, relative).map(Some).collect(),
+            Some(pattern) => remainders(pattern, relative, folds_case)
+                .map(Some)
+                .collect(),
             None => vec![None],
         };
         let exceptions: BTreeSet<String> = self
             .exceptions
             .iter()
-            .flat_map(|negated| remainders(negated, relative))
+            .flat_map(|negated| remainders(negated, relative, folds_case))
             .collect();
         let clause = |pattern| Clause {
             base: directory.to_owned(),
@@ -144,7 +153,7 @@ impl Clause {
 }
 
 /// Returns the patterns, relative to `directory`, that match below it what `pattern` matches there.
-fn remainders(pattern: &str, directory: &str) -> impl Iterator<Item = String> {
+fn remainders(pattern: &str, directory: &str, folds_case: bool) -> impl Iterator<Item = String> {
     let suffix = if pattern.ends_with('/') { "/" } else { "" };
     let pattern = pattern.strip_suffix('/').unwrap_or(pattern);
     let components: Vec<&str> = if pattern.contains('/') {
@@ -161,7 +170,9 @@ fn remainders(pattern: &str, directory: &str) -> impl Iterator<Item = String> {
                 next.insert(position);
                 position += 1;
             }
-            if position + 1 < components.len() && matches_name(components[position], name) {
+            if position + 1 < components.len()
+                && matches_name(components[position], name, folds_case)
+            {
                 next.insert(position + 1);
             }
         }
@@ -172,21 +183,25 @@ fn remainders(pattern: &str, directory: &str) -> impl Iterator<Item = String> {
         .map(move |position| format!("/{}{suffix}", components[position..].join("/")))
 }
 
-fn matches_name(component: &str, name: &str) -> bool {
+fn matches_name(component: &str, name: &str, folds_case: bool) -> bool {
     if !component.contains(WILDCARDS) {
-        return component == name;
+        return normalize(component, folds_case) == normalize(name, folds_case);
     }
-    let mut builder = GitignoreBuilder::new(".");
-    builder.add_line(None, &format!("/{component}")).ok();
-    builder
-        .build()
-        .is_ok_and(|matcher| matcher.matched(name, true).is_ignore())
+    let line = format!("/{component}");
+    Patterns::compile(false, line.lines(), folds_case)
+        .is_some_and(|matcher| matcher.matched(name, true).is_ignore())
 }
 
 const WILDCARDS: [char; 7] = ['*', '?', '[', ']', '{', '}', '\\'];
 
 /// Returns `false` only if no file name can match both patterns, judging by their literal starts and ends.
 fn may_overlap(first: &str, second: &str) -> bool {
+    let decompose = |pattern| fold_case(pattern).nfd().collect::<String>();
+    may_overlap_literally(first, second)
+        || may_overlap_literally(&decompose(first), &decompose(second))
+}
+
+fn may_overlap_literally(first: &str, second: &str) -> bool {
     fn literal_ends(pattern: &str) -> (&str, &str) {
         // A class, an alternative or an escape can hide a slash or a wildcard.
         if pattern.contains(['[', '{', '\\']) {

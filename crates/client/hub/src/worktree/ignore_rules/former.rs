@@ -9,6 +9,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::clause::Clause;
+use super::patterns::normalize;
 use crate::console::shell_word;
 use crate::worktree::Index;
 
@@ -87,9 +88,27 @@ pub(super) struct FormerRules {
     clauses: BTreeSet<Clause>,
     /// The paths whose content stays on this device, even if they are tracked.
     paths: BTreeSet<String>,
+    #[serde(skip)]
+    normalized_paths: BTreeSet<String>,
+    #[serde(skip)]
+    folds_case: bool,
 }
 
 impl FormerRules {
+    /// Prepares rules that were just read for matching paths.
+    pub(super) fn for_disk(mut self, folds_case: bool) -> Self {
+        self.folds_case = folds_case;
+        self.normalize_paths();
+        self
+    }
+
+    fn normalize_paths(&mut self) {
+        let normalized = self
+            .paths()
+            .map(|path| normalize(path, self.folds_case).into_owned());
+        self.normalized_paths = normalized.collect();
+    }
+
     pub(super) fn seen(&self) -> &str {
         &self.seen
     }
@@ -110,10 +129,13 @@ impl FormerRules {
     }
 
     pub(super) fn has_path(&self, path: &str) -> bool {
-        self.paths.contains(path)
+        self.normalized_paths
+            .contains(&*normalize(path, self.folds_case))
     }
 
     pub(super) fn add_path(&mut self, path: String) {
+        self.normalized_paths
+            .insert(normalize(&path, self.folds_case).into_owned());
         self.paths.insert(path);
     }
 
@@ -135,6 +157,7 @@ impl FormerRules {
 
     pub(super) fn retain_paths(&mut self, is_kept: impl Fn(&str) -> bool) {
         self.paths.retain(|path| is_kept(path));
+        self.normalize_paths();
     }
 
     /// Returns the changes that the user has not accepted, sorted. The rules of a moved directory are omitted while
@@ -170,9 +193,11 @@ impl FormerRules {
     pub(super) fn accept(&mut self, relaxation: &Relaxation) {
         match relaxation {
             Relaxation::Rule(name) => self.clauses.retain(|clause| clause.name() != *name),
-            Relaxation::Path(name) => self
-                .paths
-                .retain(|path| name.strip_prefix('/') != Some(path)),
+            Relaxation::Path(name) => {
+                let folds_case = self.folds_case;
+                let accepted = normalize(name.trim_start_matches('/'), folds_case);
+                self.retain_paths(|path| normalize(path, folds_case) != accepted);
+            }
             Relaxation::Negation(line) => {
                 let negated = line.strip_prefix('!').unwrap_or(line);
                 for mut clause in std::mem::take(&mut self.clauses) {

@@ -2,6 +2,7 @@
 
 mod clause;
 mod former;
+mod patterns;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -11,21 +12,21 @@ use std::path::Path;
 use std::time::UNIX_EPOCH;
 
 use ignore::Match;
-use ignore::gitignore::{Gitignore, GitignoreBuilder};
 
 use self::clause::Clause;
 pub use self::former::Relaxation;
 use self::former::{Cause, FormerRules};
+use self::patterns::{Patterns, strip_directory};
 use super::directory::read_regular;
-use super::names::{ancestors, join, split, strip_directory};
-use super::{Error, Index, Worktree};
+use super::names::{ancestors, join, split};
+use super::{Error, Index, Worktree, probes};
 use crate::fs::StateError;
 
 pub(super) const STATE: &str = "ignore-rules";
 const STATE_FORMAT: &str = "hub/ignore-rules/1";
 /// The name of the file, in the root, that has the ignore rules.
 pub const FILE_NAME: &str = ".hubignore";
-const DEFAULTS: [&str; 14] = [
+const DEFAULTS: [&str; 15] = [
     "*.swp",
     "*.swo",
     "*.swn",
@@ -35,6 +36,8 @@ const DEFAULTS: [&str; 14] = [
     ".~lock.*#",
     ".goutputstream-*",
     ".DS_Store",
+    // macOS stores extended attributes in such files on disks that lack them.
+    "._*",
     "Thumbs.db",
     "desktop.ini",
     // Browsers use these suffixes for downloads in progress.
@@ -66,8 +69,9 @@ pub(super) enum Rule {
 #[derive(Clone)]
 pub(super) struct IgnoreRules<'a> {
     worktree: &'a Worktree,
+    folds_case: bool,
     /// `None` if `.hubignore` is unreadable, too large or too complex.
-    patterns: Option<Gitignore>,
+    patterns: Option<Patterns>,
     former: FormerRules,
     former_patterns: Vec<FormerPatterns>,
     /// The contents of the state file, or `None` if the file is missing.
@@ -84,7 +88,7 @@ struct FormerPatterns {
     base: String,
     has_defaults: bool,
     /// `None` if the patterns are too complex. They then match every path.
-    patterns: Option<Gitignore>,
+    patterns: Option<Patterns>,
 }
 
 impl<'a> IgnoreRules<'a> {
@@ -96,19 +100,22 @@ impl<'a> IgnoreRules<'a> {
                 Err(StateError::Damaged { .. }) => return Err(Error::DamagedIgnoreRules),
                 result => result?,
             };
+        let folds_case = probes::folds_case(worktree);
+        // Before 0.3.0, the index listed the ignored paths instead, and no rules were remembered.
+        let is_first_use = saved.is_none();
+        let former = saved.unwrap_or_default().for_disk(folds_case);
         let mut rules = Self {
             worktree,
+            folds_case,
             patterns: None,
-            former: saved.clone().unwrap_or_default(),
+            saved: (!is_first_use).then(|| former.clone()),
+            former,
             former_patterns: Vec::new(),
-            saved,
             arrivals: Vec::new(),
             renamed: Vec::new(),
         };
-        // Before 0.3.0, the index listed the ignored paths instead, and no rules were remembered.
-        let is_first_use = rules.saved.is_none();
         if index.is_pinned() && !is_first_use {
-            rules.patterns = compile(true, rules.former.seen().lines());
+            rules.patterns = Patterns::compile(true, rules.former.seen().lines(), folds_case);
             rules.compile_former();
             return Ok(rules);
         }
@@ -138,7 +145,9 @@ impl<'a> IgnoreRules<'a> {
         };
         let own_text = String::from_utf8_lossy(bytes.as_deref().unwrap_or_default());
         let mut text = own_text.trim_start_matches('\u{feff}').to_owned() + &colliding_rules(root);
-        self.patterns = bytes.as_ref().and_then(|_| compile(true, text.lines()));
+        self.patterns = bytes
+            .as_ref()
+            .and_then(|_| Patterns::compile(true, text.lines(), self.folds_case));
         if self.patterns.is_none() {
             text.clear();
         }
@@ -168,7 +177,7 @@ impl<'a> IgnoreRules<'a> {
             self.former_patterns.push(FormerPatterns {
                 base: base.to_owned(),
                 has_defaults,
-                patterns: compile(has_defaults, lines),
+                patterns: Patterns::compile(has_defaults, lines, self.folds_case),
             });
         }
     }
@@ -272,7 +281,8 @@ impl<'a> IgnoreRules<'a> {
         is_directory: bool,
     ) -> Result<(), Error> {
         let below = self.former.paths();
-        let below = below.filter_map(|path| Some(join(to, strip_directory(path, from)?)));
+        let below =
+            below.filter_map(|path| Some(join(to, strip_directory(path, from, self.folds_case)?)));
         let mut withheld: Vec<String> = below.collect();
         if self.is_withheld(from) || (!is_directory && self.matches_at_or_above(to, false)) {
             withheld.push(to.to_owned());
@@ -312,7 +322,7 @@ impl<'a> IgnoreRules<'a> {
         let in_force = self.former.all_clauses();
         let mut moved: Vec<Clause> = in_force
             .iter()
-            .flat_map(|clause| clause.moved(from, to))
+            .flat_map(|clause| clause.moved(from, to, self.folds_case))
             .collect();
         if self.matches_at_or_above(from, true) && !self.matches_at_or_above(to, true) {
             moved = vec![Clause::everything_below(to)];
@@ -424,7 +434,7 @@ impl<'a> IgnoreRules<'a> {
             _ => {}
         }
         let matches = |former: &FormerPatterns| {
-            let Some(relative) = strip_directory(path, &former.base) else {
+            let Some(relative) = strip_directory(path, &former.base, self.folds_case) else {
                 return false;
             };
             let matched = former.patterns.as_ref();
@@ -512,17 +522,4 @@ fn colliding_rules(root: &Path) -> String {
         );
     }
     rules
-}
-
-/// Compiles `lines`, after the default rules if `has_defaults` is set.
-fn compile<'l>(has_defaults: bool, lines: impl Iterator<Item = &'l str>) -> Option<Gitignore> {
-    let mut builder = GitignoreBuilder::new(".");
-    for line in DEFAULTS.into_iter().filter(|_| has_defaults) {
-        builder.add_line(None, line).ok()?;
-    }
-    for line in lines {
-        // As in git, a malformed pattern matches nothing.
-        builder.add_line(Some(FILE_NAME.into()), line).ok();
-    }
-    builder.build().ok()
 }

@@ -13,6 +13,7 @@ use std::path::PathBuf;
 
 use hub_core::{BlobId, Draft, Frontier, History, Kind, NodeId, Op, Projection, ROOT, ReplicaId};
 
+use super::names::Folding;
 use super::*;
 
 /// Contents by path. A directory has `None`.
@@ -250,8 +251,15 @@ impl Fixture {
         };
         let index = self.index();
         let projection = self.projection(version);
-        let wanted =
-            plan::wanted_index(self.worktree.root(), &target, &projection, self.folds_case);
+        let wanted = plan::wanted_index(
+            self.worktree.root(),
+            &target,
+            &projection,
+            Folding {
+                case: self.folds_case,
+                unicode_form: false,
+            },
+        );
         self.worktree.update(
             &index,
             &wanted,

@@ -24,7 +24,7 @@ const EXFAT: &str = r#"
 /// Runs `script` in a mount namespace, in which `a` is a working directory on the ordinary disk. `clone_it` clones
 /// that to `usb/b`, and `s` syncs the directories that it is given.
 #[track_caller]
-fn run(file_system: &str, script: &str) -> String {
+pub fn run(file_system: &str, script: &str) -> String {
     require("fuse-file-systems");
     let directory = Directory::new();
     let prelude = r#"

@@ -1,6 +1,7 @@
 //! The commands, run as the real binary on working directories that share a data folder and have no
 //! host.
 
+mod aliases;
 mod basics;
 mod conflicts;
 mod damage;
