@@ -92,7 +92,7 @@ function withoutZeros(queries: Queries): Queries {
   );
 }
 
-/** Lines over time. Failures are red. The others are blue, because Grafana's palette would make some of them red. */
+/** Lines over time. Failures are red. The others are blue by default, because Grafana's palette would make some of them red. */
 export function graph(title: string, unit: Unit, description: string, queries: Queries): TimeSeries {
   const panel = new TimeSeries()
     .title(title)
@@ -107,6 +107,8 @@ export function graph(title: string, unit: Unit, description: string, queries: Q
     .overrideByRegexp(`/^(${FAILURES})$/`, [{ id: "color", value: shades("red").build() }])
     .overrideByRegexp("/^(ok|admitted|attached|stored|created|applied)$/", fixed("green"))
     .overrideByRegexp("/^(restarts|detached|cancelled|deferred|repaired|alert threshold)$/", fixed("orange"))
+    .overrideByRegexp("/^(p99|out|put|commit|files|queued|paid|lapsed|waiting handshakes|.* worker)$/", fixed("purple"))
+    .overrideByRegexp("/^(p90|list|read|grace)$/", fixed("yellow"))
     .legend(legend(common.LegendPlacement.Right))
     .tooltip(
       new common.VizTooltipOptionsBuilder()
