@@ -74,6 +74,16 @@ impl Projection {
         (self.entries.iter()).map(|(path, entry)| (path.as_str(), entry))
     }
 
+    /// A copy without the paths that `is_omitted` accepts. It must accept everything below an omitted directory.
+    #[must_use]
+    pub fn without(&self, is_omitted: impl Fn(&str) -> bool) -> Self {
+        let entries = self.entries.iter().filter(|(path, _)| !is_omitted(path));
+        Self {
+            entries: entries.cloned().collect(),
+            untracked: self.untracked.clone(),
+        }
+    }
+
     /// The number of entries.
     pub fn len(&self) -> usize {
         self.entries.len()

@@ -91,6 +91,20 @@ pub fn remove(path: &Path) -> Result<(), StateError> {
     }
 }
 
+/// Returns everything at or below `path` that is not a directory. Follows no symlink.
+pub fn files_below(path: &Path) -> Vec<PathBuf> {
+    match path.symlink_metadata() {
+        Ok(metadata) if metadata.is_dir() => {
+            let children = fs::read_dir(path).into_iter().flatten().flatten();
+            children
+                .flat_map(|child| files_below(&child.path()))
+                .collect()
+        }
+        Ok(_) => vec![path.to_owned()],
+        Err(_) => Vec::new(),
+    }
+}
+
 /// Returns the total size, in bytes, of the readable files at or below `path`. Follows no symlink.
 pub fn bytes_below(path: &Path) -> u64 {
     let mut walk = ignore::WalkBuilder::new(path);

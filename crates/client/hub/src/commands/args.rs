@@ -125,6 +125,19 @@ pub(super) enum Command {
         #[arg(long)]
         cached: bool,
     },
+    /// Record changes, then remove directories from this device only, and stop downloading them.
+    ///
+    /// The folder and the other devices keep them. Ignored files stay.
+    Exclude {
+        #[arg(value_name = "DIR", required = true)]
+        directories: Vec<PathBuf>,
+    },
+    /// Download excluded directories again.
+    Include {
+        /// Excluded directories, or directories that contain some.
+        #[arg(value_name = "DIR", required = true)]
+        directories: Vec<PathBuf>,
+    },
     /// Accept changes that make this device sync files that it has ignored so far.
     ///
     /// An ignore rule that another device removes or negates stays in force here. `hub status` lists such rules.
@@ -232,6 +245,9 @@ pub(super) struct CloneArgs {
     /// Get the folder from this directory, for example on a USB drive, and keep syncing through it.
     #[arg(long, value_name = "DIR")]
     pub(super) mirror: Option<PathBuf>,
+    /// Leave out this directory, given by its path from the top of the folder. Can be repeated.
+    #[arg(long, value_name = "DIR")]
+    pub(super) exclude: Vec<PathBuf>,
 }
 
 #[derive(Debug, Args)]

@@ -72,6 +72,9 @@ pub(super) fn record(
         "a checkpoint's message must not be empty"
     );
     let recording = repository.record(options)?;
+    if let Some(warning) = recording.describe_excluded_files() {
+        repository.console().warn(warning);
+    }
     if let Some(message) = message {
         add_checkpoint(repository, message)?;
     }

@@ -109,13 +109,20 @@ pub(super) async fn diff(
     let new = match versions.get(1) {
         Some(version) => files_of(repository, version)?,
         None => {
+            // An omitted file is not deleted, so it counts with its recorded content.
+            let tree = repository.base_tree()?;
+            let omissions = repository.omissions(&tree)?;
+            let mut omitted = files_of(repository, tree.version())?;
+            omitted.retain(|side| {
+                omissions.contains(&side.path) && repository.index().node_at(&side.path).is_none()
+            });
             let scan = repository.worktree().scan(repository.index())?;
             let side = |(path, node, blob): (&str, _, _)| Side {
                 path: path.to_owned(),
                 node,
                 blob,
             };
-            scan.files().map(side).collect()
+            scan.files().map(side).chain(omitted).collect()
         }
     };
     let mut scopes = Vec::new();

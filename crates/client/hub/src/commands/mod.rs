@@ -5,6 +5,7 @@
 mod args;
 mod changes;
 mod diff;
+mod exclusions;
 mod folders;
 mod history;
 mod hosts;
@@ -233,6 +234,20 @@ async fn dispatch(command: &Command, session: &Session<'_>) -> Result<()> {
                 unignore::Selection::Named(names)
             };
             print_locked!(|repository| unignore::unignore(repository, selection))
+        }
+        Command::Exclude { directories } => {
+            let exclude =
+                async |repository: &mut _| exclusions::exclude(repository, directories).await;
+            let report = session.with_hosts(exclude).await?;
+            console.print(&report)?;
+            return fail_for(&report.problems);
+        }
+        Command::Include { directories } => {
+            let include =
+                async |repository: &mut _| exclusions::include(repository, directories).await;
+            let report = session.with_hosts(include).await?;
+            console.print(&report)?;
+            return fail_for(&report.problems);
         }
         Command::Warnings => print_locked!(status::warnings),
         Command::Record {

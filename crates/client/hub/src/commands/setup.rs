@@ -15,10 +15,13 @@ use units::plural;
 
 use super::Session;
 use super::args::{CloneArgs, InitArgs};
+use super::exclusions::{check_clone, folder_paths};
 use super::folders::SPACE_NAME;
 use super::sync::list_conflicts;
 use crate::console::{Console, short};
-use crate::repository::{ConflictReport, IfNoAccount, Location, Login, MirrorReport, Repository};
+use crate::repository::{
+    ConflictReport, Exclusions, IfNoAccount, Location, Login, MirrorReport, Repository,
+};
 use crate::space::{folder_name, set_folder_name};
 use crate::sync::{SyncOptions, exchange_records, sync, use_mirror};
 use crate::worktree::STATE_DIRECTORY;
@@ -149,6 +152,7 @@ pub(super) async fn clone(session: &Session<'_>, args: &CloneArgs) -> Result<Set
     let source = args.source.as_str();
     let directory = args.dir.as_deref();
     let mirror = args.mirror.as_deref();
+    let excluded = folder_paths(&args.exclude)?;
     // Resolve the source first, so that a bad invite leaves no directory or account behind.
     let (space, invite) = match ContentId::parse(source) {
         Ok(space) => (space, None),
@@ -211,8 +215,12 @@ pub(super) async fn clone(session: &Session<'_>, args: &CloneArgs) -> Result<Set
     } else {
         IfNoAccount::Fail
     };
-    let (mut login, recovery_code) =
-        Login::for_new_directory(location, session.account, if_no_account, &session.console)?;
+    let (mut login, recovery_code) = Login::for_new_directory(
+        location.clone(),
+        session.account,
+        if_no_account,
+        &session.console,
+    )?;
     Repository::create(&mut login, |client| {
         match invite {
             Some(entry) => _ = client.manual().add_space(entry)?,
@@ -221,10 +229,17 @@ pub(super) async fn clone(session: &Session<'_>, args: &CloneArgs) -> Result<Set
                  `hub member recover HOST_URL` or `hub member recover MIRROR`)",
             )?),
         }
+        // Saved before the configuration, so that any command that finishes this clone applies it.
+        if !excluded.is_empty() {
+            let mut exclusions = Exclusions::load(&location)?;
+            exclusions.add(&excluded);
+            exclusions.save(&location)?;
+        }
         Ok(space)
     })
     .await?;
     let repository = use_mirror(Repository::open(&login).await?, mirror).await?;
+    let repository = Box::pin(check_clone(repository, &excluded)).await?;
     let synced = Box::pin(sync(repository, SyncOptions::default())).await;
     let (mut repository, synced) =
         synced.context("the clone is incomplete (finish it with `hub sync`)")?;
@@ -282,7 +297,7 @@ fn warn_if_nested(location: &Location, console: &Console) {
     if let Some(outer) = location.root().parent().and_then(Location::root_above) {
         console.warn(format!(
             "the enclosing working directory {outer:?} also syncs these files, unless its .hubignore \
-             excludes them"
+             ignores them"
         ));
     }
 }

@@ -14,11 +14,11 @@ use super::prune::describe_sizes;
 use crate::console::{list_some, short, short_id};
 use crate::repository::{
     Change, ConflictReport, DiskSpace, Location, Lock, MirrorReport, Repository, Summary,
-    UnsentFile, describe_set_aside,
+    UnsentFile, describe_ignored_deletions, describe_set_aside,
 };
 use crate::space::Sizes;
 use crate::watch::watch_problems;
-use crate::worktree::{SkipReason, split};
+use crate::worktree::{Reason, SkipReason, split};
 
 const MAX_WITHDRAWN_LISTED: usize = 10;
 
@@ -41,14 +41,16 @@ pub(super) struct Status {
     kept_directories: Vec<String>,
     waiting: usize,
     unmaterialized: Vec<PathProblem>,
+    /// The directories that this device leaves out.
+    excluded: Vec<String>,
     skipped: Vec<PathProblem>,
-    /// The paths that the ignore rules exclude. The list is empty unless `--ignored` is given.
+    /// The paths that the ignore rules match. The list is empty unless `--ignored` is given.
     ignored: Vec<String>,
     /// The paths that are ignored only until the user accepts a change of the rules.
     still_ignored: Vec<String>,
-    /// The number of editor and system files that the default rules exclude.
+    /// The number of editor and system files that the default rules match.
     hidden_by_defaults: usize,
-    /// The paths named `.git`, unless a rule in `.hubignore` excludes them.
+    /// The paths named `.git`, unless a rule in `.hubignore` matches them.
     git_repositories: Vec<String>,
     tracked_but_ignored: Vec<String>,
     conflicts: Vec<ConflictReport>,
@@ -56,7 +58,7 @@ pub(super) struct Status {
     #[serde(serialize_with = "flatten")]
     warnings: Vec<Vec<String>>,
     sizes: Sizes,
-    /// Whether a former ignore rule holds back a new file or an edit.
+    /// Whether an ignore rule or an exclusion holds back a change.
     #[serde(skip)]
     is_held_back: bool,
     #[serde(skip)]
@@ -145,6 +147,10 @@ impl Display for Status {
             let title = format!("Contents not on the mirror {:?} yet", mirror.path);
             sections.paths(&title, &mirror.missing_files)?;
         }
+        sections.paths(
+            "Excluded, so this device lacks their files (`hub include DIR` downloads them)",
+            &self.excluded,
+        )?;
         sections.paths("Not written to disk", &self.unmaterialized)?;
         sections.paths(
             "Deleted elsewhere, but kept for the files that hub does not sync",
@@ -224,6 +230,9 @@ pub(super) async fn status(
         ));
     }
     warnings.extend(describe_set_aside(&location));
+    let mut ignored_deletions = worktree.ignored_deletions(&index)?;
+    ignored_deletions.extend(scan.spared(Reason::IgnoredAndDeleted));
+    warnings.extend(describe_ignored_deletions(&ignored_deletions));
     warnings.extend(watch_problems(&location));
     let mirrors = MirrorReport::load(&location);
     warnings.extend(mirrors.iter().filter_map(|mirror| mirror.failure.clone()));
@@ -255,9 +264,11 @@ pub(super) async fn status(
         .partition(|path| split(path).1 == ".git");
     let has_withheld_edit = skipped
         .clone()
-        .any(|skipped| skipped.reason == SkipReason::Withheld);
+        .any(|skipped| matches!(skipped.reason, SkipReason::Withheld | SkipReason::Excluded));
     Ok(Status {
-        is_held_back: has_withheld_edit || scan.formerly_ignored().next().is_some(),
+        is_held_back: has_withheld_edit
+            || !ignored_deletions.is_empty()
+            || scan.formerly_ignored().next().is_some(),
         version: index.base().id().to_string(),
         head: summary.head.id().to_string(),
         behind: summary.head != *index.base(),
@@ -270,6 +281,7 @@ pub(super) async fn status(
         unmaterialized: unmaterialized
             .map(|(path, why)| PathProblem::new(path, why))
             .collect::<Vec<_>>(),
+        excluded: index.excluded().map(str::to_owned).collect(),
         skipped: skipped
             .map(|skipped| PathProblem::new(&skipped.path, skipped.reason))
             .collect::<Vec<_>>(),
@@ -286,7 +298,7 @@ pub(super) async fn status(
         detail,
         sizes: summary.sizes,
         removed: summary.is_shut_out,
-        kept_directories: index.kept_directories().to_vec(),
+        kept_directories: index.kept_directories(),
         unsent: summary.unsent_files,
         space: summary.space,
     })

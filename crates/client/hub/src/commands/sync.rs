@@ -150,7 +150,7 @@ pub(super) async fn sync(
         recorded: synced.recording.changes.len(),
         deleted: synced.recording.deleted_files,
         merged: synced.merged,
-        skipped: synced.recording.skipped.len() + repository.index().unmaterialized().len(),
+        skipped: synced.recording.skipped.len() + repository.index().unmaterialized().count(),
         open_conflicts: summary.conflicts().cloned().collect(),
         problems: synced.problems,
         updated: synced.updated,

@@ -31,11 +31,37 @@ fn needs_merge(tree: &Tree) -> bool {
 /// Merges the concurrent edits in the folder's latest version.
 pub(crate) struct Merger<'a> {
     repository: &'a mut Repository,
+    covers_excluded: bool,
 }
 
 impl<'a> Merger<'a> {
+    /// Creates a merger that leaves the excluded directories to other devices.
     pub(crate) fn new(repository: &'a mut Repository) -> Merger<'a> {
-        Merger { repository }
+        Merger {
+            repository,
+            covers_excluded: false,
+        }
+    }
+
+    /// Creates a merger that also covers the excluded directories.
+    pub(crate) fn of_all_files(repository: &'a mut Repository) -> Merger<'a> {
+        Merger {
+            repository,
+            covers_excluded: true,
+        }
+    }
+
+    fn conflicts(&self, tree: &Tree) -> Result<Vec<ContentConflict>> {
+        let mut open: Vec<_> = content_conflicts(tree).collect();
+        if !open.is_empty() && !self.covers_excluded {
+            let excluded = self.repository.excluded(tree)?;
+            open.retain(|conflict| {
+                !tree
+                    .path(conflict.node)
+                    .is_some_and(|path| excluded.contains(&path))
+            });
+        }
+        Ok(open)
     }
 
     /// Merges the concurrent edits of each current file whose contents are downloaded, and records the
@@ -52,9 +78,9 @@ impl<'a> Merger<'a> {
 
     /// Returns the contents that this device needs to merge the conflicts of `tree`. A content that is too
     /// large to compare is needed only for a sibling.
-    pub(crate) fn contents_to_merge(&mut self, tree: &Tree) -> HashSet<BlobId> {
+    pub(crate) fn contents_to_merge(&mut self, tree: &Tree) -> Result<HashSet<BlobId>> {
         let mut blobs = HashSet::new();
-        let open: Vec<_> = content_conflicts(tree).collect();
+        let open = self.conflicts(tree)?;
         for of_file in open.chunk_by(|a, b| a.node == b.node) {
             let ContentConflict { node, winner, .. } = of_file[0];
             let mut ours = vec![winner];
@@ -71,7 +97,7 @@ impl<'a> Merger<'a> {
         if !blobs.is_empty() && check_writable(&mut self.repository.replica).is_err() {
             blobs.clear();
         }
-        blobs
+        Ok(blobs)
     }
 
     fn record_merge(&mut self, tree: &Tree) -> Result<(usize, Vec<Version>)> {
@@ -80,7 +106,7 @@ impl<'a> Merger<'a> {
         for &sibling in redundant {
             draft.delete(sibling)?;
         }
-        let open: Vec<_> = content_conflicts(tree).collect();
+        let open = self.conflicts(tree)?;
         let mut taken_paths = None;
         let mut count = 0;
         for of_file in open.chunk_by(|a, b| a.node == b.node) {

@@ -12,7 +12,7 @@ use super::contents::{NewContents, OldContents};
 use super::correspondence::Correspondence;
 use super::transfer::{Transfer, Trees, losing_edits};
 use crate::merge::MAX_TEXT_BYTES;
-use crate::repository::{DiskSpace, Repository};
+use crate::repository::{DiskSpace, Exclusions, Repository};
 use crate::space::{
     Batch, Ledger, LedgerEntry, ShortId, Store, check_writable, folder_name, set_folder_name,
 };
@@ -90,11 +90,22 @@ pub(super) async fn transfer_changes(
     let ours = repository.tree(&versions.ours)?;
     let deleted = correspondence.deleted_files(&ours, &theirs);
     if !versions.blobs.is_empty() {
-        let live = theirs.nodes().filter(|node| node.live);
+        let excluded = exclusions_for(repository, new)?
+            .locate(&theirs)
+            .contents(&theirs.projection());
+        let live = theirs
+            .nodes()
+            .filter(|node| node.live && !excluded.contains(&node.blob));
         let mut blobs: Vec<BlobId> = live.map(|node| node.blob).collect();
         for file in ours.nodes() {
             if versions.blobs.contains(&file.blob) {
-                blobs.extend(deleted.get(&file.id));
+                // The file may be deleted or excluded there.
+                let origins = correspondence.origins(&ours, file.id);
+                blobs.extend(
+                    correspondence
+                        .target(&theirs, &file, &origins)
+                        .map(|target| target.blob),
+                );
             }
         }
         blobs.retain(|blob| !working_files.contains_key(blob));
@@ -231,6 +242,19 @@ pub(super) fn index_for(repository: &mut Repository, new: &Destination) -> Resul
     Ok(repository
         .index()
         .translate(target, &theirs.projection(), translate))
+}
+
+/// Returns this device's exclusions, with their directories in both spaces.
+pub(super) fn exclusions_for(repository: &mut Repository, new: &Destination) -> Result<Exclusions> {
+    let correspondence = Correspondence::new(&repository.ledger(), &new.ledger());
+    let old = repository.head_tree()?;
+    let theirs = new.head_tree()?;
+    let mut exclusions = Exclusions::load(repository.location())?;
+    exclusions.continue_as(|id| {
+        let origins = correspondence.origins(&old, id);
+        Some(correspondence.target(&theirs, &old.node(id)?, &origins)?.id)
+    });
+    Ok(exclusions)
 }
 
 /// Returns the contents of the changes that a follower's [transfer](transfer_changes) would add to the new space.

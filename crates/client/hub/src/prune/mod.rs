@@ -42,7 +42,8 @@ use crate::sync::{
 };
 use crate::worktree::LocalChanges;
 use destination::{
-    Destination, index_for, scan_working_files, transfer_changes, untransferred_paths,
+    Destination, exclusions_for, index_for, scan_working_files, transfer_changes,
+    untransferred_contents, untransferred_paths,
 };
 use preview::Preview;
 use transfer::hidden_files;
@@ -141,12 +142,17 @@ async fn survey(repository: &mut Repository, failure: Option<Error>) -> Result<P
     {
         return Ok(PruneStep::Nothing);
     }
-    let downloaded = Box::pin(download_current_files(repository)).await;
+    let mut unneeded = HashSet::new();
+    match &destination {
+        Some(new) => unneeded = unneeded_contents(repository, new)?,
+        None => room::check_excluded(repository)?,
+    }
+    let downloaded = Box::pin(download_current_files(repository, &unneeded)).await;
     // The old space may be offline. A follower needs only its own changes, which are on this device.
     if role == Role::Founder {
         downloaded.context("cannot download the current files")?;
     }
-    Merger::new(repository).merge()?;
+    Merger::of_all_files(repository).merge()?;
 
     let tree = repository.head_tree()?;
     let sizes = repository.store.sizes(&repository.replica, &tree);
@@ -248,9 +254,24 @@ fn absent_contents(repository: &mut Repository) -> Result<HashSet<BlobId>> {
     repository.absent_blobs(blobs)
 }
 
+/// Returns the excluded contents whose changes the new space already has.
+fn unneeded_contents(repository: &mut Repository, new: &Destination) -> Result<HashSet<BlobId>> {
+    let tree = repository.head_tree()?;
+    let excluded = repository.excluded(&tree)?.contents(&tree.projection());
+    Ok(&excluded - &untransferred_contents(repository, new)?)
+}
+
 /// Downloads what the transfer of the current files and the merge of their conflicts need.
-async fn download_current_files(repository: &mut Repository) -> Result<()> {
-    let mut blobs: Vec<BlobId> = absent_contents(repository)?.into_iter().collect();
+async fn download_current_files(
+    repository: &mut Repository,
+    unneeded: &HashSet<BlobId>,
+) -> Result<()> {
+    let mut blobs: Vec<BlobId> = absent_contents(repository)?
+        .difference(unneeded)
+        .copied()
+        .collect();
+    let tree = repository.head_tree()?;
+    blobs.extend(Merger::of_all_files(repository).contents_to_merge(&tree)?);
     let head = repository.store.head().clone();
     blobs.extend(missing_contents(repository, &head)?);
     Hosts::of(repository).download(blobs).await.map(drop)
@@ -324,10 +345,16 @@ async fn transfer_late_changes(
     role: Role,
     announced: &HashSet<BlobId>,
 ) -> Result<()> {
+    let unneeded = match role {
+        Role::Founder => HashSet::new(),
+        Role::Follower => unneeded_contents(repository, new)?,
+    };
     // A content that cannot be downloaded is named below.
-    Box::pin(download_current_files(repository)).await.ok();
-    Merger::new(repository).merge()?;
-    let absent = absent_contents(repository)?;
+    Box::pin(download_current_files(repository, &unneeded))
+        .await
+        .ok();
+    Merger::of_all_files(repository).merge()?;
+    let absent = &absent_contents(repository)? - &unneeded;
     Box::pin(transfer(repository, new, role, &absent)).await?;
 
     let transferred = contents_of(&new.head_tree()?);
@@ -443,6 +470,7 @@ pub(crate) async fn begin_prune(mut repository: Repository, plan: PrunePlan) -> 
         .await?;
     }
     let index = index_for(&mut repository, &new)?;
+    exclusions_for(&mut repository, &new)?.save(repository.location())?;
     drop(new);
     if !plan.full_mirrors.is_empty() {
         room::free_mirrors(&repository, repository.login().space()?, &plan.full_mirrors);

@@ -7,7 +7,7 @@ use anyhow::Result;
 use clock::UnixTime;
 use hub_core::{BlobId, Op, Payload, Tree};
 
-use super::destination::{Destination, index_for, untransferred_contents};
+use super::destination::{Destination, exclusions_for, index_for, untransferred_contents};
 use super::room::Demand;
 use super::transfer::hidden_files;
 use crate::repository::{Repository, contents_by_node, contents_of};
@@ -84,7 +84,10 @@ impl Preview {
             .filter_map(|blob| repository.store.blob_size(blob))
             .fold(0, u64::saturating_add);
         let mut arriving = contents_of(&theirs);
-        arriving.retain(|blob| !old_contents.contains(blob));
+        let excluded = exclusions_for(repository, new)?
+            .locate(&theirs)
+            .contents(&projection);
+        arriving.retain(|blob| !old_contents.contains(blob) && !excluded.contains(blob));
         for blob in new.store.missing_blobs(&mut new.replica, arriving)? {
             let demand = &mut preview.demand;
             demand.downloaded = demand.downloaded.saturating_add(blob.missing_bytes);

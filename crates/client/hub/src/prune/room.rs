@@ -46,6 +46,33 @@ pub(super) fn check_disk(repository: &Repository, demand: Demand) -> Result<()> 
     )
 }
 
+/// Fails unless the founder's device has room to download the excluded directories and to store them again. This
+/// check precedes the download, which would otherwise fill the disk in vain.
+pub(super) fn check_excluded(repository: &mut Repository) -> Result<()> {
+    let tree = repository.head_tree()?;
+    let excluded = repository.excluded(&tree)?.contents(&tree.projection());
+    let missing = repository
+        .store
+        .missing_blobs(&mut repository.replica, excluded)?;
+    let downloaded = missing
+        .iter()
+        .map(|blob| blob.missing_bytes)
+        .fold(0, u64::saturating_add);
+    let transferred = repository
+        .store
+        .sizes(&repository.replica, &tree)
+        .stored_files;
+    let space = DiskSpace::measure(&repository.login().disks(), repository.index());
+    let shortfall = space.shortfall(downloaded.saturating_add(transferred), 0);
+    ensure!(
+        downloaded == 0 || shortfall == 0,
+        "nothing was pruned, because a prune also copies the excluded directories, and this device lacks {} for \
+         that. Prune on another of your devices, or free that room",
+        describe_size(shortfall)
+    );
+    Ok(())
+}
+
 /// Returns the connected mirrors on which the old space's packs take more room than the move would leave. Fails if
 /// the new space does not fit on a mirror even without those packs.
 pub(super) fn full_mirrors(repository: &Repository, demand: Demand) -> Result<Vec<PathBuf>> {

@@ -15,18 +15,19 @@ use minca_record::version::Version;
 use serde::Serialize;
 
 use super::disk::DiskSpace;
-use super::files::list_files;
+use super::exclusions::Exclusions;
+use super::files::{describe_ignored_deletions, list_files, outermost};
 use super::labels::add_checkpoint;
 use super::open::Repository;
-use super::set_aside::{keep_displaced_files, set_leftovers_aside};
+use super::set_aside::{keep_displaced_files, keep_omitted_files, set_leftovers_aside};
 use super::standing::REMOVED;
 use super::switch::has_unfinished_prune;
 use crate::console::{Progress, path_word, short_id};
 use crate::file_time::FileTime;
 use crate::space::{BlobReader, SpaceError, Store, check_writable};
 use crate::worktree::{
-    self, BlobSource, ChangeKind, IGNORE_FILE, LocalChanges, MassDeletion, Reason, SkipReason,
-    SkippedPath, Target, has_rules, split,
+    self, BlobSource, ChangeKind, IGNORE_FILE, LocalChanges, MassDeletion, Omissions, Reason,
+    SkipReason, SkippedPath, Target, has_rules, split,
 };
 
 /// A change to one path, as shown to the user.
@@ -142,6 +143,8 @@ pub(crate) struct Recording {
     pub(crate) withheld: Option<MassDeletion>,
     /// The paths that only a former ignore rule holds back.
     pub(crate) still_ignored: Vec<String>,
+    /// The tracked paths that are ignored and missing.
+    ignored_deletions: Vec<String>,
     /// Which disk is full, if a file was skipped for that reason.
     disk_advice: Option<String>,
     /// The signed Minca versions that were written to the space to store `changes`.
@@ -155,6 +158,7 @@ impl Recording {
         let mut reasons = self.skipped.iter().map(|skipped| skipped.reason);
         self.withheld.is_none()
             && self.still_ignored.is_empty()
+            && self.ignored_deletions.is_empty()
             && reasons.all(|reason| matches!(reason, Symlink | SpecialFile | NotUtf8))
     }
 
@@ -164,8 +168,15 @@ impl Recording {
             .skipped
             .iter()
             .filter(|skipped| matches!(skipped.reason, SkipReason::NoSpace | SkipReason::Withheld));
-        let failed =
-            failed.map(|skipped| format!("{:?} is not recorded: {}", skipped.path, skipped.reason));
+        let failed = failed.map(|SkippedPath { path, reason }| match reason {
+            SkipReason::Withheld => format!(
+                "{path:?} is not recorded: an ignore rule matched it when it arrived on this device. In the top \
+                 directory, `hub rm --cached {}` stops syncing it, and `hub unignore {}` syncs your edits",
+                path_word(path),
+                path_word(format!("/{path}"))
+            ),
+            _ => format!("{path:?} is not recorded: {reason}"),
+        });
         let still_ignored = (!self.still_ignored.is_empty()).then(|| {
             format!(
                 "not synced, because earlier ignore rules stay in force on this device (see `hub status`): {}. \
@@ -179,7 +190,24 @@ impl Recording {
             .chain(failed)
             .chain(self.disk_advice.clone())
             .chain(still_ignored)
+            .chain(describe_ignored_deletions(&self.ignored_deletions))
             .collect()
+    }
+
+    /// Returns a warning if files have appeared in excluded directories.
+    pub(crate) fn describe_excluded_files(&self) -> Option<String> {
+        let excluded = self
+            .skipped
+            .iter()
+            .filter(|skipped| skipped.reason == SkipReason::Excluded);
+        let paths: Vec<&str> = excluded.map(|skipped| skipped.path.as_str()).collect();
+        (!paths.is_empty()).then(|| {
+            format!(
+                "not synced, because their directory is excluded on this device: {}. Move them elsewhere, or \
+                 run `hub include` on that directory",
+                list_files(&paths)
+            )
+        })
     }
 }
 
@@ -242,6 +270,7 @@ impl Repository {
             scan.defer(deferral);
         }
         let deleted_files = scan.deleted_files();
+        let spared = scan.spared(Reason::Missing);
         let mut changes = scan.changes();
         if !changes.is_empty() {
             check_writable(&mut self.replica)?;
@@ -251,8 +280,9 @@ impl Repository {
             tracked.retain(|path| Some(path.as_str()) != options.untracked);
             if let Some(first) = tracked.first() {
                 self.login.console.warn(format!(
-                    "the ignore rules match tracked paths, which are still synced: {}. To stop syncing a path, \
-                     run a command such as `hub rm --cached {}` in the top directory",
+                    "the ignore rules match tracked paths, which are still synced: {}. The rules affect every \
+                     device. To stop syncing a path, run a command such as `hub rm --cached {}` in the top \
+                     directory. To leave a directory off only this device, use `hub exclude` instead of a rule",
                     list_files(&tracked),
                     path_word(first)
                 ));
@@ -289,6 +319,13 @@ impl Repository {
                 changes.retain(|change| change.path != skipped.path);
             }
         }
+        if !spared.is_empty() {
+            self.login.console.warn(format!(
+                "kept {} in the folder, which has files or changes there that are ignored or not on this device. \
+                 `hub rm PATH` deletes those too",
+                list_files(&outermost(&spared))
+            ));
+        }
         let mut reasons = recorded.skipped.iter().map(|skipped| skipped.reason);
         let is_disk_full = reasons.any(|reason| reason == SkipReason::NoSpace);
         let mut recording = Recording {
@@ -296,6 +333,7 @@ impl Repository {
             skipped: recorded.skipped,
             withheld,
             still_ignored,
+            ignored_deletions: worktree.ignored_deletions(&recorded.index)?,
             ..Recording::default()
         };
         if ops.is_empty() {
@@ -328,10 +366,12 @@ impl Repository {
     /// Records the changes in the working directory and returns them. Prints a warning for changes that
     /// stay unrecorded until the user acts. `untracked` is the path that the caller is about to untrack, if any.
     pub(crate) fn record_with_warnings(&mut self, untracked: Option<&str>) -> Result<Vec<Change>> {
-        let recording = self.record(RecordOptions {
+        let mut recording = self.record(RecordOptions {
             untracked,
             ..RecordOptions::default()
         })?;
+        // The callers are the commands that this warning recommends.
+        recording.ignored_deletions.clear();
         recording
             .problems()
             .iter()
@@ -467,6 +507,74 @@ impl Repository {
         new_file_time: NewFileTime,
     ) -> Result<usize> {
         let tree = self.tree(&target.version)?;
+        let mut exclusions = Exclusions::load(self.location())?;
+        if exclusions.resolve(&tree) {
+            exclusions.save(self.location())?;
+        }
+        let omissions = match local_changes {
+            LocalChanges::Discard => self.excluded(&tree)?,
+            _ => self.omissions(&tree)?,
+        };
+        let leaving = self.omitted_files(&tree, &omissions);
+        keep_omitted_files(self, &leaving)?;
+        let updated = self.update_files(target, &omissions, local_changes, new_file_time)?;
+        let paths = leaving.iter().map(|(path, _)| path);
+        let removed: Vec<&String> = paths
+            .filter(|path| self.index.node_at(path).is_none())
+            .collect();
+        if !removed.is_empty() {
+            self.login.console.notify(&format!(
+                "Removed from this device, because they are now in a directory that it leaves out: {}",
+                list_files(&removed)
+            ));
+        }
+        Ok(updated)
+    }
+
+    /// Returns the paths and contents of the files that `exclusions` would remove from the disk.
+    pub(crate) fn files_leaving(
+        &mut self,
+        exclusions: &Exclusions,
+    ) -> Result<Vec<(String, BlobId)>> {
+        let tree = self.base_tree()?;
+        Ok(self.omitted_files(&tree, &exclusions.locate(&tree)))
+    }
+
+    /// Applies new exclusions. The caller must have found another copy of each [leaving file](Self::files_leaving).
+    pub(crate) fn remove_excluded_files(&mut self) -> Result<()> {
+        let tree = self.base_tree()?;
+        let omissions = self.omissions(&tree)?;
+        self.update_files(
+            &self.target(),
+            &omissions,
+            LocalChanges::Keep,
+            NewFileTime::Recorded,
+        )?;
+        Ok(())
+    }
+
+    fn omitted_files(&self, tree: &Tree, omissions: &Omissions) -> Vec<(String, BlobId)> {
+        if omissions.is_empty() {
+            return Vec::new();
+        }
+        let files = self.index.tracked_files();
+        files
+            .filter(|(_, node, _)| {
+                tree.path(*node)
+                    .is_some_and(|path| omissions.contains(&path))
+            })
+            .map(|(path, _, blob)| (path.to_owned(), blob))
+            .collect()
+    }
+
+    fn update_files(
+        &mut self,
+        target: &Target,
+        omissions: &Omissions,
+        local_changes: LocalChanges,
+        new_file_time: NewFileTime,
+    ) -> Result<usize> {
+        let tree = self.tree(&target.version)?;
         let projection = tree.projection();
         if has_unfinished_prune(&self.login) {
             keep_displaced_files(&self.login, &self.index, &projection)?;
@@ -490,8 +598,14 @@ impl Repository {
             progress: Progress::files("Checking out"),
         };
         let worktree = self.login.location.worktree();
-        let checkout =
-            worktree.checkout(&self.index, target, &projection, local_changes, &mut blobs)?;
+        let checkout = worktree.checkout(
+            &self.index,
+            target,
+            &projection,
+            omissions,
+            local_changes,
+            &mut blobs,
+        )?;
         drop(blobs);
         let console = &self.login.console;
         for path in &checkout.set_aside {
@@ -505,10 +619,8 @@ impl Repository {
             ),
         }
         let kept = checkout.index.kept_directories();
-        for path in kept
-            .iter()
-            .filter(|path| !self.index.kept_directories().contains(path))
-        {
+        let known = self.index.kept_directories();
+        for path in kept.iter().filter(|path| !known.contains(path)) {
             if !kept.iter().any(|other| other == split(path).0) {
                 console.warn(format!("kept the deleted directory {path:?}, because it has files that hub does not sync"));
             }
@@ -529,7 +641,7 @@ impl Repository {
     /// working directory is pinned to another version, to that version.
     pub(crate) fn is_checked_out(&self) -> bool {
         (self.index.is_pinned() || self.index.base() == self.store.head())
-            && self.index.unmaterialized().len() == 0
+            && self.index.unmaterialized().next().is_none()
     }
 
     /// Returns a sentence for each reason why a checkout failed to update files on disk.

@@ -5,11 +5,13 @@ use std::io::Write;
 
 use anyhow::{Context, Result, bail, ensure};
 use hub_core::{Kind, NodeId, Projection};
+use units::plural;
 
 use super::changes::Change;
 use super::conflicts::settle;
+use super::files::list_files;
 use super::open::Repository;
-use crate::worktree::{IGNORE_FILE, has_rules, join, split};
+use crate::worktree::{IGNORE_FILE, has_rules, is_at_or_below, join, split};
 
 /// A change that a command makes directly. Paths are relative to the root.
 pub(crate) enum Edit {
@@ -34,11 +36,26 @@ pub(crate) fn apply_edit(repository: &mut Repository, edit: &Edit) -> Result<Vec
     };
     let mut changes = repository.record_with_warnings(untracked)?;
     if let Some(path) = untracked {
+        // No device might have the files, which the next prune would then delete.
+        ensure!(
+            excluded_files(repository, path)?.is_empty(),
+            "{path:?} has files that are excluded on this device, so it cannot keep them: run `hub include` first"
+        );
         ignore(repository, path)?;
         changes.extend(repository.record_with_warnings(untracked)?);
     }
     let tree = repository.base_tree()?;
     let before = tree.projection();
+    let mut unseen = Vec::new();
+    match edit {
+        Edit::Remove(path) => unseen = excluded_files(repository, path)?,
+        Edit::Touch(path) | Edit::MakeDirectory(path) => {
+            if let Some(root) = repository.excluded(&tree)?.excluded_root(path) {
+                bail!("{root:?} is excluded on this device: run `hub include` on it first");
+            }
+        }
+        _ => {}
+    }
     let (batch, mut draft) = repository.begin(&tree)?;
     match edit {
         Edit::Touch(path) if path.is_empty() || before.get(path).is_some() => {}
@@ -64,9 +81,27 @@ pub(crate) fn apply_edit(repository: &mut Repository, edit: &Edit) -> Result<Vec
         Edit::Resolve(path) => settle(&tree, path, &mut draft)?,
     }
     if let Some((version, _)) = repository.commit(batch, draft.finish())? {
+        if !unseen.is_empty() {
+            repository.console().warn(format!(
+                "this deletes {} on every device: {}. `hub restore` undoes that",
+                plural(unseen.len(), "excluded file"),
+                list_files(&unseen)
+            ));
+        }
         changes.extend(repository.show(version, &before)?);
     }
     Ok(changes)
+}
+
+/// Returns the paths of the excluded files at or below `root`.
+fn excluded_files(repository: &mut Repository, root: &str) -> Result<Vec<String>> {
+    let tree = repository.base_tree()?;
+    let excluded = repository.excluded(&tree)?;
+    let projection = tree.projection();
+    let files = projection.iter().filter(|(path, entry)| {
+        entry.kind == Kind::File && is_at_or_below(path, root) && excluded.contains(path)
+    });
+    Ok(files.map(|(path, _)| path.to_owned()).collect())
 }
 
 /// Adds a rule for a tracked path to `.hubignore`, unless a rule already matches the path. Without a

@@ -6,8 +6,9 @@ use hub_core::{BlobId, Tree};
 use serde::{Deserialize, Serialize};
 use units::describe_size;
 
-use crate::console::list_some;
+use crate::console::{list_some, path_word};
 use crate::space::Store;
+use crate::worktree::split;
 
 /// The maximum number of files that a message names. `hub status --all` lists all files.
 const MAX_NAMED_FILES: usize = 20;
@@ -55,6 +56,28 @@ pub(crate) fn files_where(
 /// rest.
 pub(crate) fn list_files(files: &[impl ToString]) -> String {
     list_some(files, MAX_NAMED_FILES)
+}
+
+/// Returns those of `paths` whose directory is not among them.
+pub(super) fn outermost(paths: &[String]) -> Vec<&str> {
+    let all: HashSet<&str> = paths.iter().map(String::as_str).collect();
+    let paths = paths.iter().map(String::as_str);
+    paths.filter(|path| !all.contains(split(path).0)).collect()
+}
+
+/// Explains what to do about the tracked `paths` that the user deleted while they were ignored, if there are any.
+pub(crate) fn describe_ignored_deletions(paths: &[String]) -> Option<String> {
+    let roots = outermost(paths);
+    let first = *roots.first()?;
+    let word = path_word(first);
+    let is_directory = paths.iter().any(|path| split(path).0 == first);
+    let directory = if is_directory { &word } else { "DIR" };
+    Some(format!(
+        "no deletion is recorded for these ignored paths, so the other devices keep them: {}. In the top \
+         directory, `hub exclude {directory}` leaves a directory off this device, `hub rm {word}` deletes the path \
+         on every device, and `hub restore {word}` brings it back. A rule in .hubignore affects every device",
+        list_files(&roots)
+    ))
 }
 
 /// Returns the content hashes of the files in `tree`, except deleted files.

@@ -4,6 +4,7 @@
 //! config              the data folder, the account and the space
 //! index, base         the version that the files show
 //! ignore-rules        the ignore rules that stay in force until the user accepts their end
+//! excluded            the directories that this device leaves out
 //! labels              private checkpoints and refs
 //! snapshot, summary   caches, which are rebuilt when damaged
 //! missing-packs       the packs that each host lacked when it was last asked
@@ -11,7 +12,7 @@
 //! state/              this working directory's device key, database, file cache and list of mirrors
 //! next-space          the space that an interrupted prune was switching to
 //! earlier-spaces      the spaces whose history an unfinished prune has yet to delete
-//! set-aside/          files that a prune or a clone removed from the working directory
+//! set-aside/          files that a prune, a clone or an exclusion removed from the working directory
 //! queue, lock, watch  lock files
 //! watch-problems      what a running `watch` cannot do
 //! .gitignore          hides this directory from git
@@ -25,6 +26,7 @@ mod conflicts;
 mod dates;
 mod disk;
 mod edits;
+mod exclusions;
 mod files;
 mod labels;
 mod location;
@@ -45,7 +47,10 @@ pub(crate) use conflicts::ConflictReport;
 pub(crate) use dates::parse_date;
 pub(crate) use disk::DiskSpace;
 pub(crate) use edits::{Edit, apply_edit};
-pub(crate) use files::{UnsentFile, contents_of, files_where, list_files};
+pub(crate) use exclusions::Exclusions;
+pub(crate) use files::{
+    UnsentFile, contents_of, describe_ignored_deletions, files_where, list_files,
+};
 pub(crate) use labels::{
     add_checkpoint, label_names, list_refs, publish_label, resolve_version, set_ref,
 };

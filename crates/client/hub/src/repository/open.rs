@@ -15,6 +15,7 @@ use minca_client::advanced::replica::mirrors::MirrorStatus;
 use minca_record::content_id::ContentId;
 use minca_record::version::Version;
 
+use super::exclusions::Exclusions;
 use super::files::contents_of;
 use super::location::{Location, Login};
 use super::lock::Lock;
@@ -27,7 +28,7 @@ use super::summary::Summary;
 use super::switch::complete_switch;
 use crate::console::Console;
 use crate::space::{BatchWriter, Ledger, Store, Warning};
-use crate::worktree::{self, Index, Target, Worktree};
+use crate::worktree::{self, Index, Omissions, Target, Worktree};
 
 /// An open, locked working directory.
 ///
@@ -100,8 +101,12 @@ impl Repository {
         let last = last.filter(|last| repository.store.history().has_version(&last.version));
         let is_known = last.is_some();
         let target = last.unwrap_or_default();
-        let projection = repository.tree(&target.version)?.projection();
-        repository.index = repository.worktree().rebuild_index(&target, &projection)?;
+        let tree = repository.tree(&target.version)?;
+        let omissions = repository.omissions(&tree)?;
+        repository.index =
+            repository
+                .worktree()
+                .rebuild_index(&target, &tree.projection(), &omissions)?;
         if !is_known {
             repository.adopt_files()?;
             anyhow::bail!(
@@ -238,6 +243,18 @@ impl Repository {
              no file"
         );
         Ok(())
+    }
+
+    /// Returns the directories of `tree` that this device excludes.
+    pub(crate) fn excluded(&self, tree: &Tree) -> Result<Omissions> {
+        Ok(Exclusions::load(self.location())?.locate(tree))
+    }
+
+    /// Returns the paths of `tree` that a sync leaves out.
+    pub(crate) fn omissions(&self, tree: &Tree) -> Result<Omissions> {
+        Ok(self
+            .excluded(tree)?
+            .with_ignored_deletions(self.worktree(), &self.index)?)
     }
 
     pub(crate) fn head_contents(&mut self) -> Result<HashSet<BlobId>> {

@@ -49,6 +49,31 @@ pub(super) fn keep_displaced_files(
     Ok(())
 }
 
+/// Keeps a copy of each of `files` whose content is not intact in a local pack. A checkout is about to omit them, and
+/// they may be the last copies.
+pub(super) fn keep_omitted_files(
+    repository: &mut Repository,
+    files: &[(String, BlobId)],
+) -> Result<()> {
+    let mut reader = repository.store.reader(&mut repository.replica);
+    let files = files.iter().map(|(path, blob)| (path.as_str(), *blob));
+    let unpacked: Vec<(&str, BlobId)> = files
+        .filter(|(_, blob)| reader.read(blob, &mut io::sink()).is_err())
+        .collect();
+    drop(reader);
+    let worktree = repository.worktree();
+    let kept = worktree.keep_copies(&repository.index, &label("exclude"), &unpacked)?;
+    if !kept.is_empty() {
+        repository.console().warn(format!(
+            "kept {} of an excluded directory in {:?}, because this device has no other copy: {}",
+            plural(kept.len(), "file"),
+            worktree.set_aside_directory(),
+            list_files(&kept)
+        ));
+    }
+    Ok(())
+}
+
 /// Keeps recorded contents, each under a path, as [`keep_displaced_files`] does for files on disk.
 pub(crate) fn keep_contents(repository: &mut Repository, files: &[(String, BlobId)]) -> Result<()> {
     let worktree = repository.worktree().clone();
@@ -143,7 +168,7 @@ pub(crate) fn describe_set_aside(location: &Location) -> Option<String> {
     let bytes = crate::fs::bytes_below(&directory);
     (bytes > 0).then(|| {
         format!(
-            "{directory:?} has {} of files that a prune or a clone set aside. Delete it once you no longer need them",
+            "{directory:?} has {} of files that a prune, a clone or an exclusion set aside. Delete it once you no longer need them",
             describe_size(bytes)
         )
     })

@@ -15,7 +15,7 @@ use crate::console::{path_word, short_id};
 use crate::repository::{Change, Repository};
 use crate::space::BatchWriter;
 use crate::sync::{download_available, download_or_warn};
-use crate::worktree::{LocalChanges, Reason, split};
+use crate::worktree::{LocalChanges, Reason, is_at_or_below, split};
 use placement::Placement;
 use scope::{Scope, ancestors};
 use undelete::{Outcome, Selection, undelete};
@@ -67,6 +67,18 @@ pub(crate) async fn restore(
         if let Some(unwritten) = describe_paths(&unwritten) {
             restoration.problems.push(format!(
                 "cannot write {unwritten}: {reason}. `hub sync` tries again"
+            ));
+        }
+    }
+    for root in repository.index().excluded() {
+        let changed = restoration.changes.iter().map(Change::path);
+        if changed
+            .chain(scope.named())
+            .any(|path| is_at_or_below(path, root))
+        {
+            restoration.notes.push(format!(
+                "{root:?} is excluded on this device. `hub include {}` writes its files here.",
+                argument(repository, root)
             ));
         }
     }
@@ -183,14 +195,9 @@ async fn undo_unrecorded_deletions(
             worktree.make_directories(repository.index(), parent)?;
         }
     }
-    let index = worktree
+    let (index, gone) = worktree
         .scan(repository.index())?
         .index_without_deleted(|path| scope.contains(path));
-    let gone: Vec<_> = index
-        .unmaterialized()
-        .skip(repository.index().unmaterialized().len())
-        .map(|(path, _)| path.to_owned())
-        .collect();
     if !gone.is_empty() {
         repository.replace_index(index)?;
         let version = repository.target().version;

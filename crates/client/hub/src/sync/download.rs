@@ -12,21 +12,30 @@ use crate::space::SpaceError;
 use crate::worktree::LocalChanges;
 
 /// Returns the contents to download before checking out `version` and merging its conflicts. Contents
-/// that do not fit on the disk are left out.
+/// that do not fit on the disk, or that only omitted paths need, are left out.
 pub(crate) fn missing_contents(
     repository: &mut Repository,
     version: &Frontier,
 ) -> Result<Vec<BlobId>> {
     let tree = repository.tree(version)?;
-    let mut wanted = Merger::new(repository).contents_to_merge(&tree);
+    let mut wanted = Merger::new(repository).contents_to_merge(&tree)?;
     let index = repository.index();
-    if version != index.base() || index.unmaterialized().len() > 0 {
+    let is_partial = index.unmaterialized().next().is_some() || index.excluded().next().is_some();
+    if version != index.base() || is_partial {
+        let omissions = repository.omissions(&tree)?;
+        let is_omitted = |node| {
+            !omissions.is_empty()
+                && tree
+                    .path(node)
+                    .is_some_and(|path| omissions.contains(&path))
+        };
         let on_disk: HashSet<_> = index.files().collect();
         let files = tree
             .nodes()
             .filter(|node| node.live && node.kind == Kind::File);
         let changed = files.filter(|node| !on_disk.contains(&(node.id, node.blob)));
-        let shown = changed.filter(|node| tree.merged_nodes(node.id)[0] == node.id);
+        let shown =
+            changed.filter(|node| tree.merged_nodes(node.id)[0] == node.id && !is_omitted(node.id));
         wanted.extend(shown.map(|node| node.blob));
     }
     let mut space = DiskSpace::measure(&repository.login().disks(), index);
@@ -51,10 +60,12 @@ pub(crate) async fn download_or_warn(
             .files()
             .filter_map(|(path, _, blob)| Some((path, blob?)))
             .collect();
-        let projection = repository.store.history().tree(version)?.projection();
-        let changed = projection
-            .iter()
-            .filter(|(path, entry)| !intact.contains(&(path, entry.blob)));
+        let tree = repository.store.history().tree(version)?;
+        let excluded = repository.excluded(&tree)?;
+        let projection = tree.projection();
+        let changed = projection.iter().filter(|(path, entry)| {
+            !intact.contains(&(path, entry.blob)) && !excluded.contains(path)
+        });
         missing.extend(changed.map(|(_, entry)| entry.blob));
     }
     download_available(repository, missing).await.map(drop)

@@ -99,6 +99,26 @@ impl<'a> Hosts<'a> {
         Ok(missing)
     }
 
+    /// Asks the hosts which of `blobs` they have now, and removes those from the set. Fails if a host has not
+    /// answered, but still asks the others.
+    pub(crate) async fn remove_stored(&mut self, blobs: &mut HashSet<BlobId>) -> Result<()> {
+        let mut result = Ok(());
+        for node in self.nodes()? {
+            if blobs.is_empty() {
+                break;
+            }
+            let packs = self.store.packs_of(blobs.iter());
+            match self.missing(&node, &packs).await {
+                // A content without a pack is in a record, which this answer does not cover.
+                Ok(missing) => blobs.retain(|blob| {
+                    self.store.packs_of([blob]).is_empty() || self.store.depends_on(blob, &missing)
+                }),
+                Err(error) => result = Err(error),
+            }
+        }
+        result
+    }
+
     /// Exchanges records with a host, and returns the subset of `packs` that the host reports as missing.
     /// Fails if the host does not answer.
     pub(super) async fn missing(

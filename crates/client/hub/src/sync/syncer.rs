@@ -316,6 +316,9 @@ impl Attempt {
             problems.extend(unsent.problems());
         }
         self.synced.problems = problems;
+        if let Some(warning) = self.synced.recording.describe_excluded_files() {
+            repository.console().warn(warning);
+        }
         let mut warnings = repository.store.warnings().into_iter();
         if let Some(warning) = warnings.find(|warning| matches!(warning, Warning::Abandoned(_))) {
             repository.console().warn(warning);

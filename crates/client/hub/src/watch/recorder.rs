@@ -208,6 +208,7 @@ impl Recorder {
             .map(|skipped| format!("{:?} is not recorded: {}", skipped.path, skipped.reason));
         let mut problems = recording.problems();
         problems.extend(self.deletion_guard.problem());
+        problems.extend(recording.describe_excluded_files());
         problems.extend(lasting);
         reporter.set_problems(Task::Record, problems);
         if !recording.records.is_empty() {

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Target;
 use super::directory::{is_absent, is_bad_name, is_mount_point};
-use super::names::join;
+use super::names::{ancestors, join};
 use super::stat::Stat;
 
 pub(super) const MOUNT_CHANGED: &str = "a file system was mounted or unmounted here; undo that, or accept \
@@ -29,7 +29,7 @@ pub enum Reason {
     TooLong,
     /// An ignored file, symlink or other untracked file is in the way.
     Obstructed,
-    /// The path was missing on disk when the index was rebuilt.
+    /// The path is gone from the disk, but does not count as deleted, for example because the index was rebuilt.
     Missing,
     /// The checkout would have overwritten or removed an unrecorded change.
     Unrecorded,
@@ -45,6 +45,10 @@ pub enum Reason {
     MountChanged,
     /// Another process has a lock on the file, and would continue to write to the replaced copy.
     Locked,
+    /// This device excludes the directory. See [`Index::excluded`].
+    Excluded,
+    /// The user deleted the path while an ignore rule matched it. The other devices keep it.
+    IgnoredAndDeleted,
 }
 
 impl Reason {
@@ -91,8 +95,8 @@ impl fmt::Display for Reason {
             }
             Self::ReservedName => "the name is not allowed here",
             Self::TooLong => "the path is too long or too deep",
-            Self::Obstructed => "an ignored or untracked file is in the way; move it",
-            Self::Missing => "missing when the index was rebuilt; the next checkout restores it",
+            Self::Obstructed => "an ignored or untracked file is in the way; move it, or stop syncing the path with `hub rm --cached`",
+            Self::Missing => "missing here, but not deleted from the folder; the next sync or checkout restores it",
             Self::Unrecorded => "not updated, because it has an unrecorded change",
             Self::NotDownloaded => {
                 "its content has not arrived; unless a download is running, the device that changed it may be offline or over its quota, or the host may have a fault"
@@ -107,6 +111,8 @@ impl fmt::Display for Reason {
             }
             Self::MountChanged => MOUNT_CHANGED,
             Self::Locked => "another program has locked it; close that program",
+            Self::Excluded => "excluded on this device",
+            Self::IgnoredAndDeleted => "deleted only on this device, because it is ignored",
         })
     }
 }
@@ -194,11 +200,19 @@ impl Index {
     }
 
     /// The paths that a checkout could not bring up to date on disk, each with the reason. Their outdated
-    /// state is never recorded as a user's change, and every checkout tries to update them again.
-    pub fn unmaterialized(&self) -> impl ExactSizeIterator<Item = (&str, Reason)> {
+    /// state is never recorded as a user's change, and every checkout tries to update them again. The
+    /// [excluded](Self::excluded) directories are not among them.
+    pub fn unmaterialized(&self) -> impl Iterator<Item = (&str, Reason)> {
         self.unmaterialized
             .iter()
+            .filter(|(_, reason)| *reason != Reason::Excluded)
             .map(|(path, reason)| (path.as_str(), *reason))
+    }
+
+    /// The outermost directories that the last checkout left out because this device excludes them.
+    pub fn excluded(&self) -> impl Iterator<Item = &str> {
+        let listed = self.unmaterialized.iter();
+        listed.filter_map(|(path, reason)| (*reason == Reason::Excluded).then_some(path.as_str()))
     }
 
     /// Whether a path is unmaterialized because its content did not fit on the disk.
@@ -208,9 +222,13 @@ impl Index {
     }
 
     /// The deleted directories that a checkout could not remove from disk because they were not empty. Such
-    /// a directory is recorded as new only once it contains something that can be recorded.
-    pub fn kept_directories(&self) -> &[String] {
-        &self.kept
+    /// a directory is recorded as new only once it contains something that can be recorded. Excluded
+    /// directories are left out.
+    pub fn kept_directories(&self) -> Vec<String> {
+        let excluded: HashSet<&str> = self.excluded().collect();
+        let mut kept = self.kept.clone();
+        kept.retain(|path| !ancestors(path).any(|at| excluded.contains(at)));
+        kept
     }
 
     /// The node id of the tracked file or directory at `path`, or `None` if the index has no entry for
@@ -305,6 +323,10 @@ impl Index {
         let unmaterialized = outdated
             .into_iter()
             .map(|path| (path.to_owned(), Reason::NotDownloaded))
+            .chain(
+                self.excluded()
+                    .map(|path| (path.to_owned(), Reason::Excluded)),
+            )
             .collect();
         Index {
             target,

@@ -78,7 +78,7 @@ impl Matching {
     }
 
     /// The path that the item's directory has in the index, or `None` if the directory is new.
-    fn old_parent<'a>(&self, index: &'a Index, item: &Item) -> Option<&'a str> {
+    pub(super) fn old_parent<'a>(&self, index: &'a Index, item: &Item) -> Option<&'a str> {
         match item.parent {
             None => Some(""),
             Some(parent) => Some(&index.entries[self.entry_of[parent]?].path),

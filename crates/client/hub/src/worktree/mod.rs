@@ -6,7 +6,6 @@
 //! Known limits:
 //! - A write through a descriptor that was opened before a checkout replaced the file is lost, unless the writer
 //!   holds a lock on the file.
-//! - Deleting a directory also deletes the children whose names this device cannot hold. They remain in the history.
 //! - If a checkout changes paths below a directory that a symlink has replaced, they become unmaterialized, and
 //!   moving the directory back records it as new.
 //! - A symlink that replaces a directory during a scan can expose names outside the tree, but no contents.
@@ -19,8 +18,10 @@ mod error;
 mod ignore_rules;
 mod index;
 mod matching;
+mod missing;
 mod moves;
 mod names;
+mod omissions;
 mod parallel;
 mod plan;
 mod probes;
@@ -50,7 +51,8 @@ pub use self::ignore_rules::{FILE_NAME as IGNORE_FILE, Relaxation, has_rules};
 pub use self::index::{Index, Reason};
 use self::matching::ProvenMoves;
 use self::moves::RenamedTree;
-pub(crate) use self::names::{ancestors, fold_case, join, split};
+pub(crate) use self::names::{ancestors, fold_case, is_at_or_below, join, split};
+pub use self::omissions::Omissions;
 use self::plan::{Occupant, Plan};
 pub use self::record::RecordOutcome;
 pub use self::scan::{BlockedPath, Change, ChangeKind, MassDeletion, Scan};
@@ -178,8 +180,14 @@ impl Worktree {
     ///
     /// `target` must be [`Self::last_target`] or the empty version. With any other version, an outdated file
     /// would appear modified, and recording it would revert newer work.
-    pub fn rebuild_index(&self, target: &Target, projection: &Projection) -> Result<Index, Error> {
-        let index = plan::rebuild_index(self, target, projection)?;
+    pub fn rebuild_index(
+        &self,
+        target: &Target,
+        projection: &Projection,
+        omissions: &Omissions,
+    ) -> Result<Index, Error> {
+        let index =
+            omissions.build_index(projection, |kept| plan::rebuild_index(self, target, kept))?;
         self.save_index(&index)?;
         if self.interrupted_checkout().is_err() {
             fs::remove(&self.state_path(MARKER))?;
@@ -314,7 +322,7 @@ impl Worktree {
     }
 
     /// Updates the files on disk to match `projection`, which must be the file tree of `target`, and saves
-    /// the new index.
+    /// the new index. The files that `omissions` contains are removed like deleted ones.
     ///
     /// Unrecorded changes at paths that the checkout does not touch are kept. When an interrupted checkout
     /// is resumed, changed files that are in its way are renamed. Ignored files, symlinks and special files
@@ -325,10 +333,14 @@ impl Worktree {
         index: &Index,
         target: &Target,
         projection: &Projection,
+        omissions: &Omissions,
         local_changes: LocalChanges,
         blobs: &mut impl BlobSource,
     ) -> Result<Checkout, Error> {
-        let wanted = plan::wanted_index(&self.root, target, projection, probes::folding(self));
+        let folding = probes::folding(self);
+        let wanted = omissions.build_index(projection, |kept| {
+            Ok(plan::wanted_index(&self.root, target, kept, folding))
+        })?;
         self.update(
             index,
             &wanted,

@@ -33,6 +33,11 @@ pub(crate) fn join(parent: &str, name: &str) -> String {
     }
 }
 
+/// Whether `path` is `directory`, which is empty for the root, or is below it.
+pub(crate) fn is_at_or_below(path: &str, directory: &str) -> bool {
+    Path::new(path).starts_with(directory)
+}
+
 /// The path and its ancestors, innermost first, without the root.
 pub(crate) fn ancestors(path: &str) -> impl Iterator<Item = &str> {
     std::iter::successors(Some(path), |path| Some(split(path).0))

@@ -1,7 +1,7 @@
 //! Records the changes that a scan found: turns them into operations on the repository's file tree (ops),
 //! and builds the next index.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 use std::fs::File;
 use std::io;
 use std::time::SystemTime;
@@ -10,10 +10,10 @@ use hub_core::{BlobId, Draft, DraftError, Kind, NodeId, ROOT, Tree};
 
 use super::directory::{Cursor, is_mount_point};
 use super::index::Entry;
-use super::names::{ancestors, split};
+use super::names::split;
 use super::scan::Content;
 use super::stat::Stat;
-use super::{BoxError, ChangeKind, Error, Index, Scan, SkipReason, SkippedPath, Target};
+use super::{BoxError, ChangeKind, Error, Index, Reason, Scan, SkipReason, SkippedPath, Target};
 use crate::file_time::FileTime;
 
 /// The result of [`Scan::record`].
@@ -133,7 +133,7 @@ impl Scan<'_> {
             });
         }
         // Deletions come last, after anything has moved out of the deleted directories.
-        for entry in self.deletions() {
+        for entry in &self.missing.deleted {
             draft.delete(entry.node).map_err(rejected(&entry.path))?;
         }
 
@@ -145,20 +145,27 @@ impl Scan<'_> {
         let mounted = items
             .iter()
             .filter(|item| item.is_directory && is_mount_point(&root.join(&item.path)));
-        let unseen: HashSet<_> = self.unseen.iter().map(|entry| entry.node).collect();
+        let unseen: HashSet<_> = self.missing.unseen.iter().map(|entry| entry.node).collect();
         let hidden = self.index.mounts.iter().filter_map(|mount| {
             let node = self
                 .index
                 .node_at(mount)
                 .filter(|node| unseen.contains(node))?;
-            Some(&self.unseen.iter().find(|entry| entry.node == node)?.path)
+            Some(
+                &self
+                    .missing
+                    .unseen
+                    .iter()
+                    .find(|entry| entry.node == node)?
+                    .path,
+            )
         });
         let mounts = mounted
             .map(|item| &item.path)
             .chain(hidden)
             .cloned()
             .collect();
-        entries.extend_from_slice(&self.unseen);
+        entries.extend_from_slice(&self.missing.unseen);
         entries.sort_by(|a, b| a.path.cmp(&b.path));
         entries.dedup_by(|unseen, seen| unseen.path == seen.path);
         let version = draft
@@ -171,7 +178,7 @@ impl Scan<'_> {
                 pinned: self.index.is_pinned(),
             },
             entries,
-            unmaterialized: self.index.unmaterialized.clone(),
+            unmaterialized: self.unmaterialized(),
             kept: self.listing.kept.clone(),
             withheld: Vec::new(),
             mounts,
@@ -253,28 +260,27 @@ impl Scan<'_> {
         recreated
     }
 
-    /// Returns the index entries whose deletion is to be recorded. Leaves out the paths that a checkout has
-    /// yet to update, and their parent directories. The repository has changes at those paths that never
-    /// reached the disk, so recording the deletion would discard changes that the user has not seen.
-    fn deletions(&self) -> Vec<&Entry> {
-        let pending = self
+    /// Returns the paths that are not up to date on disk after the recording, sorted.
+    fn unmaterialized(&self) -> Vec<(String, Reason)> {
+        let findings = self.findings();
+        let spared = self
+            .missing
+            .spared
+            .iter()
+            .map(|(entry, reason)| (&entry.path, *reason));
+        let listed = self
             .index
-            .unmaterialized()
-            .filter(|(_, reason)| reason.is_temporary());
-        let pending: HashSet<_> = pending.flat_map(|(path, _)| ancestors(path)).collect();
-        let spared: HashSet<_> = (self.deleted.iter().map(|entry| entry.path.as_str()))
-            .filter(|path| pending.contains(path))
-            .collect();
-        let below_spared = self
-            .missing_entries()
-            .take_while(|_| !spared.is_empty())
-            .filter(|entry| {
-                let parent = split(&entry.path).0;
-                pending.contains(parent) && ancestors(parent).any(|path| spared.contains(path))
-            });
-        let all = self.deleted.iter().copied().chain(below_spared);
-        all.filter(|entry| !pending.contains(entry.path.as_str()))
-            .collect()
+            .unmaterialized
+            .iter()
+            .map(|(path, reason)| (path, *reason));
+        let mut reasons = BTreeMap::new();
+        for (path, reason) in listed.chain(spared) {
+            let known = reasons.entry(findings.current_path(path)).or_insert(reason);
+            if *known != Reason::Excluded && reason != Reason::Missing {
+                *known = reason;
+            }
+        }
+        reasons.into_iter().collect()
     }
 }
 

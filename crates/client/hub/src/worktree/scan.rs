@@ -11,7 +11,8 @@ use super::directory::{Cursor, open_regular, read_regular};
 use super::ignore_rules::{IgnoreRules, Relaxation, Rule, is_being_saved};
 use super::index::Entry;
 use super::matching::{Matching, ProvenMoves, is_extension};
-use super::names::{ancestors, fold_case, join, split};
+use super::missing::{Findings, Missing, skip_excluded_names};
+use super::names::{ancestors, fold_case};
 use super::walk::{IgnoredPath, Item, Listing, SkipReason, SkippedPath, walk};
 use super::{Error, Index, Reason, Worktree, parallel, probes, stat};
 use crate::file_time::FileTime;
@@ -104,13 +105,10 @@ pub struct Scan<'a> {
     stores_executable_bit: OnceLock<bool>,
     /// The result of the content comparison for each item of `listing`.
     pub(super) contents: Vec<Content>,
-    /// The index entries that were deleted from disk, without those inside a deleted directory.
-    pub(super) deleted: Vec<&'a Entry>,
-    /// The entries that the scan did not find but does not treat as deleted, for example below an
-    /// unreadable directory. Their paths reflect any renamed parents.
-    pub(super) unseen: Vec<Entry>,
-    /// Whether deletions are left unrecorded. If true, entries that are missing on disk go to `unseen`
-    /// instead of `deleted`.
+    pub(super) missing: Missing<'a>,
+    /// The nodes that the user has moved into an excluded directory. They keep their recorded place.
+    moved_to_excluded: HashSet<NodeId>,
+    /// Whether deletions are left unrecorded.
     pub(super) withholds_deletions: bool,
 }
 
@@ -122,10 +120,17 @@ impl<'a> Scan<'a> {
     ) -> Result<Self, Error> {
         let started = SystemTime::now();
         let rules = IgnoreRules::load(worktree, index)?;
-        let listing = walk(worktree.root(), index, &rules)?;
-        let matching = Matching::new(index, &listing.items, &proven_moves, |item| {
-            hash(worktree, item).ok()
-        });
+        let mut listing = walk(worktree.root(), index, &rules)?;
+        let pair = |items: &[Item]| {
+            Matching::new(index, items, &proven_moves, |item| {
+                hash(worktree, item).ok()
+            })
+        };
+        let mut matching = pair(&listing.items);
+        let moved_to_excluded = skip_excluded_names(worktree, index, &mut listing, &matching);
+        if moved_to_excluded.is_some() {
+            matching = pair(&listing.items);
+        }
         let mut scan = Self {
             worktree,
             index,
@@ -136,14 +141,14 @@ impl<'a> Scan<'a> {
             proven_moves,
             stores_executable_bit: OnceLock::new(),
             contents: Vec::new(),
-            deleted: Vec::new(),
-            unseen: Vec::new(),
+            missing: Missing::default(),
+            moved_to_excluded: moved_to_excluded.unwrap_or_default(),
             withholds_deletions: false,
         };
         scan.compare_contents();
         scan.skip_withheld_contents();
         scan.skip_open_journals()?;
-        scan.classify_missing_entries();
+        scan.missing = scan.findings().classify(false);
         scan.listing.skipped.sort_by(|a, b| a.path.cmp(&b.path));
         Ok(scan)
     }
@@ -227,7 +232,7 @@ impl<'a> Scan<'a> {
                 is_directory: item.is_directory,
             })
         });
-        let deleted = self.deleted.iter().map(|entry| Change {
+        let deleted = self.missing.deleted.iter().map(|entry| Change {
             path: entry.path.clone(),
             kind: ChangeKind::Deleted,
             is_directory: entry.is_directory(),
@@ -246,13 +251,33 @@ impl<'a> Scan<'a> {
 
     /// The number of deleted files, including those in deleted directories.
     pub fn deleted_files(&self) -> usize {
-        let files = self.missing_entries().filter(|entry| !entry.is_directory());
-        files.count()
-            - self
-                .unseen
-                .iter()
-                .filter(|entry| !entry.is_directory())
-                .count()
+        self.missing.deleted_files
+    }
+
+    /// Whether the user has deleted the tracked directory at `path`, or every file in it.
+    pub fn is_emptied(&self, path: &str) -> bool {
+        let Some(directory) = self.index.find_directory(path) else {
+            return false;
+        };
+        let is_missing = |entry: usize| self.matching.item_of[entry].is_none();
+        let below = self.index.range_below(path);
+        let mut files = below
+            .filter(|&entry| !self.index.entries[entry].is_directory())
+            .peekable();
+        is_missing(directory) || (files.peek().is_some() && files.all(is_missing))
+    }
+
+    /// The paths that the user has deleted since the last recording, and that stay in the folder for `reason`:
+    /// [`Reason::IgnoredAndDeleted`], or [`Reason::Missing`] if the folder has more there than this device had.
+    pub fn spared(&self, reason: Reason) -> Vec<String> {
+        let spared = self
+            .missing
+            .spared
+            .iter()
+            .filter(|(_, cause)| *cause == reason);
+        spared
+            .map(|(entry, _)| self.findings().current_path(&entry.path))
+            .collect()
     }
 
     /// Returns the counts of deleted and tracked files if the deletions need the user's confirmation, and
@@ -273,16 +298,16 @@ impl<'a> Scan<'a> {
                 .any(|mount| ancestors(mount).any(|path| path == entry.path))
         };
         (deleted > 0
-            && (is_most || self.index.is_deletion_pending || self.deleted.iter().any(has_mount)))
+            && (is_most
+                || self.index.is_deletion_pending
+                || self.missing.deleted.iter().any(has_mount)))
         .then_some(MassDeletion { deleted, total })
     }
 
     /// Leaves all deletions unrecorded.
     pub fn withhold_deletions(&mut self) {
         self.withholds_deletions = true;
-        self.deleted.clear();
-        self.unseen.clear();
-        self.classify_missing_entries();
+        self.missing = self.findings().classify(true);
     }
 
     /// Leaves a new or modified file unrecorded if `is_deferred` returns true for its path, its size in
@@ -298,9 +323,12 @@ impl<'a> Scan<'a> {
     }
 
     /// Returns the index without the entries that are gone from the disk and whose path `is_selected` accepts.
-    /// A checkout from the returned index writes those files again.
-    pub fn index_without_deleted(&self, is_selected: impl Fn(&str) -> bool) -> Index {
-        let unseen: HashSet<_> = self.unseen.iter().map(|entry| entry.node).collect();
+    /// A checkout from the returned index writes those files again. Also returns their paths.
+    pub fn index_without_deleted(
+        &self,
+        is_selected: impl Fn(&str) -> bool,
+    ) -> (Index, Vec<String>) {
+        let unseen: HashSet<_> = self.missing.unseen.iter().map(|entry| entry.node).collect();
         let missing = self
             .missing_entries()
             .filter(|entry| is_selected(&entry.path));
@@ -312,11 +340,21 @@ impl<'a> Scan<'a> {
         let removed = index
             .entries
             .extract_if(.., |entry| gone.contains(&entry.node));
+        let mut paths: Vec<String> = removed.map(|entry| entry.path).collect();
+        let ignored = self
+            .index
+            .unmaterialized()
+            .filter(|(path, reason)| *reason == Reason::IgnoredAndDeleted && is_selected(path));
+        let needed: HashSet<&str> = ignored.flat_map(|(path, _)| ancestors(path)).collect();
+        let released = index.unmaterialized.extract_if(.., |(path, reason)| {
+            *reason == Reason::IgnoredAndDeleted && needed.contains(path.as_str())
+        });
+        paths.extend(released.map(|(path, _)| path));
         index
             .unmaterialized
-            .extend(removed.map(|entry| (entry.path, Reason::Missing)));
+            .extend(paths.iter().map(|path| (path.clone(), Reason::Missing)));
         index.remember_modes(self.index);
-        index
+        (index, paths)
     }
 
     /// Returns the path, node and content of each file on disk that is tracked or would be recorded. The
@@ -334,7 +372,11 @@ impl<'a> Scan<'a> {
                     same.and_then(|entry| entry.blob),
                 )
             });
-        let unseen = self.unseen.iter().filter(|entry| !entry.is_directory());
+        let unseen = self
+            .missing
+            .unseen
+            .iter()
+            .filter(|entry| !entry.is_directory());
         present.chain(unseen.map(|entry| (entry.path.as_str(), Some(entry.node), entry.blob)))
     }
 
@@ -446,24 +488,14 @@ impl<'a> Scan<'a> {
     /// unconfirmed paths: those on whose deletion or rename the two scans disagree, and those that an
     /// editor is saving.
     pub(super) fn unconfirmed(&self, changes: &[Change]) -> Result<BTreeSet<String>, Error> {
-        fn departures(changes: &[Change]) -> BTreeSet<(&String, Option<&String>)> {
-            changes
-                .iter()
-                .filter_map(|change| match &change.kind {
-                    ChangeKind::Deleted => Some((&change.path, None)),
-                    ChangeKind::Renamed { from, .. } => Some((from, Some(&change.path))),
-                    ChangeKind::Added | ChangeKind::Modified => None,
-                })
-                .collect()
-        }
-        let first = departures(changes);
+        let first = self.departures(changes);
         if first.is_empty() {
             return Ok(BTreeSet::new());
         }
         let saving = first
             .iter()
             .filter(|(path, _)| is_being_saved(self.worktree.root(), path));
-        let mut paths: BTreeSet<_> = saving.map(|&(path, _)| path.clone()).collect();
+        let mut paths: BTreeSet<_> = saving.map(|(path, _)| path.clone()).collect();
         let proven_moves = self.proven_moves.clone();
         let mut second = Scan::new(self.worktree, self.index, proven_moves)?;
         if self.withholds_deletions {
@@ -472,10 +504,23 @@ impl<'a> Scan<'a> {
         let changes = second.changes();
         paths.extend(
             first
-                .symmetric_difference(&departures(&changes))
-                .map(|&(path, _)| path.clone()),
+                .symmetric_difference(&second.departures(&changes))
+                .map(|(path, _)| path.clone()),
         );
         Ok(paths)
+    }
+
+    /// Returns each tracked path that is gone, with its new path if it was renamed.
+    fn departures(&self, changes: &[Change]) -> BTreeSet<(String, Option<String>)> {
+        let recorded = changes.iter().filter_map(|change| match &change.kind {
+            ChangeKind::Deleted => Some((change.path.clone(), None)),
+            ChangeKind::Renamed { from, .. } => Some((from.clone(), Some(change.path.clone()))),
+            ChangeKind::Added | ChangeKind::Modified => None,
+        });
+        let spared = self.missing.spared.iter();
+        recorded
+            .chain(spared.map(|(entry, _)| (entry.path.clone(), None)))
+            .collect()
     }
 
     /// The index entry that is paired with the file or directory at position `item` of the listing. Returns
@@ -500,7 +545,7 @@ impl<'a> Scan<'a> {
     }
 
     /// The index entries for which the scan found no file or directory on disk, even under another name.
-    pub(super) fn missing_entries(&self) -> impl Iterator<Item = &'a Entry> {
+    fn missing_entries(&self) -> impl Iterator<Item = &'a Entry> {
         let entries = self.index.entries.iter().zip(&self.matching.item_of);
         entries.filter_map(|(entry, item)| item.is_none().then_some(entry))
     }
@@ -592,46 +637,13 @@ impl<'a> Scan<'a> {
         }
     }
 
-    fn classify_missing_entries(&mut self) {
-        let index = self.index;
-        let skipped: HashSet<_> = self
-            .listing
-            .skipped
-            .iter()
-            .map(|skipped| skipped.path.as_str())
-            .collect();
-        let mut unseen_directories: HashMap<&str, String> = HashMap::new();
-        let missing: Vec<_> = self.missing_entries().collect();
-        for entry in missing {
-            let (parent, name) = split(&entry.path);
-            let parent_on_disk = match index.find_directory(parent) {
-                None => Some(""),
-                Some(parent) => {
-                    self.matching.item_of[parent].map(|item| self.listing.items[item].path.as_str())
-                }
-            };
-            let path = match (parent_on_disk, unseen_directories.get(parent)) {
-                (Some(parent), _)
-                    if self.withholds_deletions
-                        || skipped.contains(parent)
-                        || skipped.contains(&*join(parent, name)) =>
-                {
-                    join(parent, name)
-                }
-                (Some(_), _) => {
-                    self.deleted.push(entry);
-                    continue;
-                }
-                (None, Some(parent)) => join(parent, name),
-                (None, None) => continue,
-            };
-            if entry.is_directory() {
-                unseen_directories.insert(&entry.path, path.clone());
-            }
-            self.unseen.push(Entry {
-                path,
-                ..entry.clone()
-            });
+    pub(super) fn findings(&self) -> Findings<'a, '_> {
+        Findings {
+            index: self.index,
+            rules: &self.rules,
+            listing: &self.listing,
+            matching: &self.matching,
+            moved_to_excluded: &self.moved_to_excluded,
         }
     }
 }

@@ -65,6 +65,8 @@ pub enum SkipReason {
     InUse,
     /// The directory is a mirror. Syncing it would change the mirror, and so go on without end.
     Mirror,
+    /// The path has appeared in a directory that this device excludes.
+    Excluded,
 }
 
 impl fmt::Display for SkipReason {
@@ -85,6 +87,9 @@ impl fmt::Display for SkipReason {
                 "its database is open, so the latest changes to that are not synced; close the program",
             ),
             Self::Mirror => formatter.write_str(IS_MIRROR),
+            Self::Excluded => formatter.write_str(
+                "its directory is excluded on this device; move it elsewhere, or run `hub include` on that directory",
+            ),
             Self::UnusableRules => write!(
                 formatter,
                 "unreadable, too complex or over {MAX_RULES} bytes; all new files are ignored until it is corrected"
@@ -178,13 +183,18 @@ impl Listing {
                 visible[parent] |= visible[position];
             }
         }
+        self.hide(index, visible);
+    }
+
+    /// Removes the items that are not `visible`. The directory of a visible item must be visible too.
+    pub(super) fn hide(&mut self, index: &Index, visible: Vec<bool>) {
         let mut new_positions = Vec::new();
         for (item, visible) in std::mem::take(&mut self.items).into_iter().zip(visible) {
             new_positions.push(self.items.len());
             if visible {
                 let parent = item.parent.map(|parent| new_positions[parent]);
                 self.items.push(Item { parent, ..item });
-            } else {
+            } else if item.is_directory && index.is_kept(&item.path) {
                 self.kept.push(item.path);
             }
         }

@@ -402,7 +402,7 @@ impl<'a> IgnoreRules<'a> {
     }
 
     /// Like [`ignores`](Self::ignores), but an unusable `.hubignore` matches nothing.
-    fn matches_at_or_above(&self, path: &str, is_directory: bool) -> bool {
+    pub(super) fn matches_at_or_above(&self, path: &str, is_directory: bool) -> bool {
         ancestors(path).any(|at| self.matching_rule(at, at != path || is_directory).is_some())
     }
 

@@ -40,6 +40,7 @@ fn force_discards_edits_but_no_new_or_ignored_file() {
             &index,
             &target,
             &projection,
+            &Omissions::default(),
             LocalChanges::Discard,
             &mut tree.blobs,
         )
@@ -106,6 +107,22 @@ fn hostile_names_are_unmaterialized_and_never_recorded_as_deleted() {
     assert!(count(Reason::TooLong) >= 3);
     assert_eq!(tree.disk()["ok"].as_deref(), Some("7"));
     assert_eq!(tree.record(), []);
+}
+
+#[test]
+fn deleting_a_directory_spares_the_paths_that_were_never_written() {
+    for unwritten in ["d/e/x=1 d/e/X=2", "d/e/.git=1"] {
+        let mut tree = Fixture::new("");
+        tree.folds_case = true;
+        tree.switch(&format!("{unwritten} d/seen=3")).unwrap();
+        // No checkout follows this recording, as after a crash.
+        tree.rename("d", "moved");
+        tree.record();
+        tree.remove("moved");
+        assert_eq!(tree.status(), "-moved/seen");
+        tree.record();
+        assert_eq!(tree.recorded(), files(&unwritten.replace("d/", "moved/")));
+    }
 }
 
 #[test]

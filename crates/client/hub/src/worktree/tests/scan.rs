@@ -319,7 +319,11 @@ fn a_damaged_index_is_rebuilt_without_overwriting_or_deleting() {
         Err(Error::DamagedIndex)
     ));
     tree.worktree
-        .rebuild_index(&target, &tree.projection(&target.version))
+        .rebuild_index(
+            &target,
+            &tree.projection(&target.version),
+            &Omissions::default(),
+        )
         .unwrap();
     assert_eq!(tree.status(), "*edited");
     tree.checkout(&target.version).unwrap();
@@ -428,7 +432,11 @@ fn a_damaged_marker_makes_the_base_unknown() {
     ));
     assert_eq!(tree.worktree.last_target(), None);
     tree.worktree
-        .rebuild_index(&Target::default(), &Projection::default())
+        .rebuild_index(
+            &Target::default(),
+            &Projection::default(),
+            &Omissions::default(),
+        )
         .unwrap();
     assert_eq!(tree.status(), "+a");
 }

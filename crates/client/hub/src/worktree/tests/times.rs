@@ -35,7 +35,14 @@ fn receive_with_time(tree: &mut Fixture, version: Frontier, time: FileTime) {
         time,
     };
     tree.worktree
-        .checkout(&index, &target, &projection, LocalChanges::Keep, &mut blobs)
+        .checkout(
+            &index,
+            &target,
+            &projection,
+            &Omissions::default(),
+            LocalChanges::Keep,
+            &mut blobs,
+        )
         .unwrap();
 }
 

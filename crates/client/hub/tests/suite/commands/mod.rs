@@ -6,6 +6,7 @@ mod basics;
 mod conflicts;
 mod damage;
 mod dates;
+mod exclusions;
 mod file_systems;
 mod fixture;
 mod ignore_rules;

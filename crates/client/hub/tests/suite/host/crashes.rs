@@ -220,6 +220,33 @@ fn a_killed_repair_is_completed_without_a_second_new_pack() {
 
 #[test]
 #[ignore = "needs strace"]
+fn a_killed_exclusion_or_inclusion_records_nothing_and_can_be_repeated() {
+    let host = Host::start(&[]);
+    let alice = host.init("alice");
+    change_files(&alice, "videos", 0);
+    let version = alice.sync();
+    let tree = alice.tree();
+    for [command, opposite] in [["exclude", "include"], ["include", "exclude"]] {
+        kill_repeatedly(50, |round, kill_at| {
+            alice.run(&[opposite, "videos"]);
+            let trace = trace(&alice, &[command, "videos"], kill_at);
+            if round % 2 == 0 {
+                assert_eq!(alice.sync(), version);
+            }
+            alice.run(&[command, "videos"]);
+            if command == "include" {
+                alice.assert_tree(&tree);
+            } else {
+                assert!(alice.tree().0.is_empty());
+            }
+            assert_eq!(alice.sync(), version);
+            trace
+        });
+    }
+}
+
+#[test]
+#[ignore = "needs strace"]
 fn a_killed_restore_is_completed_by_the_next_one() {
     let host = Host::start(&[]);
     let alice = host.init("alice");

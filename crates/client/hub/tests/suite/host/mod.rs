@@ -5,6 +5,7 @@ mod confidentiality;
 mod contents;
 mod crashes;
 mod drives;
+mod exclusions;
 mod fixture;
 mod full_disk;
 mod hostile;

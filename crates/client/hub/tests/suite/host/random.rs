@@ -1,5 +1,5 @@
 //! Three users change three real folders at random, with `sync` or under `watch`. The first one sometimes prunes,
-//! and a folder sometimes gets new inode numbers.
+//! and a folder sometimes gets new inode numbers. With `sync` and an odd seed, the users also exclude and include directories.
 //!
 //! The oracle is what they see. Every line that they write is unique. In the end the folders must be equal, no line
 //! may be there twice unless a conflict sibling has copied it, and a line that nobody replaced or deleted must be
@@ -256,6 +256,43 @@ impl Session {
             .push(step.replace(device.home.parent().unwrap().to_str().unwrap(), ""));
     }
 
+    /// Excludes or includes a directory, which must record nothing by itself.
+    fn change_selection(&mut self, user: usize, device: &Device) {
+        device.run(&["record", "--confirm-deletions"]);
+        let before = device.run(&["status"]);
+        let excluded: Vec<String> = before["excluded"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .map(text)
+            .collect();
+        let tree = device.tree().0.into_iter();
+        let mut directories: Vec<String> = tree
+            .filter_map(|(path, hash)| hash.is_none().then_some(path))
+            .collect();
+        directories.retain(|path| {
+            !excluded
+                .iter()
+                .any(|root| Path::new(path).starts_with(root))
+        });
+        let (command, choices) = if excluded.is_empty() || self.random.random_ratio(2, 3) {
+            ("exclude", directories)
+        } else {
+            ("include", excluded)
+        };
+        let Some(path) = choices.choose(&mut self.random) else {
+            return;
+        };
+        // After a prune, the old space may no longer serve the contents.
+        let output = device.command(&[command, path]).output().unwrap();
+        assert!(
+            output.status.success() || command == "include",
+            "{output:?}"
+        );
+        assert_eq!(device.run(&["status"])["version"], before["version"]);
+        self.steps.push(format!("{command} {path:?} on {user}"));
+    }
+
     /// Syncs, after moving to the new space if the folder was pruned. Returns the resulting version.
     fn sync(&mut self, device: &Device) -> String {
         let arguments = ["sync", "--confirm-deletions"];
@@ -278,12 +315,14 @@ impl Session {
         let set_aside = "find .hub -path '.hub/set-aside/*' -type f -exec cat {} +";
         let mut after: BTreeSet<String> = lines_below(&device.root).into_iter().collect();
         after.extend(device.shell(set_aside).lines().map(str::to_owned));
+        // A file may have moved into an excluded directory.
+        let excludes = device.run(&["status"])["excluded"] != serde_json::json!([]);
         let destroyed: Vec<_> = before
             .iter()
             .filter(|line| !after.contains(*line))
             .collect();
         assert!(
-            destroyed.is_empty() || self.is_live,
+            destroyed.is_empty() || self.is_live || excludes,
             "the prune destroyed {destroyed:?}\n{}",
             self.steps.join("\n")
         );
@@ -399,6 +438,7 @@ fn run(host: &Host, seed: u64, is_live: bool) {
         .filter(|_| is_live)
         .map(Device::watch)
         .collect();
+    let has_exclusions = !is_live && seed % 2 == 1;
     for _ in 0..STEPS {
         let user = session.random.random_range(0..3);
         let device = &devices[user];
@@ -409,6 +449,9 @@ fn run(host: &Host, seed: u64, is_live: bool) {
                 session.act_as(0, &devices[0], DELETE);
             }
             session.prune(&devices[0]);
+        }
+        if has_exclusions && session.random.random_ratio(1, 4) {
+            session.change_selection(user, device);
         }
         match watchers.get(user) {
             #[expect(clippy::disallowed_methods, reason = "the users are synchronous")]
@@ -426,6 +469,10 @@ fn run(host: &Host, seed: u64, is_live: bool) {
         }
     }
     drop(watchers);
+    for device in devices.iter().filter(|_| has_exclusions) {
+        session.sync(device);
+        device.run(&["include", "."]);
+    }
     let mut versions = Vec::new();
     while versions.len() < 3
         || versions[versions.len() - 3..]
@@ -440,7 +487,7 @@ fn run(host: &Host, seed: u64, is_live: bool) {
 }
 
 fn run_seeds(is_live: bool) {
-    let range = std::env::var("HUB_SEEDS").unwrap_or_else(|_| "0..3".to_owned());
+    let range = std::env::var("HUB_SEEDS").unwrap_or_else(|_| "0..4".to_owned());
     let (start, end) = range.split_once("..").unwrap();
     let host = Host::start(&["--hosting-new-subscriptions-per-day=100000"]);
     (start.parse().unwrap()..end.parse().unwrap()).for_each(|seed| run(&host, seed, is_live));

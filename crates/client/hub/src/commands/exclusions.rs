@@ -1,0 +1,313 @@
+//! `exclude` and `include`, and the `--exclude` of `clone`.
+
+use std::collections::HashSet;
+use std::path::{Component, PathBuf};
+use std::{fmt, io};
+
+use anyhow::{Context, Result, bail, ensure};
+use hub_core::BlobId;
+use serde::Serialize;
+use units::{describe_size, plural};
+
+use crate::console::path_word;
+use crate::fs::{bytes_below, files_below};
+use crate::repository::{Exclusions, Repository, list_files};
+use crate::space::check_writable;
+use crate::sync::{Hosts, download_or_warn, exchange_records};
+use crate::worktree::{LocalChanges, Reason, is_at_or_below};
+
+const WHOLE_FOLDER: &str = "the whole folder cannot be excluded: name directories in it";
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct ExcludeReport {
+    excluded: Vec<String>,
+    removed: usize,
+    freed_bytes: u64,
+    /// The room that the stored contents and records of the whole folder take on this device.
+    history_bytes: u64,
+    /// The files that remain in the excluded directories.
+    kept: Vec<String>,
+    pub(super) problems: Vec<String>,
+}
+
+impl fmt::Display for ExcludeReport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(
+            f,
+            "Excluded {} on this device: removed {}, and freed {}.",
+            list_files(&self.excluded),
+            plural(self.removed, "file"),
+            describe_size(self.freed_bytes)
+        )?;
+        if !self.kept.is_empty() {
+            writeln!(
+                f,
+                "Kept the files that are ignored, unrecorded or in use: {}",
+                list_files(&self.kept)
+            )?;
+        }
+        writeln!(
+            f,
+            "The folder's history still takes {} on this device. See \"Free the room of excluded directories\" in hub's guide.",
+            describe_size(self.history_bytes)
+        )
+    }
+}
+
+pub(super) async fn exclude(
+    repository: &mut Repository,
+    arguments: &[PathBuf],
+) -> Result<ExcludeReport> {
+    let paths = relative_paths(repository, arguments)?;
+    ensure!(!paths.iter().any(String::is_empty), WHOLE_FOLDER);
+    repository.resume_checkout()?;
+    exclude_emptied(repository, &paths)?;
+    // Otherwise the edits stay unrecorded, and the checkout keeps their files.
+    if !repository.index().is_pinned() && check_writable(&mut repository.replica).is_ok() {
+        repository.record_with_warnings(None)?;
+    }
+
+    let mut exclusions = Exclusions::load(repository.location())?;
+    exclusions.add(&paths);
+    exclusions.resolve(&*repository.base_tree()?);
+    exclusions.resolve(&*repository.head_tree()?);
+    if let Some(path) = exclusions.take_unresolved(&paths).first() {
+        bail!("{path:?} is not a directory of the folder: `hub ls` lists its paths");
+    }
+    let leaving = repository.files_leaving(&exclusions)?;
+    ensure_other_copies(repository, &leaving).await?;
+    let root = repository.location().root().to_owned();
+    let size_of =
+        |(path, _): &(String, BlobId)| Some(root.join(path).symlink_metadata().ok()?.len());
+    let before: Vec<u64> = leaving.iter().filter_map(size_of).collect();
+    exclusions.save(repository.location())?;
+    repository.remove_excluded_files()?;
+
+    let after: Vec<u64> = leaving.iter().filter_map(size_of).collect();
+    let kept = paths.iter().flat_map(|path| files_below(&root.join(path)));
+    let mut kept: Vec<String> = kept
+        .filter_map(|file| Some(file.strip_prefix(&root).ok()?.display().to_string()))
+        .collect();
+    kept.sort();
+    kept.dedup();
+    repository.flush_mirrors();
+    let packs: u64 = repository
+        .replica
+        .files()
+        .complete_files()
+        .iter()
+        .map(|pack| pack.size)
+        .sum();
+    Ok(ExcludeReport {
+        removed: before.len().saturating_sub(after.len()),
+        freed_bytes: before
+            .iter()
+            .sum::<u64>()
+            .saturating_sub(after.iter().sum()),
+        history_bytes: packs + bytes_below(&repository.location().state_path("state")),
+        kept,
+        problems: describe_failures(repository, &paths),
+        excluded: paths,
+    })
+}
+
+/// Excludes those of `paths` in which the user has deleted every file, so that no recording deletes them for
+/// everyone.
+fn exclude_emptied(repository: &mut Repository, paths: &[String]) -> Result<()> {
+    let tree = repository.base_tree()?;
+    let scan = repository.worktree().scan(repository.index())?;
+    let mut emptied = paths.to_vec();
+    emptied.retain(|path| scan.is_emptied(path));
+    if emptied.is_empty() {
+        return Ok(());
+    }
+    let index = scan
+        .index_without_deleted(|path| emptied.iter().any(|root| is_at_or_below(path, root)))
+        .0;
+    repository.replace_index(index)?;
+    let mut exclusions = Exclusions::load(repository.location())?;
+    exclusions.add(&emptied);
+    exclusions.resolve(&tree);
+    exclusions.take_unresolved(&emptied);
+    exclusions.save(repository.location())
+}
+
+/// Fails unless each file's content is intact in a local pack, or a host confirms now that it has the content.
+async fn ensure_other_copies(
+    repository: &mut Repository,
+    files: &[(String, BlobId)],
+) -> Result<()> {
+    let mut blobs: HashSet<BlobId> = HashSet::new();
+    let mut reader = repository.store.reader(&mut repository.replica);
+    blobs.extend(
+        files
+            .iter()
+            .map(|(_, blob)| *blob)
+            .filter(|blob| reader.read(blob, &mut io::sink()).is_err()),
+    );
+    drop(reader);
+    let failure = Hosts::of(repository).remove_stored(&mut blobs).await.err();
+    let unconfirmed: Vec<&String> = files
+        .iter()
+        .filter(|(_, blob)| blobs.contains(blob))
+        .map(|(path, _)| path)
+        .collect();
+    if unconfirmed.is_empty() {
+        return Ok(());
+    }
+    if let Some(failure) = failure {
+        let console = repository.console();
+        console.warn(console.explain(failure));
+    }
+    bail!(
+        "nothing was removed, because these files may be the last copies: {}. This device has no other intact \
+         copy, and no host confirms one. Run `hub sync --repair`, and repeat the command",
+        list_files(&unconfirmed)
+    )
+}
+
+#[derive(Serialize)]
+pub(super) struct IncludeReport {
+    included: Vec<String>,
+    updated: usize,
+    pub(super) problems: Vec<String>,
+}
+
+impl fmt::Display for IncludeReport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.included.is_empty() {
+            return writeln!(f, "Nothing is excluded there.");
+        }
+        writeln!(
+            f,
+            "Included {}: wrote {}.",
+            list_files(&self.included),
+            plural(self.updated, "file")
+        )
+    }
+}
+
+pub(super) async fn include(
+    repository: &mut Repository,
+    arguments: &[PathBuf],
+) -> Result<IncludeReport> {
+    let paths = relative_paths(repository, arguments)?;
+    repository.resume_checkout()?;
+    // The user may have renamed a parent directory.
+    if !repository.index().is_pinned() && check_writable(&mut repository.replica).is_ok() {
+        repository.record(Default::default())?;
+    }
+    let tree = repository.base_tree()?;
+    let projection = tree.projection();
+    let mut exclusions = Exclusions::load(repository.location())?;
+    for path in &paths {
+        ensure!(
+            exclusions.remove(&tree, path) || projection.directory(path).is_some(),
+            "{path:?} is not a directory of the folder: `hub status` lists the excluded ones"
+        );
+    }
+    let remaining = exclusions.locate(&tree);
+    for path in &paths {
+        if let Some(root) = remaining.excluded_root(path) {
+            bail!(
+                "{path:?} is inside the excluded directory {root:?}. Run `hub include {}` in the top directory, \
+                 and exclude the subdirectories that you do not need",
+                path_word(root)
+            );
+        }
+    }
+    let included = repository
+        .index()
+        .excluded()
+        .filter(|path| !remaining.contains(path));
+    let included = included.map(str::to_owned).collect();
+    exclusions.save(repository.location())?;
+    let target = repository.target();
+    download_or_warn(repository, &target.version, LocalChanges::Keep).await?;
+    Ok(IncludeReport {
+        included,
+        updated: repository.apply(&target, LocalChanges::Keep)?,
+        problems: describe_failures(repository, &paths),
+    })
+}
+
+/// Describes the first path at or below `roots` that the checkout could not write or remove.
+fn describe_failures(repository: &Repository, roots: &[String]) -> Vec<String> {
+    let mut outdated = repository
+        .index()
+        .unmaterialized()
+        .filter(|(path, reason)| {
+            (reason.is_failure() || *reason == Reason::NotDownloaded)
+                && roots.iter().any(|root| is_at_or_below(path, root))
+        });
+    let describe = |(path, reason)| {
+        format!(
+            "{path:?} is not updated: {reason}. `hub status` lists all such files, and `hub sync` tries again"
+        )
+    };
+    outdated.next().map(describe).into_iter().collect()
+}
+
+fn relative_paths(repository: &Repository, arguments: &[PathBuf]) -> Result<Vec<String>> {
+    arguments
+        .iter()
+        .map(|argument| repository.location().relative(argument))
+        .collect()
+}
+
+/// Converts the arguments of `clone --exclude`, which are relative to the top of the folder.
+pub(super) fn folder_paths(arguments: &[PathBuf]) -> Result<Vec<String>> {
+    let mut paths = Vec::new();
+    for argument in arguments {
+        let components = argument
+            .components()
+            .filter(|component| *component != Component::CurDir);
+        let names: Option<Vec<&str>> = components
+            .map(|component| match component {
+                Component::Normal(name) => name.to_str(),
+                _ => None,
+            })
+            .collect();
+        let names = names.with_context(|| {
+            format!("cannot exclude {argument:?}: give its path from the top of the folder")
+        })?;
+        ensure!(!names.is_empty(), WHOLE_FOLDER);
+        paths.push(names.join("/"));
+    }
+    Ok(paths)
+}
+
+/// Receives the history, and fails unless it has the directories that `clone` has excluded. A misspelt name would
+/// otherwise fill the disk.
+pub(super) async fn check_clone(repository: Repository, paths: &[String]) -> Result<Repository> {
+    if paths.is_empty() {
+        return Ok(repository);
+    }
+    let (mut repository, failure) = exchange_records(repository, None).await?;
+    if !repository.client.folder().mirrors()?.is_empty() {
+        repository.console().warn(
+            "a device with a mirror still stores the encrypted contents of excluded directories",
+        );
+    }
+    // The clone's sync reports an incomplete history, and the paths apply once it has arrived.
+    if failure.is_some()
+        || repository.store.head().is_empty()
+        || !repository.store.waiting().is_empty()
+    {
+        return Ok(repository);
+    }
+    let mut exclusions = Exclusions::load(repository.location())?;
+    exclusions.resolve(&*repository.head_tree()?);
+    let unknown = exclusions.take_unresolved(paths);
+    exclusions.save(repository.location())?;
+    repository.save_caches()?;
+    if let Some(path) = unknown.first() {
+        bail!(
+            "no file was written, because {path:?} is not a directory of the folder. `hub -C {} ls head` lists \
+             its paths. Repeat the clone with the right name",
+            path_word(repository.location().root())
+        );
+    }
+    Ok(repository)
+}

@@ -1,0 +1,99 @@
+//! The directories that this device leaves out. The list is local, and changing it records no op.
+
+use std::collections::BTreeSet;
+
+use anyhow::{Result, bail};
+use hub_core::{NodeId, Tree};
+use serde::{Deserialize, Serialize};
+
+use super::location::Location;
+use crate::fs::{StateError, read_state, write_state};
+use crate::worktree::{Omissions, is_at_or_below};
+
+/// The index is no place for the list, because it can be rebuilt.
+const FILE: &str = "excluded";
+const FORMAT: &str = "hub/excluded/1";
+
+/// The excluded directories of one working directory.
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct Exclusions {
+    /// A node stays listed while it is deleted, so that a restore does not fill the disk.
+    nodes: BTreeSet<NodeId>,
+    /// The paths that `clone` was given, until the history shows their nodes.
+    paths: BTreeSet<String>,
+}
+
+impl Exclusions {
+    pub(crate) fn load(location: &Location) -> Result<Exclusions> {
+        match read_state(&location.state_path(FILE), FORMAT) {
+            Err(StateError::Damaged { path }) => bail!(
+                "{path:?} is damaged. Delete it, and run `hub exclude` with all the directories that \
+                 `hub status` lists as excluded"
+            ),
+            loaded => Ok(loaded?.unwrap_or_default()),
+        }
+    }
+
+    /// The caller must hold the lock.
+    pub(crate) fn save(&self, location: &Location) -> Result<()> {
+        Ok(write_state(&location.state_path(FILE), FORMAT, self)?)
+    }
+
+    /// Adds directories by path. They follow renames once they are [resolved](Self::resolve).
+    pub(crate) fn add(&mut self, paths: &[String]) {
+        self.paths.extend(paths.iter().cloned());
+    }
+
+    /// Replaces each path at which `tree` has a directory with its nodes. Returns whether there was one.
+    pub(crate) fn resolve(&mut self, tree: &Tree) -> bool {
+        let before = self.paths.len();
+        if before > 0 {
+            let projection = tree.projection();
+            self.paths.retain(|path| {
+                let node = projection.directory(path);
+                self.nodes
+                    .extend(node.into_iter().flat_map(|node| tree.merged_nodes(node)));
+                node.is_none()
+            });
+        }
+        self.paths.len() < before
+    }
+
+    /// Removes and returns those of `paths` that are not resolved.
+    pub(crate) fn take_unresolved(&mut self, paths: &[String]) -> Vec<String> {
+        paths
+            .iter()
+            .filter_map(|path| self.paths.take(path))
+            .collect()
+    }
+
+    /// Removes the directories at or below `path`, including deleted ones. Returns whether there was one.
+    pub(crate) fn remove(&mut self, tree: &Tree, path: &str) -> bool {
+        let before = self.nodes.len() + self.paths.len();
+        self.paths.retain(|other| !is_at_or_below(other, path));
+        self.nodes.retain(|node| {
+            !tree
+                .last_path(*node)
+                .is_some_and(|other| is_at_or_below(&other, path))
+        });
+        self.nodes.len() + self.paths.len() < before
+    }
+
+    /// Adds the node that continues each directory in another space. The old nodes stay, so the list is valid
+    /// before and after the switch.
+    pub(crate) fn continue_as(&mut self, successor: impl Fn(NodeId) -> Option<NodeId>) {
+        let successors: Vec<NodeId> = self.nodes.iter().copied().filter_map(successor).collect();
+        self.nodes.extend(successors);
+    }
+
+    /// Returns where `tree` has the directories.
+    pub(crate) fn locate(&self, tree: &Tree) -> Omissions {
+        let mut paths = self.paths.clone();
+        if !paths.is_empty() {
+            let projection = tree.projection();
+            paths.retain(|path| projection.directory(path).is_some());
+        }
+        paths.extend(self.nodes.iter().filter_map(|node| tree.path(*node)));
+        Omissions::excluding(paths)
+    }
+}

@@ -1,0 +1,190 @@
+//! Excluded directories, and the deletions that a scan must not infer.
+
+use serde_json::json;
+
+use super::fixture::{Directory, assert_contains, quoted_command, text};
+
+const FILES: [&str; 4] = [
+    "media/list",
+    "media/videos/a",
+    "media/videos/old/b",
+    "notes",
+];
+
+/// Returns a complete working directory, and one that excludes `media/videos`.
+fn full_and_small() -> (Directory, Directory) {
+    let (full, small) = Directory::pair(&FILES);
+    small.run(&["exclude", "media/videos"]);
+    (full, small)
+}
+
+fn paths(directory: &Directory) -> Vec<String> {
+    let files = directory.files().into_iter();
+    files
+        .map(|line| line.split_once('=').unwrap().0.to_owned())
+        .collect()
+}
+
+#[test]
+fn excluding_records_edits_keeps_ignored_files_and_can_be_undone() {
+    let (full, small) = Directory::pair(&FILES);
+    small.write("media/videos/a", "edited");
+    small.write("media/videos/old/c.part", "ignored");
+    let report = small.json(&["exclude", "media/videos"]);
+    assert_eq!(report["removed"], 2);
+    assert_eq!(report["freedBytes"], "edited".len() + FILES[2].len());
+    assert_eq!(report["kept"], json!(["media/videos/old/c.part"]));
+    assert_eq!(
+        paths(&small),
+        ["media/list", "media/videos/old/c.part", "notes"]
+    );
+    let version = small.sync();
+    assert_contains(&small.run(&["status"]), "At head");
+    assert_eq!(small.status()["excluded"], json!(["media/videos"]));
+    assert_eq!(small.run(&["diff"]), full.run(&["diff"]));
+    full.sync();
+    assert_eq!(paths(&full), FILES);
+
+    assert_contains(
+        &small.error(&["include", "media/videos/old"]),
+        "hub include media/videos",
+    );
+    assert_contains(&small.error(&["exclude", "notes"]), "not a directory");
+    small.shell("hub include . && rm media/videos/old/c.part");
+    assert_eq!(small.files(), full.files());
+    assert_eq!(small.read("media/videos/a").unwrap(), "edited");
+    assert_eq!(small.sync(), version);
+}
+
+#[test]
+fn an_exclusion_follows_renames_and_outlasts_the_index() {
+    let (full, small) = full_and_small();
+    full.shell(
+        "mv media/videos media/films && mv media/films/a a && mv notes media/films && hub sync",
+    );
+    small
+        .shell("mv media library && hub sync && rm .hub/index && hub checkout --force && hub sync");
+    assert_eq!(small.status()["excluded"], json!(["library/films"]));
+    assert_eq!(paths(&small), ["a", "library/list"]);
+    full.sync();
+    assert_eq!(
+        paths(&full),
+        [
+            "a",
+            "library/films/notes",
+            "library/films/old/b",
+            "library/list"
+        ]
+    );
+}
+
+#[test]
+fn deleting_a_parent_spares_the_excluded_files_unless_rm_names_them() {
+    let (full, small) = full_and_small();
+    assert_contains(
+        &small.shell("rm -r media && hub sync 2>&1"),
+        "kept media in the folder",
+    );
+    full.sync();
+    assert_eq!(paths(&full), FILES[1..]);
+    assert_contains(&small.error(&["rm", "--cached", "media"]), "hub include");
+    assert_contains(
+        &small.shell("hub rm media 2>&1"),
+        "media/videos/a, media/videos/old/b",
+    );
+    full.sync();
+    assert_eq!(paths(&full), ["notes"]);
+}
+
+#[test]
+fn files_under_an_excluded_name_get_a_warning_and_wait_for_the_inclusion() {
+    let (full, small) = full_and_small();
+    small.write("media/videos/new", "new");
+    let output = small.shell("mv notes media/videos && hub sync 2>&1");
+    assert_contains(
+        &output,
+        "excluded on this device: media/videos/new, media/videos/notes",
+    );
+    assert_contains(&small.run(&["status"]), "Partly synced");
+    full.sync();
+    assert_eq!(paths(&full), FILES);
+    small.shell("hub include media/videos && hub sync");
+    full.sync();
+    assert_eq!(full.files(), small.files());
+    assert_eq!(full.read("media/videos/notes").unwrap(), "notes");
+    assert_eq!(paths(&full).len(), FILES.len() + 1);
+}
+
+#[test]
+fn excluding_a_directory_that_was_deleted_for_room_records_no_deletion() {
+    for deletion in ["rm -r media/videos", "rm -r media/videos/*"] {
+        let (full, small) = Directory::pair(&FILES);
+        small.shell(&format!(
+            "{deletion} && hub exclude media/videos && hub sync"
+        ));
+        full.sync();
+        assert_eq!(paths(&full), FILES);
+        assert_eq!(paths(&small), ["media/list", "notes"]);
+    }
+}
+
+#[test]
+fn a_clone_with_a_misspelt_exclusion_writes_nothing_and_can_be_repeated() {
+    let full = Directory::with_files(&FILES);
+    let small = full.sibling("small");
+    let space = text(&full.status()["space"]);
+    let error = small.error(&["clone", &space, "--exclude", "videos"]);
+    assert_contains(
+        &small.shell(quoted_command(&error, "hub -C")),
+        "media/videos",
+    );
+    assert!(small.files().is_empty());
+    small.run(&["clone", &space, "--exclude", "./media/videos/"]);
+    assert_eq!(paths(&small), ["media/list", "notes"]);
+}
+
+#[test]
+fn deleting_an_ignored_directory_deletes_nothing_until_a_named_command_decides() {
+    for (remedy, is_here, is_there) in [
+        ("hub exclude", false, true),
+        ("hub rm media", false, false),
+        ("hub restore", true, true),
+    ] {
+        let (full, small) = Directory::pair(&FILES);
+        small.shell("echo videos/ > .hubignore && rm -r media/videos");
+        small.error(&["sync"]);
+        full.shell("echo edited > media/videos/a && hub sync");
+        let error = small.error(&["sync"]);
+        assert_contains(&error, "affects every device");
+        assert!(!small.root.join("media/videos").exists());
+        small.shell(quoted_command(&error, remedy));
+        small.sync();
+        full.sync();
+        assert_eq!(small.read(FILES[2]).is_some(), is_here, "{remedy}");
+        assert_eq!(full.read(FILES[2]).is_some(), is_there, "{remedy}");
+    }
+}
+
+#[test]
+fn ending_the_rule_of_a_deleted_directory_brings_it_back() {
+    let (full, small) = Directory::pair(&FILES);
+    small.shell("echo videos/ > .hubignore && rm -r media");
+    small.error(&["sync"]);
+    small.shell("echo other > .hubignore && hub sync");
+    full.sync();
+    assert_eq!(paths(&full)[1..], FILES[1..]);
+    assert_eq!(small.files(), full.files());
+}
+
+#[test]
+fn an_edit_of_a_file_that_arrived_ignored_names_commands_that_end_the_failure() {
+    for remedy in ["hub rm --cached", "hub unignore"] {
+        let full = Directory::with_files(&FILES);
+        full.shell("echo videos/ > .hubignore && hub sync");
+        let small = full.sibling("small");
+        small.run(&["clone", &text(&full.status()["space"])]);
+        small.write("media/videos/a", "edited");
+        small.shell(quoted_command(&small.error(&["sync"]), remedy));
+        small.sync();
+    }
+}

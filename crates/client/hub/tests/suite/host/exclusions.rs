@@ -1,0 +1,184 @@
+//! What a device with excluded directories downloads, and what it must never leave behind.
+
+use serde_json::json;
+use testkit::eventually;
+use testkit::small_disk::SmallDisk;
+use testkit::tcp_proxy::TcpProxy;
+
+use super::fixture::{Device, Host, failure, noise, output, packs};
+
+const FILM_BYTES: usize = 1_200_000;
+
+fn founder(host: &Host) -> Device {
+    let alice = host.init("alice");
+    alice.write("notes", "first");
+    alice.sync();
+    alice.write("videos/film", noise("film", FILM_BYTES));
+    alice.sync();
+    alice
+}
+
+fn join_without_videos(host: &Host, owner: &Device) -> Device {
+    let device = Device::new(host.path("small"));
+    device.run(&["clone", &owner.invite(), "--exclude", "videos"]);
+    device
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_file_without_a_local_pack_is_removed_only_if_a_host_confirms_it_now() {
+    let mut host = Host::start(&[]);
+    let alice = founder(&host);
+    let tree = alice.tree();
+    alice.lose_packs();
+    host.stop();
+    let error = failure(&mut alice.command(&["exclude", "videos"]));
+    assert!(error.contains("last copies: videos/film"), "{error}");
+    alice.assert_tree(&tree);
+
+    host.start_again();
+    assert_eq!(alice.run(&["exclude", "videos"])["freedBytes"], FILM_BYTES);
+    assert!(!alice.root.join(".hub/set-aside").exists());
+    assert_eq!(alice.run(&["sync"])["synced"], true);
+    alice.run(&["include", "videos"]);
+    alice.assert_tree(&tree);
+
+    // The host answers, but has never received this content.
+    alice.write("photos/new", noise("new", 100_000));
+    alice.run(&["record"]);
+    alice.lose_packs();
+    failure(&mut alice.command(&["exclude", "photos"]));
+    alice.shell(
+        "hub exclude videos; hub mv photos videos; test -s .hub/set-aside/exclude-*/photos/new",
+    );
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn the_selection_changes_beside_watch() {
+    let host = Host::start(&[]);
+    let alice = founder(&host);
+    let bob = host.join("bob", &alice);
+    let _watcher = bob.watch();
+    let known = packs(&bob.home).len();
+    bob.run(&["exclude", "videos"]);
+    alice.write("videos/sequel", noise("sequel", FILM_BYTES));
+    alice.shell("hub sync; printf second > notes; hub sync");
+    eventually!(bob.read("notes").as_deref() == Some("second"));
+    assert!(!bob.root.join("videos").exists());
+    assert_eq!(packs(&bob.home).len(), known);
+    bob.run(&["include", "videos"]);
+    bob.assert_tree(&alice.tree());
+    assert_eq!(bob.log_length(), alice.log_length());
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_prune_a_mirror_and_a_move_cover_the_files_that_only_the_host_has() {
+    let mut old = Host::start(&[]);
+    let alice = founder(&old);
+    let bob = join_without_videos(&old, &alice);
+    let tree = alice.tree();
+    alice.run(&["exclude", "videos"]);
+    alice.lose_packs();
+    for device in [&alice, &bob] {
+        device.run(&["prune", "--yes"]);
+        assert_eq!(device.run(&["sync"])["synced"], true);
+        assert_eq!(device.run(&["status"])["excluded"], json!(["videos"]));
+        assert!(!device.root.join("videos").exists());
+    }
+    assert!(
+        packs(&bob.home)
+            .iter()
+            .all(|pack| pack.metadata().unwrap().len() < FILM_BYTES as u64)
+    );
+
+    let mut new = Host::start(&[]);
+    alice.lose_packs();
+    alice.shell(&format!(
+        "hub sync --host {}; hub member host leave {}",
+        new.url(),
+        old.url()
+    ));
+    old.stop();
+    new.join("carol", &alice).assert_tree(&tree);
+
+    let drive = new.path("drive").display().to_string();
+    alice.lose_packs();
+    assert_eq!(alice.run(&["sync", "--mirror", &drive])["synced"], true);
+    new.stop();
+    alice.lose_packs();
+    alice.run(&["include", "videos"]);
+    alice.assert_tree(&tree);
+}
+
+/// Runs the guide's steps under "Free the room of excluded directories".
+#[test]
+#[ignore = "slow"]
+fn cloning_again_frees_the_history() {
+    let host = Host::start(&[]);
+    let alice = founder(&host);
+    let tree = alice.tree();
+    let history = alice.run(&["exclude", "videos"])["historyBytes"].as_u64();
+    assert!(history.unwrap() > FILM_BYTES as u64);
+    let space = alice.space();
+    let data = alice.data_folder().display().to_string();
+    alice.shell(&format!(
+        "hub sync; hub member verify --all
+        mv .hub ../old-hub; mv {data}/accounts/*/stores/spaces/files/{space} ../old-contents
+        hub clone {space} . --exclude videos
+        rm -r ../old-hub ../old-contents"
+    ));
+    assert_eq!(alice.run(&["sync"])["synced"], true);
+    assert!(packs(&alice.home).is_empty());
+    alice.run(&["include", "videos"]);
+    alice.assert_tree(&tree);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn excluding_frees_a_nearly_full_disk_as_root() {
+    let host = Host::start(&[]);
+    let disk = SmallDisk::mount(host.path("disk"), 16);
+    let alice = founder(&host);
+    let inside = Device::new(disk.folder().to_owned());
+    let bob = Device::new(disk.outside_path());
+    let command = |arguments: &[&str]| disk.in_namespace(&inside.command(arguments));
+    output(&mut command(&["clone", &alice.invite()]));
+    bob.write("videos/unrecorded", noise("unrecorded", FILM_BYTES));
+    bob.write("reserve", vec![0; 200_000]);
+    disk.fill();
+    bob.shell("rm reserve");
+
+    let report = String::from_utf8(output(&mut command(&["exclude", "videos"]))).unwrap();
+    assert!(report.contains("videos/unrecorded"), "{report}");
+    assert_eq!(bob.shell("ls videos"), "unrecorded\n");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "transfers 400 MB"]
+async fn a_clone_without_nine_tenths_of_the_files_takes_at_most_a_fifth() {
+    let host = Host::start(&[]);
+    let proxy = TcpProxy::start(host.address());
+    let alice = host.init_through("alice", proxy.address());
+    alice.shell(
+        "mkdir photos videos; for n in $(seq 200); do
+            if ((n % 10)); then directory=videos; else directory=photos; fi
+            head -c 1000000 /dev/urandom > $directory/$n
+        done; hub sync",
+    );
+    let invite = alice.invite();
+    let measure = |name: &str, flags: &[&str]| {
+        let device = Device::new(host.path(name));
+        let before = proxy.traffic().bytes();
+        device.run(&[&["clone", &invite], flags].concat());
+        let files = testkit::files_below(&device.home).into_iter();
+        let stored: u64 = files.map(|file| file.metadata().unwrap().len()).sum();
+        [proxy.traffic().bytes() - before, stored]
+    };
+    let full = measure("full", &[]);
+    let small = measure("small", &["--exclude", "videos"]);
+    println!("bytes transferred and stored: {small:?} of {full:?}");
+    assert!(full[0] >= 200_000_000);
+    assert!(small[0] * 5 <= full[0] && small[1] * 5 <= full[1]);
+}
