@@ -8,7 +8,8 @@
 //! 3. Transfer the changes that the new space lacks.
 //! 4. As the founder, name the successor in the old space, and transfer what has arrived there meanwhile.
 //! 5. Free the mirrors that are too full, and switch the working directory to the new space.
-//! 6. Update the files, and keep copies of those that this deletes or replaces. Upload, and retire the old space. Without room for both spaces, retiring comes first.
+//! 6. Update the files, and keep copies of those that this deletes or replaces. Upload, and retire the old space.
+//!    If a host states that it lacks room for both spaces, retiring comes first.
 //! 7. Delete the old history from this device, once every host has every current file.
 
 mod contents;
@@ -53,7 +54,8 @@ pub(crate) use destination::Role;
 /// How long to wait for the old space's host. At its ceiling, a host never confirms this device's records.
 const OLD_SPACE_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// How long to wait for a host to notice the quota that the old space has freed. Hosts measure usage every minute.
+/// How long to wait for a host to report a full quota, or to notice the room that the old space has freed.
+/// Hosts measure usage every minute.
 const QUOTA_TIMEOUT: Duration = Duration::from_secs(90);
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -396,7 +398,16 @@ async fn has_room(repository: &mut Repository) -> Result<bool> {
     Ok(unused.is_none_or(|unused| unused > i128::from(needed)))
 }
 
-/// Returns whether a host may be refusing the new space or its files for lack of room.
+/// Returns whether a host states that it lacks room, in `failure` or in the account's status.
+async fn host_confirms_lack_of_room(repository: &mut Repository, failure: &Error) -> Result<bool> {
+    let is_offline = matches!(failure.downcast_ref(), Some(ClientError::Offline { .. }));
+    Ok((is_offline && suggests_full_quota(failure))
+        || !Box::pin(has_room(repository)).await?
+        || Box::pin(repository.client.hosts().is_at_ceiling()).await?)
+}
+
+/// Returns whether a host may be refusing the new space or its files for lack of room. An outage looks the same,
+/// so this justifies only a retry.
 fn may_lack_room(repository: &Repository, failure: &Error) -> bool {
     match failure.downcast_ref::<ClientError>() {
         Some(error) => error.is_not_served() || error.suggests_full_quota(),
@@ -526,10 +537,12 @@ pub(crate) async fn finish_prune(login: &Login) -> Result<Repository> {
         history is still on this device (repeat `hub prune`)";
     let mut repository = Repository::open(login).await?;
     let mut deadline = None;
+    let mut is_retired = false;
     let mut lacks_room = !Box::pin(has_room(&mut repository)).await?;
     loop {
-        if lacks_room && deadline.is_none() {
+        if lacks_room && !is_retired {
             retire_earlier_spaces(&mut repository)?;
+            is_retired = true;
             deadline = Some(Instant::now() + QUOTA_TIMEOUT);
         }
         let failure;
@@ -537,8 +550,13 @@ pub(crate) async fn finish_prune(login: &Login) -> Result<Repository> {
         let Some(failure) = failure else {
             break;
         };
-        lacks_room = may_lack_room(&repository, &failure);
-        if !lacks_room || deadline.is_some_and(|deadline| Instant::now() > deadline) {
+        if !may_lack_room(&repository, &failure) {
+            return Err(failure.context(KEPT));
+        }
+        lacks_room =
+            !is_retired && Box::pin(host_confirms_lack_of_room(&mut repository, &failure)).await?;
+        let now = Instant::now();
+        if !lacks_room && now > *deadline.get_or_insert(now + QUOTA_TIMEOUT) {
             return Err(failure.context(KEPT));
         }
         tokio::time::sleep(RETRY_INTERVAL).await;

@@ -434,6 +434,22 @@ impl Hosts<'_> {
         }
         Ok(unused.into_iter().min())
     }
+
+    /// Returns whether any of the account's hosts states that it refuses writes or files at its storage ceiling.
+    ///
+    /// # Errors
+    /// [`ClientError`] if the account's registry cannot be read.
+    pub async fn is_at_ceiling(self) -> Result<bool> {
+        for host in self.parts.addresses.active_hosts()? {
+            if let Ok(response) = host.client().status().await
+                && let Some(storage) = response.status.allowances.and_then(|limits| limits.storage)
+                && (storage.is_full || storage.waiting_files > 0)
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
 }
 
 /// Returns the record for an address that the account does not use yet. If the account uses or has

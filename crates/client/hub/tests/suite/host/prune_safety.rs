@@ -5,7 +5,7 @@ use std::process::Stdio;
 
 use testkit::small_disk::SmallDisk;
 
-use super::fixture::{Device, Host, failure, noise, output};
+use super::fixture::{Device, Host, failure, noise, output, text};
 
 #[track_caller]
 fn assert_contains(text: &str, part: &str) {
@@ -219,4 +219,39 @@ fn a_prune_that_does_not_fit_on_the_disk_changes_nothing_as_root() {
 
     std::fs::remove_file(alice.home.join("other data")).unwrap();
     output(&mut command(&["prune", "--yes"]));
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_bucket_outage_does_not_retire_the_old_space() {
+    let host = Host::start(&["--hosting-review-interval=1s"]);
+    let alice = host.init("alice");
+    for seed in ["first", "second"] {
+        alice.write("photo", noise(seed, 600_000));
+        alice.sync();
+    }
+    let old = alice.space();
+    let admin = |arguments: &[&str]| -> serde_json::Value {
+        let printed = output(
+            host.command(&[&["admin"], arguments].concat())
+                .arg("--json"),
+        );
+        serde_json::from_slice(&printed).unwrap()
+    };
+    let subscription = text(&admin(&["subscriptions"])["id"]);
+    let old_state = || {
+        let details = admin(&["subscription", &subscription]);
+        let mut spaces = details["usage"]["spaces"].as_array().unwrap().iter();
+        text(&spaces.find(|space| space["space"] == old).unwrap()["state"])
+    };
+    assert_eq!(old_state(), "hosted");
+    let files = host.data().join("bucket/files").display().to_string();
+    alice.shell(&format!("mv {files} ../files; touch {files}"));
+    let error = failure(&mut alice.command(&["prune", "--yes"]));
+    assert_contains(&error, "the prune is unfinished");
+    assert_eq!(old_state(), "hosted", "{error}");
+
+    alice.shell(&format!("rm {files}; mv ../files {files}"));
+    alice.run(&["prune", "--yes"]);
+    host.recover("laptop", &alice).assert_tree(&alice.tree());
 }
