@@ -40,6 +40,17 @@ impl Trace {
     /// # Panics
     /// If the program fails without being killed.
     pub fn run(program: &Command, root: &Path, threads: Threads, kill_at: Option<&str>) -> Trace {
+        Trace::run_with_exit_code(program, root, threads, kill_at, 0)
+    }
+
+    /// Like [`run`](Self::run), for a program that exits with `code` unless it is killed.
+    pub fn run_with_exit_code(
+        program: &Command,
+        root: &Path,
+        threads: Threads,
+        kill_at: Option<&str>,
+        code: i32,
+    ) -> Trace {
         crate::services::require("strace");
         let folder = tempfile::tempdir().unwrap();
         let mut strace = Command::new("strace");
@@ -58,7 +69,10 @@ impl Trace {
         strace.current_dir(program.get_current_dir().unwrap_or(root));
         let output = strace.output().expect("strace must be installed");
         let is_killed = output.status.signal() == Some(SIGKILL);
-        assert!(is_killed || output.status.success(), "{output:?}");
+        assert!(
+            is_killed || output.status.code() == Some(code),
+            "{output:?}"
+        );
         let logs = crate::files_below(folder.path()).into_iter();
         Trace {
             logs: logs.map(|log| fs::read_to_string(log).unwrap()).collect(),

@@ -171,6 +171,8 @@ pub(super) async fn checkout(
     } else {
         LocalChanges::Refuse
     };
+    // Adopted files need no download.
+    repository.finish_adoption()?;
     download_or_warn(repository, &wanted, local_changes).await?;
     let updated = repository.checkout(version, local_changes)?;
     Ok(CheckoutReport {

@@ -20,7 +20,7 @@ use super::folders::SPACE_NAME;
 use super::sync::list_conflicts;
 use crate::console::{Console, short};
 use crate::repository::{
-    ConflictReport, Exclusions, IfNoAccount, Location, Login, MirrorReport, Repository,
+    Adoption, ConflictReport, Exclusions, IfNoAccount, Location, Login, MirrorReport, Repository,
 };
 use crate::space::{folder_name, set_folder_name};
 use crate::sync::{SyncOptions, exchange_records, sync, use_mirror};
@@ -235,6 +235,7 @@ pub(super) async fn clone(session: &Session<'_>, args: &CloneArgs) -> Result<Set
             exclusions.add(&excluded);
             exclusions.save(&location)?;
         }
+        Adoption::schedule_for_clone(&location)?;
         Ok(space)
     })
     .await?;

@@ -13,7 +13,7 @@ use super::mirrors::list_mirrors;
 use super::prune::describe_sizes;
 use crate::console::{list_some, short, short_id};
 use crate::repository::{
-    Change, ConflictReport, DiskSpace, Location, Lock, MirrorReport, Repository, Summary,
+    Adoption, Change, ConflictReport, DiskSpace, Location, Lock, MirrorReport, Repository, Summary,
     UnsentFile, describe_ignored_deletions, describe_set_aside,
 };
 use crate::space::Sizes;
@@ -236,7 +236,10 @@ pub(super) async fn status(
     warnings.extend(watch_problems(&location));
     let mirrors = MirrorReport::load(&location);
     warnings.extend(mirrors.iter().filter_map(|mirror| mirror.failure.clone()));
-    if !matches!(worktree.interrupted_checkout(), Ok(None)) {
+    if Adoption::is_pending(&location) {
+        let warning = "a clone or repair has not finished, so old files may appear as changes: run `hub sync`";
+        warnings.push(warning.to_owned());
+    } else if !matches!(worktree.interrupted_checkout(), Ok(None)) {
         let warning =
             "a checkout has not finished, and some changes may be its own: run `hub checkout`";
         warnings.push(warning.to_owned());

@@ -19,15 +19,15 @@ use super::exclusions::Exclusions;
 use super::files::{describe_ignored_deletions, list_files, outermost};
 use super::labels::add_checkpoint;
 use super::open::Repository;
-use super::set_aside::{keep_displaced_files, keep_omitted_files, set_leftovers_aside};
+use super::set_aside::{keep_displaced_files, keep_omitted_files};
 use super::standing::REMOVED;
 use super::switch::has_unfinished_prune;
 use crate::console::{Progress, path_word, short_id};
 use crate::file_time::FileTime;
 use crate::space::{BlobReader, SpaceError, Store, check_writable};
 use crate::worktree::{
-    self, BlobSource, ChangeKind, IGNORE_FILE, LocalChanges, MassDeletion, Omissions, Reason,
-    SkipReason, SkippedPath, Target, has_rules, split,
+    self, BlobSource, ChangeKind, LocalChanges, MassDeletion, Omissions, Reason, SkipReason,
+    SkippedPath, Target, has_rules, split,
 };
 
 /// A change to one path, as shown to the user.
@@ -389,39 +389,6 @@ impl Repository {
         Ok(changed.or(still_ignored))
     }
 
-    /// Matches the files that a directory without a checked-out version has with the files of the folder's latest
-    /// version. Call this before recording. Equal files then need neither an upload nor a download, and the
-    /// folder's ignore rules apply to the other files. Leftovers of deleted and moved files are set aside.
-    pub(crate) fn adopt_files(&mut self) -> Result<()> {
-        let root = self.location().root().to_owned();
-        if !self.index.base().is_empty()
-            || self.store.head().is_empty()
-            || root.read_dir()?.count() == 1
-        {
-            return Ok(());
-        }
-        self.checkout(None, LocalChanges::Keep)?;
-        if self
-            .index
-            .unmaterialized()
-            .any(|outdated| outdated == (IGNORE_FILE, Reason::Unrecorded))
-        {
-            // Rename the local `.hubignore` to make way for the folder's. A file named `.hubignore~SUFFIX`
-            // also supplies rules, so the rules of both files apply.
-            let aside = format!("{IGNORE_FILE}~{}", UnixTime::now().seconds());
-            std::fs::rename(root.join(IGNORE_FILE), root.join(&aside))?;
-            self.login.console.warn(format!(
-                "kept this directory's own ignore rules as {aside:?}, where they still apply"
-            ));
-            self.checkout(None, LocalChanges::Keep)?;
-        }
-        let tree = self.base_tree()?;
-        if set_leftovers_aside(&self.login, &self.index, &self.store, &tree)? {
-            self.checkout(None, LocalChanges::Keep)?;
-        }
-        Ok(())
-    }
-
     /// Updates the files on disk to `version`, or to the folder's latest version if `version` is `None`. A
     /// file whose content is not downloaded is not updated. Returns the number of files written, moved or
     /// removed.
@@ -479,9 +446,10 @@ impl Repository {
         Ok(before.diff(&after).into_iter().map(describe).collect())
     }
 
-    /// Completes an interrupted checkout, if there is one. Returns the number of files written, moved or
+    /// Completes an interrupted adoption or checkout. Returns the number of files written, moved or
     /// removed.
     pub(crate) fn resume_checkout(&mut self) -> Result<usize> {
+        self.finish_adoption()?;
         let target = self.location().worktree().interrupted_checkout()?;
         target.map_or(Ok(0), |target| self.apply(&target, LocalChanges::Keep))
     }

@@ -10,6 +10,7 @@
 //! missing-packs       the packs that each host lacked when it was last asked
 //! mirror-status       what each mirror lacked when it was last used
 //! state/              this working directory's device key, database, file cache and list of mirrors
+//! adoption            the journal of an unfinished clone into existing files, or of an index repair
 //! next-space          the space that an interrupted prune was switching to
 //! earlier-spaces      the spaces whose history an unfinished prune has yet to delete
 //! set-aside/          files that a prune, a clone or an exclusion removed from the working directory
@@ -19,6 +20,7 @@
 //! tmp/                files being staged
 //! ```
 
+mod adoption;
 mod caches;
 mod changes;
 mod completeness;
@@ -41,6 +43,7 @@ mod standing;
 mod summary;
 mod switch;
 
+pub(crate) use adoption::Adoption;
 pub(crate) use changes::{Change, RecordOptions, Recording, UnstablePathError};
 pub(crate) use completeness::{describe_unreceived, needs_upgrade, unsent_report};
 pub(crate) use conflicts::ConflictReport;

@@ -15,6 +15,7 @@ use minca_client::advanced::replica::mirrors::MirrorStatus;
 use minca_record::content_id::ContentId;
 use minca_record::version::Version;
 
+use super::adoption::Adoption;
 use super::exclusions::Exclusions;
 use super::files::contents_of;
 use super::location::{Location, Login};
@@ -75,6 +76,10 @@ impl Repository {
         login.location.check_owner()?;
         login.location.hide_from_git();
         let _lock = Lock::acquire(login).await?;
+        if login.location.known_space().is_none() {
+            // An interrupted clone of another folder may have left its journal.
+            Adoption::remove(&login.location)?;
+        }
         login.set_space(add_space(&login.client()?)?);
         if login.location.known_space().is_none() {
             login.location.worktree().save_index(&Index::default())?;
@@ -99,7 +104,12 @@ impl Repository {
         }
         let last = repository.worktree().last_target();
         let last = last.filter(|last| repository.store.history().has_version(&last.version));
+        // An adoption saves its version before the files show it.
+        let last = last.filter(|_| !Adoption::is_pending(&login.location));
         let is_known = last.is_some();
+        if !is_known {
+            Adoption::schedule(&login.location)?;
+        }
         let target = last.unwrap_or_default();
         let tree = repository.tree(&target.version)?;
         let omissions = repository.omissions(&tree)?;

@@ -1,19 +1,20 @@
 //! Decides which files go to `.hub/set-aside`: those that a prune would destroy, and the leftovers in a directory that
 //! joins a folder.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::io;
 
 use anyhow::Result;
 use clock::UnixTime;
-use hub_core::{BlobId, NodeId, Payload, Projection, Tree};
+use hub_core::{BlobId, Kind, NodeId, Payload, Projection, Tree};
+use serde::{Deserialize, Serialize};
 use units::{describe_size, format_date, plural};
 
 use super::files::list_files;
 use super::location::{Location, Login};
 use super::open::Repository;
 use crate::space::Store;
-use crate::worktree::Index;
+use crate::worktree::{Index, Worktree};
 
 /// Returns the content that each node has in `projection`.
 pub(crate) fn contents_by_node(projection: &Projection) -> HashMap<NodeId, BlobId> {
@@ -87,79 +88,113 @@ pub(crate) fn keep_contents(repository: &mut Repository, files: &[(String, BlobI
     Ok(())
 }
 
-/// Moves the new files out of the working directory that equal a file which the folder has deleted or moved. They
-/// come from an old copy of the folder, and recording them would undo those changes for every member. Returns
-/// whether there were any. `tree` is the version that is checked out.
-///
-/// A new file that equals an earlier version of its path stays until a sync updates it. It may be a deliberate
-/// revert, so this function keeps a copy.
-pub(super) fn set_leftovers_aside(
-    login: &Login,
-    index: &Index,
-    store: &Store,
-    tree: &Tree,
-) -> Result<bool> {
-    let ops = store.history().closure(tree.version())?;
-    let moved: HashSet<NodeId> = ops
-        .iter()
-        .filter_map(|op| match op.payload {
-            Payload::Move { node, .. } => Some(node),
-            _ => None,
-        })
-        .collect();
-    let projection = tree.projection();
-    let has_left = |node: NodeId| {
-        !projection.is_untracked(node)
-            && (tree.node(node).is_some_and(|node| !node.live)
-                || tree.ancestors(node).any(|id| moved.contains(&id)))
-    };
-    let mut past_nodes: HashMap<BlobId, Vec<NodeId>> = HashMap::new();
-    for op in ops {
-        if let Payload::SetContent { node, blob, .. } = op.payload
-            && blob != BlobId::EMPTY
-        {
-            past_nodes.entry(blob).or_default().push(node);
-        }
-    }
-    let sizes = past_nodes.keys().filter_map(|blob| store.blob_size(blob));
-    let sizes: HashSet<u64> = sizes.collect();
-    let worktree = login.location().worktree();
-    let scan = worktree.scan(index)?;
-    let mut files = scan.hash_new_files(|size| sizes.contains(&size));
-    files.sort();
-    let mut outdated = Vec::new();
-    let mut leftovers = Vec::new();
-    for (path, blob) in files {
-        let Some(nodes) = past_nodes.get(&blob) else {
-            continue;
+/// The untracked files that come from an old copy of the folder, with their contents.
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct OldFiles {
+    /// The files that the folder has deleted or moved. Recording them would undo those changes for every member.
+    leftovers: BTreeMap<String, BlobId>,
+    /// The files that equal an earlier version of their path. A sync replaces them, but each may be a deliberate revert.
+    outdated: BTreeMap<String, BlobId>,
+}
+
+impl OldFiles {
+    /// Scans the working directory. `tree` is the version that is checked out.
+    pub(super) fn find(
+        login: &Login,
+        index: &Index,
+        store: &Store,
+        tree: &Tree,
+    ) -> Result<OldFiles> {
+        let ops = store.history().closure(tree.version())?;
+        let moved: HashSet<NodeId> = ops
+            .iter()
+            .filter_map(|op| match op.payload {
+                Payload::Move { node, .. } => Some(node),
+                _ => None,
+            })
+            .collect();
+        let projection = tree.projection();
+        let has_left = |node: NodeId| {
+            !projection.is_untracked(node)
+                && (tree.node(node).is_some_and(|node| !node.live)
+                    || tree.ancestors(node).any(|id| moved.contains(&id)))
         };
-        let current = projection.get(path);
-        if let Some(current) = current.filter(|current| nodes.contains(&current.node)) {
-            outdated.extend((current.blob != blob).then_some((path, blob)));
-        } else if nodes.iter().copied().any(has_left) {
-            leftovers.push((path, blob));
+        let mut past_nodes: HashMap<BlobId, Vec<NodeId>> = HashMap::new();
+        for op in ops {
+            if let Payload::SetContent { node, blob, .. } = op.payload
+                && blob != BlobId::EMPTY
+            {
+                past_nodes.entry(blob).or_default().push(node);
+            }
         }
+        let sizes = past_nodes.keys().filter_map(|blob| store.blob_size(blob));
+        let sizes: HashSet<u64> = sizes.collect();
+        let worktree = login.location().worktree();
+        let scan = worktree.scan(index)?;
+        let mut found = OldFiles::default();
+        for (path, blob) in scan.hash_new_files(|size| size == 0 || sizes.contains(&size)) {
+            let nodes = past_nodes.get(&blob).map_or(&[][..], Vec::as_slice);
+            // Every file starts empty, without an operation that sets this content.
+            let current = projection.get(path).filter(|current| {
+                nodes.contains(&current.node)
+                    || (blob == BlobId::EMPTY && current.kind == Kind::File)
+            });
+            if let Some(current) = current {
+                if current.blob != blob {
+                    found.outdated.insert(path.to_owned(), blob);
+                }
+            } else if nodes.iter().copied().any(has_left) {
+                found.leftovers.insert(path.to_owned(), blob);
+            }
+        }
+        Ok(found)
     }
-    let removed = worktree.move_aside(index, &label("clone"), &leftovers)?;
-    if !removed.is_empty() {
-        login.console.warn(format!(
+
+    pub(super) fn extend(&mut self, other: &OldFiles) {
+        self.leftovers.extend(other.leftovers.clone());
+        self.outdated.extend(other.outdated.clone());
+    }
+
+    pub(super) fn leftovers(&self) -> impl Iterator<Item = &str> {
+        self.leftovers.keys().map(String::as_str)
+    }
+
+    /// Keeps a copy of every file, and removes the leftovers from the working directory.
+    pub(super) fn set_aside(&self, worktree: &Worktree, index: &Index, label: &str) -> Result<()> {
+        worktree.keep_copies(index, label, &as_list(&self.outdated))?;
+        Ok(worktree.move_aside(index, label, &as_list(&self.leftovers))?)
+    }
+
+    /// Warns of the files that have a copy under `label`.
+    pub(super) fn report(&self, login: &Login, label: &str) {
+        let worktree = login.location().worktree();
+        let removed = worktree.paths_with_copies(label, &as_list(&self.leftovers));
+        if !removed.is_empty() {
+            login.console.warn(format!(
             "set aside {} that the folder has deleted or moved, in {:?}: {}. Move a file back to add it again",
             plural(removed.len(), "file"),
             worktree.set_aside_directory(),
             list_files(&removed)
         ));
-    }
-    let kept = worktree.keep_copies(index, &label("clone"), &outdated)?;
-    if !kept.is_empty() {
-        login.console.warn(format!(
+        }
+        let kept = worktree.paths_with_copies(label, &as_list(&self.outdated));
+        if !kept.is_empty() {
+            login.console.warn(format!(
             "kept {} that the folder's later version replaces, in {:?}: {}. Copy a file back if you had \
              reverted it on purpose",
             plural(kept.len(), "file"),
             worktree.set_aside_directory(),
             list_files(&kept)
         ));
+        }
     }
-    Ok(!removed.is_empty())
+}
+
+fn as_list(files: &BTreeMap<String, BlobId>) -> Vec<(&str, BlobId)> {
+    files
+        .iter()
+        .map(|(path, blob)| (path.as_str(), *blob))
+        .collect()
 }
 
 /// Returns a sentence about the files that are set aside, if there are any.
@@ -174,6 +209,6 @@ pub(crate) fn describe_set_aside(location: &Location) -> Option<String> {
     })
 }
 
-fn label(command: &str) -> String {
+pub(super) fn label(command: &str) -> String {
     format!("{command}-{}", format_date(UnixTime::now().seconds()))
 }

@@ -5,6 +5,7 @@ use std::collections::HashSet;
 use anyhow::{Error, Result, anyhow};
 use client_cli::member::take_messages;
 use minca_client::advanced::Admission;
+use minca_client::advanced::replica::mirrors::MirrorFailure;
 use minca_client::{Client, ClientError, HostInfo, SyncOutcome};
 use minca_record::files::FileId;
 
@@ -12,6 +13,7 @@ use super::hosts::with_upload_progress;
 use super::mirrors::maintain_through_mirrors;
 
 use crate::repository::Repository;
+use crate::space::folder_name;
 
 /// Returns whether an exchange that ended with `error` was denied access to the space.
 pub(crate) fn admission(error: Option<&ClientError>) -> Admission {
@@ -38,6 +40,10 @@ pub(crate) async fn exchange(
         None => with_upload_progress(client, Box::pin(client.manual().sync(space, &[]))).await,
     };
     let (mut repository, outcomes) = repository.with_client(call).await?;
+    // One source of the history is enough, because another host may be gone for good.
+    let has_read_host = outcomes.iter().flatten().any(|outcome| {
+        outcome.space == space && matches!(outcome.result, Ok(_) | Err(ClientError::FilesNotStored))
+    });
     let host_error = |outcome: SyncOutcome| match outcome.result {
         Err(ClientError::NoHost) => None,
         result => result.err().filter(|_| outcome.space == space),
@@ -56,6 +62,9 @@ pub(crate) async fn exchange(
     {
         repository.console().notify(&notice.to_string());
     }
+    if has_read_host || has_history_without_host(&repository)? {
+        repository.note_history_received()?;
+    }
     let succession = repository.client.manual().succession();
     let successor = succession.find_successor(&repository.replica, admission(error.as_ref()));
     let is_found = Box::pin(successor).await?.is_some();
@@ -73,6 +82,19 @@ pub(crate) async fn exchange(
     }
     let incomplete = || is_incomplete.then(|| anyhow!("see the messages above"));
     Ok((repository, error.map(Error::from).or_else(incomplete)))
+}
+
+/// Returns whether a mirror has supplied the history, or the data folder is the only source that remains.
+fn has_history_without_host(repository: &Repository) -> Result<bool> {
+    let mirrors = repository.replica.mirror_statuses();
+    let has_read_mirror = mirrors
+        .iter()
+        .any(|mirror| matches!(mirror.failure, None | Some(MirrorFailure::Write(_))));
+    let has_no_source = mirrors.is_empty() && repository.nodes()?.is_empty();
+    // Even an empty folder has a name.
+    let has_folder =
+        || !repository.store.head().is_empty() || folder_name(&repository.replica).is_some();
+    Ok((has_read_mirror || has_no_source) && has_folder())
 }
 
 /// Like [`exchange`], but does not wait for the upload of file contents that no

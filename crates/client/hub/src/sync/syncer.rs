@@ -16,8 +16,8 @@ use super::uploads::{
 };
 use crate::merge::Merger;
 use crate::repository::{
-    MOVED, MirrorReport, REMOVED, RecordOptions, Recording, Repository, Summary, UNFINISHED,
-    describe_unreceived, has_unfinished_prune, unsent_report,
+    Adoption, MOVED, MirrorReport, REMOVED, RecordOptions, Recording, Repository, Summary,
+    UNFINISHED, describe_unreceived, has_unfinished_prune, unsent_report,
 };
 use crate::space::Warning;
 use crate::worktree::{LocalChanges, Reason};
@@ -235,6 +235,7 @@ impl Attempt {
         // the account's last changes, so a checkout would undo them. Also skip it after a prune. The old
         // space does not learn of later removals, so this device would build on a removed member's changes.
         if !is_behind
+            || Adoption::is_pending(repository.location())
             || repository.index().is_pinned()
             || repository.is_removed()
             || repository.has_moved()

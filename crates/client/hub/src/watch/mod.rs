@@ -260,7 +260,9 @@ impl<'a> Watcher<'a> {
             self.maintenance_backoff.reset();
         }
         let base = repository.target();
-        if (change == Change::Opened || self.resume_backoff.has_failed())
+        let has_history = !repository.awaits_history()?;
+        if has_history
+            && (change == Change::Opened || self.resume_backoff.has_failed())
             && self.resume_backoff.start()
         {
             repository.resume_checkout()?;
@@ -268,7 +270,7 @@ impl<'a> Watcher<'a> {
         }
         // Skip recording and updating while an interrupted checkout cannot be resumed. Both would try to resume
         // it too, and would fail before the missing contents can be downloaded.
-        if !self.resume_backoff.has_failed() {
+        if has_history && !self.resume_backoff.has_failed() {
             // The first exchange may bring a new space key, so nothing is recorded before it.
             if self.exchanges.has_attempted() {
                 records.extend(self.recorder.record(repository, &mut self.reporter)?);

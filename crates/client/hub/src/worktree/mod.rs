@@ -321,6 +321,23 @@ impl Worktree {
         }
     }
 
+    /// Forgets an interrupted checkout. This is safe only if that checkout changed no path that `index` tracks.
+    pub fn abandon_checkout(&self, index: &Index) -> Result<(), Error> {
+        if self.interrupted_checkout()?.is_some() {
+            // Without the marker, a `.hubignore` that the checkout wrote would count as the user's edit.
+            IgnoreRules::load(self, index)?.save()?;
+            self.flush()?;
+            fs::remove(&self.state_path(MARKER))?;
+        }
+        Ok(())
+    }
+
+    /// Makes all changes on the root's file system durable.
+    pub fn flush(&self) -> Result<(), Error> {
+        let flushed = File::open(&self.root).and_then(directory::flush_file_system);
+        flushed.map_err(Error::io("."))
+    }
+
     /// Updates the files on disk to match `projection`, which must be the file tree of `target`, and saves
     /// the new index. The files that `omissions` contains are removed like deleted ones.
     ///

@@ -78,17 +78,18 @@ impl Worktree {
         Ok(kept)
     }
 
-    /// Like [`keep_copies`](Self::keep_copies), but then removes the files, and the untracked directories that
-    /// this leaves empty. Returns the paths of the removed files.
-    pub fn move_aside<'a>(
+    /// Like [`keep_copies`](Self::keep_copies), but then removes the files.
+    pub fn move_aside(
         &self,
         index: &Index,
         label: &str,
-        files: &[(&'a str, BlobId)],
-    ) -> Result<Vec<&'a str>, Error> {
-        self.keep_copies(index, label, files)?;
+        files: &[(&str, BlobId)],
+    ) -> Result<(), Error> {
+        if self.keep_copies(index, label, files)?.is_empty() && !files.is_empty() {
+            // An interrupted call may have made the copies without flushing them.
+            self.flush()?;
+        }
         let mut cursor = Cursor::guarded(self).map_err(Error::io("."))?;
-        let mut removed = Vec::new();
         for &(path, blob) in files {
             if !has_content(&mut cursor, index, path, blob).map_err(Error::io(path))? {
                 continue;
@@ -97,27 +98,48 @@ impl Worktree {
                 .parent(path)
                 .and_then(|(parent, name)| unlinkat(parent, name, AtFlags::empty()));
             unlinked.map_err(Error::io(path))?;
-            removed.push(path);
-            for directory in ancestors(split(path).0) {
-                let is_removed = index.node_at(directory).is_none()
-                    && fs::remove_dir(self.root().join(directory)).is_ok();
-                if !is_removed {
-                    break;
-                }
+        }
+        Ok(())
+    }
+
+    /// Removes the empty, untracked directories above `path`, including those above a missing directory.
+    pub fn remove_empty_parents(&self, index: &Index, path: &str) {
+        let Ok(mut cursor) = Cursor::guarded(self) else {
+            return;
+        };
+        let parents = ancestors(split(path).0);
+        for directory in parents.take_while(|directory| index.node_at(directory).is_none()) {
+            if let Ok((parent, name)) = cursor.parent(directory) {
+                unlinkat(parent, name, AtFlags::REMOVEDIR).ok();
             }
         }
-        Ok(removed)
+    }
+
+    /// Returns the paths of those `files` that have a copy in the subdirectory `label`.
+    pub fn paths_with_copies<'a>(&self, label: &str, files: &[(&'a str, BlobId)]) -> Vec<&'a str> {
+        let kept = files.iter().filter(|(path, blob)| {
+            self.directories_of(label)
+                .take_while(|directory| directory.exists())
+                .any(|directory| hash_of(&directory.join(path)) == Some(*blob))
+        });
+        kept.map(|(path, _)| *path).collect()
+    }
+
+    /// Returns the subdirectory `label`, followed by those that take further contents of the same path.
+    fn directories_of(&self, label: &str) -> impl Iterator<Item = PathBuf> {
+        (1u64..).map(move |attempt| match attempt {
+            1 => self.set_aside_directory().join(label),
+            _ => self
+                .set_aside_directory()
+                .join(format!("{label}.{attempt}")),
+        })
     }
 
     /// Returns a free path for a copy of `path`, and creates its directory. Returns `None` if a copy exists.
     fn free_place(&self, label: &str, path: &str, blob: BlobId) -> io::Result<Option<PathBuf>> {
-        for attempt in 1u64.. {
-            let directory = match attempt {
-                1 => self.set_aside_directory().join(label),
-                _ => self
-                    .set_aside_directory()
-                    .join(format!("{label}.{attempt}")),
-            };
+        // If a file has this name, the loop would find no free path and never end.
+        fs::create_dir_all(self.set_aside_directory())?;
+        for directory in self.directories_of(label) {
             let copy = directory.join(path);
             match copy.symlink_metadata() {
                 Ok(_) if hash_of(&copy) == Some(blob) => break,

@@ -135,3 +135,18 @@ fn status_does_not_trust_the_summary_of_an_earlier_release() {
     assert_eq!(first.status()["behind"], true);
     assert!(find_writer(&fs::read(&path).unwrap()).is_some());
 }
+
+#[test]
+fn nothing_is_recorded_until_the_old_files_have_copies() {
+    let (first, second) = Directory::pair(&["emptied", "gone"]);
+    second.shell("rm gone && hub record");
+    first.shell(": > emptied; rm .hub/index .hub/base; touch .hub/set-aside");
+    for command in ["checkout", "record", "sync"] {
+        assert_contains(&first.error(&[command]), "cannot keep a copy");
+    }
+    let report = first.shell("rm .hub/set-aside; hub record 2>&1");
+    assert_contains(&report, ": gone. Move a file back");
+    assert_contains(&report, ": emptied. Copy a file back");
+    assert_eq!(first.sync(), second.sync());
+    assert_eq!(second.files(), ["emptied=emptied"]);
+}

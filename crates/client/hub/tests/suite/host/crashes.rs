@@ -1,7 +1,7 @@
-//! Kills `record`, `sync`, `sync --repair`, `restore`, `prune` and `checkout` just before file system changes. Each
-//! test states its number of kills with `HOLDFAST_EXHAUSTIVE_TESTS`, and otherwise makes a fifth of them.
+//! Kills `clone`, `record`, `sync`, `sync --repair`, `restore`, `prune` and `checkout` just before file system changes.
+//! Each test states its number of kills with `HOLDFAST_EXHAUSTIVE_TESTS`, and otherwise makes a fifth of them.
 //!
-//! Each test keeps using the same device, so damage from one kill would also affect later rounds.
+//! Most tests keep using the same device, so damage from one kill would also affect later rounds.
 
 use std::fs;
 use std::process::Command;
@@ -359,5 +359,89 @@ fn a_killed_recovery_from_a_drive_is_completed_by_the_next_one() {
         device.run(&["clone", &space]);
         device.assert_tree(&alice.tree());
         trace
+    });
+}
+
+/// Kills a command that adopts an old copy of the folder. `prepare` gets the empty directory and the folder's id,
+/// and returns the command's arguments.
+fn kill_adoptions(exit_code: i32, prepare: impl Fn(&Device, &str) -> Vec<String>) {
+    const OLD_FILES: &str = "mkdir -p old/deep; echo moved > old/deep/file; echo deleted > deleted
+        echo first > reverted; : > emptied; echo equal > equal";
+    let next_commands = [
+        "sync",
+        "record",
+        "commit -m next",
+        "checkout",
+        "touch equal",
+    ];
+    kill_repeatedly(75, |round, kill_at| {
+        let directory = tempfile::tempdir().unwrap();
+        let alice = Device::new(directory.path().canonicalize().unwrap());
+        let space = text(&alice.run(&["init"])["space"]);
+        let copy = Device {
+            home: alice.home.clone(),
+            root: alice.home.join("copy"),
+        };
+        fs::create_dir(&copy.root).unwrap();
+        let arguments = prepare(&copy, &space);
+        let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
+        alice.shell(&format!(
+            "{OLD_FILES}; echo shared.key > .hubignore; hub record
+             mv old new; rm deleted; echo second | tee reverted > emptied; hub record"
+        ));
+        copy.shell(&format!(
+            "{OLD_FILES}; echo own.key > .hubignore; touch own.key shared.key"
+        ));
+
+        let command = copy.command(&arguments);
+        let trace =
+            Trace::run_with_exit_code(&command, &copy.root, Threads::All, kill_at, exit_code);
+        let has_started = [".hub/config", ".hub/index"]
+            .iter()
+            .all(|path| copy.root.join(path).exists());
+        let must_warn = !has_started || copy.root.join(".hub/adoption").exists();
+        let next = if has_started {
+            next_commands[round % next_commands.len()].to_owned()
+        } else {
+            arguments.join(" ")
+        };
+        // `checkout` refuses to replace the reverted files.
+        let printed = copy.shell(&format!("hub {next} 2>&1 || true; hub sync 2>&1"));
+        for warning in [
+            "own ignore rules",
+            ": deleted, old/deep/file.",
+            ": emptied, reverted.",
+        ] {
+            assert!(!must_warn || printed.contains(warning), "{next}: {printed}");
+        }
+        assert_eq!(
+            copy.shell("cd .hub/set-aside/* && cat deleted old/deep/file emptied reverted"),
+            "deleted\nmoved\nfirst\n"
+        );
+        alice.sync();
+        assert_eq!(
+            alice.shell("echo * $(cat emptied reverted .hubignore .hubignore~*)"),
+            "emptied equal new reverted second second shared.key own.key\n"
+        );
+        copy.shell("rm own.key shared.key");
+        copy.assert_tree(&alice.tree());
+        trace
+    });
+}
+
+#[test]
+#[ignore = "needs strace"]
+fn a_killed_clone_into_an_old_copy_is_completed_by_any_command() {
+    kill_adoptions(0, |_, space| {
+        ["clone", space, "."].map(str::to_owned).to_vec()
+    });
+}
+
+#[test]
+#[ignore = "needs strace"]
+fn a_killed_index_repair_is_completed_by_any_command() {
+    kill_adoptions(1, |copy, space| {
+        copy.shell(&format!("hub clone {space}; rm .hub/index .hub/base"));
+        vec!["checkout".to_owned()]
     });
 }

@@ -86,3 +86,31 @@ fn access_marks_the_key_that_signs_the_working_directorys_changes() {
     assert!(access.contains(&line), "{access}");
     assert!(!access.contains("(this device)"), "{access}");
 }
+
+#[test]
+#[ignore = "slow"]
+fn a_clone_records_nothing_before_the_history_arrives() {
+    let mut host = Host::start(&[]);
+    let alice = host.init("alice");
+    alice.shell("echo kept > kept; echo gone > gone; hub sync");
+    let copy = Device {
+        home: alice.home.clone(),
+        root: alice.home.join("copy"),
+    };
+    // The data folder has only the part of the history that precedes these changes.
+    let bob = host.join("bob", &alice);
+    bob.shell("echo late > late; hub record; rm gone late; hub sync");
+    alice.shell("mkdir ../copy; cp * ../copy; echo late > ../copy/late");
+    host.stop();
+    failure(&mut copy.command(&["clone", &alice.space(), "."]));
+    for command in ["record", "checkout", "sync"] {
+        let error = failure(&mut copy.command(&[command]));
+        assert!(error.contains("has not received"), "{error}");
+    }
+    let watcher = copy.spawn_watch();
+    host.start_again();
+    watcher.wait_for("synced");
+    bob.sync();
+    assert_eq!(bob.shell("ls"), "kept\n");
+    assert_eq!(copy.shell("cat .hub/set-aside/*/*"), "gone\nlate\n");
+}
