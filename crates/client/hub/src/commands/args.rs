@@ -125,7 +125,7 @@ pub(super) enum Command {
         #[arg(long)]
         cached: bool,
     },
-    /// Record changes, then remove directories from this device only, and stop downloading them.
+    /// Record edits, then remove directories from this device only, and stop downloading them.
     ///
     /// The folder and the other devices keep them. Ignored files stay.
     Exclude {

@@ -12,7 +12,6 @@ use units::{describe_size, plural};
 use crate::console::path_word;
 use crate::fs::{bytes_below, files_below};
 use crate::repository::{Exclusions, Repository, list_files};
-use crate::space::check_writable;
 use crate::sync::{Hosts, download_or_warn, exchange_records};
 use crate::worktree::{LocalChanges, Reason, is_at_or_below};
 
@@ -61,13 +60,7 @@ pub(super) async fn exclude(
 ) -> Result<ExcludeReport> {
     let paths = relative_paths(repository, arguments)?;
     ensure!(!paths.iter().any(String::is_empty), WHOLE_FOLDER);
-    repository.resume_checkout()?;
-    exclude_emptied(repository, &paths)?;
-    // Otherwise the edits stay unrecorded, and the checkout keeps their files.
-    if !repository.index().is_pinned() && check_writable(&mut repository.replica).is_ok() {
-        repository.record_with_warnings(None)?;
-    }
-
+    repository.record_edits()?;
     let mut exclusions = Exclusions::load(repository.location())?;
     exclusions.add(&paths);
     exclusions.resolve(&*repository.base_tree()?);
@@ -75,14 +68,22 @@ pub(super) async fn exclude(
     if let Some(path) = exclusions.take_unresolved(&paths).first() {
         bail!("{path:?} is not a directory of the folder: `hub ls` lists its paths");
     }
-    let leaving = repository.files_leaving(&exclusions)?;
-    ensure_other_copies(repository, &leaving).await?;
     let root = repository.location().root().to_owned();
     let size_of =
         |(path, _): &(String, BlobId)| Some(root.join(path).symlink_metadata().ok()?.len());
+    let mut leaving = repository.files_leaving(&exclusions)?;
+    let deleted = leaving.extract_if(.., |file| size_of(file).is_none());
+    let deleted: Vec<String> = deleted.map(|(path, _)| path).collect();
+    ensure_other_copies(repository, &leaving).await?;
     let before: Vec<u64> = leaving.iter().filter_map(size_of).collect();
     exclusions.save(repository.location())?;
     repository.remove_excluded_files()?;
+    if !deleted.is_empty() {
+        repository.console().warn(format!(
+            "the folder keeps the files that you had deleted there: {}. `hub rm PATH` deletes one on every device",
+            list_files(&deleted)
+        ));
+    }
 
     let after: Vec<u64> = leaving.iter().filter_map(size_of).collect();
     let kept = paths.iter().flat_map(|path| files_below(&root.join(path)));
@@ -110,27 +111,6 @@ pub(super) async fn exclude(
         problems: describe_failures(repository, &paths),
         excluded: paths,
     })
-}
-
-/// Excludes those of `paths` in which the user has deleted every file, so that no recording deletes them for
-/// everyone.
-fn exclude_emptied(repository: &mut Repository, paths: &[String]) -> Result<()> {
-    let tree = repository.base_tree()?;
-    let scan = repository.worktree().scan(repository.index())?;
-    let mut emptied = paths.to_vec();
-    emptied.retain(|path| scan.is_emptied(path));
-    if emptied.is_empty() {
-        return Ok(());
-    }
-    let index = scan
-        .index_without_deleted(|path| emptied.iter().any(|root| is_at_or_below(path, root)))
-        .0;
-    repository.replace_index(index)?;
-    let mut exclusions = Exclusions::load(repository.location())?;
-    exclusions.add(&emptied);
-    exclusions.resolve(&tree);
-    exclusions.take_unresolved(&emptied);
-    exclusions.save(repository.location())
 }
 
 /// Fails unless each file's content is intact in a local pack, or a host confirms now that it has the content.
@@ -193,11 +173,8 @@ pub(super) async fn include(
     arguments: &[PathBuf],
 ) -> Result<IncludeReport> {
     let paths = relative_paths(repository, arguments)?;
-    repository.resume_checkout()?;
     // The user may have renamed a parent directory.
-    if !repository.index().is_pinned() && check_writable(&mut repository.replica).is_ok() {
-        repository.record(Default::default())?;
-    }
+    repository.record_edits()?;
     let tree = repository.base_tree()?;
     let projection = tree.projection();
     let mut exclusions = Exclusions::load(repository.location())?;
@@ -221,13 +198,21 @@ pub(super) async fn include(
         .index()
         .excluded()
         .filter(|path| !remaining.contains(path));
-    let included = included.map(str::to_owned).collect();
+    let included: Vec<String> = included.map(str::to_owned).collect();
+    // A clone into an old copy has left the files of these directories alone.
+    let has_local_files = included
+        .iter()
+        .any(|path| repository.location().root().join(path).exists());
     exclusions.save(repository.location())?;
     let target = repository.target();
     download_or_warn(repository, &target.version, LocalChanges::Keep).await?;
+    let mut updated = repository.apply(&target, LocalChanges::Keep)?;
+    if has_local_files {
+        updated += repository.set_old_files_aside()?;
+    }
     Ok(IncludeReport {
         included,
-        updated: repository.apply(&target, LocalChanges::Keep)?,
+        updated,
         problems: describe_failures(repository, &paths),
     })
 }

@@ -122,6 +122,20 @@ impl Repository {
         Adoption::remove(self.location())
     }
 
+    /// Sets aside the unrecorded files that the folder has deleted or moved, as an adoption does. Returns the
+    /// number of files that could then be written.
+    pub(crate) fn set_old_files_aside(&mut self) -> Result<usize> {
+        let tree = self.base_tree()?;
+        let label = label("include");
+        let found = OldFiles::find(&self.login, &self.index, &self.store, &tree)?;
+        found.set_aside(self.worktree(), &self.index, &label)?;
+        for path in found.leftovers() {
+            self.worktree().remove_empty_parents(&self.index, path);
+        }
+        found.report(&self.login, &label);
+        self.apply(&self.target(), LocalChanges::Keep)
+    }
+
     fn match_files(&mut self, adoption: &mut Adoption) -> Result<()> {
         self.check_base()?;
         if adoption.version.is_empty() || !self.store.history().has_version(&adoption.version) {

@@ -115,6 +115,8 @@ pub(crate) struct RecordOptions<'a> {
     /// Whether to record the deletion of most files, or of files that a changed mount point hides. Without
     /// this confirmation, such deletions stay unrecorded.
     confirm_deletions: bool,
+    /// Whether to leave all deletions to the next recording.
+    postpone_deletions: bool,
     /// The number of files whose deletion an earlier recording stored a short time ago. This number is
     /// added to the new deletions when checking for a [mass deletion](worktree::Scan::mass_deletion).
     pub(crate) recent_deletions: usize,
@@ -245,6 +247,10 @@ impl Repository {
             short_id(self.index.base())
         );
         let tree = self.base_tree()?;
+        // A repeated clone or an interrupted `exclude` has yet to apply its exclusions.
+        if self.excluded(&tree)?.is_ahead_of(&self.index) {
+            self.apply(&self.target(), LocalChanges::Keep)?;
+        }
         let worktree = self.login.location.worktree();
         let accepted = options.confirm_deletions.then(|| {
             let mut index = self.index.clone();
@@ -265,6 +271,8 @@ impl Repository {
         let withheld = withheld.filter(|_| !options.confirm_deletions);
         if withheld.is_some() {
             scan.withhold_deletions();
+        } else if options.postpone_deletions {
+            scan.postpone_deletions();
         }
         if let Some(deferral) = options.deferral {
             scan.defer(deferral);
@@ -377,6 +385,19 @@ impl Repository {
             .iter()
             .for_each(|problem| self.login.console.warn(problem));
         Ok(recording.changes)
+    }
+
+    /// Records the changes before the exclusions change, if this device can. Deletions wait, because the user
+    /// may have made them only to free room.
+    pub(crate) fn record_edits(&mut self) -> Result<()> {
+        self.resume_checkout()?;
+        if !self.index.is_pinned() && check_writable(&mut self.replica).is_ok() {
+            self.record(RecordOptions {
+                postpone_deletions: true,
+                ..RecordOptions::default()
+            })?;
+        }
+        Ok(())
     }
 
     /// Scans the working directory, and returns the first path that has an unrecorded change or that a former

@@ -71,7 +71,11 @@ pub(crate) fn describe_ignored_deletions(paths: &[String]) -> Option<String> {
     let first = *roots.first()?;
     let word = path_word(first);
     let is_directory = paths.iter().any(|path| split(path).0 == first);
-    let directory = if is_directory { &word } else { "DIR" };
+    let directory = match split(first).0 {
+        _ if is_directory => word.clone(),
+        "" => "DIR".to_owned(),
+        parent => path_word(parent),
+    };
     Some(format!(
         "no deletion is recorded for these ignored paths, so the other devices keep them: {}. In the top \
          directory, `hub exclude {directory}` leaves a directory off this device, `hub rm {word}` deletes the path \

@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, HashSet};
 use hub_core::{BlobId, Projection};
 
 use super::ignore_rules::IgnoreRules;
-use super::names::ancestors;
+use super::names::{ancestors, is_at_or_below};
 use super::{Error, Index, Reason, Worktree};
 
 /// The paths that this device does not write, each with everything below it.
@@ -44,6 +44,14 @@ impl Omissions {
     pub fn contains(&self, path: &str) -> bool {
         !self.is_empty()
             && ancestors(path).any(|at| self.excluded.contains(at) || self.deleted.contains(at))
+    }
+
+    /// Whether `index` still has an excluded directory as an ordinary one.
+    pub fn is_ahead_of(&self, index: &Index) -> bool {
+        let is_applied = |path: &str| index.excluded().any(|root| is_at_or_below(path, root));
+        self.excluded
+            .iter()
+            .any(|path| index.node_at(path).is_some() && !is_applied(path))
     }
 
     /// Returns the outermost excluded directory at or above `path`.

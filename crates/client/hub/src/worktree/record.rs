@@ -182,7 +182,7 @@ impl Scan<'_> {
             kept: self.listing.kept.clone(),
             withheld: Vec::new(),
             mounts,
-            is_deletion_pending: self.withholds_deletions,
+            is_deletion_pending: self.needs_confirmation,
             modes: Vec::new(),
         };
         index.remember_modes(self.index);

@@ -109,7 +109,9 @@ pub struct Scan<'a> {
     /// The nodes that the user has moved into an excluded directory. They keep their recorded place.
     moved_to_excluded: HashSet<NodeId>,
     /// Whether deletions are left unrecorded.
-    pub(super) withholds_deletions: bool,
+    withholds_deletions: bool,
+    /// See [`Index::is_deletion_pending`].
+    pub(super) needs_confirmation: bool,
 }
 
 impl<'a> Scan<'a> {
@@ -144,6 +146,7 @@ impl<'a> Scan<'a> {
             missing: Missing::default(),
             moved_to_excluded: moved_to_excluded.unwrap_or_default(),
             withholds_deletions: false,
+            needs_confirmation: false,
         };
         scan.compare_contents();
         scan.skip_withheld_contents();
@@ -254,19 +257,6 @@ impl<'a> Scan<'a> {
         self.missing.deleted_files
     }
 
-    /// Whether the user has deleted the tracked directory at `path`, or every file in it.
-    pub fn is_emptied(&self, path: &str) -> bool {
-        let Some(directory) = self.index.find_directory(path) else {
-            return false;
-        };
-        let is_missing = |entry: usize| self.matching.item_of[entry].is_none();
-        let below = self.index.range_below(path);
-        let mut files = below
-            .filter(|&entry| !self.index.entries[entry].is_directory())
-            .peekable();
-        is_missing(directory) || (files.peek().is_some() && files.all(is_missing))
-    }
-
     /// The paths that the user has deleted since the last recording, and that stay in the folder for `reason`:
     /// [`Reason::IgnoredAndDeleted`], or [`Reason::Missing`] if the folder has more there than this device had.
     pub fn spared(&self, reason: Reason) -> Vec<String> {
@@ -304,8 +294,14 @@ impl<'a> Scan<'a> {
         .then_some(MassDeletion { deleted, total })
     }
 
-    /// Leaves all deletions unrecorded.
+    /// Leaves all deletions unrecorded until the user confirms them.
     pub fn withhold_deletions(&mut self) {
+        self.needs_confirmation = true;
+        self.postpone_deletions();
+    }
+
+    /// Leaves all deletions to the next recording.
+    pub fn postpone_deletions(&mut self) {
         self.withholds_deletions = true;
         self.missing = self.findings().classify(true);
     }

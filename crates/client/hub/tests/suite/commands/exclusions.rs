@@ -117,15 +117,44 @@ fn files_under_an_excluded_name_get_a_warning_and_wait_for_the_inclusion() {
 
 #[test]
 fn excluding_a_directory_that_was_deleted_for_room_records_no_deletion() {
-    for deletion in ["rm -r media/videos", "rm -r media/videos/*"] {
+    for script in [
+        "rm -r media/videos; hub exclude media/videos",
+        "rm -r media/videos/old; hub exclude media/videos",
+        "rm -r media/videos; hub exclude media/videos/old; hub exclude typo; hub exclude media/videos",
+        "rm -r media/videos; mv media m; hub exclude m/videos; mv m media",
+        "rm -r media/videos; hub clone $space . --exclude media/videos",
+    ] {
         let (full, small) = Directory::pair(&FILES);
-        small.shell(&format!(
-            "{deletion} && hub exclude media/videos && hub sync"
-        ));
+        let space = text(&full.status()["space"]);
+        small.shell(&format!("space={space}; {script} && hub sync"));
         full.sync();
-        assert_eq!(paths(&full), FILES);
-        assert_eq!(paths(&small), ["media/list", "notes"]);
+        assert_eq!(paths(&full), FILES, "{script}");
+        assert_eq!(paths(&small), ["media/list", "notes"], "{script}");
     }
+}
+
+#[test]
+fn excluding_most_of_a_mass_deletion_confirms_nothing() {
+    let directory = Directory::with_files(&FILES);
+    directory.shell("touch media/{1..12} && hub record && rm -r * && hub exclude media");
+    assert_contains(&directory.error(&["sync"]), "--confirm-deletions");
+}
+
+#[test]
+fn including_a_directory_of_an_old_copy_brings_back_no_deleted_file() {
+    let full = Directory::with_files(&FILES);
+    let small = full.sibling("small");
+    full.shell("cp -R media ../small && hub rm media/videos/old");
+    small.run(&[
+        "clone",
+        &text(&full.status()["space"]),
+        ".",
+        "--exclude",
+        "media",
+    ]);
+    assert_contains(&small.shell("hub include media 2>&1"), "set aside 1 file");
+    assert_eq!(small.sync(), full.sync());
+    assert_eq!(paths(&full), ["media/list", "media/videos/a", "notes"]);
 }
 
 #[test]
