@@ -62,6 +62,9 @@ impl Members<'_> {
 
     /// Defines a role, or replaces its definition for all members who have it. Their existing records stay.
     ///
+    /// **Fewer grants do not bind those members** (03 §4.3). Only [`unassign`](Members::unassign) or
+    /// [`remove`](Members::remove) takes a permission away.
+    ///
     /// # Errors
     /// The errors of [`SpaceHandle::write`], also if the role exceeds the limits that [`Role`] states.
     pub fn define_role(self, role: &Role) -> Result<Version> {

@@ -18,10 +18,16 @@ use minca_client::{Client, Grant, Role, access};
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum RoleCommand {
     /// Define a role, replacing any earlier definition.
+    ///
+    /// Fewer grants do not bind those who already have the role. Only `role unassign` or `remove` takes a
+    /// permission away.
     Define(DefineArgs),
     /// Assign a role to an account.
     Assign(AssignArgs),
     /// Remove a role from an account.
+    ///
+    /// An account that could once write can still erase records and files, unless their collection is defined with
+    /// `"history": "all"`, or they are hub's. `remove` stops that, but only in a private space.
     Unassign(UnassignArgs),
     /// Give up one of this account's roles.
     Leave(LeaveRoleArgs),
@@ -36,7 +42,7 @@ pub(crate) struct DefineArgs {
     #[arg(long)]
     title: Option<String>,
     /// A command to permit, such as `/record`, optionally with a policy on its arguments, such as
-    /// `/role/assign=[["==",".role","editor"]]`. Omit to remove all grants.
+    /// `/role/assign=[["==",".role","editor"]]`. Omit for a read-only role.
     #[arg(long)]
     grant: Vec<String>,
     /// Another role whose permissions this role includes.

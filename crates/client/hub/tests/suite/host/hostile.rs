@@ -11,7 +11,7 @@ use hub_core::{Frontier, Kind, Op, OpId, Payload, ROOT};
 use super::fixture::{Device, Host, Tree, output};
 
 /// Writes a batch that creates these paths, whose names are not validated.
-fn forge_batch(device: &Device, paths: &[&[&str]]) {
+pub fn forge_batch(device: &Device, paths: &[&[&str]]) {
     let (_folder, mut replica) = device.open_replica();
     let mut store = Store::open(device.home.join("snapshot"), &replica, &[]).unwrap();
     let mut batch = store.begin(&mut replica, &Frontier::default()).unwrap();

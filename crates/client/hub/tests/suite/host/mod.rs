@@ -12,6 +12,7 @@ mod hostile;
 mod members;
 mod mirrors;
 mod own_copy;
+mod protocol_limits;
 mod prune;
 mod prune_safety;
 mod random;

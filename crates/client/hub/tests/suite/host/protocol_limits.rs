@@ -1,0 +1,239 @@
+//! The defences that the guides give for two limits of the protocol: a former writer can erase what is not
+//! retained, and nobody can remove a founder.
+
+use clock::UnixTime;
+use minca_client::advanced::connection::{Connection, Options};
+use minca_client::advanced::replica::Replica;
+use minca_client::advanced::{nodes_to_dial, parse_node_url};
+use minca_client::{MemberFolder, Write};
+use minca_record::content_id::ContentId;
+use minca_record::version::Version;
+use serde_json::Value;
+use testkit::eventually;
+use testkit::poll::TIMEOUT;
+
+use super::fixture::{Device, Host, conceal_copy, copy_directory, failure, noise, packs, text};
+use super::hostile::forge_batch;
+
+const HUB: &str = "hub.batch";
+const KEPT: &str = "app.kept";
+/// The control, whose history is not kept.
+const PLAIN: &str = "app.plain";
+
+/// Where in its author's line a backdated version claims to be.
+#[derive(Clone, Copy, PartialEq)]
+enum Position {
+    Next,
+    /// The demotion's cutoff covers it, so the version stands until a member proves the fork.
+    Covered,
+}
+
+fn demote(founder: &Device, editor: &Device) {
+    let account = editor.account();
+    founder.shell(&format!(
+        "hub member role define reader; hub member role assign {account} reader
+        hub member role unassign {account} editor; hub sync"
+    ));
+}
+
+/// Exchanges versions with the host, without the fork proofs and restores of an honest client.
+async fn exchange(folder: &MemberFolder, replica: &mut Replica) {
+    let entry = folder.space(replica.space().id()).unwrap();
+    let url = parse_node_url(&nodes_to_dial(&entry, replica)[0]).unwrap();
+    let mut connection = Box::pin(Connection::open(&url, replica, Options::default()))
+        .await
+        .unwrap();
+    connection.sync_until_level(replica, TIMEOUT).await.unwrap();
+    connection.close(replica).await;
+}
+
+/// Signs an edit or a delete, in turn, of each record that others have written in `collection`.
+fn backdate(
+    replica: &mut Replica,
+    collection: &str,
+    seen: &[ContentId],
+    position: Position,
+) -> Vec<Version> {
+    let ids = replica.store().ids_in(collection);
+    let versions = ids.iter().map(|id| replica.store().get(id).unwrap());
+    let (own, others): (Vec<_>, Vec<_>) =
+        versions.partition(|version| replica.store().is_own(&version.id()));
+    assert_eq!(others.len(), 2, "{collection}");
+    let mut forged = Vec::new();
+    for (victim, body) in others.iter().zip([Some("forged".into()), None]) {
+        let write = Write {
+            seen: Some(seen.to_vec()),
+            ..Write::new(collection, Some(victim.key().to_owned()), body)
+        };
+        let mut draft = replica
+            .drafter()
+            .draft(write, UnixTime::now())
+            .unwrap()
+            .without("retain");
+        if position == Position::Covered {
+            draft = draft.set("log", own[0].member("log").unwrap().clone());
+        }
+        let version = Version::from_json(draft.sign(replica.device().key()).into()).unwrap();
+        if position == Position::Next {
+            replica.insert_own(version).unwrap();
+        } else {
+            forged.push(version);
+        }
+    }
+    forged
+}
+
+async fn assert_history_withstands_backdating(position: Position) {
+    let host = Host::start(&["--bucket-compaction-delay=1s", "--bucket-flush-interval=1s"]);
+    let alice = host.init("alice");
+    alice.shell(&format!(
+        r#"hub member define '{{"name":"{KEPT}","version":1,"schema":{{}},"history":"all"}}'"#
+    ));
+    let mallory = host.join("mallory", &alice);
+    forge_batch(&mallory, &[&["harmless"]]);
+    let (folder, mut replica) = mallory.open_replica();
+    for collection in [KEPT, PLAIN] {
+        replica
+            .create(collection, "harmless".into(), UnixTime::now())
+            .unwrap();
+    }
+    exchange(&folder, &mut replica).await;
+    let seen = replica.heads(KEPT);
+    demote(&alice, &mallory);
+
+    let mut kept = Vec::new();
+    for name in ["first", "second"] {
+        alice.write(name, noise(name, 50_000));
+        alice.shell(&format!(
+            "hub sync; hub member file put {name} --collection {PLAIN}"
+        ));
+        let put = alice.shell(&format!(
+            "hub member file put {name} --collection {KEPT} --json"
+        ));
+        let put: Value = serde_json::from_str(put.lines().next().unwrap()).unwrap();
+        kept.push((name, text(&put["key"])));
+    }
+    let tree = alice.tree();
+    let stored = packs(&host.data()).len();
+    exchange(&folder, &mut replica).await;
+    let forged =
+        [HUB, KEPT, PLAIN].map(|collection| backdate(&mut replica, collection, &seen, position));
+    for version in forged.concat() {
+        replica.insert_own(version).unwrap();
+    }
+    exchange(&folder, &mut replica).await;
+    // The attack works on the control.
+    eventually!(packs(&host.data()).len() <= stored - 2);
+
+    let laptop = host.recover("laptop", &alice);
+    laptop.assert_tree(&tree);
+    for (name, key) in kept {
+        laptop.shell(&format!(
+            "hub member file get {key} ../{name}; cmp {name} ../{name}"
+        ));
+    }
+    alice.sync();
+    alice.assert_tree(&tree);
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn kept_history_withstands_a_backdated_edit_and_delete() {
+    Box::pin(assert_history_withstands_backdating(Position::Next)).await;
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn kept_history_withstands_them_at_a_position_that_the_cutoff_covers() {
+    Box::pin(assert_history_withstands_backdating(Position::Covered)).await;
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn a_backdated_batch_at_a_covered_position_changes_no_file() {
+    let host = Host::start(&[]);
+    let alice = host.init("alice");
+    alice.shell("echo first > edited; echo second > deleted");
+    let mallory = host.join("mallory", &alice);
+    copy_directory(&mallory.home, &host.path("snapshot"));
+    let snapshot = Device::new(host.path("snapshot"));
+    let config = snapshot.read(".hub/config").unwrap();
+    snapshot.write(".hub/config", config.replace("/mallory/", "/snapshot/"));
+    conceal_copy(&snapshot);
+    mallory.shell("echo harmless > new; hub sync");
+    demote(&alice, &mallory);
+    alice.shell("echo later > later; hub sync");
+    let tree = alice.tree();
+
+    snapshot.shell("echo forged > edited; rm deleted; hub record");
+    let (folder, mut replica) = snapshot.open_replica();
+    exchange(&folder, &mut replica).await;
+    alice.sync();
+    alice.assert_tree(&tree);
+    let report = alice.shell("hub member access");
+    assert!(report.contains("hub.batch from position 0"), "{report}");
+    host.recover("laptop", &alice).assert_tree(&tree);
+}
+
+/// Runs the steps of "If the account is a founder" in `docs/theft.md`.
+#[test]
+#[ignore = "slow"]
+fn a_new_account_and_space_lock_out_a_stolen_founder() {
+    let host = Host::start(&[]);
+    let url = host.url();
+    let alice = host.init("alice");
+    alice.write("photo", noise("photo", 50_000));
+    alice.sync();
+    let thief = host.recover("thief", &alice);
+    let old_space = alice.space();
+
+    alice.shell(&format!(
+        "cd ..; cp -a work backup; cp -a holdfast/member backup-account
+        cp -a work new; rm -r new/.hub
+        hub init new --host {url} --folder new-account
+        hub -C new sync
+        hub -C new member verify --all"
+    ));
+    let new = Device {
+        home: alice.home.clone(),
+        root: alice.home.join("new"),
+    };
+    new.assert_tree(&alice.tree());
+    new.write("later", "secret");
+    let bob = host.join("bob", &new);
+
+    thief.sync();
+    assert_eq!(thief.read("later"), None);
+    failure(&mut thief.command(&["clone", &new.space(), "../stolen"]));
+    thief.member(&["leave", "--force", "--space", &old_space]);
+    alice.member(&["host", "leave", &url, "--force"]);
+    assert_eq!(new.run(&["sync"])["synced"], true);
+    bob.assert_tree(&new.tree());
+}
+
+/// Runs the steps of "Prepare for a theft" in `docs/theft.md`.
+#[test]
+#[ignore = "slow"]
+fn a_device_with_its_own_account_can_be_locked_out() {
+    let host = Host::start(&[]);
+    let founder = host.init("founder");
+    let [laptop, desktop] = ["laptop", "desktop"].map(|name| host.join(name, &founder));
+    let copy = host.path("copy").display().to_string();
+    desktop.run(&["sync", "--host", &host.url()]);
+    desktop.member(&["mirror", "add", &copy]);
+    laptop.shell("echo first > before; hub sync");
+
+    let recovered = host.recover("recovered", &founder);
+    recovered.shell(&format!("hub member remove {}; hub sync", laptop.account()));
+    desktop.shell("echo secret > later; hub sync");
+    laptop.write("forged", "forged");
+    failure(&mut laptop.command(&["sync"]));
+    assert_eq!(laptop.read("later"), None);
+
+    // The folder does not depend on the founder's subscription, whose notices nobody sees.
+    recovered.member(&["host", "leave", &host.url(), "--force"]);
+    assert_eq!(desktop.run(&["sync"])["synced"], true);
+    assert_eq!(desktop.shell("ls"), "before\nlater\n");
+    desktop.member(&["sync"]);
+    desktop.member(&["verify", "--all"]);
+}
