@@ -7,10 +7,12 @@
 use std::sync::Arc;
 
 use aws_lc_rs::constant_time::verify_slices_are_equal;
-use axum::extract::{MatchedPath, Request, State};
-use axum::http::{Method, StatusCode, header};
-use axum::middleware::Next;
+use axum::Extension;
+use axum::extract::{Request, State};
+use axum::http::{StatusCode, header};
+use axum::middleware::{Next, from_fn_with_state};
 use axum::response::Response;
+use axum::routing::MethodRouter;
 use minca_record::base64url;
 use minca_record::content_id::ContentId;
 use store::{Operator, RateLimit, Role};
@@ -29,41 +31,6 @@ pub(super) const UNKNOWN_ACTOR: &str = "unknown";
 /// The limit never blocks a valid token, because otherwise anyone who can reach the admin port could lock
 /// the operators out.
 const FAILED_LOGINS_PER_HOUR: u32 = 20;
-
-/// The routes that change accounts and spaces, and that an operator with the role `support` may call.
-const SUPPORT_PATHS: [&str; 17] = [
-    "/admin/accounts/{account}",
-    "/admin/spaces/{space}/takedown",
-    "/admin/subscriptions/{id}/allowances",
-    "/admin/subscriptions/{id}/credits",
-    "/admin/subscriptions/{id}/erasure",
-    "/admin/subscriptions/{id}/export",
-    "/admin/subscriptions/{id}/paid-until",
-    "/admin/subscriptions/{id}/quota",
-    "/admin/suspensions/{target}",
-    "/admin/transfers/{id}/assignment",
-    "/admin/transfers/{id}/dismissal",
-    "/console/accounts",
-    "/console/spaces/{space}",
-    "/console/spaces/{space}/export",
-    "/console/subscriptions/{id}",
-    "/console/subscriptions/{id}/export",
-    "/console/transfers",
-];
-
-/// Returns the weakest role that may call a route of the API or the console. `path` is the route's
-/// pattern.
-pub(super) fn required_role(method: &Method, path: &str) -> Role {
-    match path {
-        "/admin/operators" | "/console/operators" => Role::Admin,
-        "/console/logout" => Role::Viewer,
-        // Even a GET needs the role `support`, because an erasure's preview shows email addresses.
-        _ if path.ends_with("/{id}/erasure") => Role::Support,
-        _ if method.is_safe() => Role::Viewer,
-        _ if SUPPORT_PATHS.contains(&path) => Role::Support,
-        _ => Role::Admin,
-    }
-}
 
 /// The hash of the bootstrap token, which has the role `admin` and is not stored in the database.
 #[derive(Clone)]
@@ -159,37 +126,51 @@ impl Authenticator {
     }
 }
 
-impl Admin {
-    /// Checks that the operator's role allows the route of `request`, and adds `self` to the request as an
-    /// extension.
-    ///
-    /// Also refuses requests that change data, except those below `/admin/cluster`, if this process has not
-    /// reached the bucket since it started. Without the bucket, the process cannot tell whether its
-    /// database is out of date.
-    pub(super) fn authorize(self: Arc<Self>, request: &mut Request) -> Result<(), AdminError> {
-        let path = request.extensions().get().map_or("", MatchedPath::as_str);
-        let required = required_role(request.method(), path);
-        let role = self.operator.role;
-        if role < required {
-            let required = required.name();
-            let role = role.name();
-            let message = format!("this needs the role {required}, and your role is {role}");
-            return Err(AdminError::new(StatusCode::FORBIDDEN, message));
-        }
-        let is_change = required > Role::Viewer && !request.method().is_safe();
-        if is_change && !path.starts_with("/admin/cluster") && self.store.detector().is_unverified()
-        {
-            return Err(AdminError::unavailable(
-                "this process has not reached the bucket since it started, so its database may be out \
-                 of date and it accepts no changes: repair the bucket, or use another process",
-            ));
-        }
-        request.extensions_mut().insert(self);
-        Ok(())
-    }
+/// The authenticated operator of a request, before [`with_role`] has checked the role.
+#[derive(Clone)]
+pub(super) struct Caller(pub(super) Arc<Admin>);
+
+/// Restricts `handlers` to the operators whose role is at least `role`. A handler receives its [`Admin`]
+/// only through this function, so a route without a role can perform no operation.
+pub(super) fn with_role<S>(role: Role, handlers: MethodRouter<S>) -> MethodRouter<S>
+where
+    S: Clone + Send + Sync + 'static,
+{
+    handlers.route_layer(from_fn_with_state(role, authorize))
 }
 
-/// Middleware that rejects a request without a sufficient bearer token, before its body is read.
+/// Middleware that checks the caller's role, and adds the [`Admin`] to the request.
+///
+/// Also refuses requests that change data, except those below `/admin/cluster`, if this process has not
+/// reached the bucket since it started. Without the bucket, the process cannot tell whether its database is
+/// out of date.
+async fn authorize(
+    State(required): State<Role>,
+    Extension(Caller(admin)): Extension<Caller>,
+    mut request: Request,
+    next: Next,
+) -> Result<Response, AdminError> {
+    let role = admin.operator.role;
+    if role < required {
+        let required = required.name();
+        let role = role.name();
+        let message = format!("this needs the role {required}, and your role is {role}");
+        return Err(AdminError::new(StatusCode::FORBIDDEN, message));
+    }
+    let is_change = required > Role::Viewer && !request.method().is_safe();
+    let is_for_cluster = request.uri().path().starts_with("/admin/cluster");
+    if is_change && !is_for_cluster && admin.store.detector().is_unverified() {
+        return Err(AdminError::unavailable(
+            "this process has not reached the bucket since it started, so its database may be out \
+             of date and it accepts no changes: repair the bucket, or use another process",
+        ));
+    }
+    request.extensions_mut().insert(admin);
+    Ok(next.run(request).await)
+}
+
+/// Middleware that rejects a request without a valid bearer token, before its body is read. It adds the
+/// [`Caller`] to the request.
 pub(super) async fn require_token(
     State(authenticator): State<Authenticator>,
     mut request: Request,
@@ -203,7 +184,8 @@ pub(super) async fn require_token(
         return Err(AdminError::new(StatusCode::UNAUTHORIZED, message));
     };
     let operator = authenticator.authenticate(token).await?;
-    authenticator.admin(operator).authorize(&mut request)?;
+    let caller = Caller(authenticator.admin(operator));
+    request.extensions_mut().insert(caller);
     Ok(next.run(request).await)
 }
 

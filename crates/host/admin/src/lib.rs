@@ -42,9 +42,9 @@ use axum::routing::post;
 use axum::{Extension, Router, middleware};
 use control_plane::explanation::SpaceLimits;
 use control_plane::hosting::SubscriptionService;
-use store::{DecisionContent, Operator, Store};
+use store::{DecisionContent, Operator, Role, Store};
 use utoipa::openapi::OpenApi;
-use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::router::{OpenApiRouter, UtoipaMethodRouter};
 use utoipa_axum::routes;
 
 use access::Authenticator;
@@ -113,7 +113,7 @@ pub struct AdminContext {
 }
 
 /// Performs admin operations on behalf of one authenticated operator. Handlers receive this handle as a
-/// request extension, which only [`Admin::authorize`] adds.
+/// request extension, which only [`access::with_role`] adds.
 struct Admin {
     context: Arc<AdminContext>,
     operator: Operator,
@@ -192,54 +192,70 @@ pub fn openapi_document() -> OpenApi {
 
 /// The router and its OpenAPI document.
 fn router_and_document() -> (Router, OpenApi) {
-    let (router, document) = OpenApiRouter::with_openapi(openapi::base_document())
-        .routes(routes!(spaces::list_spaces, spaces::add_space))
-        .routes(routes!(space_state::get_space, spaces::remove_space))
-        .routes(routes!(space_state::explain_space))
-        .routes(routes!(space_state::list_stalled))
-        .routes(routes!(suspensions::take_down))
-        .routes(routes!(search::search))
-        .routes(routes!(erasure::preview_erasure, erasure::erase))
-        .routes(routes!(export::export_account))
-        .routes(routes!(admission::list_accounts))
-        .routes(routes!(admission::allow_account, admission::deny_account))
-        .routes(routes!(operators::list_operators, operators::add_operator))
-        .routes(routes!(operators::revoke_operator))
-        .routes(routes!(spaces::import_space))
-        .routes(routes!(bucket::flush))
-        .routes(routes!(bucket::request_repair, bucket::get_repair))
-        .routes(routes!(bucket::pause_bucket, bucket::resume_bucket))
-        .routes(routes!(subscriptions::list_subscriptions))
-        .routes(routes!(subscriptions::get_subscription))
-        .routes(routes!(
-            subscriptions::set_quota,
-            subscriptions::reset_quota
-        ))
-        .routes(routes!(
-            subscriptions::set_allowances,
-            subscriptions::reset_allowances
-        ))
-        .routes(routes!(subscriptions::list_limited))
-        .routes(routes!(subscriptions::set_paid_until))
-        .routes(routes!(ledger::get_ledger))
-        .routes(routes!(ledger::add_credit))
-        .routes(routes!(transfers::list_transfers))
-        .routes(routes!(transfers::assign_transfer))
-        .routes(routes!(transfers::dismiss_transfer))
-        .routes(routes!(transfers::rescan))
-        .routes(routes!(usage_export::export_usage))
-        .routes(routes!(payers::get_top))
-        .routes(routes!(payers::get_sign_ups, payers::set_sign_ups))
-        .routes(routes!(suspensions::list_suspensions))
-        .routes(routes!(suspensions::suspend, suspensions::lift_suspension))
-        .routes(routes!(subscriptions::sweep))
-        .routes(routes!(subscriptions::reconcile))
-        .routes(routes!(cluster::get_cluster))
-        .routes(routes!(cluster::drain_worker, cluster::undrain_worker))
-        .routes(routes!(audit::list_audit_entries))
-        .routes(routes!(openapi::get_openapi))
-        .split_for_parts();
-    (router, openapi::with_roles(document))
+    let mut router = OpenApiRouter::with_openapi(openapi::base_document());
+    for (role, (schemas, mut paths, handler)) in operations() {
+        openapi::document_role(&mut paths, role);
+        router = router.routes((schemas, paths, access::with_role(role, handler)));
+    }
+    router.split_for_parts()
+}
+
+/// Each operation of the API, with the weakest role that may call it.
+fn operations() -> Vec<(Role, UtoipaMethodRouter)> {
+    vec![
+        (Role::Viewer, routes!(spaces::list_spaces)),
+        (Role::Admin, routes!(spaces::add_space)),
+        (Role::Viewer, routes!(space_state::get_space)),
+        (Role::Admin, routes!(spaces::remove_space)),
+        (Role::Viewer, routes!(space_state::explain_space)),
+        (Role::Viewer, routes!(space_state::list_stalled)),
+        (Role::Support, routes!(suspensions::take_down)),
+        (Role::Viewer, routes!(search::search)),
+        // The preview shows email addresses.
+        (Role::Support, routes!(erasure::preview_erasure)),
+        (Role::Support, routes!(erasure::erase)),
+        (Role::Support, routes!(export::export_account)),
+        (Role::Viewer, routes!(admission::list_accounts)),
+        (Role::Support, routes!(admission::allow_account)),
+        (Role::Support, routes!(admission::deny_account)),
+        (Role::Admin, routes!(operators::list_operators)),
+        (Role::Admin, routes!(operators::add_operator)),
+        (Role::Admin, routes!(operators::revoke_operator)),
+        (Role::Admin, routes!(spaces::import_space)),
+        (Role::Admin, routes!(bucket::flush)),
+        (Role::Admin, routes!(bucket::request_repair)),
+        (Role::Viewer, routes!(bucket::get_repair)),
+        (Role::Admin, routes!(bucket::pause_bucket)),
+        (Role::Admin, routes!(bucket::resume_bucket)),
+        (Role::Viewer, routes!(subscriptions::list_subscriptions)),
+        (Role::Viewer, routes!(subscriptions::get_subscription)),
+        (Role::Support, routes!(subscriptions::set_quota)),
+        (Role::Support, routes!(subscriptions::reset_quota)),
+        (Role::Support, routes!(subscriptions::set_allowances)),
+        (Role::Support, routes!(subscriptions::reset_allowances)),
+        (Role::Viewer, routes!(subscriptions::list_limited)),
+        (Role::Support, routes!(subscriptions::set_paid_until)),
+        (Role::Viewer, routes!(ledger::get_ledger)),
+        (Role::Support, routes!(ledger::add_credit)),
+        (Role::Viewer, routes!(transfers::list_transfers)),
+        (Role::Support, routes!(transfers::assign_transfer)),
+        (Role::Support, routes!(transfers::dismiss_transfer)),
+        (Role::Admin, routes!(transfers::rescan)),
+        (Role::Viewer, routes!(usage_export::export_usage)),
+        (Role::Viewer, routes!(payers::get_top)),
+        (Role::Viewer, routes!(payers::get_sign_ups)),
+        (Role::Admin, routes!(payers::set_sign_ups)),
+        (Role::Viewer, routes!(suspensions::list_suspensions)),
+        (Role::Support, routes!(suspensions::suspend)),
+        (Role::Support, routes!(suspensions::lift_suspension)),
+        (Role::Admin, routes!(subscriptions::sweep)),
+        (Role::Admin, routes!(subscriptions::reconcile)),
+        (Role::Viewer, routes!(cluster::get_cluster)),
+        (Role::Admin, routes!(cluster::drain_worker)),
+        (Role::Admin, routes!(cluster::undrain_worker)),
+        (Role::Viewer, routes!(audit::list_audit_entries)),
+        (Role::Viewer, routes!(openapi::get_openapi)),
+    ]
 }
 
 #[cfg(test)]

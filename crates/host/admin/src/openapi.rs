@@ -2,14 +2,13 @@
 
 use std::sync::Arc;
 
-use axum::http::Method;
 use axum::{Extension, Json};
+use store::Role;
 use utoipa::openapi::security::{Http, HttpAuthScheme, SecurityScheme};
 use utoipa::openapi::{
-    ComponentsBuilder, InfoBuilder, OpenApi, OpenApiBuilder, SecurityRequirement,
+    ComponentsBuilder, InfoBuilder, OpenApi, OpenApiBuilder, Paths, SecurityRequirement,
 };
 
-use super::access::required_role;
 use super::error::AdminError;
 
 const SECURITY_SCHEME: &str = "token";
@@ -34,22 +33,20 @@ pub(super) fn base_document() -> OpenApi {
         .build()
 }
 
-/// Adds the role that each operation needs to its security requirement.
-pub(super) fn with_roles(mut document: OpenApi) -> OpenApi {
-    for (path, item) in &mut document.paths.paths {
-        for (method, operation) in [
-            (Method::GET, &mut item.get),
-            (Method::PUT, &mut item.put),
-            (Method::POST, &mut item.post),
-            (Method::DELETE, &mut item.delete),
-        ] {
-            if let Some(operation) = operation {
-                let role = required_role(&method, path).name();
-                operation.security = Some(vec![SecurityRequirement::new(SECURITY_SCHEME, [role])]);
-            }
+/// Adds `role` to the security requirement of each operation in `paths`.
+pub(super) fn document_role(paths: &mut Paths, role: Role) {
+    let requirement = SecurityRequirement::new(SECURITY_SCHEME, [role.name()]);
+    for item in paths.paths.values_mut() {
+        let operations = [
+            &mut item.get,
+            &mut item.put,
+            &mut item.post,
+            &mut item.delete,
+        ];
+        for operation in operations.into_iter().flatten() {
+            operation.security = Some(vec![requirement.clone()]);
         }
     }
-    document
 }
 
 /// Returns the OpenAPI document of this API.

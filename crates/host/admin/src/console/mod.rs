@@ -24,12 +24,12 @@ use axum::extract::{DefaultBodyLimit, Request};
 use axum::http::{StatusCode, header};
 use axum::middleware::{Next, from_fn, from_fn_with_state};
 use axum::response::{Redirect, Response};
-use axum::routing::{get, post};
+use axum::routing::{MethodRouter, get, post};
 use axum::{Extension, Router};
 use control_plane::web::{assets, page};
 use store::Role;
 
-use super::access::Authenticator;
+use super::access::{Authenticator, with_role};
 use super::error::AdminError;
 use super::{Admin, Severity, export, usage_export};
 use overview::TotalsCache;
@@ -93,47 +93,67 @@ struct ErrorPage<'a> {
     message: &'a str,
 }
 
+/// Each route that needs a login: the weakest role that may call it, and its path below `/console`.
+fn pages() -> Vec<(Role, &'static str, MethodRouter<Authenticator>)> {
+    vec![
+        (Role::Viewer, "", get(overview::show)),
+        (Role::Viewer, "/subscriptions", get(subscriptions::show)),
+        (Role::Viewer, "/subscriptions/{id}", get(subscription::show)),
+        (
+            Role::Support,
+            "/subscriptions/{id}",
+            post(subscription::submit),
+        ),
+        // The preview shows email addresses.
+        (
+            Role::Support,
+            "/subscriptions/{id}/erasure",
+            get(erasure::show),
+        ),
+        (
+            Role::Support,
+            "/subscriptions/{id}/erasure",
+            post(erasure::submit),
+        ),
+        (
+            Role::Support,
+            "/subscriptions/{id}/export",
+            post(export::export_account),
+        ),
+        (
+            Role::Viewer,
+            "/subscriptions/{id}/ledger",
+            get(ledger::show),
+        ),
+        (
+            Role::Support,
+            "/spaces/{space}/export",
+            post(export::export_space),
+        ),
+        (Role::Viewer, "/spaces", get(spaces::list)),
+        (Role::Viewer, "/spaces/{space}", get(spaces::show)),
+        (Role::Support, "/spaces/{space}", post(spaces::submit)),
+        (Role::Viewer, "/transfers", get(transfers::show)),
+        (Role::Support, "/transfers", post(transfers::submit)),
+        (Role::Viewer, "/usage", get(usage::show)),
+        (Role::Viewer, "/accounts", get(accounts::show)),
+        (Role::Support, "/accounts", post(accounts::submit)),
+        (Role::Admin, "/operators", get(operators::show)),
+        (Role::Admin, "/operators", post(operators::submit)),
+        (Role::Viewer, "/audit", get(audit::show)),
+        (Role::Viewer, "/usage.csv", get(usage_export::export_usage)),
+        (Role::Viewer, "/logout", post(session::log_out)),
+    ]
+}
+
 /// The routes below `/console`, their assets, and a redirect from `/`.
 pub(super) fn routes(authenticator: Authenticator) -> Router {
     let to_console = get(async || Redirect::to("/console"));
-    Router::new()
-        .route("/console", get(overview::show))
-        .route("/console/subscriptions", get(subscriptions::show))
-        .route(
-            "/console/subscriptions/{id}",
-            get(subscription::show).post(subscription::submit),
-        )
-        .route(
-            "/console/subscriptions/{id}/erasure",
-            get(erasure::show).post(erasure::submit),
-        )
-        .route(
-            "/console/subscriptions/{id}/export",
-            post(export::export_account),
-        )
-        .route("/console/subscriptions/{id}/ledger", get(ledger::show))
-        .route("/console/spaces/{space}/export", post(export::export_space))
-        .route("/console/spaces", get(spaces::list))
-        .route(
-            "/console/spaces/{space}",
-            get(spaces::show).post(spaces::submit),
-        )
-        .route(
-            "/console/transfers",
-            get(transfers::show).post(transfers::submit),
-        )
-        .route("/console/usage", get(usage::show))
-        .route(
-            "/console/accounts",
-            get(accounts::show).post(accounts::submit),
-        )
-        .route(
-            "/console/operators",
-            get(operators::show).post(operators::submit),
-        )
-        .route("/console/audit", get(audit::show))
-        .route("/console/usage.csv", get(usage_export::export_usage))
-        .route("/console/logout", post(session::log_out))
+    let mut router = Router::new();
+    for (role, path, handler) in pages() {
+        router = router.route(&format!("/console{path}"), with_role(role, handler));
+    }
+    router
         .route_layer(from_fn(render_errors))
         .route_layer(from_fn_with_state(
             authenticator.clone(),

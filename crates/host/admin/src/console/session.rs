@@ -19,7 +19,7 @@ use serde::Deserialize;
 use store::Operator;
 
 use super::{Admin, AdminError, Layout, MAX_FORM_BYTES, error_page};
-use crate::access::{Authenticator, are_equal, new_secret};
+use crate::access::{Authenticator, Caller, are_equal, new_secret};
 use crate::audit_writer::AuditEvent;
 
 const COOKIE_NAME: &str = "holdfast_console";
@@ -135,8 +135,7 @@ fn redirect_with_cookie(target: &str, value: &str, max_age: u64, headers: &Heade
 }
 
 /// Middleware that requires a console session, and redirects a request without one to the login page. It
-/// rejects a forged form, and an operator whose role does not allow the route. It adds the [`Layout`], the
-/// [`SessionId`] and the [`Admin`] to the request.
+/// rejects a forged form. It adds the [`Layout`], the [`SessionId`] and the [`Caller`] to the request.
 pub(super) async fn require_session(
     State(authenticator): State<Authenticator>,
     mut request: Request,
@@ -168,9 +167,7 @@ pub(super) async fn require_session(
             .as_ref()
             .is_some_and(|service| service.chain().is_some()),
     };
-    if let Err(error) = admin.authorize(&mut request) {
-        return error_page(layout, error.status, &error.message);
-    }
+    request.extensions_mut().insert(Caller(admin));
     if !request.method().is_safe() {
         request = match verify_form(request, &layout.csrf).await {
             Some(request) => request,
