@@ -41,6 +41,7 @@ pub use retention_clock::{
     ClockProblem, ClockStatus, RetentionClock, are_references_known, check_clock,
 };
 pub use sql::Store;
+pub use sql::operations::hosting::recipients::RecipientClaim;
 pub use sqlite::{
     DATABASE_FILE, LOCK_FILE, OpenError, SqliteReader, is_folder_locked, lock_folder,
 };

@@ -60,7 +60,7 @@ pub(crate) enum TransactionKind {
 }
 
 /// The leases that a transaction depends on, and the spaces whose rows it locks.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Default)]
 pub(crate) struct Fence<'a> {
     pub(crate) leases: &'a [Lease],
     pub(crate) spaces: &'a [ContentId],
@@ -68,8 +68,9 @@ pub(crate) struct Fence<'a> {
 }
 
 /// How a [`Fence`] treats a space whose row another transaction has locked.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum LockPolicy {
+    #[default]
     Wait,
     /// Treats the space as if it had no row, instead of waiting for the lock.
     Skip,

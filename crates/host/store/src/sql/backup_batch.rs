@@ -152,8 +152,7 @@ impl Store {
             spaces,
             lock_policy,
         };
-        let inner = self.backend.begin(TransactionKind::Plain, Some(fence));
-        let mut tx = Transaction::new(inner.await?, self);
+        let mut tx = Transaction::begin(self, TransactionKind::Plain, Some(fence)).await?;
         let locked = tx.fenced_spaces(spaces).await?;
         let is_owned =
             |request: &Request| Some(locked.get(&request.space)?.shard == request.lease.shard);

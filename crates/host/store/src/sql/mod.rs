@@ -40,8 +40,8 @@ pub struct Store {
     middleware: Vec<Arc<dyn Middleware>>,
     maintenance_lock: Arc<RwLock<()>>,
     backup_batches: Arc<backup_batch::BackupBatchQueue>,
-    /// The lease that each write to the hosting tables (such as subscriptions, passes and reviews) must
-    /// check. `None` unless [`Store::fenced`] or `Store::fenced_by` created this handle.
+    /// The lease that every write of this handle checks. `None` unless [`Store::fenced`] or
+    /// [`Store::fenced_by`] created the handle.
     fence: Option<Lease>,
     /// The clock that replaces the database's clock, if [`Store::with_clock`] has set one.
     clock: Option<fn() -> u64>,
@@ -102,7 +102,7 @@ impl Store {
         layers.fold(innermost, |next, layer| layer.call(operation, next))
     }
 
-    // Single statements, each in its own implicit transaction.
+    // Single statements, each in its own transaction.
 
     async fn read_all<T: FromRow>(
         &self,
@@ -147,7 +147,12 @@ impl Store {
 
     /// Runs a statement that writes, and returns the number of affected rows.
     async fn write(&self, sql: impl Into<Sql>, params: Params<'_>) -> StoreResult<u64> {
-        self.backend.execute(sql.into(), params).await
+        let sql = sql.into();
+        if self.fence.is_none() {
+            return self.backend.execute(sql, params).await;
+        }
+        let tx = self.begin(TransactionKind::Plain).await?;
+        tx.execute_and_commit(sql, params).await
     }
 
     async fn write_returning<T: FromRow>(
@@ -156,15 +161,20 @@ impl Store {
         params: Params<'_>,
     ) -> StoreResult<Vec<T>> {
         let sql = sql.into();
-        row::all(self.backend.fetch(Access::Write, sql, params).await?)
+        if self.fence.is_none() {
+            return row::all(self.backend.fetch(Access::Write, sql, params).await?);
+        }
+        let mut tx = self.begin(TransactionKind::Plain).await?;
+        let rows = tx.fetch_all(sql, params).await?;
+        tx.commit().await?;
+        Ok(rows)
     }
 
     // Transactions.
 
-    /// Begins a transaction that needs no lease.
+    /// Begins a transaction that needs no lease besides the handle's own.
     async fn begin(&self, kind: TransactionKind) -> StoreResult<Transaction<'_>> {
-        let inner = self.backend.begin(kind, None).await?;
-        Ok(Transaction::new(inner, self))
+        Transaction::begin(self, kind, None).await
     }
 
     /// Begins a transaction during which `lease` stays current, and locks the rows of `spaces`.
@@ -179,8 +189,7 @@ impl Store {
             spaces,
             lock_policy: LockPolicy::Wait,
         };
-        let inner = self.backend.begin(kind, Some(fence)).await?;
-        Ok(Transaction::new(inner, self))
+        Transaction::begin(self, kind, Some(fence)).await
     }
 
     /// Begins a fenced write to one space of the lease's shard. Also returns the space's number.
@@ -209,13 +218,8 @@ impl Store {
         Err(error)
     }
 
-    /// Begins a transaction that may change references to spaces, such as subscriptions and passes. If this
-    /// handle was created with a lease, the transaction fails unless that lease is current.
+    /// Begins a transaction that may change references to spaces, such as subscriptions and passes.
     async fn begin_hosting(&self) -> StoreResult<Transaction<'_>> {
-        let kind = TransactionKind::ChangeReferences;
-        match &self.fence {
-            Some(lease) => self.begin_fenced(kind, lease, &[]).await,
-            None => self.begin(kind).await,
-        }
+        self.begin(TransactionKind::ChangeReferences).await
     }
 }

@@ -5,7 +5,7 @@ use std::ops::{Deref, DerefMut};
 use minca_record::content_id::ContentId;
 
 use super::Store;
-use super::backend::{BackendTransaction, shard_of};
+use super::backend::{BackendTransaction, Fence, TransactionKind, shard_of};
 use super::dialect::Sql;
 use super::list::ListStatement;
 use super::param::Params;
@@ -24,12 +24,30 @@ pub(super) struct Transaction<'a> {
 }
 
 impl<'a> Transaction<'a> {
-    pub(super) fn new(inner: Box<dyn BackendTransaction + 'a>, store: &Store) -> Transaction<'a> {
-        Transaction {
-            inner,
+    /// Begins a transaction that checks the leases of `fence`, and the lease of `store` if that handle is
+    /// fenced. This is the only constructor, so no transaction can omit the handle's lease.
+    pub(super) async fn begin(
+        store: &'a Store,
+        kind: TransactionKind,
+        fence: Option<Fence<'_>>,
+    ) -> StoreResult<Transaction<'a>> {
+        let leases;
+        let fence = match store.fence {
+            None => fence,
+            Some(own) => {
+                let fence = fence.unwrap_or_default();
+                leases = [fence.leases, &[own]].concat();
+                Some(Fence {
+                    leases: &leases,
+                    ..fence
+                })
+            }
+        };
+        Ok(Transaction {
+            inner: store.backend.begin(kind, fence).await?,
             shards: store.backend.shards(),
             clock: store.clock,
-        }
+        })
     }
 
     pub(super) fn shard_of(&self, space: &ContentId) -> Shard {

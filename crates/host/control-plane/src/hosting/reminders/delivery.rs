@@ -380,12 +380,10 @@ async fn deliver(
         bounced,
     } = delivery;
     let start = Instant::now();
-    if !store
-        .claim_recipient(&id, revision, CLAIM_DURATION.as_secs())
-        .await?
-    {
+    let claim = store.claim_recipient(&id, revision, CLAIM_DURATION.as_secs());
+    let Some(claim) = claim.await? else {
         return Ok(false);
-    }
+    };
     let mut session = None;
     let send = async {
         session
@@ -400,11 +398,9 @@ async fn deliver(
     }
     let record = || async {
         match &result {
-            Ok(()) => store.update_recipient(&id, revision, &sealed).await,
-            Err(SmtpError::RecipientRejected) => {
-                store.update_recipient(&id, revision, &bounced).await
-            }
-            Err(_) => store.release_recipient(&id, revision).await,
+            Ok(()) => claim.record(&sealed).await,
+            Err(SmtpError::RecipientRejected) => claim.record(&bounced).await,
+            Err(_) => claim.release().await,
         }
     };
     while let Err(error) = record().await {

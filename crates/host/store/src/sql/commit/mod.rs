@@ -78,8 +78,7 @@ async fn begin<'a>(
     store: &'a Store,
     fence: Fence<'_>,
 ) -> StoreResult<(Transaction<'a>, LockedSpaces)> {
-    let inner = store.backend.begin(TransactionKind::Commit, Some(fence));
-    let mut tx = Transaction::new(inner.await?, store);
+    let mut tx = Transaction::begin(store, TransactionKind::Commit, Some(fence)).await?;
     let locked = tx.fenced_spaces(fence.spaces).await?;
     Ok((tx, locked))
 }

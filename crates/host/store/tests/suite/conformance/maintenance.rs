@@ -10,6 +10,7 @@ use store::{
 use super::hosting_helpers::{apply_pass, attach_and_lease, changed_pass, pass_version};
 use super::ledger::TERMS;
 use super::model::{commit, insert_batch};
+use super::recipients::{LIMITS, recipient};
 use super::subscriptions::{at_revision, id};
 use super::{AN_HOUR, holder, space};
 
@@ -23,8 +24,17 @@ pub(crate) async fn every_write_of_a_stale_leader_is_fenced(store: &Store) {
         LeaderLease::new(leases.unwrap()[0]).unwrap()
     };
     let stale = acquire().await;
+    let mailed = recipient(1);
+    store.add_recipient(&mailed, LIMITS).await.unwrap();
+    let claim = store.fenced(stale).claim_recipient(&mailed.id, 0, 60).await;
     store.release_leases(&[*stale.lease()]).await.unwrap();
     let current = acquire().await;
+
+    // A mail that left during the term is recorded after it.
+    claim.unwrap().unwrap().record(&[7]).await.unwrap();
+    let recorded = store.recipient(&mailed.id).await.unwrap();
+    assert_eq!(recorded.unwrap().sealed, [7]);
+
     let subscription = at_revision(1, 1);
     for lease in [stale, current] {
         let leader = store.fenced(lease);
@@ -67,6 +77,16 @@ pub(crate) async fn every_write_of_a_stale_leader_is_fenced(store: &Store) {
             leader.orphan_unclaimed_spaces(NOW, 1).await.map(drop),
             leader.track_pass_backlog(Some(NOW)).await.map(drop),
             leader.prune_rate_limits(NOW).await.map(drop),
+            leader.prune_readers().await,
+            leader.set_host_property("name", Some("value")).await,
+            leader.claim_recipient(&mailed.id, 1, 60).await.map(drop),
+            leader.remove_recipients(&mailed.id).await.map(drop),
+            leader
+                .charge_rate_limit(&[1; 32], RateLimit::per_hour(3), NOW)
+                .await
+                .map(drop),
+            leader.deregister(holder(2)).await,
+            leader.check_leader(&current).await,
         ];
         for result in results {
             if lease == stale {

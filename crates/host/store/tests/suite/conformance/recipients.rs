@@ -65,8 +65,10 @@ pub(crate) async fn a_recipient_is_claimed_updated_restored_and_removed(store: &
         let row = store.recipient(id).await.unwrap()?;
         Some((row.revision, pending().await.is_none(), row.sealed))
     };
-    let claim =
-        async |revision, seconds| store.claim_recipient(id, revision, seconds).await.unwrap();
+    let claim = async |revision, seconds| {
+        let claim = store.claim_recipient(id, revision, seconds).await;
+        claim.unwrap().is_some()
+    };
     let restore = async |revision| {
         let backup = RecipientRow {
             revision,
@@ -78,8 +80,10 @@ pub(crate) async fn a_recipient_is_claimed_updated_restored_and_removed(store: &
             .unwrap();
     };
     store.add_recipient(&row, LIMITS).await.unwrap();
-    assert!(claim(0, 0).await && claim(0, 3_600).await && !claim(0, 3_600).await);
-    store.release_recipient(id, 0).await.unwrap();
+    assert!(claim(0, 0).await);
+    let held = store.claim_recipient(id, 0, 3_600).await.unwrap().unwrap();
+    assert!(!claim(0, 3_600).await);
+    held.release().await.unwrap();
     assert!(claim(0, 3_600).await);
     for sealed in [[2], [3]] {
         store.update_recipient(id, 0, &sealed).await.unwrap();

@@ -155,12 +155,25 @@ impl Store {
         })
     }
 
+    /// Runs a statement on `workers`, and notifies [`Topic::Cluster`] if it changes a row. Returns whether
+    /// a row changed.
+    async fn update_registry(&self, sql: &'static str, params: Params<'_>) -> StoreResult<bool> {
+        if self.fence.is_none() {
+            return self.backend.update_registry(sql, params).await;
+        }
+        let has_changed = self.write(sql, params).await? > 0;
+        if has_changed {
+            self.backend.notify(Topic::Cluster).await?;
+        }
+        Ok(has_changed)
+    }
+
     /// Removes a worker from the registry. Does not release its leases.
     pub fn deregister(&self, worker: Holder) -> StoreFuture<'_, ()> {
         let op = Operation::new("deregister", "cluster").with_kind(OperationKind::Lease);
         self.run(op, async move {
             let sql = "DELETE FROM workers WHERE id = $1";
-            self.backend.update_registry(sql, &[&worker]).await?;
+            self.update_registry(sql, &[&worker]).await?;
             Ok(())
         })
     }
@@ -171,7 +184,7 @@ impl Store {
         self.run(op, async move {
             let sql = "UPDATE workers SET draining = $2 WHERE id = $1";
             let params: Params = &[&worker, &is_draining];
-            self.backend.update_registry(sql, params).await
+            self.update_registry(sql, params).await
         })
     }
 
@@ -181,7 +194,7 @@ impl Store {
         self.run(op, async move {
             let sql = "UPDATE workers SET fault_rank = $2 WHERE id = $1";
             let params: Params = &[&worker, &(rank as u64)];
-            self.backend.update_registry(sql, params).await.map(drop)
+            self.update_registry(sql, params).await.map(drop)
         })
     }
 

@@ -258,13 +258,10 @@ impl Store {
 
 /// Support for the leader's jobs.
 impl Store {
-    /// Returns a handle on the same connections for the leader's jobs. On that handle, the following
-    /// writes check the leader's term inside their transaction, and fail with
-    /// [`StoreError::Fenced`](crate::StoreError::Fenced) once the term is over: `write_subscription`,
-    /// `delete_subscription`, `mark_backed_up`, `append_to_ledger`, `merge_into_ledger`, `admit_passes`,
-    /// `change_passes`, `renew_quota_notice`, `request_all_reviews`, `record_usage`, `finish_review`,
-    /// `prune_reviews`, `orphan_unclaimed_spaces`, `write_shared_space_limit`, `set_milestone`,
-    /// `track_pass_backlog`, `prune_rate_limits` and the writes of wallet records.
+    /// Returns a handle on the same connections for the leader's jobs. Every write of that handle checks
+    /// the leader's term inside its transaction, and fails with
+    /// [`StoreError::Fenced`](crate::StoreError::Fenced) once the term is over. An operation on a lease,
+    /// such as a renewal, checks only that lease.
     pub fn fenced(&self, leader: LeaderLease) -> Arc<Store> {
         self.fenced_by(*leader.lease())
     }
@@ -274,6 +271,8 @@ impl Store {
     pub fn fenced_by(&self, lease: crate::model::Lease) -> Arc<Store> {
         Arc::new(Store {
             fence: Some(lease),
+            // A batch is one transaction, so handles with different fences cannot share it.
+            backup_batches: Arc::default(),
             ..self.clone()
         })
     }

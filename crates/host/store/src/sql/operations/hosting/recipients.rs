@@ -166,32 +166,26 @@ impl Store {
         })
     }
 
-    /// Reserves the right to mail a recipient for `seconds`, by the database's clock. Returns false if the
+    /// Reserves the right to mail a recipient for `seconds`, by the database's clock. Returns `None` if the
     /// recipient is no longer at `revision`, or if an earlier reservation has not expired.
     pub fn claim_recipient<'a>(
         &'a self,
         id: &'a ContentId,
         revision: u64,
         seconds: u64,
-    ) -> StoreFuture<'a, bool> {
+    ) -> StoreFuture<'a, Option<RecipientClaim>> {
         let op = operation("claim_recipient");
         self.run(op, async move {
             let params: Params = &[id, &revision, &seconds];
-            Ok(self.write(CLAIM, params).await? == 1)
-        })
-    }
-
-    /// Gives up the right to mail a recipient that `claim_recipient` reserved. Does nothing if the
-    /// recipient is no longer at `revision`.
-    pub fn release_recipient<'a>(
-        &'a self,
-        id: &'a ContentId,
-        revision: u64,
-    ) -> StoreFuture<'a, ()> {
-        let op = operation("release_recipient");
-        self.run(op, async move {
-            let sql = "UPDATE recipients SET claimed_until = 0 WHERE id = $1 AND revision = $2";
-            self.write(sql, &[id, &revision]).await.map(drop)
+            let is_claimed = self.write(CLAIM, params).await? == 1;
+            Ok(is_claimed.then(|| RecipientClaim {
+                store: Store {
+                    fence: None,
+                    ..self.clone()
+                },
+                id: *id,
+                revision,
+            }))
         })
     }
 
@@ -226,6 +220,32 @@ impl Store {
             }
             tx.commit().await?;
             Ok(ids)
+        })
+    }
+}
+
+/// The right to mail one recipient, from [`Store::claim_recipient`].
+///
+/// The recipient's revision fences the claim's writes, and the leader's term does not. A leader whose term
+/// ends during a delivery must still record the mail, or the next leader would send it again.
+pub struct RecipientClaim {
+    store: Store,
+    id: ContentId,
+    revision: u64,
+}
+
+impl RecipientClaim {
+    /// Stores the recipient's encrypted data after the mail, as [`Store::update_recipient`] does.
+    pub fn record<'a>(&'a self, sealed: &'a [u8]) -> StoreFuture<'a, ()> {
+        self.store.update_recipient(&self.id, self.revision, sealed)
+    }
+
+    /// Lets another process mail the recipient. Does nothing if the recipient has changed since the claim.
+    pub fn release(&self) -> StoreFuture<'_, ()> {
+        self.store.run(operation("release_recipient"), async move {
+            let sql = "UPDATE recipients SET claimed_until = 0 WHERE id = $1 AND revision = $2";
+            let params: Params = &[&self.id, &self.revision];
+            self.store.write(sql, params).await.map(drop)
         })
     }
 }

@@ -255,8 +255,7 @@ impl Store {
         self.json_property(&cursor_property(receiver, read)).await
     }
 
-    /// Replaces a cursor. The write needs no fence, because a former leader's cursor only makes the read repeat some
-    /// blocks.
+    /// Sets the result of [`Store::scan_cursor`].
     pub async fn set_scan_cursor(
         &self,
         receiver: &Receiver,
