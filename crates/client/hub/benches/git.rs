@@ -46,7 +46,7 @@ fn measure(device: &Device, program: &Command) -> Cost {
     command.env("GIT_CONFIG_NOSYSTEM", "1");
     command.env("GIT_CONFIG_GLOBAL", device.home.join("gitconfig"));
     // Otherwise `syncfs` would also wait for the data of earlier steps.
-    rustix::fs::sync();
+    durable_fs::sync_file_system(std::fs::File::open(&device.root).unwrap()).unwrap();
     let started = Instant::now();
     output(command.current_dir(&device.root));
     let milliseconds = started.elapsed().as_secs_f64() * 1e3;

@@ -178,7 +178,7 @@ impl Directory {
 
     /// Makes changes to the directory's entries durable.
     pub fn sync(&self) -> io::Result<()> {
-        Ok(fs::fsync(&self.0)?)
+        crate::sync::sync_file(self)
     }
 
     fn file_type(&self, name: &[u8]) -> io::Result<FileType> {

@@ -5,6 +5,7 @@ use std::io::{self, Write};
 use std::path::Path;
 
 use crate::folder::{create_folder, parent_of, sync_parent};
+use crate::sync::sync_file;
 
 /// Atomically and durably replaces the file at `path`. `mode` is the Unix permission mode, before
 /// the umask. Concurrent writers of one path must hold a lock.
@@ -17,7 +18,7 @@ pub fn write_atomic(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
     std::os::unix::fs::OpenOptionsExt::mode(&mut options, mode);
     let mut file = options.open(&temp_path)?;
     file.write_all(bytes)?;
-    file.sync_all()?;
+    sync_file(&file)?;
     rename_durably(&temp_path, path)
 }
 

@@ -5,6 +5,8 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 
+use crate::sync::sync_file;
+
 /// Owner only: even encrypted data reveals which accounts write to which spaces.
 const FOLDER_MODE: u32 = 0o700;
 
@@ -68,7 +70,7 @@ pub(crate) fn parent_of(path: &Path) -> &Path {
 }
 
 fn sync_folder(path: &Path) -> io::Result<()> {
-    File::open(path)?.sync_all()
+    sync_file(File::open(path)?)
 }
 
 #[cfg(test)]

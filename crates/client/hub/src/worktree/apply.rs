@@ -13,15 +13,14 @@ use std::os::fd::AsFd;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt, fchown};
 use std::time::SystemTime;
 
+use durable_fs::SyncBatch;
 use hub_core::{BlobId, NodeId};
 use rustix::fs::{
-    AtFlags, FileType, Mode, OFlags, RenameFlags, fsync, openat, renameat, renameat_with, unlinkat,
+    AtFlags, FileType, Mode, OFlags, RenameFlags, openat, renameat, renameat_with, unlinkat,
 };
 use rustix::io::Errno;
 
-use super::directory::{
-    CREATE, Cursor, MAX_FSYNCS, READ, flush_file_system, is_absent, rename_new,
-};
+use super::directory::{CREATE, Cursor, READ, is_absent, rename_new};
 use super::ignore_rules::IgnoreRules;
 use super::index::Entry;
 use super::names::{COPY_NAME, MAX_NAME, ancestors, join, split};
@@ -78,7 +77,11 @@ pub(super) fn apply(
             originals: HashMap::new(),
             times,
             failed: HashMap::new(),
-            flush_all: resumed || steps.len() > MAX_FSYNCS,
+            batch: if resumed {
+                SyncBatch::FILE_SYSTEM
+            } else {
+                SyncBatch::for_paths(steps.len())
+            },
         };
         applier.find_originals(&old, blobs.sibling_originals());
         applier.stage(&mut steps, blobs)?;
@@ -172,7 +175,8 @@ struct Applier<'a, 'w> {
     times: HashMap<NodeId, FileTime>,
     /// The paths whose steps failed.
     failed: HashMap<String, Reason>,
-    flush_all: bool,
+    /// Syncs the changes to disk. It also covers those of an interrupted checkout that this one resumes.
+    batch: SyncBatch,
 }
 
 impl Applier<'_, '_> {
@@ -247,9 +251,7 @@ impl Applier<'_, '_> {
         if let Some(original) = self.originals.get(&entry.node) {
             inherit_permissions(&file, original, Some(entry.executable))?;
         }
-        if !self.flush_all {
-            file.sync_all()?;
-        }
+        self.batch.add(&file)?;
         entry.stat = Stat::of(&file.metadata()?);
         Ok(())
     }
@@ -368,14 +370,14 @@ impl Applier<'_, '_> {
             let metadata = staged.metadata()?;
             inherit_permissions(&copy, &metadata, None).ok();
             FileTime::of(&metadata).set_on(&copy).ok();
-            copy.sync_all()?;
+            durable_fs::sync_file(&copy)?;
             // The user may have edited the destination file during the copy, so check it again before
             // replacing it.
             match replaces.map_or(Ok(None), |old| self.verify(old))? {
                 Some(_) => renameat(&directory, COPY_NAME, &directory, final_name)?,
                 None => rename_new(directory.as_fd(), COPY_NAME, directory.as_fd(), final_name)?,
             }
-            Ok(fsync(&directory)?)
+            Ok(durable_fs::sync_file(&directory)?)
         };
         copy_file().inspect_err(|_| _ = unlinkat(&directory, COPY_NAME, AtFlags::empty()))
     }
@@ -473,17 +475,14 @@ impl Applier<'_, '_> {
         failed.keys().cloned().collect()
     }
 
-    /// Syncs the paths that `steps` changed, and their parent directories, to disk. If `flush_all` is set,
-    /// syncs the whole file system instead.
+    /// Syncs the paths that `steps` changed, and their parent directories, to disk.
     fn flush(&mut self, steps: &[Step]) -> io::Result<()> {
-        if self.flush_all {
-            return flush_file_system(self.staging);
-        }
         let paths: Vec<_> = steps
             .iter()
             .map(|step| step.path(&self.checkout.index))
             .collect();
-        self.cursor.flush(&paths)
+        self.cursor.add_to_batch(self.batch, &paths)?;
+        self.batch.finish(self.staging)
     }
 }
 

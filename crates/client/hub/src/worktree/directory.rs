@@ -5,7 +5,7 @@ use std::io::{self, Read, Seek};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::path::{Path, PathBuf};
 
-use durable_fs::Directory;
+use durable_fs::{Directory, SyncBatch};
 use hub_core::BlobId;
 use rustix::fs::{
     AtFlags, FileType, Mode, OFlags, RenameFlags, mkdirat, openat, renameat, renameat_with, statat,
@@ -19,10 +19,6 @@ use super::names::{ancestors, split};
 use super::stat::{self, Stat};
 use super::{Reason, Worktree, probes};
 
-/// The maximum number of paths that are synced to disk with one `fsync` each. For more paths, one call
-/// syncs the whole file system. That call also waits for other programs' writes, so it is slower than
-/// separate `fsync` calls when there are few paths.
-pub(super) const MAX_FSYNCS: usize = 16;
 /// The flags for opening a file to read it. `NONBLOCK` keeps a FIFO from blocking the call.
 pub(super) const READ: OFlags = OFlags::RDONLY
     .union(OFlags::NOFOLLOW)
@@ -225,29 +221,26 @@ impl Cursor {
 
     /// Makes `paths` and their directory entries durable. Missing and unreadable paths are skipped.
     pub(super) fn flush(&mut self, paths: &[&str]) -> io::Result<()> {
-        if paths.len() > MAX_FSYNCS {
-            return flush_file_system(&self.root);
+        let batch = SyncBatch::for_paths(paths.len());
+        self.add_to_batch(batch, paths)?;
+        batch.finish(&self.root)
+    }
+
+    /// Adds `paths` and their directories to `batch`. Missing and unreadable paths are skipped.
+    pub(super) fn add_to_batch(&mut self, batch: SyncBatch, paths: &[&str]) -> io::Result<()> {
+        if !batch.needs_each_file() {
+            return Ok(());
         }
         for path in paths {
             if let Ok(file) = self.open(path) {
-                file.sync_all()?;
+                batch.add(file)?;
             }
             if let Ok((directory, _)) = self.parent(path) {
-                rustix::fs::fsync(directory)?;
+                batch.add(directory)?;
             }
         }
         Ok(())
     }
-}
-
-/// Makes everything on the file system of `file` durable.
-#[cfg_attr(not(target_os = "linux"), expect(unused_variables))]
-pub(super) fn flush_file_system(file: impl AsFd) -> io::Result<()> {
-    #[cfg(target_os = "linux")]
-    rustix::fs::syncfs(file)?;
-    #[cfg(not(target_os = "linux"))]
-    rustix::fs::sync();
-    Ok(())
 }
 
 /// Whether a directory is the root of a mount, including a bind mount, or is on another device than its parent.

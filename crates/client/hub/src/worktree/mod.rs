@@ -332,9 +332,9 @@ impl Worktree {
         Ok(())
     }
 
-    /// Makes all changes on the root's file system durable.
+    /// Makes every creation, rename and removal on the root's file system durable.
     pub fn flush(&self) -> Result<(), Error> {
-        let flushed = File::open(&self.root).and_then(directory::flush_file_system);
+        let flushed = File::open(&self.root).and_then(durable_fs::sync_file_system);
         flushed.map_err(Error::io("."))
     }
 

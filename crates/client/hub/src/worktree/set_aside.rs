@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use hub_core::BlobId;
 use rustix::fs::{AtFlags, CWD, linkat, unlinkat};
 
-use super::directory::{Cursor, flush_file_system, open_regular};
+use super::directory::{Cursor, open_regular};
 use super::names::{ancestors, split};
 use super::plan::Occupant;
 use super::{Error, Index, Worktree, probes, stat};
@@ -72,7 +72,7 @@ impl Worktree {
         }
         if !kept.is_empty() {
             let directory = File::open(self.set_aside_directory());
-            let flushed = directory.and_then(flush_file_system);
+            let flushed = directory.and_then(durable_fs::sync_file_system);
             flushed.map_err(Error::io(".hub/set-aside"))?;
         }
         Ok(kept)
@@ -172,7 +172,7 @@ impl Worktree {
         let unfinished = self.state_path("set-aside.tmp");
         let mut file = File::create(&unfinished)?;
         write(&mut file)
-            .and_then(|()| file.sync_all())
+            .and_then(|()| durable_fs::sync_file(&file))
             .and_then(|()| fs::rename(&unfinished, copy))
             .and_then(|()| durable_fs::sync_parent(copy))
             .inspect_err(|_| _ = fs::remove_file(&unfinished))

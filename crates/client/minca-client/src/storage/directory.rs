@@ -190,7 +190,7 @@ impl Directory {
             let mut file = directory.create_file(temp)?;
             access.apply_to_file(&file);
             let written = fill(&mut file)
-                .and_then(|()| file.sync_all())
+                .and_then(|()| durable_fs::sync_file(&file))
                 .and_then(|()| directory.rename(temp, &directory, name));
             if written.is_err() {
                 // Report the original error, not a cleanup failure.
@@ -207,7 +207,7 @@ impl Directory {
             let (directory, _) = self.open_or_create()?;
             for name in names {
                 let file = directory.open_file(checked(&name)?)?;
-                file.ok_or(io::ErrorKind::NotFound)?.sync_all()?;
+                durable_fs::sync_file(file.ok_or(io::ErrorKind::NotFound)?)?;
             }
             directory.sync()
         };

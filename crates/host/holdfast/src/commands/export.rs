@@ -112,7 +112,7 @@ async fn export(args: &ExportArgs, config: &Config) -> Result<Vec<Exported>> {
     let file = create_archive(&args.to)?;
     let (exported, out) = write_archive(&spaces, config, BufWriter::new(file)).await?;
     let file = out.into_inner()?;
-    file.sync_all()?;
+    durable_fs::sync_file(&file)?;
     Ok(exported)
 }
 

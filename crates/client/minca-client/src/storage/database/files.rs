@@ -101,7 +101,7 @@ impl DatabaseFiles {
                 unopened.insert(File::open(path)?)
             }
         };
-        log.sync_data()?;
+        durable_fs::sync_contents(log)?;
         // A network file system sets the change time when the data arrives.
         self.save_stamp();
         Ok(())

@@ -34,6 +34,7 @@ const CACHED_STATEMENTS: usize = 128;
 /// after it has saved the change stamp, because a process that is killed is most likely waiting for that sync.
 const SETTINGS: &str = "
     PRAGMA locking_mode = EXCLUSIVE;
+    PRAGMA fullfsync = ON;
     PRAGMA synchronous = NORMAL;
     PRAGMA secure_delete = ON;
     PRAGMA foreign_keys = ON;
@@ -137,7 +138,8 @@ impl Database {
         let connection =
             Connection::open_with_flags(path, OpenFlags::SQLITE_OPEN_READ_WRITE).ok()?;
         // With a writable schema, SQLite also reads a file that is shorter than its header says.
-        let settings = "PRAGMA writable_schema = ON; PRAGMA locking_mode = EXCLUSIVE";
+        let settings =
+            "PRAGMA writable_schema = ON; PRAGMA locking_mode = EXCLUSIVE; PRAGMA fullfsync = ON";
         connection.execute_batch(settings).ok()?;
         Some(read(Sql(&connection)))
     }

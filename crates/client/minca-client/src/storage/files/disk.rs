@@ -77,7 +77,7 @@ impl DiskFileStore {
             file.write_all(&chunk)?;
         }
         let list = builder.finish()?;
-        file.sync_all()?;
+        durable_fs::sync_file(&file)?;
         self.write_list(&list)?;
         rename_durably(new, &self.complete_path(&list.id()))?;
         Ok(list)
@@ -102,7 +102,7 @@ impl DiskFileStore {
         let mut file = File::create(self.path_with_extension(&list.id(), LIST))?;
         file.write_all(&list.size().to_be_bytes())?;
         file.write_all(list.as_bytes())?;
-        file.sync_all()
+        durable_fs::sync_file(&file)
     }
 
     fn load_state(&mut self, file: &FileId) -> io::Result<Option<&mut FileState>> {
@@ -131,7 +131,7 @@ impl DiskFileStore {
             return Ok(());
         }
         let part = self.path_with_extension(file, PART);
-        OpenOptions::new().write(true).open(&part)?.sync_all()?;
+        durable_fs::sync_file(OpenOptions::new().write(true).open(&part)?)?;
         self.cache.remove(file);
         rename_durably(&part, &self.complete_path(file))
     }

@@ -75,14 +75,14 @@ impl MultipartStore for FolderStore {
                 size += piece.len();
                 if size >= SYNC_INTERVAL_BYTES {
                     offset = write_all_at(&file, &pieces, offset)?;
-                    file.sync_data()?;
+                    durable_fs::sync_contents(&file)?;
                     pieces.clear();
                     size = 0;
                 }
             }
             if !pieces.is_empty() {
                 write_all_at(&file, &pieces, offset)?;
-                file.sync_data()?;
+                durable_fs::sync_contents(&file)?;
             }
             evict_page_cache(&file, start, length);
             let content_id = length.to_string();
@@ -113,7 +113,7 @@ impl MultipartStore for FolderStore {
             }
             // A re-uploaded last part may be shorter than the original.
             file.set_len(size)?;
-            file.sync_all()?;
+            durable_fs::sync_file(&file)?;
             move_into_place(&folder.root, &location, |directory| {
                 uploads.rename(&name, directory, location.file_name())
             })?;

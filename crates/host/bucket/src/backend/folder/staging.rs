@@ -92,7 +92,7 @@ impl StagedFile {
 
     /// Syncs the file, moves it into place and syncs the destination directory.
     pub(super) fn publish(&self, location: &Location, publish: PublishMode) -> io::Result<()> {
-        self.file.sync_all()?;
+        durable_fs::sync_file(&self.file)?;
         let from = self.name.as_bytes();
         let to = location.file_name();
         let staging = &self.folder.staging;

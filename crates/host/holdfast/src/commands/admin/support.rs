@@ -268,7 +268,7 @@ async fn export(runner: &CommandRunner, id: &str, to: &Path) -> Result<()> {
             let _ = std::fs::remove_file(to);
         }
         let gaps = downloaded?;
-        file.sync_all()?;
+        durable_fs::sync_file(&file)?;
         print_line(format!(
             "Wrote {}. Its host/account.json lists the contents.",
             to.display()
