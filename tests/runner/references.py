@@ -19,7 +19,7 @@ CHECKED = re.compile(
 )
 
 # These look like paths, but are not in the repository.
-NOT_IN_REPOSITORY = {"/", "/opt/holdfast-tools", "host/carried/"}
+NOT_IN_REPOSITORY = {"/", ".hub/excluded", "/opt/holdfast-tools", "host/carried/"}
 
 FENCED_CODE = re.compile(r"^ *```.*?^ *```", re.M | re.S)
 INLINE_CODE = re.compile(r"`([^`\n]+)`")
