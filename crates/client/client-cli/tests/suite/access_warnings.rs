@@ -194,8 +194,9 @@ async fn removal_closes_the_members_invite_and_warns_about_others() {
     group.sync(&[member, 0]).await;
     let output = group.run(0, &["remove", &group.account(member)]).await;
     assert!(output.contains("Closed the invite"), "{output}");
-    assert!(output.contains(&other), "{output}");
-    assert!(!output.contains(&used), "{output}");
+    let (closed, open) = output.split_once("can join again").unwrap();
+    assert!(closed.contains(&used), "{output}");
+    assert!(open.contains(&other) && !open.contains(&used), "{output}");
     let output = group.run(0, &["invite", "close", &used]).await;
     assert!(output.contains("already closed"), "{output}");
 }

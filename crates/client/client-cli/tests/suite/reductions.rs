@@ -1,6 +1,6 @@
 //! Tests of the commands that take access away, which read every place first and upload their change.
 
-use crate::support::cli::{json_lines, run_err, run_ok, str_field};
+use crate::support::cli::{json_lines, run_err, run_ok, run_with_output, str_field};
 use crate::support::group::TestGroup;
 
 #[tokio::test]
@@ -164,4 +164,34 @@ async fn a_file_is_uploaded_although_a_promotion_withdraws_its_record() {
         .run(bob, &["file", "put", file.path().to_str().unwrap()])
         .await;
     assert!(output.contains("Stored on"), "{output}");
+}
+
+#[tokio::test]
+async fn a_demoted_member_cannot_take_the_role_back_with_its_invite() {
+    let mut group = TestGroup::found(&["--public"]).await;
+    let (invite, used) = group.invite(0, "editor").await;
+    let (_, unused) = group.invite(0, "editor").await;
+    group.sync(&[0]).await;
+    let bob = group.join(&invite).await;
+    group.sync(&[bob, 0]).await;
+    let account = group.account(bob);
+    group.run(0, &["role", "define", "reader"]).await;
+    group.run(0, &["role", "assign", &account, "reader"]).await;
+    let output = group
+        .run(0, &["role", "unassign", &account, "editor"])
+        .await;
+    assert!(
+        output.contains(&format!("joined with: {used}.")),
+        "{output}"
+    );
+    assert!(
+        output.contains(&format!("invite close`: {unused}.")),
+        "{output}"
+    );
+
+    group.sync(&[bob]).await;
+    group.run(bob, &["join", &invite]).await;
+    let (output, _) = run_with_output(&group.folders[bob], &["sync"]).await;
+    assert!(output.contains("the invite is closed"), "{output}");
+    group.run_err(bob, &["write", "app.note", "1"]).await;
 }

@@ -4,8 +4,7 @@ use std::collections::BTreeSet;
 
 use clock::UnixTime;
 use minca_access::history::{State, Verdict};
-use minca_access::{Event, Kind};
-use minca_record::did::{Did, DidCache};
+use minca_record::did::Did;
 use minca_record::json::{Object, Text};
 use minca_record::version::{VerifiedVersion, Version};
 
@@ -20,7 +19,8 @@ pub enum Reduction {
     Remove(Did),
     /// Removes this account.
     Leave,
-    /// Takes a role from an account, which may be this one.
+    /// Takes a role from an account, which may be this one. If another account loses a grant, this closes the invites
+    /// to the role that it joined with.
     Unassign(Did, String),
     /// Ends this account's founder status.
     StepDown,
@@ -160,47 +160,56 @@ impl Reductions<'_> {
         now: UnixTime,
     ) -> Result<Vec<Version>, WriteError> {
         let write = reduction.to_write(self.replica, keep);
-        let mut written = Vec::new();
-        if let Reduction::Remove(account) = reduction {
+        let closings = self.invite_closings(reduction);
+        if !closings.is_empty() {
             self.replica.drafter().prepare(write.clone(), now)?;
-            // These come first, because nothing would retry them after a crash.
-            for closing in self.invite_closings(&account.to_string()) {
-                match self.replica.write(closing, now) {
-                    Ok(version) => written.push(version),
-                    Err(WriteError::ChangeNotGranted { .. } | WriteError::ChangeRefused(_)) => {}
-                    Err(error) => return Err(error),
-                }
-            }
         }
+        // These come first, because nothing would retry them after a crash.
+        let mut written = self.write_closings(closings, now)?;
         written.push(self.replica.write(write, now)?);
         written.extend(self.change_key_if_needed(now)?);
         Ok(written)
     }
 
-    /// Returns the writes that close the open invites that `account` has joined with.
-    fn invite_closings(&self, account: &str) -> Vec<Write> {
-        let mut dids = DidCache::default();
-        let own = self.replica.key_exposure().membership_changes();
-        let own = own.filter(|(target, _)| **target == *account);
-        let used = own.filter_map(|(_, change)| {
-            let change = VerifiedVersion::from_stored(change.clone(), &mut dids)?;
-            match self.replica.gatekeeper().parse_event(&change)? {
-                Ok(Event {
-                    kind: Kind::Assign { via_invite, .. },
-                    ..
-                }) => via_invite,
-                _ => None,
+    /// Skips the invites that this account may not close, so that they never block a reduction.
+    fn write_closings(
+        &mut self,
+        closings: Vec<Write>,
+        now: UnixTime,
+    ) -> Result<Vec<Version>, WriteError> {
+        let mut written = Vec::new();
+        for closing in closings {
+            match self.replica.write(closing, now) {
+                Ok(version) => written.push(version),
+                Err(WriteError::ChangeNotGranted { .. } | WriteError::ChangeRefused(_)) => {}
+                Err(error) => return Err(error),
             }
+        }
+        Ok(written)
+    }
+
+    /// Returns the writes that close the open invites that the account has joined with, and that would undo `reduction`.
+    fn invite_closings(&self, reduction: &Reduction) -> Vec<Write> {
+        let roster = self.replica.roster();
+        let own = self.replica.device.account().did();
+        let (account, role) = match reduction {
+            Reduction::Remove(account) => (account, None),
+            Reduction::Unassign(account, role)
+                if *account != own && !roster.keeps_grants_without(account, role) =>
+            {
+                (account, Some(role))
+            }
+            _ => return Vec::new(),
+        };
+        let used = roster.invites_used_by(account);
+        let mut invites = roster.open_invites();
+        invites.retain(|invite| {
+            used.contains(&invite.key) && role.is_none_or(|role| *role == invite.role)
         });
-        let used: BTreeSet<String> = used.map(|invite| invite.to_string()).collect();
-        let invites = self.replica.gatekeeper().history().current().invites;
-        let closings = used.iter().filter_map(|key| {
-            let invite = invites
-                .get(&Text::from(&**key))
-                .filter(|invite| invite.open)?;
-            Some(access::invite(key, invite.role.as_str()?, false))
-        });
-        closings.collect()
+        invites
+            .iter()
+            .map(|invite| access::invite(&invite.key, &invite.role, false))
+            .collect()
     }
 
     /// Changes the key if it is exposed or its change is malformed, and this device can.

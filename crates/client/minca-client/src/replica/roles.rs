@@ -1,6 +1,9 @@
 //! [`Role`] and [`Grant`], which describe what a space's members may do (03 §2).
 
+use std::collections::BTreeSet;
+
 use minca_access::history::RoleState;
+use minca_record::command::covers;
 use minca_record::json::{Object, Text, Value};
 
 use crate::storage::registry::parse_object;
@@ -47,6 +50,15 @@ impl Grant {
         ];
         self.policy.push(Value::array(statement));
         self
+    }
+
+    /// Returns whether this grant permits all that `other` does. Statements are compared literally, so a doubt gives `false`.
+    pub(super) fn includes(&self, other: &Grant) -> bool {
+        covers(&Text::from(self.command.as_str()), &other.command)
+            && self
+                .policy
+                .iter()
+                .all(|statement| other.policy.contains(statement))
     }
 
     fn parse(json: &[u8]) -> Option<Grant> {
@@ -126,4 +138,19 @@ impl Role {
         }
         role
     }
+}
+
+/// Returns the grants of the roles with these names, and of the roles that they nest.
+pub(super) fn grants_of<'a>(roles: &'a [Role], mut names: Vec<&'a str>) -> Vec<&'a Grant> {
+    let mut visited = BTreeSet::new();
+    let mut grants = Vec::new();
+    while let Some(name) = names.pop() {
+        if visited.insert(name)
+            && let Some(role) = roles.iter().find(|role| role.name == name)
+        {
+            grants.extend(&role.grants);
+            names.extend(role.nests.iter().map(String::as_str));
+        }
+    }
+    grants
 }

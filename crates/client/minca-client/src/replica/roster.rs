@@ -1,8 +1,13 @@
 //! Lists a space's members, roles and open invites from its access history (03 §4.1).
 
-use minca_record::did::Did;
-use minca_record::json::Text;
+use std::collections::BTreeSet;
 
+use minca_access::{Event, Kind};
+use minca_record::did::{Did, DidCache};
+use minca_record::json::Text;
+use minca_record::version::{VerifiedVersion, Version};
+
+use super::roles::grants_of;
 use super::{Replica, Role};
 use crate::sync::gatekeeper::parse_did;
 
@@ -36,6 +41,19 @@ impl Replica {
     /// Borrows the replica as [`Roster`].
     pub fn roster(&self) -> Roster<'_> {
         Roster { replica: self }
+    }
+
+    /// Parses the access changes among `versions`, which must be stored or signed by this device.
+    pub(crate) fn access_events<'a>(
+        &self,
+        versions: impl IntoIterator<Item = &'a Version>,
+    ) -> Vec<Event> {
+        let mut dids = DidCache::default();
+        let events = versions.into_iter().filter_map(|version| {
+            let version = VerifiedVersion::from_stored(version.clone(), &mut dids)?;
+            self.gatekeeper().parse_event(&version)?.ok()
+        });
+        events.collect()
     }
 }
 
@@ -87,5 +105,43 @@ impl Roster<'_> {
             opened_by: invite.by.iter().filter_map(parse_did).collect(),
         })
         .collect()
+    }
+
+    /// Returns the stored assignments, removals and stepdowns that affect `account`.
+    pub(super) fn membership_events(self, account: &Did) -> Vec<Event> {
+        let account = Text::from(account.to_string());
+        let changes = self.replica.key_exposure().membership_changes();
+        let changes = changes.filter(|(target, _)| **target == account);
+        self.replica
+            .access_events(changes.map(|(_, change)| change))
+    }
+
+    /// Returns the keys of the invites that `account` has joined with.
+    pub(super) fn invites_used_by(self, account: &Did) -> BTreeSet<String> {
+        let events = self.membership_events(account).into_iter();
+        let used = events.filter_map(|event| match event.kind {
+            Kind::Assign { via_invite, .. } => via_invite,
+            _ => None,
+        });
+        used.map(|invite| invite.to_string()).collect()
+    }
+
+    /// Returns whether the account's other roles keep it a member, and include every grant of `role`.
+    pub(super) fn keeps_grants_without(self, account: &Did, role: &str) -> bool {
+        let state = self.replica.gatekeeper().history().current();
+        let assigned = state.assigned.get(&Text::from(account.to_string()));
+        let names = assigned
+            .into_iter()
+            .flatten()
+            .filter_map(|(name, _)| name.as_str());
+        let others: Vec<&str> = names.filter(|name| *name != role).collect();
+        if others.is_empty() {
+            return false;
+        }
+        let roles = self.roles();
+        let kept = grants_of(&roles, others);
+        grants_of(&roles, vec![role])
+            .iter()
+            .all(|lost| kept.iter().any(|grant| grant.includes(lost)))
     }
 }

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clock::UnixTime;
+use minca_access::Kind;
 use minca_record::version::Version;
 
 use crate::connection::ConnectionError;
@@ -70,6 +71,9 @@ impl ReduceOptions {
 pub struct Reduced {
     /// The new versions in order: closed invites, the change itself, and a key change.
     pub written: Vec<Version>,
+    /// The keys of the invites that the call has closed. [`Members::open_invites`](crate::Members::open_invites) lists
+    /// those that remain.
+    pub closed_invites: Vec<String>,
     /// The obstacles that [`ReduceOptions::force`] has overridden.
     pub overridden: Vec<Obstacle>,
     /// The node URLs of the hosts that have confirmed the change. **Until a host has the change, it keeps accepting
@@ -212,6 +216,16 @@ impl<'a> Reducer<'a> {
                     Ok(()) => reduced.confirmed_by.push(url),
                     Err(cause) => reduced.unconfirmed_by.push((url, cause)),
                 }
+            }
+        }
+        for event in self
+            .replica
+            .read(|replica| replica.access_events(&self.written))?
+        {
+            if let Kind::Invite { invite_key, .. } = event.kind {
+                reduced
+                    .closed_invites
+                    .push(invite_key.to_string_lossy().into_owned());
             }
         }
         reduced.written = self.written;

@@ -190,3 +190,48 @@ async fn a_removal_whose_cutoff_cannot_list_every_line_needs_force() {
     hers.members().remove(&bob, options).await.unwrap();
     assert_eq!(hers.members().list().unwrap().len(), 1);
 }
+
+#[tokio::test]
+async fn an_unassignment_closes_the_used_invite_unless_the_account_keeps_the_grants() {
+    let own_records = Grant::new("/record").only_if("byCreator", true);
+    let mut nesting = Role::new("next", []);
+    nesting.nests = vec!["writer".to_owned()];
+    for (next, closed) in [
+        (Role::new("next", []), 1),
+        (Role::new("next", [own_records]), 1),
+        (Role::new("next", [Grant::new("/record")]), 0),
+        (nesting, 0),
+    ] {
+        let (_alice, hers) = founder();
+        let members = hers.members();
+        members
+            .define_role(&Role::new("writer", [Grant::new("/record/write")]))
+            .unwrap();
+        members.define_role(&next).unwrap();
+        let (bob, _) = guest(&hers, Some("writer")).await;
+        let bob = bob.account().did();
+        members.assign(&bob, "next").unwrap();
+        let reduced = members
+            .unassign(&bob, "writer", ReduceOptions::default())
+            .await;
+        assert_eq!(reduced.unwrap().closed_invites.len(), closed, "{next:?}");
+        assert_eq!(members.open_invites().unwrap().len(), 1 - closed);
+    }
+}
+
+#[tokio::test]
+async fn an_invite_that_cannot_be_closed_does_not_block_an_unassignment() {
+    let (_alice, hers) = founder();
+    let moderator = Role::new("moderator", [Grant::new("/role/unassign")]);
+    hers.members().define_role(&moderator).unwrap();
+    let (bob, _) = guest(&hers, Some("editor")).await;
+    let (_carol, space) = guest(&hers, Some("moderator")).await;
+    let bob = bob.account().did();
+    let members = space.members();
+    members
+        .unassign(&bob, "editor", ReduceOptions::default())
+        .await
+        .unwrap();
+    assert_eq!(members.list().unwrap().len(), 2);
+    assert_eq!(members.open_invites().unwrap().len(), 2);
+}

@@ -61,7 +61,8 @@ pub(crate) async fn remove(client: &Client, args: &RemoveArgs, out: Output<'_>) 
     let mut change = AccessChange::open(client, &reduce.common, ("Removed", "removing"), account)?;
     let members = change.space().members();
     let removed = change.check(members.remove(&account, args.options.options()).await, out)?;
-    change.warn(warnings::for_removal(&change.state()?, &removed.written));
+    let risk = "The account can join again";
+    change.warn(warnings::for_invites(&change.state()?, &removed, risk));
     reduce.report(&change, &removed, out)
 }
 

@@ -147,7 +147,7 @@ async fn unassign(client: &Client, args: &UnassignArgs, out: Output<'_>) -> Resu
     let account = parse_account(client.folder(), &args.account)?;
     let reduce = &args.options.reduce;
     let object = format!("{} from {account}", args.role);
-    let change = AccessChange::open(
+    let mut change = AccessChange::open(
         client,
         &reduce.common,
         ("Unassigned", "unassigning"),
@@ -155,7 +155,12 @@ async fn unassign(client: &Client, args: &UnassignArgs, out: Output<'_>) -> Resu
     )?;
     let members = change.space().members();
     let reduced = members.unassign(&account, &args.role, args.options.options());
-    reduce.report(&change, &change.check(reduced.await, out)?, out)
+    let reduced = change.check(reduced.await, out)?;
+    if account != client.account().did() {
+        let risk = "The account can take a role again";
+        change.warn(warnings::for_invites(&change.state()?, &reduced, risk));
+    }
+    reduce.report(&change, &reduced, out)
 }
 
 async fn leave(client: &Client, args: &LeaveRoleArgs, out: Output<'_>) -> Result<()> {

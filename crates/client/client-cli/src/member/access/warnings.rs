@@ -5,11 +5,10 @@ use minca_access::history::{COMMANDS, State};
 use minca_record::command::covers;
 use minca_record::did::Did;
 use minca_record::json::Text;
-use minca_record::version::Version;
 
-use minca_client::Role;
 use minca_client::advanced::replica::Replica;
 use minca_client::advanced::sync::gatekeeper::author_account;
+use minca_client::{Reduced, Role};
 
 /// Warns about grants that peers do not enforce and nested roles that are undefined.
 pub(super) fn for_role_definition(state: &State, role: &Role) -> Vec<String> {
@@ -39,17 +38,11 @@ pub(super) fn for_assignment(state: &State, account: &Did, role: &str) -> Option
     has_role.then(|| format!("The account already had the role {role}"))
 }
 
-/// Reports the invites that a removal closed, and warns about those that are still open.
-pub(super) fn for_removal(state: &State, written: &[Version]) -> Vec<String> {
-    let mut warnings = Vec::new();
-    if written
-        .iter()
-        .any(|change| change.collection() == "sys.invite")
-    {
-        warnings.push("Closed the invite that the account joined with".to_owned());
-    }
-    warnings.extend(for_open_invites(state, "The account can join again"));
-    warnings
+/// Names the invites that a removal or an unassignment closed, and warns about those that are still open.
+pub(super) fn for_invites(state: &State, reduced: &Reduced, risk: &str) -> Vec<String> {
+    let closed = reduced.closed_invites.iter();
+    let closed = closed.map(|key| format!("Closed the invite that the account joined with: {key}"));
+    closed.chain(for_open_invites(state, risk)).collect()
 }
 
 /// Lists the open invites, with which the holder of a removed account or a revoked key could come back.

@@ -48,6 +48,7 @@ async fn a_member_joins_changes_roles_and_is_removed() -> Result<()> {
     members
         .unassign(&account, "editor", ReduceOptions::default())
         .await?;
+    members.invite(Some("editor"))?;
     let mut screen = members_screen(&album)?;
     screen.sort();
     assert_eq!(
