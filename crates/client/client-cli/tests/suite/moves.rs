@@ -276,3 +276,38 @@ async fn a_removal_during_a_watch_is_lost_access_and_a_takedown_is_not() {
         assert_eq!(result.is_ok(), is_removal, "{output}");
     }
 }
+
+#[tokio::test]
+#[ignore = "needs the holdfast binary"]
+async fn a_guest_who_is_the_only_payer_gives_up_neither_the_files_nor_the_host() {
+    let group = Group::new().await;
+    let file = group.root.path().join("file");
+    fs::write(&file, "content").unwrap();
+    run_ok(&group.alice, &["file", "put", file.to_str().unwrap()]).await;
+    run_ok(&group.bob, &["host", "use", &group.urls[0]]).await;
+    run_ok(&group.alice, &["leave", "--force"]).await;
+    let error = run_err(&group.bob, &["role", "leave", "editor"]).await;
+    assert!(error.contains("last host"), "{error}");
+
+    run_ok(&group.bob, &["host", "use", &group.urls[1]]).await;
+    let error = run_err(&group.bob, &["host", "leave", &group.urls[0]]).await;
+    assert!(error.contains("only copy"), "{error}");
+}
+
+#[tokio::test]
+#[ignore = "needs the holdfast binary"]
+async fn a_guest_who_subscribes_leaves_with_a_warning_while_a_founder_remains() {
+    for has_founder in [true, false] {
+        let group = Group::new().await;
+        run_ok(&group.bob, &["host", "use", &group.urls[0]]).await;
+        if has_founder {
+            let output = run_ok(&group.bob, &["leave"]).await;
+            assert!(output.contains("stays online only if"), "{output}");
+        } else {
+            run_ok(&group.alice, &["role", "assign", "me", "editor"]).await;
+            run_ok(&group.alice, &["step-down"]).await;
+            let error = run_err(&group.bob, &["leave"]).await;
+            assert!(error.contains("last host"), "{error}");
+        }
+    }
+}

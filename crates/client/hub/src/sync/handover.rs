@@ -102,7 +102,13 @@ impl Hosts<'_> {
         console: &Console,
     ) -> Result<Option<String>> {
         let entry = self.client.folder().space(self.replica.space().id())?;
-        if is_guest_at(&entry, self.replica, leaving) {
+        // Any subscriber may be the only payer.
+        let is_subscriber = self
+            .client
+            .hosts()
+            .subscription_at(departure.url)?
+            .is_some();
+        if !is_subscriber && is_guest_at(&entry, self.replica, leaving) {
             return Ok(None);
         }
         let name = folder_name(self.replica).unwrap_or_else(|| entry.space.id().to_string());

@@ -19,7 +19,8 @@ pub struct ExclusiveFiles {
     pub entry: SpaceEntry,
     /// The files. There is at least one.
     pub files: Vec<FileRef>,
-    /// Whether the account [is a guest](is_guest_at) in the space at that host.
+    /// Whether the account [is a guest](is_guest_at) in the space at that host, and has no subscription there. Any
+    /// subscriber may be the only payer.
     pub is_guest: bool,
 }
 
@@ -38,6 +39,7 @@ impl Hosts<'_> {
         // Other devices may have added spaces and hosts.
         self.parts.account.sync_account().await?;
         let (leaving, spaces) = self.carried_spaces(url, addresses)?;
+        let is_subscriber = self.subscription_at(url)?.is_some();
         let mut exclusive = Vec::new();
         for entry in spaces {
             let mut replica = self.parts.spaces.claim(&entry).await?;
@@ -61,7 +63,8 @@ impl Hosts<'_> {
             }
             if !files.is_empty() {
                 exclusive.push(ExclusiveFiles {
-                    is_guest: replica.read(|replica| is_guest_at(&entry, replica, &leaving))?,
+                    is_guest: !is_subscriber
+                        && replica.read(|replica| is_guest_at(&entry, replica, &leaving))?,
                     entry,
                     files,
                 });

@@ -144,4 +144,35 @@ impl Roster<'_> {
             .iter()
             .all(|lost| kept.iter().any(|grant| grant.includes(lost)))
     }
+
+    /// Returns the standing changes that open or close an invite.
+    pub(super) fn invite_events(self) -> Vec<Event> {
+        let changes = self
+            .replica
+            .store
+            .resident_in("sys.invite")
+            .map(|change| &**change);
+        self.replica
+            .access_events(changes.filter(|change| self.replica.stands(change)))
+    }
+
+    /// Returns whether this account joined with an invite, and its inviters and a founder are among the other members.
+    pub(crate) fn has_inviter_and_founder(self) -> bool {
+        let own = self.replica.device.account().did();
+        let used = self.invites_used_by(&own);
+        let mut openings = self.invite_events();
+        openings.retain(|event| match &event.kind {
+            Kind::Invite {
+                invite_key, open, ..
+            } => *open && used.contains(&*invite_key.to_string_lossy()),
+            _ => false,
+        });
+        let mut others = self.replica.keys().readers();
+        others.retain(|member| *member != own);
+        !openings.is_empty()
+            && openings
+                .iter()
+                .all(|opening| others.contains(&opening.root))
+            && others.iter().any(|member| self.replica.is_founder(member))
+    }
 }

@@ -167,7 +167,9 @@ impl Notice {
                 NoticeKind::Warning
             }
             WritesDiscarded(..) | FilesMissing(..) | Gaps(..) => NoticeKind::Warning,
-            SpaceRenews(_) | AllAddressesLeft(_) | Host(_) => NoticeKind::Warning,
+            SubscriberLeft(_) | SpaceRenews(_) | AllAddressesLeft(_) | Host(_) => {
+                NoticeKind::Warning
+            }
             Failed(_) | JoinFailed(_) | MirrorIncomplete(_) => NoticeKind::Failure,
         }
     }

@@ -41,6 +41,9 @@ pub enum Notice {
     /// Leaving that space deleted this many of this device's writes, which no host had confirmed or
     /// which were withdrawn.
     WritesDiscarded(ContentId, usize),
+    /// The account is no longer a member of this space, so its subscriptions stop hosting it. The inviter probably
+    /// subscribes too, but no host confirms that.
+    SubscriberLeft(ContentId),
     /// A space that the account has left still has a monthly payment at the host with this URL.
     SpaceRenews(String),
     /// Devices concurrently left all addresses of the host at this URL, but none left the host itself. To
@@ -117,6 +120,11 @@ impl fmt::Display for Notice {
                 f,
                 "Warning: {count} of this device's writes to {space} had not reached a host when the account left, \
                  or were withdrawn."
+            ),
+            Notice::SubscriberLeft(space) => write!(
+                f,
+                "Warning: this account's subscription no longer hosts {space}. The space stays online only if \
+                 another member subscribes, so tell the member who invited you."
             ),
             Notice::SpaceRenews(origin) => write!(
                 f,

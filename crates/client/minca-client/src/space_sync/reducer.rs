@@ -9,6 +9,7 @@ use minca_access::Kind;
 use minca_record::version::Version;
 
 use crate::connection::ConnectionError;
+use crate::folder::entry::is_same_node;
 use crate::hosts::registry::is_carrier;
 use crate::local::{Claim, Spaces, nodes_to_dial};
 use crate::replica::Replica;
@@ -176,6 +177,7 @@ impl<'a> Reducer<'a> {
             Keep::Stored
         };
         let is_sole_subscriber = self.may_be_sole_subscriber()?;
+        let has_invited_host = self.has_invited_host()?;
         let spaces = self.spaces;
         // One closure covers the preview and the write, so that no version arrives between them.
         self.replica.write(|replica| -> Result<()> {
@@ -184,8 +186,13 @@ impl<'a> Reducer<'a> {
             let preview = replica
                 .reductions()
                 .preview(reduction, keep, UnixTime::now())?;
+            let mut warning = None;
             if preview.ends_own_membership && is_sole_subscriber {
-                self.obstacles.push(Obstacle::LastHost);
+                if has_invited_host && replica.roster().has_inviter_and_founder() {
+                    warning = Some(Notice::SubscriberLeft(replica.space().id()));
+                } else {
+                    self.obstacles.push(Obstacle::LastHost);
+                }
             }
             self.obstacles.extend(withdrawals(preview));
             self.check()?;
@@ -197,6 +204,7 @@ impl<'a> Reducer<'a> {
                 keep,
                 spaces.write_time(),
             )?);
+            spaces.notify_all(warning);
             Ok(())
         })
     }
@@ -239,6 +247,15 @@ impl<'a> Reducer<'a> {
         self.spaces.read_registry(|registry| {
             !hosts.is_empty() && hosts.iter().all(|url| is_carrier(registry, url))
         })
+    }
+
+    /// Returns whether an invite named one of the space's hosts, which suggests that another member subscribes there.
+    fn has_invited_host(&self) -> Result<bool> {
+        let invited = self.spaces.folder().space(self.replica.id())?.invited_nodes;
+        Ok(self
+            .hosts()?
+            .iter()
+            .any(|url| invited.iter().any(|node| is_same_node(node, url))))
     }
 
     /// Waits only for the acknowledgements, because a former member never becomes level with a host.

@@ -323,3 +323,23 @@ fn watch_notices_that_its_other_host_has_received_the_files() {
     alice.sync();
     watcher.wait_for("synced");
 }
+
+#[test]
+#[ignore = "slow"]
+fn a_guest_who_subscribes_moves_the_history_to_another_host() {
+    let mut old = Host::start(&[]);
+    let new = Host::start(&[]);
+    let alice = old.init("alice");
+    alice.write("draft", noise("draft", 2_000_000));
+    let with_draft = alice.sync();
+    alice.shell("rm draft");
+    alice.sync();
+    let bob = old.join("bob", &alice);
+    for host in [&old, &new] {
+        bob.run(&["sync", "--host", &host.url()]);
+    }
+    bob.member(&["host", "leave", &old.url()]);
+    old.stop();
+    let draft = output(&mut bob.command(&["cat", "draft", "--at", &with_draft]));
+    assert!(draft == noise("draft", 2_000_000));
+}
