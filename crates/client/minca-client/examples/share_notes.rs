@@ -6,8 +6,8 @@ use std::path::Path;
 
 use anyhow::{Result, ensure};
 use minca_client::{
-    Account, Client, DEFAULT_LINK_LIFETIME, DataFolder, HostInfo, ReduceOptions, SyncOutcome,
-    SystemRandomness, Visibility,
+    Account, Client, DEFAULT_LINK_LIFETIME, DataFolder, HostInfo, ReduceOptions, SystemRandomness,
+    Visibility,
 };
 use serde::{Deserialize, Serialize};
 
@@ -43,7 +43,7 @@ pub(crate) async fn share_notes(url: &str) -> Result<usize> {
     // Alice creates a space, subscribes, and shares a link that works while she is offline.
     let alice = device("alice", Account::new(&mut SystemRandomness)?)?;
     let notes = alice.found("Notes", Visibility::Private)?;
-    check(alice.hosts().subscribe(&host).await?)?;
+    alice.hosts().subscribe(&host).await?;
     let link = notes
         .members()
         .invite_link(Some("editor"), DEFAULT_LINK_LIFETIME)
@@ -71,7 +71,7 @@ pub(crate) async fn share_notes(url: &str) -> Result<usize> {
     // The recovery code and the host's address are enough for a new device.
     let code = alice.account().recovery_code();
     let replacement = device("replacement", Account::from_recovery_code(&code)?)?;
-    check(replacement.hosts().recover(&host).await?)?;
+    replacement.hosts().recover(&host).await?;
     let recovered = replacement.space(notes.id())?.collection::<Note>(NOTES);
     Ok(recovered.query().fetch()?.items.len())
 }
@@ -79,12 +79,4 @@ pub(crate) async fn share_notes(url: &str) -> Result<usize> {
 fn new_device(directory: &Path, account: Account) -> Result<Client> {
     let data = DataFolder::new(&directory.join("data"), &directory.join("state"))?;
     Ok(Client::new(data.create("Example", account, None)?))
-}
-
-/// Fails if the sync failed for any space or host.
-fn check(outcomes: Vec<SyncOutcome>) -> Result<()> {
-    for outcome in outcomes {
-        outcome.result?;
-    }
-    Ok(())
 }

@@ -104,9 +104,9 @@ pub use {
     replica::{Action, Grant, Member, OpenInvite, Role},
     replica::{Edit, LossCause, MaintenanceEvent, Order, Profile, Record, Write, access},
     reports::{ChangedKeys, Event, Events, Notice, NoticeKind},
-    reports::{ClientError, ErrorKind, Obstacle, Unfit, UnfitReason},
+    reports::{ClientError, ErrorKind, Obstacle, SyncOutcome, SyncStats, Unfit, UnfitReason},
     space::{OpenedBody, Space, Visibility},
-    space_sync::{ReduceOptions, Reduced, SyncOutcome, SyncStats},
+    space_sync::{ReduceOptions, Reduced},
     typed::{from_body, to_body},
 };
 

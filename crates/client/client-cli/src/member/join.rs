@@ -145,7 +145,9 @@ pub(super) async fn recover(
     let account = folder.read_recovery_code()?;
     info.check_account(&account).await?;
     let client = Client::new(folder.open_or_create(Some(account), false, out)?);
-    let outcomes = Box::pin(client.hosts().recover(&info)).await;
+    let outcomes = Box::pin(client.hosts().recover(&info))
+        .await
+        .or_else(ClientError::into_outcomes);
     print_notices(&client, false, out)?;
     let outcomes = outcomes?;
     writeln!(

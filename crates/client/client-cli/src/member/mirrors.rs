@@ -12,9 +12,9 @@ use super::hints::print_notices;
 use super::output::Output;
 use super::program::MEMBER;
 use super::sync::print_space_summaries;
-use minca_client::Client;
 use minca_client::advanced::replica::mirrors::is_available;
 use minca_client::copies::ListedMirror;
+use minca_client::{Client, ClientError};
 
 /// `holdfast member mirror …`
 #[derive(Clone, Debug, Subcommand)]
@@ -99,7 +99,9 @@ fn print_mirror(mirror: &ListedMirror, foreign_bytes: u64, out: Output<'_>) -> R
 
 async fn add(client: &Client, directory: &Path, out: Output<'_>) -> Result<()> {
     client.folder().add_mirror(directory)?;
-    let outcomes = Box::pin(client.sync()).await;
+    let outcomes = Box::pin(client.sync())
+        .await
+        .or_else(ClientError::into_outcomes);
     print_notices(client, false, out)?;
     let synced = print_space_summaries(client, &outcomes?, false, out);
     let path = directory.display();

@@ -54,6 +54,7 @@ pub(super) async fn sync(client: Client, args: &SyncArgs, out: Output<'_>) -> Re
         Some(space) => Box::pin(client.manual().sync(space, &args.node)).await,
         None => Box::pin(client.sync()).await,
     };
+    let outcomes = outcomes.or_else(ClientError::into_outcomes);
     let is_incomplete = client.has_failure_notice();
     if !outcomes
         .as_ref()

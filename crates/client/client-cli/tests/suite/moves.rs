@@ -7,6 +7,7 @@ use std::process::Command;
 use minca_client::{Client, SyncState};
 use tempfile::TempDir;
 use testkit::host_process::RunningHost;
+use testkit::tcp_proxy::TcpProxy;
 
 use crate::support::cli::{
     folder_flags, json_lines, open_folder, run_err, run_ok, run_with_flags, run_with_output,
@@ -310,4 +311,18 @@ async fn a_guest_who_subscribes_leaves_with_a_warning_while_a_founder_remains() 
             assert!(error.contains("last host"), "{error}");
         }
     }
+}
+
+#[tokio::test]
+#[ignore = "needs the holdfast binary"]
+async fn a_guest_repeats_a_move_whose_sync_failed() {
+    let group = Group::new().await;
+    let proxy = TcpProxy::start(group.hosts[0].as_ref().unwrap().address);
+    let new = format!("ws://{}/peer", proxy.address());
+    let command = ["host", "move", &group.urls[0], &new];
+    proxy.reset();
+    let error = run_err(&group.bob, &command).await;
+    assert!(error.contains("not in sync"), "{error}");
+    proxy.heal();
+    assert!(run_ok(&group.bob, &command).await.contains("synced"));
 }

@@ -5,8 +5,8 @@ use std::fmt;
 
 use anyhow::Result;
 use client_cli::member::{FolderArgs, escape_control, take_messages};
-use minca_client::Client;
 use minca_client::advanced::folder::entry::SpaceEntry;
+use minca_client::{Client, ClientError};
 use serde::Serialize;
 
 use super::Session;
@@ -83,7 +83,7 @@ pub(super) async fn sync_records(client: &Client, session: &Session<'_>) -> Resu
         files.extend(complete.iter().map(|file| file.id));
     }
     client.manual().manage_files(files);
-    client.sync().await?;
+    client.sync().await.or_else(ClientError::into_outcomes)?;
     for message in take_messages(client) {
         session.console.notify(&message);
     }

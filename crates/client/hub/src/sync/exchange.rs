@@ -40,6 +40,8 @@ pub(crate) async fn exchange(
         None => with_upload_progress(client, Box::pin(client.manual().sync(space, &[]))).await,
     };
     let (mut repository, outcomes) = repository.with_client(call).await?;
+    // Only the outcomes of this folder count, and callers need the error of each host.
+    let outcomes = outcomes.or_else(ClientError::into_outcomes);
     // One source of the history is enough, because another host may be gone for good.
     let has_read_host = outcomes.iter().flatten().any(|outcome| {
         outcome.space == space && matches!(outcome.result, Ok(_) | Err(ClientError::FilesNotStored))

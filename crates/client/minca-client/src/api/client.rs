@@ -17,9 +17,8 @@ use crate::folder::{DataFolder, FolderError, MemberFolder};
 use crate::identity::Account;
 use crate::identity::randomness::SystemRandomness;
 use crate::local::mirror_registry;
-use crate::reports::{Events, Notice, Result};
+use crate::reports::{Events, Notice, Result, SyncOutcome};
 use crate::space::{Space, Visibility};
-use crate::space_sync::SyncOutcome;
 
 const ACCOUNT_NAME: &str = "Me";
 
@@ -210,7 +209,8 @@ impl Client {
     /// other devices added.
     ///
     /// # Errors
-    /// [`ClientError`](crate::ClientError) for a local failure. **Each space's results are in its outcomes.**
+    /// [`ClientError::SyncFailed`](crate::ClientError::SyncFailed) if a space completed with none of its hosts, or a
+    /// local failure. The call tries every space first. Lost access and the lack of a host appear only in the outcomes.
     pub async fn sync(&self) -> Result<Vec<SyncOutcome>> {
         Box::pin(self.parts.syncer.sync_all()).await
     }

@@ -18,9 +18,9 @@ use crate::folder::FolderError;
 use crate::identity::randomness::SystemRandomness;
 use crate::local::{SharedReplica, mirror_registry, nodes_to_dial};
 use crate::replica::{Action, Edit, MaintenanceEvent, Record, Replica, Write, WriteError, access};
-use crate::reports::{ClientError, Notice, Result};
+use crate::reports::{ClientError, Notice, Result, SyncOutcome};
 use crate::space::Space;
-use crate::space_sync::{Reduced, SyncOutcome, explain_failure, maintain, needs_download};
+use crate::space_sync::{Reduced, explain_failure, maintain, needs_download};
 use crate::storage::files::{OpenError, SealedFile, chunks_for_range, content_length, seal_into};
 use crate::sync::{SyncStatus, TransferError};
 use crate::transfer::{PassAge, Visit, close_with};
@@ -380,7 +380,8 @@ impl SpaceHandle {
     /// expired links.
     ///
     /// # Errors
-    /// A local failure. **Each host's result is in its outcome.** For a single result, use
+    /// [`SyncFailed`](crate::ClientError::SyncFailed) if the sync completed with none of the hosts, or a local failure.
+    /// Lost access and the lack of a host appear only in the outcomes, whereas they fail
     /// [`until_synced`](SpaceHandle::until_synced).
     pub async fn sync(&self) -> Result<Vec<SyncOutcome>> {
         Box::pin(self.parts.syncer.sync(self.id, &[])).await

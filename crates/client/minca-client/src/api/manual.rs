@@ -13,8 +13,8 @@ use crate::components::Components;
 use crate::connection::{Connection, ConnectionError};
 use crate::folder::entry::SpaceEntry;
 use crate::replica::Replica;
-use crate::reports::Result;
-use crate::space_sync::{SyncOutcome, maintain};
+use crate::reports::{Result, SyncOutcome};
+use crate::space_sync::maintain;
 use crate::transfer::{Session, SessionEvent};
 
 /// The single steps of a client, from [`Client::manual`](crate::Client::manual).
@@ -73,7 +73,7 @@ impl<'a> Manual<'a> {
     /// they have been reached, and must not have the key of a host that the space reaches at another address.
     ///
     /// # Errors
-    /// An invalid URL or a local failure. Each host's result is in its outcome.
+    /// An invalid URL, or the errors of [`SpaceHandle::sync`](crate::SpaceHandle::sync).
     pub async fn sync(self, space: ContentId, new_nodes: &[String]) -> Result<Vec<SyncOutcome>> {
         Box::pin(self.parts.syncer.sync(space, new_nodes)).await
     }

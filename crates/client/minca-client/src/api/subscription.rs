@@ -28,9 +28,8 @@ use crate::identity::Account;
 use crate::identity::randomness::{SystemRandomness, random_bytes};
 use crate::local::{origin_of, origin_of_either, parse_origin};
 use crate::replica::Replica;
-use crate::reports::{ClientError, Result, parse_node_url};
+use crate::reports::{ClientError, Result, SyncOutcome, parse_node_url};
 use crate::space::SpaceError;
-use crate::space_sync::SyncOutcome;
 use crate::transfer::{PassAge, offline_error};
 
 /// Maximum number of closed carry spaces that one call skips before it fails.
@@ -187,7 +186,12 @@ impl Hosts<'_> {
         let lock = self.parts.account.lock().await;
         let keys = self.parts.addresses.keys_at(&old)?;
         let Some(first_key) = keys.first() else {
-            return Err(ClientError::UnknownHost(old));
+            if self.parts.addresses.keys_at(&new_origin)?.is_empty() {
+                return Err(ClientError::UnknownHost(old));
+            }
+            // An earlier call has replaced the address, and its sync may have failed.
+            drop(lock);
+            return self.parts.syncer.sync_all().await;
         };
         let check_key = |key: Did| {
             if keys.contains(&key) {
@@ -232,7 +236,8 @@ impl Hosts<'_> {
     ///
     /// # Errors
     /// [`ClientError::Call`] if the host refuses, for example until it is paid,
-    /// [`ClientError::KnownHost`], [`ClientError::UnprovenKey`], or a sync error.
+    /// [`ClientError::KnownHost`], [`ClientError::UnprovenKey`], or a sync error. After
+    /// [`ClientError::SyncFailed`], the subscription exists, and the call can be repeated.
     pub async fn subscribe(self, info: &HostInfo) -> Result<Vec<SyncOutcome>> {
         let lock = self.parts.account.lock().await;
         self.check_host(info)?;
@@ -287,7 +292,7 @@ impl Hosts<'_> {
     /// Downloads the account's registry from a host that it subscribes to, and then every space that
     /// the registry lists. Files must be [downloaded](crate::SpaceHandle::download_file) separately.
     ///
-    /// A mistyped code is another account, which only the host can detect. Use a new directory for each attempt,
+    /// A mistyped code is another account, which only the host can detect. Use a new directory,
     /// because [`open_or_create`](crate::Client::open_or_create) cannot open one with two accounts.
     ///
     /// ```no_run
@@ -298,23 +303,21 @@ impl Hosts<'_> {
     ///
     /// async fn restore(directory: &Path, code: &str, host: &HostInfo) -> Result<Client, Box<dyn Error>> {
     ///     let account = Account::from_recovery_code(code)?;
-    ///     // This fails if the directory exists, so the cleanup below cannot delete other data.
+    ///     host.check_account(&account).await?;
+    ///     // This fails if the directory exists, and so may have another account.
     ///     std::fs::create_dir(directory)?;
     ///     // Later starts open this layout with `Client::open_or_create(directory, None)`.
     ///     let data = DataFolder::new(&directory.join("data"), &directory.join("state"))?;
     ///     let client = Client::new(data.create("Me", account, None)?);
-    ///     if let Err(error) = client.hosts().recover(host).await {
-    ///         drop(client);
-    ///         std::fs::remove_dir_all(directory)?;
-    ///         return Err(error.into());
-    ///     }
+    ///     client.hosts().recover(host).await?;
     ///     Ok(client)
     /// }
     /// ```
     ///
     /// # Errors
     /// [`ClientError::AccountNotFound`] or a sync error. After [`ClientError::KnownHost`], which means that the
-    /// registry lists the host at another address, [`move_host`](Hosts::move_host) completes the recovery.
+    /// registry lists the host at another address, [`move_host`](Hosts::move_host) completes the recovery. After
+    /// [`ClientError::SyncFailed`], the device keeps what it has downloaded, and the call can be repeated.
     pub async fn recover(self, info: &HostInfo) -> Result<Vec<SyncOutcome>> {
         let lock = self.parts.account.lock().await;
         let node = info.node();

@@ -11,7 +11,7 @@ use crate::hosts::{links, retirements};
 use crate::local::{nodes_to_dial, record_membership};
 use crate::replica::succession::{is_by_founder, successor_key, successor_of};
 use crate::replica::{Replica, mirrors};
-use crate::reports::Result;
+use crate::reports::{ClientError, Result};
 use crate::space::Space;
 use crate::transfer::{fetch_access_history, offline_error};
 
@@ -63,7 +63,7 @@ impl<'a> Succession<'a> {
     /// needs no network. All devices of the founder found the same space.
     ///
     /// # Errors
-    /// [`ClientError::Write`](crate::ClientError::Write) if the account is not a founder or the old space's key must be changed first, or
+    /// [`ClientError::Write`] if the account is not a founder or the old space's key must be changed first, or
     /// a local failure.
     pub fn found_successor(self, old: &Replica) -> Result<Replica> {
         let entry = self.successor_entry(old, successor_of(old.space())?)?;
@@ -168,7 +168,9 @@ impl<'a> Succession<'a> {
         let id = successor.entry.space.id();
         self.parts.spaces.folder().extend_mirrors(id);
         self.parts.joining.add_space(successor.entry)?;
-        Box::pin(self.parts.syncer.sync(id, &[])).await?;
+        Box::pin(self.parts.syncer.sync(id, &[]))
+            .await
+            .or_else(ClientError::into_outcomes)?;
         let mut replica = self.parts.spaces.open_exclusively(id)?;
         replica
             .inheritance()

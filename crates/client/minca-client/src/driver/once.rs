@@ -9,8 +9,8 @@ use crate::account::AccountSync;
 use crate::folder::FolderError;
 use crate::folder::entry::SpaceEntry;
 use crate::local::Spaces;
-use crate::reports::{ClientError, Notice, Result, parse_node_url};
-use crate::space_sync::{MirrorCheck, SingleSync, SyncOutcome};
+use crate::reports::{ClientError, Notice, Result, SyncOutcome, parse_node_url, require_synced};
+use crate::space_sync::{MirrorCheck, SingleSync};
 use crate::transfer::PassAge;
 
 /// Runs the single syncs of one client.
@@ -36,7 +36,9 @@ impl Syncer {
 
     /// Syncs a space, and fails unless at least one host succeeds.
     pub(crate) async fn sync_with_any_host(&self, space: ContentId) -> Result<()> {
-        let outcomes = Box::pin(self.sync(space, &[])).await?;
+        let outcomes = Box::pin(self.sync(space, &[]))
+            .await
+            .or_else(ClientError::into_outcomes)?;
         let results = outcomes.into_iter().map(|outcome| outcome.result.map(drop));
         results
             .reduce(Result::or)
@@ -102,7 +104,7 @@ impl Syncer {
                 .notify_all(found.into_iter().map(Notice::MirrorIncomplete)),
             Err(error) => self.spaces.notify(Notice::Failed(error)),
         }
-        Ok(outcomes)
+        require_synced(outcomes)
     }
 
     async fn sync_space(

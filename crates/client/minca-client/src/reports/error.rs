@@ -13,6 +13,7 @@ use thiserror::Error;
 use units::plural;
 
 use super::host_notice::describe;
+use super::sync_outcome::{SyncOutcome, describe_failed_sync};
 use super::unfit::Unfit;
 use crate::connection::mailbox::MailboxError;
 use crate::connection::reconnect::DisconnectReason;
@@ -82,6 +83,10 @@ pub enum ClientError {
     /// The space has no node to sync with.
     #[error("this space has no host")]
     NoHost,
+    /// A space could not be opened, or completed its sync with none of its hosts. The field has the outcomes of all
+    /// spaces. The call has kept its progress, and can be repeated. The error has the kind of the first failure.
+    #[error("{}", describe_failed_sync(.0))]
+    SyncFailed(Vec<SyncOutcome>),
     /// Connecting or the handshake failed.
     #[error(transparent)]
     Connect(#[from] ConnectError),

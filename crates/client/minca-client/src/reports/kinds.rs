@@ -2,6 +2,7 @@
 
 use super::error::ClientError;
 use super::notice::Notice;
+use super::sync_outcome::failures;
 use crate::connection::ConnectionError;
 use crate::connection::reconnect::DisconnectReason;
 use crate::folder::FolderError;
@@ -54,6 +55,9 @@ impl ClientError {
         match self {
             Folder(error) => folder_kind(error),
             Write(error) => write_kind(error),
+            SyncFailed(outcomes) => failures(outcomes)
+                .first()
+                .map_or(ErrorKind::Unavailable, |(_, cause)| cause.kind()),
             Call { source, .. } => call_kind(source),
             PaidTimeUnknown(cause) | DetachFailed(cause) | DepartureUnconfirmed(cause) => {
                 cause.kind()

@@ -7,6 +7,7 @@ mod incomplete_mirror;
 mod kinds;
 mod notice;
 mod subscribers;
+mod sync_outcome;
 mod unfit;
 mod watchers;
 
@@ -19,5 +20,7 @@ pub use kinds::{ErrorKind, NoticeKind};
 pub use notice::Notice;
 pub use subscribers::Events;
 pub(crate) use subscribers::Subscribers;
+pub(crate) use sync_outcome::require_synced;
+pub use sync_outcome::{SyncOutcome, SyncStats};
 pub use unfit::{Unfit, UnfitReason};
 pub(crate) use watchers::{Unread, Watcher};

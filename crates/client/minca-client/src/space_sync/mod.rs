@@ -21,5 +21,4 @@ pub(crate) use mirror_check::MirrorCheck;
 pub use reducer::{ReduceOptions, Reduced};
 pub(crate) use reducer::{Reducer, is_former_member};
 pub(crate) use single::SingleSync;
-pub use single::{SyncOutcome, SyncStats};
 pub(crate) use steps::SpaceSync;

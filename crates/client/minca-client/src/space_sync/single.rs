@@ -19,41 +19,10 @@ use super::steps::SpaceSync;
 use crate::folder::entry::is_same_node;
 use crate::local::{Claim, Spaces, check_address_in, nodes_to_dial};
 use crate::replica::Replica;
-use crate::reports::{ClientError, Notice, Result};
+use crate::reports::{ClientError, Notice, Result, SyncOutcome, SyncStats};
 use crate::transfer::{
     PassAge, ROOM_CHECK_DELAY, Session, Step, Transfers, UploadProgress, Visit, timed_out,
 };
-
-/// The result of syncing one space with one host.
-#[derive(Debug)]
-pub struct SyncOutcome {
-    /// The space.
-    pub space: ContentId,
-    /// The host's node URL, or `None` if the space has no host or could not be opened.
-    pub url: Option<String>,
-    /// The counts, or the reason that the sync failed.
-    pub result: Result<SyncStats>,
-    /// Whether the sync failed because the host refuses this device for good, as after the account's removal. A retry
-    /// does not help. The copy on this device remains readable.
-    pub has_lost_access: bool,
-}
-
-/// The counts of a completed sync.
-#[derive(Clone, Copy, Debug)]
-pub struct SyncStats {
-    /// The host's DID.
-    pub node: Did,
-    /// Versions that this device now has.
-    pub versions: usize,
-    /// Versions received.
-    pub received: usize,
-    /// Versions written by maintenance.
-    pub written: usize,
-    /// Versions of this device that too few hosts have confirmed.
-    pub unconfirmed: usize,
-    /// The [lost edits](crate::LostEdit) that wait for the user's decision.
-    pub lost_edits: usize,
-}
 
 /// Syncs spaces for a call. It takes each space's connection from the background task meanwhile.
 pub(crate) struct SingleSync {

@@ -238,6 +238,9 @@ pub(crate) async fn offline_error(node: &str, space: ContentId) -> Option<Client
 /// Returns whether the host of `node` states about the same time as this device's clock. With a wrong clock, the
 /// device's note is invalid, and the host takes the device for a stranger.
 pub(super) async fn has_same_time(node: &str, space: ContentId) -> bool {
+    if is_simulated(node) {
+        return true;
+    }
     let status = space_status(node, space).await;
     status.is_some_and(|(_, status)| {
         status.at.abs_diff(UnixTime::now().seconds()) <= MAX_CLOCK_DIFFERENCE_SECONDS
@@ -247,14 +250,17 @@ pub(super) async fn has_same_time(node: &str, space: ContentId) -> bool {
 /// The public status of `space` at the host of a pinned node URL, and that host's URL.
 async fn space_status(node: &str, space: ContentId) -> Option<(String, Status)> {
     let origin = origin_of(node)?;
-    if origin
-        .parse()
-        .is_ok_and(|uri| memory_host::is_address(&uri))
-    {
+    if is_simulated(node) {
         return None;
     }
     let host = NodeUrl::parse(node).ok()?.pin()?;
     let client = HostClient::new(&origin).with_timeout(TIMEOUT);
     let response = client.space_subscription(host, space).status().await.ok()?;
     Some((origin, response.status))
+}
+
+/// Returns whether `node` is the host of in-memory clients, which shares their clock and has no hosting API.
+fn is_simulated(node: &str) -> bool {
+    let uri = origin_of(node).and_then(|origin| origin.parse().ok());
+    uri.is_some_and(|uri| memory_host::is_address(&uri))
 }

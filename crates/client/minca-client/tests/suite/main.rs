@@ -16,4 +16,5 @@ mod memory;
 mod replica;
 mod responsiveness;
 mod support;
+mod sync_failures;
 mod tutorial;

@@ -29,7 +29,9 @@ pub(super) async fn use_host(client: Client, args: &UseArgs, out: Output<'_>) ->
     if !args.json {
         print_description(&info, out)?;
     }
-    let outcomes = Box::pin(client.hosts().subscribe(&info)).await;
+    let outcomes = Box::pin(client.hosts().subscribe(&info))
+        .await
+        .or_else(ClientError::into_outcomes);
     print_notices(&client, args.json, out)?;
     let synced = print_space_summaries(&client, &outcomes?, args.json, out);
     let host = client.hosts().get(&info.origin)?;
@@ -45,7 +47,9 @@ pub(super) async fn use_host(client: Client, args: &UseArgs, out: Output<'_>) ->
 
 pub(super) async fn move_host(client: Client, args: &MoveArgs, out: Output<'_>) -> Result<()> {
     client.set_timeout(args.timeout);
-    let outcomes = Box::pin(client.hosts().move_host(&args.old, &args.new)).await;
+    let outcomes = Box::pin(client.hosts().move_host(&args.old, &args.new))
+        .await
+        .or_else(ClientError::into_outcomes);
     print_notices(&client, false, out)?;
     let outcomes = outcomes?;
     writeln!(

@@ -271,7 +271,10 @@ impl World {
                 Ok(Outcome::Done)
             }
             Action::Sync => {
-                let outcomes = self.sync(device).await?;
+                let outcomes = self
+                    .sync(device)
+                    .await
+                    .or_else(ClientError::into_outcomes)?;
                 self.admitted.remove(&device);
                 if outcomes.iter().all(|outcome| outcome.result.is_ok()) {
                     self.admitted.insert(device);

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use minca_client::error::FolderError;
 use minca_client::restore::Backup;
 use minca_client::{Account, Client, ClientError, DataFolder, HostInfo, Visibility};
@@ -20,13 +20,9 @@ async fn recover(
     // A mistyped code is another account, so ask the host before anything is written.
     host.check_account(&account).await?;
     let data = DataFolder::new(&directory.join("data"), &directory.join("state"))?;
+    ensure!(data.accounts()?.is_empty(), "the directory has an account");
     let client = Client::new(data.create("Me", account, passphrase)?);
-    for outcome in client.hosts().recover(host).await? {
-        // One space can fail alone, for example if the account was removed from it.
-        if let Err(error) = outcome.result {
-            eprintln!("Not recovered: {}: {error}", outcome.space);
-        }
-    }
+    client.hosts().recover(host).await?;
     Ok(client)
 }
 
@@ -35,6 +31,7 @@ fn restore(directory: &Path, code: &str, mirror: &Path) -> Result<Client> {
     // This fails for a mistyped code, before anything is written.
     let backup = Backup::open(mirror, &account)?;
     let data = DataFolder::new(&directory.join("data"), &directory.join("state"))?;
+    ensure!(data.accounts()?.is_empty(), "the directory has an account");
     let client = Client::new(data.create("Me", account, None)?);
     let report = client.restore(&backup)?;
     if !report.is_complete() {
@@ -100,6 +97,10 @@ async fn a_guest_recovers_once_subscribed_and_restores_a_backup_offline() -> Res
         .await?;
     let code = client.account().recovery_code();
     drop(client);
+    let used = root.path().join("used");
+    drop(Client::open_or_create(&used, None)?);
+    recover(&used, &code, None, &host).await.unwrap_err();
+    Client::open_or_create(&used, None)?;
     complete_local_copy(&recover(&directory, &code, None, &host).await?).await?;
 
     assert!(server.stop());
