@@ -673,3 +673,33 @@ async fn a_kill_while_a_write_is_synced_keeps_the_device_key() {
     assert!(contents(&folder).contains("note late"));
     assert_eq!(folder.device().did(), key);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn unassignment_resumes() {
+    let kit = Kit::start_with(FREE_HOSTING).await;
+    let guest = Device::empty();
+    guest.run(&["init"]).await;
+    let account = guest.identity().unwrap().to_string();
+    let unassign = ["role", "unassign", &account, "editor"];
+    let prepare = async || {
+        let owner = Device::subscribed(&kit).await;
+        let invite = owner.run(&["invite", "open", "editor"]).await;
+        owner.run(&["sync"]).await;
+        let guest = guest.copy();
+        guest.run(&["join", invite.lines().last().unwrap()]).await;
+        guest.run(&["sync"]).await;
+        owner.run(&["sync"]).await;
+        owner
+    };
+    let check = async |owner: &Device, _| {
+        assert!(owner.run(&unassign).await.contains("Confirmed by"));
+        let replica = replicas(&open_folder(&owner.folder())).next().unwrap();
+        assert_no_fork(&replica);
+        assert_eq!(replica.roster().members().len(), 1);
+        assert_eq!(replica.roster().open_invites(), []);
+        assert!(!replica.key_exposure().is_key_exposed());
+        assert_eq!(replica.store().confirmations().unconfirmed(), []);
+    };
+    Box::pin(kill_at_changes(prepare, &unassign, kill_limit(4), check)).await;
+    kit.finish().await;
+}

@@ -388,7 +388,13 @@ async fn founder_steps_down_and_a_steward_declares_a_successor() {
     let steward = group.add_member("steward").await;
     group.run(0, &["role", "assign", "me", "editor"]).await;
     group.run(0, &["step-down"]).await;
-    assert!(group.run_err(0, &["step-down"]).await.contains("founder"));
+    assert!(group.run(0, &["step-down"]).await.contains("Confirmed by"));
+    assert!(
+        group
+            .run_err(steward, &["step-down"])
+            .await
+            .contains("founder")
+    );
     group.sync(&[0, steward]).await;
     let first = group.account(0);
     let access = group.access(steward).await;
@@ -459,9 +465,9 @@ async fn founder_steps_down_and_a_steward_declares_a_successor() {
     let remove_args = [&["remove", &first], &in_old[..]].concat();
     assert!(
         group
-            .run_err(steward, &remove_args)
+            .run(steward, &remove_args)
             .await
-            .contains("not a member")
+            .contains("Confirmed by")
     );
 }
 

@@ -154,7 +154,7 @@ async fn renew(link: &LinkRecord, relays: &[RelayUrl]) {
     }
 }
 
-/// Closes an invite. Returns `false` if it is already closed.
+/// Closes an invite. Returns `false` if it is already closed, in which case `reducer` uploads the earlier closing.
 pub(crate) fn close_invite(reducer: &mut Reducer<'_>, key: &str) -> Result<bool> {
     let state = reducer
         .replica()
@@ -164,12 +164,10 @@ pub(crate) fn close_invite(reducer: &mut Reducer<'_>, key: &str) -> Result<bool>
         reducer.check()?;
         return Err(ClientError::UnknownInvite);
     };
-    if invite.open {
-        reducer.write(&Reduction::CloseInvite {
-            key: key.to_owned(),
-            role: invite.role.as_str().unwrap_or_default().to_owned(),
-        })?;
-    }
+    reducer.write(&Reduction::CloseInvite {
+        key: key.to_owned(),
+        role: invite.role.as_str().unwrap_or_default().to_owned(),
+    })?;
     Ok(invite.open)
 }
 

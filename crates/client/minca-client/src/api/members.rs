@@ -222,12 +222,29 @@ impl Members<'_> {
 
     async fn reduce(self, reduction: Reduction, options: ReduceOptions) -> Result<Reduced> {
         let target = reduction.account(self.parts.spaces.folder().account().did());
-        let reduced = self
-            .parts
-            .reductions
-            .reduce(self.space.id(), target, options, |reducer| {
-                reducer.write(&reduction)
-            });
-        Ok(Box::pin(reduced).await?.1)
+        let reduce = || {
+            let write = |reducer: &mut Reducer<'_>| reducer.write(&reduction);
+            Box::pin(
+                self.parts
+                    .reductions
+                    .reduce(self.space.id(), target, options, write),
+            )
+        };
+        let ((), reduced) = reduce().await?;
+        let has_access = |member: &Member| match &reduction {
+            Reduction::Remove(account) => member.account == *account,
+            Reduction::Unassign(account, role) => {
+                member.account == *account && member.roles.contains(role)
+            }
+            _ => false,
+        };
+        // A host that was not read before the upload may have had a later join or assignment.
+        if reduced.is_repeat && self.list()?.iter().any(has_access) {
+            let ((), mut again) = reduce().await?;
+            again.written.splice(..0, reduced.written);
+            again.closed_invites.extend(reduced.closed_invites);
+            return Ok(again);
+        }
+        Ok(reduced)
     }
 }

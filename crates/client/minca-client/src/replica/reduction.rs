@@ -4,6 +4,8 @@ use std::collections::BTreeSet;
 
 use clock::UnixTime;
 use minca_access::history::{State, Verdict};
+use minca_access::{BOXES, Cutoff, Event, Kind};
+use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::json::{Object, Text};
 use minca_record::version::{VerifiedVersion, Version};
@@ -11,6 +13,17 @@ use minca_record::version::{VerifiedVersion, Version};
 use super::{Replica, Write, WriteError, access, cutoff};
 use crate::sync::gatekeeper::{Gatekeeper, is_access_change};
 use crate::sync::lost_edits::is_restorable;
+
+/// The collections to which a reduction and its key change write, in the order of writing.
+const COLLECTIONS: [&str; 7] = [
+    "sys.invite",
+    "sys.assign",
+    "sys.remove",
+    "sys.stepdown",
+    "sys.revoke",
+    "sys.key",
+    BOXES,
+];
 
 /// A change that takes access away. It withdraws the versions that its writer has not received.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -171,6 +184,117 @@ impl Reductions<'_> {
         Ok(written)
     }
 
+    /// If the access is already gone, returns the changes that took it away. Returns `None` if the access exists or never
+    /// existed, or if `reduction` would withdraw more than those changes did.
+    pub(crate) fn earlier_changes(
+        &mut self,
+        reduction: &Reduction,
+        keep: Keep,
+        now: UnixTime,
+    ) -> Option<Vec<ContentId>> {
+        let earlier = match reduction {
+            Reduction::Revoke(key) => self.earlier_revocations(key, keep, now),
+            Reduction::CloseInvite { key, .. } => self.earlier_closings(key),
+            _ => self.earlier_membership_changes(reduction),
+        }?;
+        let is_as_strict =
+            keep == Keep::Stored || earlier.iter().any(|event| event.cutoff.is_empty());
+        (is_as_strict && !earlier.is_empty())
+            .then(|| earlier.iter().map(|event| event.id).collect())
+    }
+
+    /// Returns the revocations of `key` that leave no more standing than a new one would.
+    fn earlier_revocations(&mut self, key: &Did, keep: Keep, now: UnixTime) -> Option<Vec<Event>> {
+        let own = self.replica.device.account().did();
+        let ids = self.replica.gatekeeper().history().revoked(key, &own);
+        if ids.is_empty() {
+            return None;
+        }
+        let write = Reduction::Revoke(*key).to_write(self.replica, keep);
+        let new = self.replica.drafter().prepare(write, now).ok()?;
+        let new = self.replica.access_events([&new]).pop()?;
+        let versions: Vec<_> = ids
+            .iter()
+            .filter_map(|id| self.replica.store.get(id))
+            .collect();
+        let mut events = self
+            .replica
+            .access_events(versions.iter().map(|version| &**version));
+        events.retain(|event| is_within(&event.cutoff, &new.cutoff));
+        Some(events)
+    }
+
+    fn earlier_closings(&self, key: &str) -> Option<Vec<Event>> {
+        let key = Text::from(key);
+        let state = self.replica.gatekeeper().history().current();
+        if state.invites.get(&key)?.open {
+            return None;
+        }
+        let mut events = self.replica.roster().invite_events();
+        events.retain(|event| matches!(&event.kind, Kind::Invite { invite_key, open: false, .. } if *invite_key == key));
+        Some(events)
+    }
+
+    /// Returns the latest applied changes that took away the role, founder status or membership that `reduction` ends.
+    fn earlier_membership_changes(&self, reduction: &Reduction) -> Option<Vec<Event>> {
+        let account = reduction.account(self.replica.device.account().did())?;
+        let has_access = |state: &State| {
+            let is_founder = state.founders.contains(&Text::from(account.to_string()));
+            let roles = roles(state, &account);
+            match reduction {
+                Reduction::Unassign(_, role) => roles.contains(&Text::from(role.as_str())),
+                Reduction::StepDown => is_founder,
+                _ => is_founder || !roles.is_empty(),
+            }
+        };
+        let mut events = self.replica.roster().membership_events(&account);
+        let mut history = self.replica.gatekeeper().history();
+        if has_access(&history.current()) {
+            return None;
+        }
+        let applied = history.reductions();
+        events.retain(|event| {
+            applied.contains(&event.id)
+                && history
+                    .seen_as(&event.seen)
+                    .is_ok_and(|before| has_access(&before))
+        });
+        let ids: Vec<ContentId> = events.iter().map(|event| event.id).collect();
+        events.retain(|event| {
+            !ids.iter()
+                .any(|later| *later != event.id && history.saw(later, &event.id))
+        });
+        Some(events)
+    }
+
+    /// Writes what an earlier change has left undone: its key change and, if `may_close` is set, its invite closings.
+    pub(crate) fn finish(
+        &mut self,
+        reduction: &Reduction,
+        may_close: bool,
+        now: UnixTime,
+    ) -> Result<Vec<Version>, WriteError> {
+        let mut written = Vec::new();
+        if may_close {
+            written = self.write_closings(self.invite_closings(reduction), now)?;
+        }
+        written.extend(self.change_key_if_needed(now)?);
+        written.extend(self.replica.key_writer().share_key(now)?);
+        Ok(written)
+    }
+
+    /// Returns this device's standing membership changes, revocations and key changes that `node` has not confirmed.
+    pub(crate) fn unconfirmed_at(&self, node: &Did) -> Vec<Version> {
+        let store = &self.replica.store;
+        COLLECTIONS
+            .iter()
+            .flat_map(|collection| store.confirmations().versions_not_at(node, collection))
+            .filter_map(|id| store.get(&id))
+            .filter(|version| !version.is_stub() && self.replica.stands(version))
+            .map(|version| Version::clone(&version))
+            .collect()
+    }
+
     /// Skips the invites that this account may not close, so that they never block a reduction.
     fn write_closings(
         &mut self,
@@ -235,4 +359,13 @@ impl Reductions<'_> {
 fn roles<'a>(state: &'a State, account: &Did) -> BTreeSet<&'a Text> {
     let roles = state.assigned.get(&Text::from(account.to_string()));
     roles.into_iter().flat_map(|roles| roles.keys()).collect()
+}
+
+/// Returns whether `outer` covers every version that `inner` covers.
+fn is_within(inner: &Cutoff, outer: &Cutoff) -> bool {
+    inner.keys().all(|(key, lines)| {
+        lines
+            .iter()
+            .all(|(collection, last)| outer.covers(key, collection, *last))
+    })
 }

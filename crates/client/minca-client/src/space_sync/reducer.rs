@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use clock::UnixTime;
 use minca_access::Kind;
+use minca_record::content_id::ContentId;
 use minca_record::version::Version;
 
 use crate::connection::ConnectionError;
@@ -27,6 +28,9 @@ const FORCED_WAIT: Duration = Duration::from_secs(15);
 ///
 /// By default, the call reads every host and mirror, writes the change, uploads it and waits for the confirmation.
 /// It changes nothing if there is an [`Obstacle`].
+///
+/// If the access is already gone, the call finishes the earlier change and uploads it. A revocation that withdraws more
+/// than the earlier one is written. The protocol allows no second removal or unassignment, so a stricter one fails.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ReduceOptions {
     /// Make the change despite any obstacle. The call still reads the hosts that answer, each for at most 15 s.
@@ -72,6 +76,8 @@ impl ReduceOptions {
 pub struct Reduced {
     /// The new versions in order: closed invites, the change itself, and a key change.
     pub written: Vec<Version>,
+    /// Whether the access was already gone. The hosts are then listed by whether they have the earlier change.
+    pub is_repeat: bool,
     /// The keys of the invites that the call has closed. [`Members::open_invites`](crate::Members::open_invites) lists
     /// those that remain.
     pub closed_invites: Vec<String>,
@@ -94,6 +100,8 @@ pub(crate) struct Reducer<'a> {
     read_hosts: Vec<String>,
     obstacles: Vec<Obstacle>,
     written: Vec<Version>,
+    /// The changes that had already taken the access away.
+    earlier: Vec<ContentId>,
 }
 
 impl<'a> Reducer<'a> {
@@ -113,6 +121,7 @@ impl<'a> Reducer<'a> {
             read_hosts: Vec::new(),
             obstacles: Vec::new(),
             written: Vec::new(),
+            earlier: Vec::new(),
         };
         if options.skip_sync {
             return Ok(reducer);
@@ -183,6 +192,23 @@ impl<'a> Reducer<'a> {
         self.replica.write(|replica| -> Result<()> {
             spaces.follow_device_key(replica);
             spaces.replace_reused_key(replica)?;
+            let is_own_key = *reduction == Reduction::Revoke(replica.device().did());
+            if !is_own_key
+                && let Some(earlier) =
+                    replica
+                        .reductions()
+                        .earlier_changes(reduction, keep, UnixTime::now())
+            {
+                self.earlier.extend(earlier);
+                // Only a closing can still withdraw something, so the obstacles stop nothing else.
+                let may_close = self.check().is_ok();
+                self.written.extend(replica.reductions().finish(
+                    reduction,
+                    may_close,
+                    spaces.write_time(),
+                )?);
+                return Ok(());
+            }
             let preview = replica
                 .reductions()
                 .preview(reduction, keep, UnixTime::now())?;
@@ -196,7 +222,7 @@ impl<'a> Reducer<'a> {
             }
             self.obstacles.extend(withdrawals(preview));
             self.check()?;
-            if *reduction == Reduction::Revoke(replica.device().did()) {
+            if is_own_key {
                 spaces.replace_device_key(replica)?;
             }
             self.written.extend(replica.reductions().write(
@@ -209,10 +235,13 @@ impl<'a> Reducer<'a> {
         })
     }
 
-    /// Sends the new versions to the mirrors and hosts, and waits for each host's confirmation.
+    /// Sends the new versions and the earlier changes to the mirrors and hosts, and waits for each host's confirmation.
     pub(crate) async fn upload(self) -> Result<Reduced> {
-        let mut reduced = Reduced::default();
-        if !self.written.is_empty() {
+        let mut reduced = Reduced {
+            is_repeat: !self.earlier.is_empty(),
+            ..Reduced::default()
+        };
+        if reduced.is_repeat || !self.written.is_empty() {
             let mut hosts = self.hosts()?;
             // The change is in the database, so the hosts must get it even if the data folder fails.
             let mirrored = self.replica.write(Replica::sync_mirrors);
@@ -261,19 +290,35 @@ impl<'a> Reducer<'a> {
     /// Waits only for the acknowledgements, because a former member never becomes level with a host.
     async fn upload_to(&self, url: &str) -> Result<()> {
         let mut visit = Visit::new(self.transfers, self.replica, url, PassAge::Established);
-        let mut is_queued = false;
+        let mut queued = None;
         let mut has_access_changes = false;
         let upload = visit.until_replica(|session, replica| {
             let Some(node) = session.connection().map(|connection| connection.node()) else {
                 return false;
             };
             // A reconciliation could wait behind the writes of the member that the change is meant to stop.
-            if !std::mem::replace(&mut is_queued, true) {
-                session.send(replica, &self.written);
-            }
+            let queued = queued.get_or_insert_with(|| {
+                let versions = if self.earlier.is_empty() {
+                    self.written.clone()
+                } else {
+                    replica.reductions().unconfirmed_at(&node)
+                };
+                session.send(replica, &versions);
+                versions
+            });
             let confirmations = replica.store().confirmations();
+            // A repeat downloads the host's versions, because they may show that the account has joined again.
+            // No acknowledgement is recorded for another device's change, so only a reconciliation confirms it.
+            let status = session.status(replica);
+            let is_checked = |id| {
+                status == Some(SyncStatus::Level)
+                    || (confirmations.has_version(id) && session.has_all_versions(replica))
+            };
+            if !self.earlier.iter().all(is_checked) {
+                return false;
+            }
             let is_missing = |version: &&Version| !confirmations.is_stored_by(&version.id(), &node);
-            let mut missing = self.written.iter().filter(is_missing);
+            let mut missing = queued.iter().filter(is_missing);
             has_access_changes = !missing.clone().any(is_access_change);
             missing.next().is_none()
         });

@@ -3,7 +3,7 @@
 use minca_client::json::{Object, Value};
 use minca_client::{
     Action, Client, ClientError, ConstitutionDraft, Grant, Obstacle, ReduceOptions, Role,
-    SpaceHandle, Visibility,
+    SpaceHandle, Visibility, access,
 };
 
 use crate::support::clients::{NOTES, admit, founder, guest, note, publish, texts};
@@ -234,4 +234,111 @@ async fn an_invite_that_cannot_be_closed_does_not_block_an_unassignment() {
         .unwrap();
     assert_eq!(members.list().unwrap().len(), 2);
     assert_eq!(members.open_invites().unwrap().len(), 2);
+}
+
+#[tokio::test]
+async fn a_repeat_finishes_and_uploads_a_removal_that_stopped_before_its_key_change() {
+    for skip_sync in [false, true] {
+        let (_alice, hers) = founder();
+        let (bob, _) = guest(&hers, Some("editor")).await;
+        let (_carol, carols) = guest(&hers, Some("editor")).await;
+        let bob = bob.account().did();
+        hers.write(access::remove(&bob.to_string(), Object::new()))
+            .unwrap();
+        let options = ReduceOptions {
+            skip_sync,
+            ..ReduceOptions::default()
+        };
+        let reduced = hers.members().remove(&bob, options).await.unwrap();
+        assert!(reduced.is_repeat);
+        assert!(
+            reduced
+                .written
+                .iter()
+                .any(|version| version.collection() == "sys.key")
+        );
+        assert_eq!(reduced.confirmed_by.len(), 1);
+        publish(&carols, "with the new key").await;
+        assert_eq!(carols.members().list().unwrap().len(), 2);
+    }
+}
+
+#[tokio::test]
+async fn every_reduction_can_be_repeated_also_on_another_device() {
+    let (alice, hers) = founder();
+    let (bob, _) = guest(&hers, Some("editor")).await;
+    let (carol, _) = guest(&hers, Some("editor")).await;
+    let phone = Client::in_memory_for(alice.account().clone()).unwrap();
+    phone.sync().await.unwrap();
+    let on_phone = phone.space(hers.id()).unwrap();
+    let [bob, carol] = [bob, carol].map(|client| client.account().did());
+    let stranger = Client::in_memory().unwrap().account().did();
+    let invite = hers.members().invite(Some("editor")).unwrap().text;
+    hers.members()
+        .assign(&alice.account().did(), "editor")
+        .unwrap();
+    let options = ReduceOptions::default();
+    for (space, is_repeat) in [(&hers, false), (&hers, true), (&on_phone, true)] {
+        let members = space.members();
+        members.remove(&stranger, options).await.unwrap_err();
+        members
+            .unassign(&stranger, "editor", options)
+            .await
+            .unwrap_err();
+        for reduced in [
+            members.remove(&bob, options).await.unwrap(),
+            members.unassign(&carol, "editor", options).await.unwrap(),
+            members.close_invite(&invite, options).await.unwrap().1,
+            members.revoke_key(&stranger, options).await.unwrap(),
+            members.step_down(options).await.unwrap(),
+        ] {
+            assert_eq!(reduced.is_repeat, is_repeat);
+            assert_eq!(reduced.written.is_empty(), is_repeat);
+            assert_eq!(reduced.confirmed_by.len(), 1, "{reduced:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_stricter_reduction_is_no_repeat() {
+    let (alice, hers) = founder();
+    let (bob, _) = guest(&hers, Some("editor")).await;
+    let phone = Client::in_memory_for(alice.account().clone()).unwrap();
+    phone.sync().await.unwrap();
+    publish(&phone.space(hers.id()).unwrap(), "by a thief").await;
+    let key = phone.folder().device().did();
+    let members = hers.members();
+    let options = ReduceOptions::default();
+    let stricter = ReduceOptions {
+        force: true,
+        withdraw_all_writes: true,
+        ..options
+    };
+    members.revoke_key(&key, options).await.unwrap();
+    assert_eq!(texts(&hers), ["by a thief"]);
+    members.revoke_key(&key, stricter).await.unwrap();
+    assert!(texts(&hers).is_empty());
+
+    let bob = bob.account().did();
+    members.remove(&bob, options).await.unwrap();
+    members.remove(&bob, stricter).await.unwrap_err();
+}
+
+#[tokio::test]
+async fn a_repeat_without_a_download_removes_an_account_that_has_come_back() {
+    let (alice, hers) = founder();
+    let (bob, _) = guest(&hers, Some("editor")).await;
+    let bob = bob.account().did();
+    let mut options = ReduceOptions::default();
+    hers.members().remove(&bob, options).await.unwrap();
+    let phone = Client::in_memory_for(alice.account().clone()).unwrap();
+    phone.sync().await.unwrap();
+    let on_phone = phone.space(hers.id()).unwrap();
+    on_phone.members().assign(&bob, "editor").unwrap();
+    phone.sync().await.unwrap();
+
+    options.skip_sync = true;
+    hers.members().remove(&bob, options).await.unwrap();
+    phone.sync().await.unwrap();
+    assert_eq!(on_phone.members().list().unwrap().len(), 1);
 }

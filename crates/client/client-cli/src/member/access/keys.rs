@@ -87,6 +87,8 @@ async fn revoke(client: &Client, args: &RevokeArgs, out: Output<'_>) -> Result<(
     let reduced = change.check(reduced, out)?;
     let warning = if is_own_key {
         Some("That was this device's key; the device now uses a new one".to_owned())
+    } else if reduced.is_repeat {
+        Some("The key was already revoked".to_owned())
     } else {
         space.inspect(|replica| warnings::for_revocation(replica, &key, &account))?
     };

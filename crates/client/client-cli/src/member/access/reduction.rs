@@ -85,7 +85,7 @@ impl ReduceArgs {
             )?;
         }
         save_to_folder(space)?;
-        if reduced.written.is_empty() {
+        if reduced.written.is_empty() && !reduced.is_repeat {
             return Ok(());
         }
         if reduced.confirmed_by.is_empty() {

@@ -65,7 +65,7 @@ pub(super) fn for_step_down(state: &State) -> Option<String> {
 /// Warns if a key that was just revoked has an earlier revocation, or has signed no stored version.
 pub(super) fn for_revocation(replica: &Replica, key: &Did, account: &Did) -> Option<String> {
     if replica.gatekeeper().history().revoked(key, account).len() > 1 {
-        return Some("The key was already revoked".to_owned());
+        return Some("The key was already revoked, and the stricter revocation applies".to_owned());
     }
     let has_signed = replica
         .keys()

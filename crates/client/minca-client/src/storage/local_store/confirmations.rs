@@ -101,7 +101,8 @@ impl<'a> Confirmations<'a> {
         digests.into_iter().map(FileId::from_bytes).collect()
     }
 
-    pub(super) fn has_version(self, id: &ContentId) -> bool {
+    /// Returns whether acknowledgements of this version are recorded, as they are for this device's versions.
+    pub(crate) fn has_version(self, id: &ContentId) -> bool {
         let query =
             "SELECT 1 FROM confirmations WHERE space = ?1 AND digest = ?2 AND collection > ?3";
         self.database.exists(query, params![id.digest(), FILES])

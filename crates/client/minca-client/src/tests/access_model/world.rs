@@ -219,6 +219,11 @@ impl World {
                 }
                 let mut changes = written.iter();
                 if let Some(version) = changes.rfind(|version| checks::can_withdraw(version)) {
+                    // A repeat can write only the closing of an invite.
+                    let (change, user) = match version.collection() {
+                        "sys.invite" => (Change::CloseInvite, None),
+                        _ => (change, user),
+                    };
                     self.journal.reductions.push(UserReduction {
                         id: version.id(),
                         change,
