@@ -102,7 +102,9 @@ pub use {
     membership::{Closing, CreatedInvite, DEFAULT_LINK_LIFETIME},
     minca_record::{content_id::ContentId, did::Did, json, version::Version},
     replica::{Action, Grant, Member, OpenInvite, Role},
-    replica::{Edit, LossCause, MaintenanceEvent, Order, Profile, Record, Write, access},
+    replica::{
+        Edit, LossCause, MaintenanceEvent, Order, Profile, Record, RestoreRisk, Write, access,
+    },
     reports::{ChangedKeys, Event, Events, Notice, NoticeKind},
     reports::{ClientError, ErrorKind, Obstacle, SyncOutcome, SyncStats, Unfit, UnfitReason},
     space::{OpenedBody, Space, Visibility},

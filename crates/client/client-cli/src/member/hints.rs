@@ -63,7 +63,9 @@ pub(super) fn describe_notice(notice: &Notice) -> String {
              leave {url}`."
         ),
         Notice::Maintenance(
-            MaintenanceEvent::WritesWithdrawn { .. } | MaintenanceEvent::ContentKept { .. },
+            MaintenanceEvent::WritesWithdrawn { .. }
+            | MaintenanceEvent::OtherDeviceWritesWithdrawn { .. }
+            | MaintenanceEvent::ContentKept { .. },
         ) => format!("{notice}. See `{MEMBER} lost list`."),
         Notice::LinkStillOpen(_) => {
             format!("{notice} To close it now, run `{MEMBER} invite close <link> --force`.")

@@ -4,12 +4,13 @@ use std::collections::HashSet;
 
 use anyhow::{Result, bail, ensure};
 use clap::{Args, Subcommand};
-use minca_client::{Client, LossCause, LostEdit, OpenedBody, Record, SpaceHandle};
-use minca_record::json::Object;
+use minca_client::{Client, LossCause, LostEdit, OpenedBody, Record, RestoreRisk, SpaceHandle};
+use minca_record::json::{Object, Value};
 
 use super::args::CommonArgs;
 use super::hints::{explain, print_notices};
 use super::output::{Output, SAVED_LOCALLY, print_json, print_line, save_to_folder};
+use super::program::MEMBER;
 use super::records::{describe_body, print_record_json};
 
 /// `holdfast member lost`
@@ -21,7 +22,8 @@ pub(super) enum LostCommand {
     Show(Selection),
     /// Write lost edits again, with this account as their author. That replaces the records' content.
     ///
-    /// With --all, only the last lost edit of each record is restored, and the others stay.
+    /// With --all, only the last lost edit of each record is restored, and the others stay. --all also skips an edit
+    /// whose record has changed since it was lost, and other devices' withdrawn writes.
     Restore(Selection),
     /// Erase lost edits and their files.
     Dismiss(Selection),
@@ -76,6 +78,10 @@ pub(super) fn run(client: &Client, command: &LostCommand, out: Output<'_>) -> Re
         }
         LostCommand::List(_) => edits.iter().try_for_each(|edit| print_summary(edit, out)),
         LostCommand::Show(_) => edits.iter().try_for_each(|edit| show(&space, edit, out)),
+        LostCommand::Restore(selection) if selection.all => {
+            let edits = skip_risky(edits, common.json, out)?;
+            restore(client, &space, edits, common.json, out)
+        }
         LostCommand::Restore(_) => restore(client, &space, edits, common.json, out),
         LostCommand::Dismiss(_) => edits.into_iter().try_for_each(|edit| {
             let record = edit.record().clone();
@@ -83,6 +89,37 @@ pub(super) fn run(client: &Client, command: &LostCommand, out: Output<'_>) -> Re
             print_outcome("Dismissed", &record, common.json, out)
         }),
     }
+}
+
+/// Names the edits that the user must select singly, and returns the others.
+fn skip_risky(mut edits: Vec<LostEdit>, json: bool, out: Output<'_>) -> Result<Vec<LostEdit>> {
+    for edit in edits.extract_if(.., |edit| edit.risk().is_some()) {
+        let reason = match edit.risk() {
+            Some(RestoreRisk::OtherDevice) => format!(
+                "another device signed it, with the key {}",
+                edit.device_key()
+            ),
+            _ => "the record has changed since".to_owned(),
+        };
+        let line = format!(
+            "Skipped the lost edit of {}, because {reason}. To restore it anyway, run `{MEMBER} lost restore {}`.",
+            edit.key(),
+            edit.record().id
+        );
+        warn(&line, json, out)?;
+    }
+    Ok(edits)
+}
+
+/// Prints a line, to standard error if the output is JSON.
+fn warn(line: &str, json: bool, out: Output<'_>) -> Result<()> {
+    let mut stderr = std::io::stderr();
+    print_line(if json { &mut stderr } else { out }, line)
+}
+
+fn missing_files(edit: &LostEdit) -> Vec<String> {
+    let files = edit.missing_files().iter();
+    files.map(|file| file.id.to_string()).collect()
 }
 
 fn restore(
@@ -100,13 +137,22 @@ fn restore(
         if !keys.insert(record.key.clone()) {
             continue;
         }
+        let missing = missing_files(&edit);
         match edit.restore() {
-            Ok(()) => print_outcome("Restored", &record, json, out)?,
+            Ok(()) => {
+                print_outcome("Restored", &record, json, out)?;
+                for file in missing {
+                    warn(
+                        &format!("Its file {file} is missing on this device"),
+                        json,
+                        out,
+                    )?;
+                }
+            }
             Err(error) => {
                 failed += 1;
-                let mut stderr = std::io::stderr();
-                let out: Output<'_> = if json { &mut stderr } else { out };
-                writeln!(out, "Could not restore {}: {}", record.key, explain(&error))?;
+                let line = format!("Could not restore {}: {}", record.key, explain(&error));
+                warn(&line, json, out)?;
             }
         }
     }
@@ -146,6 +192,10 @@ fn print_summary(edit: &LostEdit, out: Output<'_>) -> Result<()> {
         "  {kind:<8} by {} at {}",
         record.author, record.updated_at
     )?;
+    writeln!(out, "  device   {}", edit.device_key())?;
+    for file in missing_files(edit) {
+        writeln!(out, "  missing  file {file}")?;
+    }
     Ok(writeln!(
         out,
         "  cause    {}",
@@ -172,6 +222,8 @@ fn print_as_json(edit: &LostEdit, out: Output<'_>) -> Result<()> {
         ("author", record.author.to_string().into()),
         ("cause", describe_cause(edit.cause()).0.into()),
         ("deleted", (record.body == OpenedBody::Deleted).into()),
+        ("device", edit.device_key().into()),
+        ("missingFiles", Value::array(missing_files(edit))),
     ];
     print_record_json(out, record, details)
 }

@@ -141,7 +141,8 @@ fn print_outcome(client: &Client, outcome: &SyncOutcome, out: Output<'_>) -> Res
         )?;
     }
     if let lost @ 1.. = stats.lost_edits {
-        let advice = Advice("edits that only this device keeps: see `holdfast member lost list`");
+        let advice =
+            Advice("edits that this device keeps for you: see `holdfast member lost list`");
         writeln!(out, "  lost     {lost} ({advice})")?;
     }
     Ok(())

@@ -2,7 +2,7 @@
 
 use minca_record::json::Object;
 
-use crate::support::cli::{json_lines, str_field};
+use crate::support::cli::{folder_flags, json_lines, run_with_flags, str_field};
 use crate::support::group::TestGroup;
 
 /// A public space whose member 1 has the roles `editor` and `extra`. `extra` has no grants.
@@ -149,4 +149,110 @@ async fn another_accounts_content_is_offered_until_the_record_has_content_again(
     group.sync(&[carol, 0]).await;
     assert_eq!(group.texts(0).await, ["by Carol"]);
     assert_eq!(lost_edits(&group, 0).await, []);
+}
+
+#[tokio::test]
+async fn restoring_all_skips_a_record_that_changed_after_the_conflict() {
+    let group = group_with_editor().await;
+    let changed = group.write_note(0, "old").await;
+    let unchanged = group.write_note(0, "old").await;
+    group.sync(&[0, 1]).await;
+    for key in [&changed, &unchanged] {
+        group.run(1, &["edit", key, "\"draft\""]).await;
+        for text in ["\"first\"", "\"second\"", "\"winner\""] {
+            group.run(0, &["edit", key, text]).await;
+        }
+    }
+    group.sync(&[0, 1]).await;
+    group.run(0, &["edit", &changed, "\"final\""]).await;
+    group.sync(&[0, 1]).await;
+
+    let output = group.run(1, &["lost", "restore", "--all"]).await;
+    assert!(
+        output.contains(&format!("Skipped the lost edit of {changed}")),
+        "{output}"
+    );
+    assert_eq!(group.texts(1).await, ["draft", "final"]);
+    group.run(1, &["lost", "restore", &changed]).await;
+    assert_eq!(group.texts(1).await, ["draft", "draft"]);
+}
+
+#[tokio::test]
+async fn a_revoked_devices_confirmed_work_is_offered_on_another_device() {
+    let mut group = TestGroup::found(&["--public"]).await;
+    let edited = group.write_note(0, "old").await;
+    let phone = group.add_device(0).await;
+    let device_key = group.device(phone);
+    group.run(phone, &["edit", &edited, "\"edited\""]).await;
+    let file = group.temp_dir.path().join("photo");
+    std::fs::write(&file, "photo").unwrap();
+    group
+        .run(phone, &["file", "put", file.to_str().unwrap()])
+        .await;
+    group.sync(&[phone]).await;
+
+    let mut output = group
+        .run(0, &["key", "revoke", &device_key, "--no-sync"])
+        .await;
+    output += &group.sync(&[0]).await;
+    let report = format!("2 records by this account's device {device_key}");
+    assert!(
+        output.contains(&report) && output.contains("Files missing"),
+        "{output}"
+    );
+    let listed = group.run(0, &["lost", "list"]).await;
+    assert!(
+        listed.contains(&device_key) && listed.contains("missing  file"),
+        "{listed}"
+    );
+    let output = group.run(0, &["lost", "restore", "--all"]).await;
+    assert_eq!(output.matches("Skipped").count(), 2, "{output}");
+    assert_eq!(group.texts(0).await, ["old"]);
+
+    group.run(0, &["lost", "restore", &edited]).await;
+    assert_eq!(group.texts(0).await, ["edited"]);
+    group.run(0, &["lost", "dismiss", "--all"]).await;
+    group.sync(&[0]).await;
+    assert_eq!(lost_edits(&group, 0).await, []);
+}
+
+#[tokio::test]
+async fn a_state_directory_that_never_syncs_restores_new_records_at_its_next_write() {
+    let group = group_with_editor().await;
+    let mut flags = folder_flags(&group.folders[1]);
+    flags[1] += ".service";
+    let printed = json_lines(&group.run(1, &["recovery-code", "--json"]).await);
+    let code = group.temp_dir.path().join("code");
+    std::fs::write(&code, str_field(&printed[0], "recoveryCode")).unwrap();
+    flags[2] = format!("--passphrase-file={}", code.display());
+    let service = async |arguments: &[&str]| {
+        let (output, result) = run_with_flags(&flags, arguments).await;
+        result.unwrap();
+        output
+    };
+    let edited = group.write_note(0, "old").await;
+    group.sync(&[0]).await;
+    service(&["sync"]).await;
+    let created = group.write_note(1, "offline").await;
+    group.run(1, &["edit", &edited, "\"edited\""]).await;
+    unassign(&group, &["extra"]).await;
+    let output = service(&["sync"]).await;
+    assert!(
+        output.contains(&created) && output.contains(&group.device(1)),
+        "{output}"
+    );
+    group.sync(&[0]).await;
+    assert_eq!(group.texts(0).await, ["old"]);
+
+    let output = group.run(1, &["write", "app.note", "\"next\""]).await;
+    assert!(output.contains("Restored 1 record "), "{output}");
+    group.run(1, &["edit", &created, "\"offline 2\""]).await;
+    service(&["sync"]).await;
+    group.sync(&[0]).await;
+    assert_eq!(group.texts(0).await, ["next", "offline 2", "old"]);
+    let listed = service(&["lost", "list"]).await;
+    assert!(
+        listed.contains(&edited) && !listed.contains(&created),
+        "{listed}"
+    );
 }

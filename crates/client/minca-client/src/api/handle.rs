@@ -464,8 +464,32 @@ impl SpaceHandle {
         })
     }
 
-    /// Calls `write` with usable keys. A key change reaches the mirrors and their registry before this returns.
+    /// Calls `write` with usable keys. If it stores a version, this also [rescues](Replica::rescue_new_records) new records.
     pub(super) fn change<T>(
+        &self,
+        mut write: impl FnMut(&mut Replica, UnixTime) -> Result<T, WriteError>,
+    ) -> Result<T> {
+        let mut is_rescue_due = false;
+        let value = self.change_without_rescue(|replica, now| {
+            let revision = replica.store().revision();
+            let value = write(replica, now)?;
+            is_rescue_due =
+                replica.store().revision() != revision && replica.may_have_new_records_to_rescue();
+            Ok(value)
+        })?;
+        if is_rescue_due {
+            let spaces = &self.parts.spaces;
+            match self.change_without_rescue(|replica, _| Ok(replica.rescue_new_records()?)) {
+                Ok(rescue) => spaces.notify_all(rescue.events.into_iter().map(Notice::Maintenance)),
+                // The caller's write is on disk, so the call has succeeded.
+                Err(error) => spaces.notify(Notice::Failed(error)),
+            }
+        }
+        Ok(value)
+    }
+
+    /// Calls `write` with usable keys. A key change reaches the mirrors and their registry before this returns.
+    pub(super) fn change_without_rescue<T>(
         &self,
         mut write: impl FnMut(&mut Replica, UnixTime) -> Result<T, WriteError>,
     ) -> Result<T> {

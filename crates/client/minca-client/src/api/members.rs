@@ -157,7 +157,7 @@ impl Members<'_> {
     /// Removes an account, closes the invites that it joined with, and changes a private space's key.
     ///
     /// The member's records stay. Its writes that have not reached this device are withdrawn, and become
-    /// [lost edits](crate::LostEdit) on the devices that made them.
+    /// [lost edits](crate::LostEdit) on the devices of their account.
     ///
     /// # Errors
     /// [`ClientError::Obstructed`](crate::ClientError::Obstructed), or the errors of [`SpaceHandle::write`]. Nothing is

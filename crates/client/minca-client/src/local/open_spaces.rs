@@ -364,7 +364,12 @@ impl<'a> ReplicaGuard<'a> {
                 ChangedKeys::Only(versions().map(|version| version.key().to_owned()).collect())
             });
             self.report_lost_edits(|| {
-                let mut received = versions().filter(|version| !self.store().is_own(&version.id()));
+                let mut received = versions()
+                    .filter(|version| !self.store().is_own(&version.id()))
+                    .peekable();
+                if received.peek().is_some() {
+                    self.collect_withdrawn_writes();
+                }
                 received.any(|version| !self.store().lost_edits().at(version.key()).is_empty())
             });
             for watcher in self.space.watchers() {

@@ -1,8 +1,11 @@
 //! The versions of a record other than the visible one: retained versions, and this device's lost edits.
 
+use std::collections::HashSet;
+
 use clock::UnixTime;
 use minca_access::history::Verdict;
 use minca_record::content_id::ContentId;
+use minca_record::files::{FileRef, file_refs};
 use minca_record::version::Version;
 
 use super::edit::elements;
@@ -11,7 +14,7 @@ use super::{Record, Replica, Write, WriteError};
 use crate::space::{OpenedBody, Space};
 use crate::storage::local_store::DatabaseError;
 use crate::sync::gatekeeper::author_account;
-use crate::sync::lost_edits::{RecordVersions, is_same_write};
+use crate::sync::lost_edits::{RecordVersions, is_same_write, is_withdrawn_work};
 
 /// Why readers do not see a [lost edit](crate::LostEdit).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,12 +22,22 @@ use crate::sync::lost_edits::{RecordVersions, is_same_write};
 pub enum LossCause {
     /// This device's write lost to a concurrent one (02 §4.3).
     Conflict,
-    /// An access change or a fork withdrew this device's write (03 §5.1). The change may have been meant to stop
+    /// An access change or a fork withdrew this account's write (03 §5.1). The change may have been meant to stop
     /// the write, so only the user should restore it.
     Withdrawn,
     /// A withdrawn edit has replaced this content, which **another account may have written**. Restoring it makes
     /// this account its author, so only the user should do that.
     Hidden,
+}
+
+/// Why a [lost edit](crate::LostEdit) should be restored only after the user has looked at it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum RestoreRisk {
+    /// Another device signed the withdrawn write, and that device may be stolen.
+    OtherDevice,
+    /// A user has changed the record since the edit was lost, and a restore erases that change.
+    NewerWork,
 }
 
 impl Replica {
@@ -68,7 +81,24 @@ impl Replica {
         }
     }
 
-    /// Adds this device's latest write of each record to the lost edits, if the write is withdrawn.
+    pub(crate) fn restore_risk(&self, edit: &Version) -> Option<RestoreRisk> {
+        let record = RecordVersions::of(edit, self.gatekeeper(), &self.store);
+        if !record.stands(edit) && !self.is_signed_here(edit) {
+            return Some(RestoreRisk::OtherDevice);
+        }
+        record
+            .has_newer_work(edit)
+            .then_some(RestoreRisk::NewerWork)
+    }
+
+    /// Returns the files of a version that this device lacks.
+    pub(crate) fn missing_files(&self, version: &Version) -> Vec<FileRef> {
+        let mut files = file_refs(version);
+        files.retain(|file| !self.sync.files().is_complete(&file.id));
+        files
+    }
+
+    /// Adds the account's withdrawn writes to the lost edits: for each record, the latest of each device.
     ///
     /// A reduction displaces no body, so this can wait until somebody needs the lost edits.
     pub(crate) fn collect_withdrawn_writes(&self) {
@@ -76,28 +106,37 @@ impl Replica {
         if reductions.is_empty() {
             return;
         }
-        let conditions = ContentId::of(format!("{reductions:?}").as_bytes());
+        let account = self.device.account().did();
+        let conditions = ContentId::of(format!("{account} {reductions:?}").as_bytes());
         let watermark = self
             .store
             .watermark("withdrawn writes", conditions.to_string());
         let forks = OwnForks::new(self);
-        let account = self.device.account().did();
         let is_own = |version: &Version| {
             self.store.is_own(&version.id())
                 || (forks.reaches(version) && author_account(version) == Some(account))
         };
         let is_wanted = |name: &str| !self.is_rescued_by_app(name);
-        for key in self
-            .store
-            .lines()
-            .keys_signed_here(watermark.get(), is_wanted)
-        {
-            if let Some(write) = self.store.versions_at(&key).find(|version| is_own(version))
-                && !write.is_stub()
-                && self.is_rescuable(&write)
-                && self.gatekeeper().verdict(&write, &self.store) == Verdict::Withdrawn
-                && !self.store.lost_edits().was_reported(write.id())
+        let lines = self.store.lines();
+        let ids = lines.signed_for(&account, watermark.get(), is_wanted);
+        let mut collected = HashSet::new();
+        for write in ids.iter().filter_map(|id| self.store.get(id)) {
+            if !self.is_rescuable(&write)
+                || self.gatekeeper().verdict(&write, &self.store) != Verdict::Withdrawn
             {
+                continue;
+            }
+            let is_latest = if is_own(&write) {
+                let latest = self
+                    .store
+                    .versions_at(write.key())
+                    .find(|version| is_own(version));
+                latest.is_some_and(|latest| latest.id() == write.id())
+            } else {
+                is_withdrawn_work(&self.store, self.gatekeeper(), &write)
+                    && collected.insert((write.key().to_owned(), signing_key(&write)))
+            };
+            if is_latest && !self.store.lost_edits().was_reported(write.id()) {
                 self.store.lost_edits().keep(&write);
             }
         }
@@ -129,6 +168,11 @@ impl Replica {
         self.sync.remove_freed_files(&mut self.store);
         Ok(())
     }
+}
+
+/// Returns the DID of the device key that signed a version.
+pub(crate) fn signing_key(version: &Version) -> String {
+    version.author().as_str().unwrap_or_default().to_owned()
 }
 
 /// Returns the write that has the content of `source`, or fails if its body cannot be decrypted.

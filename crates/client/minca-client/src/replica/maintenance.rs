@@ -4,6 +4,7 @@ use std::fmt;
 
 use clock::UnixTime;
 use minca_record::did::Did;
+use minca_record::files::FileRef;
 use minca_record::version::Version;
 use units::plural;
 
@@ -50,6 +51,16 @@ pub enum MaintenanceEvent {
     WritesWithdrawn {
         /// The record keys, sorted.
         keys: Vec<String>,
+    },
+    /// Writes by another device of this account are [withdrawn](crate::LossCause::Withdrawn). This device keeps them
+    /// as lost edits, and never restores them by itself. This is reported once.
+    OtherDeviceWritesWithdrawn {
+        /// The DID of the key that signed the writes.
+        device_key: String,
+        /// The record keys, sorted.
+        keys: Vec<String>,
+        /// The attached files that this device lacks.
+        missing_files: Vec<FileRef>,
     },
     /// The content of these records is [hidden](crate::LossCause::Hidden), and this device keeps it as a lost edit.
     /// This is reported once.
@@ -101,6 +112,27 @@ impl fmt::Display for MaintenanceEvent {
                  are kept as lost edits",
                 plural(keys.len(), "record")
             ),
+            MaintenanceEvent::OtherDeviceWritesWithdrawn {
+                device_key,
+                keys,
+                missing_files,
+            } => {
+                write!(
+                    f,
+                    "The changes to {} by this account's device {device_key} do not count, because a fork or an \
+                     access change withdrew them. They are kept as lost edits: {}",
+                    plural(keys.len(), "record"),
+                    list_keys(keys)
+                )?;
+                if missing_files.is_empty() {
+                    return Ok(());
+                }
+                let ids: Vec<String> = missing_files
+                    .iter()
+                    .map(|file| file.id.to_string())
+                    .collect();
+                write!(f, ". Files missing on this device: {}", list_keys(&ids))
+            }
             MaintenanceEvent::ContentKept { keys } => write!(
                 f,
                 "A withdrawn edit has replaced the content of {}. This device keeps that content as a lost edit",

@@ -32,7 +32,8 @@ mod write;
 pub use edit::Edit;
 pub(crate) use edit::derived_key;
 pub use files::{FileTransfers, Files};
-pub use history::LossCause;
+pub(crate) use history::signing_key;
+pub use history::{LossCause, RestoreRisk};
 pub use keys::{KeyWriter, Keys};
 pub(crate) use maintenance::list_keys;
 pub use maintenance::{Maintenance, MaintenanceEvent};
@@ -118,6 +119,7 @@ impl Replica {
         randomness: Box<dyn Randomness + Send>,
         holds: Holds,
     ) -> Replica {
+        let store = store.with_account(device.account().did());
         let gatekeeper = Gatekeeper::new(space, &store);
         let sync = SyncMachine::new(device.did(), gatekeeper, holds);
         let device_key_reused = store.lines().has_foreign_version_by(&device.did());

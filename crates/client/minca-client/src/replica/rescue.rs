@@ -3,22 +3,27 @@
 //! The rescue signs only content that this device's account wrote. A rescued version keeps its `createdAt`. Readers
 //! then see the record's source, so a rescue that was interrupted or completed can always run again.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
+use minca_access::history::Verdict;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
-use minca_record::json::Value;
+use minca_record::files::FileRef;
+use minca_record::json::{Object, Value};
 use minca_record::requirement::ACCESS_COLLECTIONS;
+use minca_record::rules::has_rules;
 use minca_record::version::Version;
 
 use super::forks::OwnForks;
-use super::history::{LossCause, repetition};
+use super::history::{LossCause, RestoreRisk, repetition, signing_key};
 use super::{Maintenance, MaintenanceEvent, Replica, WriteError};
 use crate::storage::local_store::DatabaseError;
 use crate::sync::gatekeeper::author_account;
 use crate::sync::lost_edits::{
     RecordVersions, erase_obsolete, is_restorable, is_same_write, outranks, written_at,
 };
+
+const NEW_RECORDS_TASK: &str = "rescue of new records";
 
 impl Replica {
     /// Returns whether the app reads and rescues a collection's versions itself.
@@ -32,10 +37,11 @@ impl Replica {
         !self.is_rescued_by_app(version.collection()) && is_restorable(version)
     }
 
-    /// Returns whether a device may restore a withdrawn version of its account without asking the user.
+    /// Returns whether this device may restore a withdrawn version without asking the user.
     ///
-    /// That requires that the signing key is not revoked, and that the account has been a member ever since. It is
-    /// never allowed after a removal or a change without a cutoff, or if the version's permission was struck.
+    /// That requires that this device signed the version, that the key is not revoked, and that the account could
+    /// have made the write ever since. It is never allowed after a removal or a change without a cutoff, or if the
+    /// version's permission was struck.
     pub fn may_restore_unasked(&self, version: &Version) -> bool {
         let account = self.device.account().did();
         let key = version.author().as_str();
@@ -43,42 +49,137 @@ impl Replica {
         let judgement = self
             .gatekeeper()
             .judge_record(version, &account, &self.store);
-        if author_account(version) != Some(account)
-            || key.is_none_or(|key| self.is_revoked(&key))
-            || !judgement.is_ok_and(|judgement| judgement.withdrawn_by.is_some())
-        {
-            return false;
-        }
-        let is_member_after = |changes: &[ContentId]| {
+        author_account(version) == Some(account)
+            && self.is_signed_here(version)
+            && key.is_some_and(|key| !self.is_revoked(&key))
+            && judgement.is_ok_and(|judgement| judgement.withdrawn_by.is_some())
+            && self.was_permitted_throughout(version)
+    }
+
+    /// Returns whether this state directory signed a version. That includes the other branch of a fork, which the
+    /// directory may have signed before a rollback.
+    pub fn is_signed_here(&self, version: &Version) -> bool {
+        self.store.is_own(&version.id()) || OwnForks::new(self).reaches(version)
+    }
+
+    /// Returns whether the account could write `version` before and after each access change that it has not seen.
+    fn was_permitted_throughout(&self, version: &Version) -> bool {
+        let account = self.device.account().did();
+        let gatekeeper = self.gatekeeper();
+        let is_permitted_after = |changes: &[ContentId]| {
             let heads = [version.seen(), changes].concat();
-            let status = self
-                .gatekeeper()
-                .history()
-                .member_status_at(&account, &heads);
+            let status = gatekeeper.history().member_status_at(&account, &heads);
+            let judgement = gatekeeper.judge_record_at(version, &account, &heads, &self.store);
+            // A withdrawal without a cause means that the permission was struck.
             status.is_ok_and(|(_, now)| now.is_member())
+                && judgement.is_ok_and(|judgement| {
+                    judgement.verdict == Verdict::Stands || judgement.withdrawn_by.is_some()
+                })
         };
-        let has_seen = |change: ContentId| {
-            let mut history = self.gatekeeper().history();
-            let mut heads = version.seen().iter();
-            heads.any(|head| *head == change || history.saw(head, &change))
-        };
-        let keeps_member = |change: &Version| {
-            let field = |name| change.body()?.as_object()?.get(name);
-            if field("assigned") == Some(&true.into()) && change.collection() == "sys.assign" {
-                return is_member_after(change.seen());
-            }
-            let cutoff = field("cutoff").and_then(Value::as_object);
-            change.collection() != "sys.remove"
-                && cutoff.is_some_and(|cutoff| !cutoff.is_empty())
-                && is_member_after(&[change.id()])
+        let includes = |head: &ContentId, change: &Version| {
+            *head == change.id() || gatekeeper.history().saw(head, &change.id())
         };
         let account_text = account.to_string();
-        let changes = self.key_exposure().membership_changes();
-        let mut unseen = changes.filter(|(target, change)| {
-            **target == *account_text && self.stands(change) && !has_seen(change.id())
+        let memberships = self.key_exposure().membership_changes();
+        let mut unseen: Vec<&Version> = memberships
+            .filter_map(|(target, change)| (*target == *account_text).then_some(change))
+            .collect();
+        for role in self.store.resident_in("sys.role") {
+            unseen.push(role);
+        }
+        unseen.retain(|change| {
+            self.stands(change) && !version.seen().iter().any(|head| includes(head, change))
         });
-        is_member_after(&[]) && unseen.all(|(_, change)| keeps_member(change))
+        let keeps_permission = |change: &&Version| {
+            // Concurrent changes can end a permission together, so assume that all of them came first.
+            let mut earlier: Vec<ContentId> = unseen.iter().map(|other| other.id()).collect();
+            earlier.retain(|other| !includes(other, change));
+            !forbids_restore(change)
+                && is_permitted_after(&earlier)
+                && is_permitted_after(&[change.id()])
+        };
+        is_permitted_after(&[]) && unseen.iter().all(keeps_permission)
     }
+
+    /// Only an access change withdraws this device's writes, so one rescue after each change suffices.
+    pub(crate) fn may_have_new_records_to_rescue(&self) -> bool {
+        let has_reductions = !self.gatekeeper().history().reductions().is_empty();
+        has_reductions
+            && self
+                .store
+                .watermark(NEW_RECORDS_TASK, conditions(self))
+                .get()
+                == 0
+    }
+
+    /// Does the part of the rescue that needs no sync: restores the withdrawn records that only this device has
+    /// written. A device that leaves syncing to a watch is never level, so it calls this after a write.
+    ///
+    /// # Errors
+    /// [`DatabaseError`], after which the replica must be opened again.
+    pub fn rescue_new_records(&mut self) -> Result<Maintenance, DatabaseError> {
+        let mut outcome = Maintenance::default();
+        self.collect_withdrawn_writes();
+        let forks = OwnForks::new(self);
+        let mut findings = Findings::default();
+        for key in self.store.lost_edits().keys() {
+            let is_new = self
+                .store
+                .versions_at(&key)
+                .all(|version| self.store.is_own(&version.id()) && !self.stands(&version));
+            if let Some(current) = self.store.current(&key)
+                && is_new
+                && has_rules(current.collection())
+                && self.is_rescuable(&current)
+            {
+                outcome
+                    .written
+                    .extend(findings.restore(self, &forks, &current)?);
+            }
+        }
+        self.store.commit()?;
+        if !findings.awaits_key_change {
+            self.store
+                .watermark(NEW_RECORDS_TASK, conditions(self))
+                .set(self.store.revision());
+            self.store.save_caches();
+        }
+        outcome.events = findings.into_events();
+        Ok(outcome)
+    }
+
+    /// Records that the user has been told about withdrawn versions, for an app that rescues its versions itself.
+    /// Returns whether any of them is new to the user.
+    ///
+    /// # Errors
+    /// [`DatabaseError`], after which the replica must be opened again.
+    pub fn mark_reported(&mut self, versions: &[ContentId]) -> Result<bool, DatabaseError> {
+        let mut has_new = false;
+        for id in versions {
+            has_new |= self.store.lost_edits().mark_reported(*id);
+        }
+        self.store.commit()?;
+        Ok(has_new)
+    }
+}
+
+/// Returns whether a change to a membership or a role is a removal, or a reduction without a cutoff.
+fn forbids_restore(change: &Version) -> bool {
+    let field = |name| change.body()?.as_object()?.get(name);
+    match change.collection() {
+        "sys.remove" => true,
+        "sys.role" => false,
+        "sys.assign" if field("assigned") == Some(&true.into()) => false,
+        _ => field("cutoff")
+            .and_then(Value::as_object)
+            .is_none_or(Object::is_empty),
+    }
+}
+
+/// Returns the inputs whose change makes the rescue examine every record again.
+fn conditions(replica: &Replica) -> String {
+    let inputs = replica.gatekeeper().verdict_inputs();
+    format!("{inputs} {}", replica.device.did())
 }
 
 /// The keys of the records for each of the rescue's events.
@@ -88,6 +189,10 @@ struct Findings {
     withdrawn: Vec<String>,
     kept: Vec<String>,
     missing: Vec<String>,
+    /// The record keys and the missing files, by the key of the device that signed the writes.
+    withdrawn_elsewhere: BTreeMap<String, (BTreeSet<String>, Vec<FileRef>)>,
+    /// Whether a restore failed because the space key must change first.
+    awaits_key_change: bool,
 }
 
 /// Rescues the records that need it, and adds the results to `outcome`. The replica must be level.
@@ -98,9 +203,7 @@ pub(super) fn run(replica: &mut Replica, outcome: &mut Maintenance) -> Result<()
     }
     replica.collect_withdrawn_writes();
     let forks = OwnForks::new(replica);
-    let inputs = replica.gatekeeper().verdict_inputs();
-    let conditions = format!("{inputs} {}", replica.device.did());
-    let watermark = replica.store.watermark("rescue", conditions);
+    let watermark = replica.store.watermark("rescue", conditions(replica));
     let with_lost_edits: BTreeSet<String> = replica.store.lost_edits().keys();
     let changed = replica
         .store
@@ -116,18 +219,9 @@ pub(super) fn run(replica: &mut Replica, outcome: &mut Maintenance) -> Result<()
             continue;
         }
         erase_obsolete(&mut replica.store, replica.sync.gatekeeper(), &key);
-        if let Some(edit) = edit_to_restore(replica, &forks, &current) {
-            let write = repetition(replica.space(), &edit);
-            match write.and_then(|write| replica.write(write, written_at(&edit))) {
-                Ok(version) => {
-                    outcome.written.push(version);
-                    findings.rescued.push(key);
-                }
-                Err(WriteError::Database(error)) => return Err(error),
-                // The edit stays, and the next access change or key causes another attempt.
-                Err(_) => {}
-            }
-        }
+        outcome
+            .written
+            .extend(findings.restore(replica, &forks, &current)?);
         findings.add_unreported(replica, &current);
     }
     outcome.events.extend(findings.into_events());
@@ -165,22 +259,59 @@ fn edit_to_restore(replica: &Replica, forks: &OwnForks, current: &Version) -> Op
 }
 
 impl Findings {
+    /// Restores a lost edit in the record of `current`, if one needs no decision. Returns the new version.
+    fn restore(
+        &mut self,
+        replica: &mut Replica,
+        forks: &OwnForks,
+        current: &Version,
+    ) -> Result<Option<Version>, DatabaseError> {
+        let Some(edit) = edit_to_restore(replica, forks, current) else {
+            return Ok(None);
+        };
+        let write = repetition(replica.space(), &edit);
+        match write.and_then(|write| replica.write(write, written_at(&edit))) {
+            Ok(version) => {
+                self.rescued.push(edit.key().to_owned());
+                Ok(Some(version))
+            }
+            Err(WriteError::Database(error)) => Err(error),
+            // The edit stays, and the next access change or key causes another attempt.
+            Err(error) => {
+                self.awaits_key_change |= matches!(error, WriteError::KeyChangeDue);
+                Ok(None)
+            }
+        }
+    }
+
     /// Adds what the user must decide or know about the record of `version`, unless an earlier run has reported it.
     fn add_unreported(&mut self, replica: &Replica, version: &Version) {
         let record = RecordVersions::of(version, replica.gatekeeper(), &replica.store);
         let lost_edits = replica.store.lost_edits();
         for edit in record.lost_edits() {
-            let keys = match replica.loss_cause(edit) {
-                LossCause::Conflict => continue,
-                LossCause::Withdrawn => &mut self.withdrawn,
-                LossCause::Hidden => &mut self.kept,
-            };
-            if lost_edits.mark_reported(edit.id()) {
-                keys.push(edit.key().to_owned());
+            let cause = replica.loss_cause(edit);
+            if cause == LossCause::Conflict || !lost_edits.mark_reported(edit.id()) {
+                continue;
+            }
+            let key = edit.key().to_owned();
+            if cause == LossCause::Hidden {
+                self.kept.push(key);
+            } else if replica.is_signed_here(edit) {
+                self.withdrawn.push(key);
+            } else {
+                let (keys, files) = self
+                    .withdrawn_elsewhere
+                    .entry(signing_key(edit))
+                    .or_default();
+                keys.insert(key);
+                files.extend(replica.missing_files(edit));
             }
         }
         if let Some(source) = record.source()
-            && record.lost_edits().is_empty()
+            && record
+                .lost_edits()
+                .iter()
+                .all(|edit| replica.restore_risk(edit) == Some(RestoreRisk::OtherDevice))
             && record.is_hidden(&source)
             && !record.stands(version)
             && lost_edits.mark_reported(source.id())
@@ -197,6 +328,13 @@ impl Findings {
         if !self.withdrawn.is_empty() {
             let keys = self.withdrawn;
             events.push(MaintenanceEvent::WritesWithdrawn { keys });
+        }
+        for (device_key, (keys, missing_files)) in self.withdrawn_elsewhere {
+            events.push(MaintenanceEvent::OtherDeviceWritesWithdrawn {
+                device_key,
+                keys: keys.into_iter().collect(),
+                missing_files,
+            });
         }
         if !self.kept.is_empty() {
             events.push(MaintenanceEvent::ContentKept { keys: self.kept });

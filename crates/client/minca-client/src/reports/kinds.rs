@@ -160,13 +160,17 @@ fn call_kind(error: &CallError) -> ErrorKind {
 impl Notice {
     /// Returns what an app should do about the notice.
     pub fn kind(&self) -> NoticeKind {
-        use MaintenanceEvent::{ContentKept, KeyChanged, Rescued, WritesWithdrawn};
+        use MaintenanceEvent::{
+            ContentKept, KeyChanged, OtherDeviceWritesWithdrawn, Rescued, WritesWithdrawn,
+        };
         use Notice::*;
         match self {
             DeviceKeyReplaced | Joined(_) | InviteNotSynced | LinkEnded => NoticeKind::Info,
             Maintenance(KeyChanged | Rescued { .. }) => NoticeKind::Info,
             SpaceAdded(_) | SpaceLeft(_) => NoticeKind::SpacesChanged,
-            Maintenance(WritesWithdrawn { .. } | ContentKept { .. }) => NoticeKind::EditsLost,
+            Maintenance(
+                WritesWithdrawn { .. } | OtherDeviceWritesWithdrawn { .. } | ContentKept { .. },
+            ) => NoticeKind::EditsLost,
             Maintenance(_) | KeyExposed(_) | InviteWithoutHost | LinkStillOpen(_) => {
                 NoticeKind::Warning
             }

@@ -294,6 +294,17 @@ impl Gatekeeper {
         root: &Did,
         store: &LocalStore,
     ) -> Result<VerdictDetails, Refusal> {
+        self.judge_record_at(version, root, version.seen(), store)
+    }
+
+    /// Like [`judge_record`](Gatekeeper::judge_record), with the permissions as of the heads `seen`.
+    pub(crate) fn judge_record_at(
+        &self,
+        version: &Version,
+        root: &Did,
+        seen: &[ContentId],
+        store: &LocalStore,
+    ) -> Result<VerdictDetails, Refusal> {
         // The author of a signed version is always a valid key.
         let author = version
             .author()
@@ -318,7 +329,7 @@ impl Gatekeeper {
         let record = Record {
             root,
             author: &author,
-            seen: version.seen(),
+            seen,
             collection,
             log_position: version.log().n,
             invocation: &invocation,

@@ -1,7 +1,7 @@
 //! Decides which displaced bodies a device keeps as lost edits, and for how long (decision 0053).
 //!
 //! A device keeps its own write until a user has replaced it. It keeps any other standing body only while a
-//! withdrawn version hides it.
+//! withdrawn version hides it. It also keeps the withdrawn writes of its account's other devices.
 //!
 //! A *repeat* writes a standing version's content again. It has the account and the `createdAt` of that version, so
 //! a device recognises it without either body. A record's *source* is its latest standing version that is no repeat.
@@ -15,7 +15,7 @@ use minca_record::rules::has_rules;
 use minca_record::time::parse_date_time;
 use minca_record::version::{Version, supersedes};
 
-use super::gatekeeper::{Gatekeeper, is_access_change};
+use super::gatekeeper::{Gatekeeper, author_account, is_access_change};
 use crate::space::OpenedBody;
 use crate::storage::local_store::LocalStore;
 
@@ -30,13 +30,13 @@ pub(crate) fn stage(
     if let Some((displaced, by)) = store.displacement(&version)
         && must_keep(store, gatekeeper, &displaced, &by)
     {
-        store.lost_edits().keep(&displaced);
+        store.lost_edits().keep_displaced(&displaced, by.id());
     }
     if let Some(delete) = visible_own_delete(store, gatekeeper, &version)
         && outranks(&version, &delete)
         && must_keep(store, gatekeeper, &delete, &version)
     {
-        store.lost_edits().keep(&delete);
+        store.lost_edits().keep_displaced(&delete, version.id());
     }
     let key = version.key().to_owned();
     let is_new = store.stage(version, is_own);
@@ -88,6 +88,9 @@ fn must_keep(
         }
     }
     if !store.is_own(&displaced.id()) {
+        if has_reductions && is_withdrawn_work(store, gatekeeper, displaced) {
+            return !store.lost_edits().was_reported(displaced.id());
+        }
         return !stands(by) && stands(displaced);
     }
     if !stands(displaced) {
@@ -101,6 +104,21 @@ fn must_keep(
     let is_replaced = !may_be_repeat && ancestors.any(|ancestor| ancestor.id() == displaced.id());
     // The library resolves conflicts in the system collections itself.
     !stands(by) || (has_rules(displaced.collection()) && !is_replaced)
+}
+
+/// Returns whether `version` is a withdrawn write by a user of this device's account. Only the library writes repeats,
+/// and the records of an account's own spaces.
+pub(crate) fn is_withdrawn_work(
+    store: &LocalStore,
+    gatekeeper: &Gatekeeper,
+    version: &Version,
+) -> bool {
+    store
+        .account()
+        .is_some_and(|account| author_account(version) == Some(account))
+        && gatekeeper.space().owner().is_none()
+        && gatekeeper.verdict(version, store) == Verdict::Withdrawn
+        && !RecordVersions::of(version, gatekeeper, store).is_repeat(version)
 }
 
 /// Stages the erasure of the record's lost edits that nobody needs any more.
@@ -220,6 +238,41 @@ impl<'a> RecordVersions<'a> {
             })
     }
 
+    /// Returns whether a user has changed the record after the version that displaced `edit`. A withdrawn edit has lost
+    /// to no version, so every change that it has not seen counts.
+    pub(crate) fn has_newer_work(&self, edit: &Version) -> bool {
+        let Some(source) = self.source() else {
+            return false;
+        };
+        if source.id() == edit.id() || self.builds_on(edit, &source) {
+            return false;
+        }
+        // The earliest candidate is the safe assumption, because it makes every other version newer work.
+        let winner = self.store.lost_edits().displaced_by(edit).or_else(|| {
+            let versions = self.store.versions_at(self.key);
+            let later = versions.take_while(|version| outranks(version, edit));
+            later.last().map(|version| version.id())
+        });
+        let repeats_source = is_same_write(edit, &source) && self.is_repeat(edit);
+        !repeats_source && (!self.stands(edit) || winner != Some(source.id()))
+    }
+
+    /// Returns whether the device that signed the withdrawn `edit` has rescued it, or a later edit of the same series.
+    fn was_rescued(&self, edit: &Version) -> bool {
+        let versions = self.store.versions_at(self.key);
+        let mut series = versions
+            .take_while(|version| version.seq() >= edit.seq())
+            .filter(|version| version.author() == edit.author() && version.seen() == edit.seen());
+        series.any(|write| {
+            self.store.versions_in_same_second(&write).any(|later| {
+                later.seq() > write.seq()
+                    && is_same_write(&later, &write)
+                    && self.stands(&later)
+                    && !self.is_repeat(&later)
+            })
+        })
+    }
+
     pub(crate) fn is_obsolete(&self, edit: &Version) -> bool {
         if self
             .shown()
@@ -230,7 +283,9 @@ impl<'a> RecordVersions<'a> {
         let is_repeat = self.is_repeat(edit);
         if !is_repeat && !self.stands(edit) {
             // This also keeps the other branch of a fork, whose device may be gone.
-            return !self.store.lines().has_own_version_by(edit.author());
+            return !self.store.lines().has_own_version_by(edit.author())
+                && (!is_withdrawn_work(self.store, self.gatekeeper, edit)
+                    || self.was_rescued(edit));
         }
         let Some(source) = self.source() else {
             return false;

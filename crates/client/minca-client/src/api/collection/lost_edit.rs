@@ -2,11 +2,12 @@
 
 use std::marker::PhantomData;
 
+use minca_record::files::FileRef;
 use serde::de::DeserializeOwned;
 
 use super::item::Item;
 use crate::api::handle::SpaceHandle;
-use crate::replica::{LossCause, Record};
+use crate::replica::{LossCause, Record, RestoreRisk, signing_key};
 use crate::reports::{Result, Unfit};
 use crate::space::OpenedBody;
 
@@ -21,6 +22,9 @@ pub struct LostEdit<T = serde_json::Value> {
     space: SpaceHandle,
     record: Record,
     cause: LossCause,
+    risk: Option<RestoreRisk>,
+    device_key: String,
+    missing_files: Vec<FileRef>,
     item_type: PhantomData<fn() -> T>,
 }
 
@@ -48,6 +52,9 @@ impl<T: DeserializeOwned> LostEdit<T> {
                     space: space.clone(),
                     record: replica.to_record(&version)?,
                     cause: replica.loss_cause(&version),
+                    risk: replica.restore_risk(&version),
+                    device_key: signing_key(&version),
+                    missing_files: replica.missing_files(&version),
                     item_type: PhantomData,
                 })
             });
@@ -58,6 +65,23 @@ impl<T: DeserializeOwned> LostEdit<T> {
     /// Returns why readers do not see the edit.
     pub fn cause(&self) -> LossCause {
         self.cause
+    }
+
+    /// Returns why the user should look at the edit before restoring it, as of the time when it was listed. **Skip
+    /// such an edit when you restore edits in bulk or automatically.**
+    pub fn risk(&self) -> Option<RestoreRisk> {
+        self.risk
+    }
+
+    /// Returns the DID of the device key that signed the edit.
+    pub fn device_key(&self) -> &str {
+        &self.device_key
+    }
+
+    /// Returns the attached files that this device lacks. After a restore, they are readable only if a host or another
+    /// device still has them.
+    pub fn missing_files(&self) -> &[FileRef] {
+        &self.missing_files
     }
 
     /// Returns the edit without a type, with its author and time. A delete has the body [`OpenedBody::Deleted`].
@@ -90,8 +114,10 @@ impl<T: DeserializeOwned> LostEdit<T> {
     /// [`SpaceHandle::write`](crate::SpaceHandle::write), after which it stays kept.
     pub fn restore(self) -> Result<()> {
         self.space.replace_revoked_key()?;
-        self.space
-            .change(|replica, now| replica.restore_lost_edit(self.key(), self.record.id, now))
+        // A rescue could restore other edits that the caller has listed.
+        self.space.change_without_rescue(|replica, now| {
+            replica.restore_lost_edit(self.key(), self.record.id, now)
+        })
     }
 
     /// Erases the edit, and those of its files that no record references.

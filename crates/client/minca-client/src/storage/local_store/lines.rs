@@ -67,23 +67,26 @@ impl<'a> Lines<'a> {
         self.database.exists(query, params![author.as_str()])
     }
 
-    /// Returns the keys of the records that have gained a whole version after a store's `revision`, signed with a
-    /// key that this device has used. `is_wanted` selects that version's collection.
-    pub(crate) fn keys_signed_here(
+    /// Returns the whole versions that arrived after a store's `revision`, and whose keys sign for `account`. A
+    /// record's later versions come first. `is_wanted` selects the collections.
+    pub(crate) fn signed_for(
         self,
+        account: &Did,
         revision: u64,
         is_wanted: impl Fn(&str) -> bool,
-    ) -> Vec<String> {
-        let query =
-            "SELECT DISTINCT v.key, l.collection FROM versions v INDEXED BY versions_by_revision
+    ) -> Vec<ContentId> {
+        let query = "SELECT v.id, l.collection FROM versions v INDEXED BY versions_by_revision
                      CROSS JOIN lines l USING (line)
                      WHERE v.space = ?1 AND v.revision > ?2 AND NOT v.is_stub
-                     AND l.author IN (SELECT author FROM signers WHERE space = ?1 AND is_own = 1)";
-        let rows: Vec<(String, String)> = self
-            .database
-            .all(query, params![revision], |row| row.try_into());
+                     AND l.author IN (SELECT author FROM signers WHERE space = ?1 AND account = ?3)
+                     ORDER BY v.rank, v.revision";
+        let rows: Vec<(ContentId, String)> =
+            self.database
+                .all(query, params![revision, account.to_string()], |row| {
+                    Ok((id_column(row, 0)?, row.get(1)?))
+                });
         let wanted = rows.into_iter().filter(|(_, name)| is_wanted(name));
-        wanted.map(|(key, _)| key).collect()
+        wanted.map(|(id, _)| id).collect()
     }
 
     /// Counts the absent versions that a stored version names as its `log.prev`.

@@ -21,6 +21,7 @@ use std::sync::Arc;
 
 use minca_access::BOXES;
 use minca_record::content_id::ContentId;
+use minca_record::did::Did;
 use minca_record::files::{FileId, file_refs};
 use minca_record::json::{Object, Value};
 use minca_record::placement::{PlacedVersion, Placement, RecordRow, VersionForm, place};
@@ -56,6 +57,8 @@ pub struct LocalStore {
     revision: u64,
     /// The versions stored since the last `take_changes`. `None` unless `track_changes` was called.
     changes: Option<Vec<ContentId>>,
+    /// The account whose withdrawn writes become lost edits. `None` unless a replica owns the store.
+    account: Option<Did>,
 }
 
 /// A value that was computed from queries of which none has failed. Only [`LocalStore::checked`] creates one.
@@ -103,6 +106,7 @@ impl LocalStore {
             freed_files: Vec::new(),
             revision: database.read(rows::last_revision),
             changes: None,
+            account: None,
             database,
         };
         for (name, row, sum) in store.database.read(rows::collections) {
@@ -250,6 +254,15 @@ impl LocalStore {
     /// Returns the progress of a task that processes each version once, and all again if `conditions` change.
     pub(crate) fn watermark(&self, task: &str, conditions: String) -> Watermark {
         Watermark::new(self.database.clone(), task, conditions)
+    }
+
+    pub(crate) fn with_account(mut self, account: Did) -> LocalStore {
+        self.account = Some(account);
+        self
+    }
+
+    pub(crate) fn account(&self) -> Option<Did> {
+        self.account
     }
 
     pub(crate) fn lost_edits(&self) -> LostEdits<'_> {

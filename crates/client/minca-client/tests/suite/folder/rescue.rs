@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use minca_client::advanced::replica::{Keep, Maintenance, Reduction, Replica, cutoff};
 use minca_client::advanced::storage::files::files_entry;
 use minca_client::advanced::storage::local_store::LocalStore;
-use minca_client::{MaintenanceEvent, Role, SystemRandomness, Visibility, Write, access};
+use minca_client::{Grant, MaintenanceEvent, Role, SystemRandomness, Visibility, Write, access};
 use minca_record::content_id::ContentId;
 use minca_record::json::{Object, Value};
 use minca_record::version::Version;
@@ -73,6 +73,15 @@ fn remove(founder: &mut Replica, member: &Replica) {
 
 /// Maintains the client `a`, and repeats that from the state after a crash in or after each of its transactions.
 fn crash_at_each_write(shared: &SharedFolder, check: impl Fn(&mut Replica)) {
+    crash_during(shared, maintain, check);
+}
+
+/// Like [`crash_at_each_write`], for any `task`.
+fn crash_during(
+    shared: &SharedFolder,
+    task: fn(&mut Replica) -> Maintenance,
+    check: impl Fn(&mut Replica),
+) {
     // The sizes of the write-ahead log's header, and of a page with its own header.
     const HEADER: usize = 32;
     const FRAME: usize = 24 + 4096;
@@ -82,7 +91,7 @@ fn crash_at_each_write(shared: &SharedFolder, check: impl Fn(&mut Replica)) {
         .unwrap()
         .join("database/store.sqlite-wal");
     let mut replica = shared.replica("a");
-    assert!(maintain(&mut replica).written.len() > 1);
+    assert!(task(&mut replica).written.len() > 1);
     let count = replica.store().len();
     let crashed = snapshot(&shared.path(""));
     drop(replica);
@@ -99,7 +108,7 @@ fn crash_at_each_write(shared: &SharedFolder, check: impl Fn(&mut Replica)) {
         restore(&shared.path(""), &crashed);
         fs::write(&log, &bytes[..length]).unwrap();
         let mut replica = shared.replica("a");
-        maintain(&mut replica);
+        task(&mut replica);
         check(&mut replica);
         assert_eq!(replica.store().len(), count);
     }
@@ -366,6 +375,11 @@ fn a_withdrawn_write_does_not_replace_a_users_later_change() {
 
 #[test]
 fn restoring_withdrawn_writes_and_their_files_survives_crashes() {
+    check_crashes_after_a_stepdown(maintain);
+    check_crashes_after_a_stepdown(|replica| replica.rescue_new_records().unwrap());
+}
+
+fn check_crashes_after_a_stepdown(task: fn(&mut Replica) -> Maintenance) {
     let shared = SharedFolder::new();
     let mut phone = shared.replica("a");
     let mut laptop = Replica::in_memory(phone.space(), phone.device().account()).unwrap();
@@ -379,7 +393,7 @@ fn restoring_withdrawn_writes_and_their_files_survives_crashes() {
     sync_pair(&mut phone, &mut laptop);
     assert!(notes(&phone).is_empty());
     drop(phone);
-    crash_at_each_write(&shared, |phone| {
+    crash_during(&shared, task, |phone| {
         assert_eq!(notes(phone), ["offline"]);
         assert_eq!(phone.record(record.key()).unwrap().files, [file]);
         assert_eq!(read_file(phone, &file).unwrap(), film());
@@ -495,4 +509,25 @@ fn a_rebuilt_or_converted_database_has_the_bodies_that_await_a_rescue() {
         assert_eq!(alice.record(record.key()).unwrap().files, [file]);
         assert_eq!(read_file(&mut alice, &file).unwrap(), film());
     }
+}
+
+#[test]
+fn only_the_writes_that_a_redefined_role_permitted_throughout_are_rescued() {
+    let [mut alice, mut bob] = founder_and_editor(Visibility::Public);
+    let record = write_note(&mut alice, "kept");
+    sync_pair(&mut alice, &mut bob);
+    bob.delete(record.key(), at(21)).unwrap();
+    write_note(&mut bob, "new");
+    take_second_role(&mut alice, &bob);
+    for command in ["/record/write", "/record"] {
+        let role = Role::new("editor", [Grant::new(command)]);
+        let space = alice.space().id();
+        let role = access::define_role(space, &account_did(&alice), &role, &mut SystemRandomness);
+        apply_change(&mut alice, role.unwrap());
+    }
+    sync_pair(&mut alice, &mut bob);
+    maintain(&mut bob);
+    sync_pair(&mut alice, &mut bob);
+    maintain(&mut alice);
+    assert_eq!(notes(&alice), ["kept", "new"]);
 }

@@ -15,8 +15,8 @@ struct Party {
 
 fn resolve(parties: &Collection<Party>) -> Result<()> {
     for lost in parties.lost_edits()? {
-        // Only the user may decide about what an access change has withdrawn.
-        if lost.cause() != LossCause::Conflict {
+        // Only the user may decide about what an access change has withdrawn, or about newer work.
+        if lost.cause() != LossCause::Conflict || lost.risk().is_some() {
             continue;
         }
         match (lost.item()?, parties.get(lost.key())?) {
