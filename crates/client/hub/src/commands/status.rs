@@ -17,6 +17,7 @@ use crate::repository::{
     UnsentFile, describe_ignored_deletions, describe_set_aside,
 };
 use crate::space::Sizes;
+use crate::sync::describe_withdrawn;
 use crate::watch::watch_problems;
 use crate::worktree::{Reason, SkipReason, split};
 
@@ -326,8 +327,10 @@ pub(super) fn warnings(repository: &mut Repository) -> Result<Warnings> {
     let summary = repository.save_caches()?;
     let mut warnings = [summary.waiting, summary.warnings].concat();
     warnings.extend(summary.sibling_warning);
+    let unrestored = describe_withdrawn(repository).into_iter();
+    warnings.extend(unrestored.map(|(warning, _)| warning));
     // List the withdrawn folder versions here and not in the cached summary. A command loads another
-    // device's withdrawn changes only while something refers to them, so a cached list could name versions
+    // account's withdrawn changes only while something refers to them, so a cached list could name versions
     // that `hub show` no longer finds.
     let withdrawn = repository
         .store

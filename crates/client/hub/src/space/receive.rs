@@ -63,7 +63,6 @@ impl Store {
     }
 
     fn decode_new_records(&mut self, replica: &Replica, blocked: &mut BlockedBatches) {
-        let has_own_key = signed_with_own_key(replica);
         for id in replica
             .store()
             .ids_in(COLLECTION)
@@ -101,7 +100,7 @@ impl Store {
                 Err(defect) => Err(defect),
             };
             match result {
-                Ok(Some(batch)) if batch.is_standing || has_own_key(id) => {
+                Ok(Some(batch)) if batch.is_standing || is_from_account(replica, id) => {
                     self.pending.insert(id, batch);
                 }
                 Ok(Some(batch)) => {
@@ -135,6 +134,9 @@ impl Store {
     /// batch now needs. Adds them to `self.pending`.
     fn load_needed(&mut self, replica: &Replica) {
         let mut queue = self.required_batches();
+        // A snapshot of 0.4.0 has skipped the batches of this account's other devices.
+        let skipped = self.state.skipped.keys();
+        queue.extend(skipped.filter(|id| is_from_account(replica, **id)));
         while let Some(id) = queue.pop() {
             if self.state.skipped.remove(&id).is_some()
                 && let Some(version) = replica.store().get(&id.version())
@@ -147,14 +149,13 @@ impl Store {
         }
     }
 
-    /// Returns whether the history has a withdrawn batch from another device that neither the working
+    /// Returns whether the history has a withdrawn batch from another account that neither the working
     /// directory nor any needed batch refers to.
     pub(super) fn has_unneeded_batches(&self, replica: &Replica) -> bool {
         let batches = &self.state.batches;
         let withdrawn = || (batches.values().filter(|batch| !batch.is_in_head)).map(Batch::id);
         let mut roots = self.required_batches();
-        let has_own_key = signed_with_own_key(replica);
-        roots.extend(withdrawn().filter(|id| has_own_key(*id)));
+        roots.extend(withdrawn().filter(|id| is_from_account(replica, *id)));
         let needed = closure(roots, |id| batches.get(id).map_or(&[], |batch| &batch.deps));
         withdrawn().any(|id| !needed.contains(&id))
     }
@@ -437,6 +438,12 @@ fn author(replica: &Replica, id: RecordId) -> String {
     let version = replica.store().get(&id.version());
     let account = version.as_deref().and_then(author_account);
     account.map(|did| did.to_string()).unwrap_or_default()
+}
+
+/// Returns whether any device of this account wrote a record.
+pub(super) fn is_from_account(replica: &Replica, id: RecordId) -> bool {
+    let version = replica.store().get(&id.version());
+    version.as_deref().and_then(author_account) == Some(replica.device().account().did())
 }
 
 /// Returns whether a record's author is still a member, and the key that signed it is not revoked.

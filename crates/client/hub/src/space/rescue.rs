@@ -2,7 +2,7 @@
 //! folder's latest version. An *adoption* attaches the file contents of withdrawn batches that this version
 //! depends on to a new record, so that hosts store them.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 
 use hub_core::Frontier;
 use minca_client::advanced::replica::Replica;
@@ -12,7 +12,7 @@ use minca_record::version::Version;
 
 use super::format::{COLLECTION, Manifest};
 use super::pack::PackFile;
-use super::receive::signed_with_own_key;
+use super::receive::{is_from_account, signed_with_own_key};
 use super::{Batch, RecordId, SpaceError, Store, check_writable};
 
 /// The reason that a batch was withdrawn.
@@ -36,6 +36,16 @@ pub struct RescuePlan {
     pub needs_new_key: bool,
 }
 
+impl Batch {
+    /// Returns whether this device has all packs that the batch attaches.
+    pub fn has_all_packs(&self, replica: &Replica) -> bool {
+        let files = replica.sync().files();
+        self.packs
+            .iter()
+            .all(|pack| files.is_complete(&pack.reference().id))
+    }
+}
+
 impl RescuePlan {
     /// Reduces the plan to the batches that this device may restore without asking the user. The list is empty while
     /// the device cannot write.
@@ -52,6 +62,24 @@ impl RescuePlan {
 }
 
 impl Store {
+    /// Returns the withdrawn batches of this account's other devices, by their signing key. No rescue includes them,
+    /// because such a device may be stolen.
+    pub fn withdrawn_elsewhere(&self, replica: &Replica) -> BTreeMap<String, Vec<&Batch>> {
+        let mut by_key: BTreeMap<String, Vec<&Batch>> = BTreeMap::new();
+        for batch in self.state.batches.values() {
+            if !batch.is_in_head
+                && batch.has_content()
+                && is_from_account(replica, batch.id)
+                && let Some(version) = replica.store().get(&batch.id.version())
+                && !replica.is_signed_here(&version)
+                && let Some(key) = version.author().as_str()
+            {
+                by_key.entry(key.to_owned()).or_default().push(batch);
+            }
+        }
+        by_key
+    }
+
     /// Lists the batches to [rescue](Store::rescue), as of the last refresh.
     pub fn rescue_plan(&self, replica: &Replica) -> RescuePlan {
         let account = replica.device().account().did();

@@ -10,7 +10,7 @@ use minca_client::advanced::replica::cutoff;
 use minca_client::advanced::storage::files::DiskFileStore;
 use minca_client::advanced::storage::local_store::LocalStore;
 use minca_client::advanced::sync::Effect;
-use minca_client::{Account, Space, SystemRandomness, Visibility, Write, access};
+use minca_client::{Account, Grant, Role, Space, SystemRandomness, Visibility, Write, access};
 use minca_record::base64url;
 use minca_record::content_id::ContentId;
 use minca_record::files::{FileRef, file_refs};
@@ -731,6 +731,28 @@ fn a_copied_device_rescues_both_branches_and_their_labels() {
     label.author = checkpoint_author(&copy.account());
     let checkpoints = founder.store.labels().checkpoints(founder.store.history());
     assert_eq!(checkpoints, [(&label, hub_core::Visibility::Published)]);
+}
+
+#[test]
+fn a_batch_that_a_demotion_stopped_is_rescued_only_on_request() {
+    for (grants, rescued) in [(vec![], 0), (vec![Grant::new("/record")], 1)] {
+        let [mut founder, mut editor] = Peer::group();
+        editor.record(&[("before", b"1")]);
+        founder.pull(&mut editor);
+        editor.record(&[("offline", b"2")]);
+        let space = founder.replica.space().id();
+        let role = Role::new("other", grants);
+        let role = access::define_role(space, &account(1).did(), &role, &mut SystemRandomness);
+        founder.write(role.unwrap());
+        founder.write(access::assign(&editor.account(), "other"));
+        let cutoff = cutoff::for_account(&founder.replica, &account(2).did());
+        founder.write(access::unassign(&editor.account(), "editor", cutoff));
+        founder.write(access::assign(&editor.account(), "editor"));
+        editor.pull(&mut founder);
+        let plan = editor.store.rescue_plan(&editor.replica);
+        assert_eq!(plan.batches.len(), 1);
+        assert_eq!(plan.unasked(&mut editor.replica).batches.len(), rescued);
+    }
 }
 
 #[test]

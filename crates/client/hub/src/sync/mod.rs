@@ -19,7 +19,7 @@ pub(crate) use hosts::Hosts;
 pub(crate) use mirrors::{
     add_mirror, has_connected_mirror, mirror_problems, remove_mirror, supply_mirrors, use_mirror,
 };
-pub(crate) use recovery::{is_key_forked, recover_withdrawn};
+pub(crate) use recovery::{describe_withdrawn, is_key_forked, recover_withdrawn};
 pub(crate) use syncer::{SyncOptions, sync};
 pub(crate) use uploads::{
     ExchangeOutcome, Repair, check_hosts, dispensable_packs, repack, supply_added_host,

@@ -1,12 +1,17 @@
-//! Restores this device's changes that a fork or an access change has withdrawn.
+//! Restores this device's changes that a fork or an access change has withdrawn, and reports the account's other
+//! withdrawn changes.
 
 use anyhow::Result;
 use minca_client::Notice;
+use minca_record::content_id::ContentId;
 use minca_record::version::Version;
 use units::plural;
 
+use crate::console::{list_some, short_id};
 use crate::repository::Repository;
-use crate::space::WithdrawalCause;
+use crate::space::{Batch, WithdrawalCause};
+
+const MAX_VERSIONS_LISTED: usize = 10;
 
 /// Returns whether the device key must be replaced because a copy of this device has written with it.
 /// Returns `false` for a revoked key, which is replaced only on request because the revocation was
@@ -46,5 +51,45 @@ pub(crate) fn recover_withdrawn(repository: &mut Repository) -> Result<(usize, V
         let notice = format!("Restored {changes} withdrawn because {reason}.");
         repository.console().notify(&notice);
     }
+    for (warning, ids) in describe_withdrawn(repository) {
+        if repository.replica.mark_reported(&ids)? {
+            repository.console().notify(&format!("{warning}."));
+        }
+    }
     Ok((plan.batches.len(), records))
+}
+
+/// Returns a warning for each device of this account that has withdrawn batches, with the ids of those batches.
+pub(crate) fn describe_withdrawn(repository: &Repository) -> Vec<(String, Vec<ContentId>)> {
+    let Repository { store, replica, .. } = repository;
+    let mut warnings = Vec::new();
+    let own = store.rescue_plan(replica).batches;
+    if !own.is_empty() {
+        let changes = plural(own.len(), "withdrawn change");
+        let warning =
+            format!("This device keeps {changes} of its own, which `hub reid --rescue` restores");
+        warnings.push((warning, own.iter().map(|(id, _, _)| id.version()).collect()));
+    }
+    let list = |batches: &[&Batch]| {
+        let versions: Vec<String> = batches
+            .iter()
+            .map(|batch| short_id(&batch.frontier()))
+            .collect();
+        list_some(&versions, MAX_VERSIONS_LISTED)
+    };
+    for (key, mut batches) in store.withdrawn_elsewhere(replica) {
+        let ids = batches.iter().map(|batch| batch.id().version()).collect();
+        let mut warning = format!(
+            "This account's device {key} has {}: {}. Check each with `hub show`, and bring files back with `hub restore`",
+            plural(batches.len(), "withdrawn change"),
+            list(&batches)
+        );
+        batches.retain(|batch| !batch.has_all_packs(replica));
+        if !batches.is_empty() {
+            warning.push_str(". File contents are missing on this device for ");
+            warning.push_str(&list(&batches));
+        }
+        warnings.push((warning, ids));
+    }
+    warnings
 }

@@ -170,6 +170,39 @@ fn withdrawn_changes_stay_with_their_author_and_readable_for_their_receivers() {
 }
 
 #[test]
+#[ignore = "slow"]
+fn a_revoked_devices_changes_are_reported_and_offered_on_another_device() {
+    let host = Host::start(&[]);
+    let laptop = host.init("laptop");
+    laptop.sync();
+    let phone = host.recover("phone", &laptop);
+    phone.write("work", "text");
+    let version = phone.sync();
+    let report = phone.run(&["reid", "--dry-run"]);
+    let key = report["device"].as_str().unwrap();
+    laptop.member(&[
+        "key",
+        "revoke",
+        key,
+        "--no-sync",
+        "--space",
+        &laptop.space(),
+    ]);
+
+    let is_reported = [(); 2].map(|()| {
+        let synced = laptop.command(&["sync"]).output().unwrap();
+        let printed = String::from_utf8([synced.stdout, synced.stderr].concat()).unwrap();
+        printed.contains(key) && printed.contains(&version[..12])
+    });
+    assert_eq!(is_reported, [true, false]);
+    assert!(laptop.run(&["warnings"]).to_string().contains(key));
+    assert_eq!(laptop.run(&["reid", "--rescue"])["rescued"], 0);
+    assert_eq!(laptop.read("work"), None);
+    laptop.run(&["restore", "work", "--at", &version]);
+    assert_eq!(laptop.read("work").as_deref(), Some("text"));
+}
+
+#[test]
 fn sync_and_watch_show_when_hosting_ends_and_what_to_do() {
     let host = Host::start(&["--hosting-enabled=true"]);
     let alice = Device::new(host.path("alice"));
